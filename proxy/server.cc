@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <csignal>
 #include <map>
-#include <tuple>
 #include <unordered_set>
 
 #include <fcntl.h>
@@ -11,13 +10,8 @@
 #include <unistd.h>
 
 #include "base/log.h"
-#include "base/process_metrics.h"
 #include "config/forwarding.h"
 #include "proxy/admin/admin.h"
-
-#ifndef OUTRIDER_VERSION
-#define OUTRIDER_VERSION "0.0.0"
-#endif
 
 namespace outrider::proxy {
 
@@ -27,7 +21,6 @@ using namespace std::chrono_literals;
 constexpr Duration kDrainPoll = 50ms;
 constexpr Duration kMemoryLook = 10s;
 constexpr Duration kLastSpans = 2s;                 // so long a collector may take at the end
-constexpr Duration kLeaving = 1s;                   // so long the port of a removed listener counts as ours
 constexpr std::int64_t kBurst = 100;                // connections that ended since the peak
 constexpr std::uint64_t kDescriptorsHeldBack = 64;  // of the open files: /live answers whatever clients do
 
@@ -36,60 +29,6 @@ std::uint64_t open_descriptors() {
     const int fd = ::open("/dev/null", O_RDONLY | O_CLOEXEC);
     if (fd >= 0) ::close(fd);
     return fd < 0 ? 0 : static_cast<std::uint64_t>(fd);
-}
-
-double total(const std::vector<Gauge>& workers) {
-    std::int64_t sum = 0;
-    for (const Gauge& worker : workers)
-        sum += worker.value();
-    return static_cast<double>(sum);
-}
-
-std::string listener_key(const config::ListenerSettings& l) {
-    return l.name + " " + config::to_string(l.listen);
-}
-
-// Lists the changed settings that need a restart.
-std::vector<std::string> needs_restart(const config::Settings& now, const config::Settings& next) {
-    std::vector<std::string> out;
-    const auto note = [&](bool differs, const char* key) {
-        if (differs)
-            out.push_back(std::string("warning: ") + key + " changed; it takes effect at the next start");
-    };
-    note(now.runtime.workers != next.runtime.workers, "runtime.workers");
-    note(now.admin != next.admin, "admin");
-    note(now.log.access != next.log.access, "log.access");
-    note(now.log.access_format != next.log.access_format, "log.access_format");
-    return out;
-}
-
-// An old and a new majority could each elect a leader. Empty: nothing differs.
-std::string leadership_differs(const config::Settings& now, const config::Settings& next) {
-    if (now.leadership.empty() && next.leadership.empty()) return {};
-    const auto identity = [](const config::Settings& settings) {
-        std::vector<config::LeadershipSettings> groups = settings.leadership;
-        for (config::LeadershipSettings& group : groups) {
-            group.hold = group.max_staleness = {};
-            group.reads = {};
-        }
-        std::map<std::string, std::string> guarded;  // the listener of each group
-        for (const config::RouteSettings& route : settings.routes) {
-            if (!route.leader_guard.empty()) guarded[route.leader_guard] = route.listener;
-        }
-        for (auto& [group, name] : guarded) {
-            for (const config::ListenerSettings& listener : settings.listeners) {
-                if (listener.name == name) name = listener_key(listener);
-            }
-        }
-        return std::tuple(settings.node.name, settings.node.address, settings.node.state, settings.control,
-                          std::move(groups), std::move(guarded));
-    };
-    if (identity(now) == identity(next)) return {};
-    return "leadership: groups, members, secret, lease, guarded listeners, [control], node.name, "
-           "node.address and "
-           "node.state stay as they are while a sidecar runs. Stop all sidecars of the group, then start "
-           "them with "
-           "the new file";
 }
 
 agent::ClientOptions quorum_options(const config::Settings& settings) {
@@ -104,10 +43,6 @@ agent::ClientOptions quorum_options(const config::Settings& settings) {
 }
 
 }  // namespace
-
-OpenSocket::~OpenSocket() {
-    if (fd_ >= 0) ::close(fd_);
-}
 
 Server::Server(std::string config_path) : config_path_(std::move(config_path)) {}
 Server::~Server() = default;
@@ -197,49 +132,6 @@ Result<void> Server::open_access_log(const config::LogSettings& settings) {
     auto opened = AccessLogWriter::open(options);
     if (!opened) return Error{opened.error()};
     access_log_ = std::move(*opened);
-    return {};
-}
-
-// `ask_first`: is the port free? Not asked for one that this process listens on already, under another name.
-Result<std::vector<OpenSocket>> Server::open_sockets(const config::ListenerSettings& listener,
-                                                     bool ask_first) const {
-    auto address = uv::SocketAddress::to_listen(listener.listen.host, listener.listen.port);
-    if (!address) return Error{"listener " + listener.name + ": " + address.error()};
-    std::vector<OpenSocket> fds;
-    for (std::size_t i = 0; i < workers_.size(); ++i) {
-        // The first socket of several asks whether the port is free; port 0 is settled by it for all.
-        // A Unix socket is one for all workers.
-        auto fd = address->is_unix() && i != 0
-                      ? uv::share_socket(fds.front().fd())
-                      : uv::open_listening_socket(*address, true, ask_first && i == 0);
-        if (!fd) return Error{"listener " + listener.name + ": " + fd.error()};
-        fds.emplace_back(*fd);
-        if (i == 0) address = uv::local_address(*fd);
-    }
-    return fds;
-}
-
-// Opens what `next` listens on and the process does not; all or nothing.
-Result<void> Server::open_listeners(const config::Settings& next, OpenSockets& opened) {
-    for (const auto& listener : next.listeners) {
-        bool known = false;
-        if (snapshot_) {
-            for (const auto& have : snapshot_->settings.listeners)
-                known |= listener_key(have) == listener_key(listener);
-        }
-        if (known) continue;
-        const auto wanted = uv::SocketAddress::to_listen(listener.listen.host, listener.listen.port);
-        bool ours = false;
-        for (const auto& [name, address] : bound_)
-            ours |= wanted && address.text() == wanted->text();
-        std::erase_if(leaving_, [this](const auto& left) { return loop_.now() - left.second > kLeaving; });
-        for (const auto& [address, since] : leaving_)
-            ours |= wanted && address.text() == wanted->text();
-        auto fds = open_sockets(listener, !ours);
-        if (!fds) return Error{fds.error()};
-        bound_.emplace_back(listener.name, uv::local_address(fds->front().fd()));
-        opened.emplace_back(listener.name, std::move(*fds));
-    }
     return {};
 }
 
@@ -382,91 +274,6 @@ void Server::give_back_memory() {
     loop_.after(kMemoryLook, [this] { give_back_memory(); });
 }
 
-void Server::register_metrics() {
-    metrics_->collect(process_metrics());
-    metrics_->collect([this](Samples& s) {
-        s.gauge("config_generation", "Generation of the configuration in use.",
-                static_cast<double>(snapshot_->generation));
-        s.counter("config_rejected_total", "Configurations refused at a reload.",
-                  static_cast<double>(rejected_));
-        s.counter("connections_shed_total", "Connections closed unserved for want of a file descriptor.",
-                  static_cast<double>(uv::Acceptor::shed_total()));
-        s.gauge("build_info", "Always 1; the labels say what runs.", 1, {{"version", OUTRIDER_VERSION}});
-        s.gauge("ready", "1 while /ready answers 200.", not_ready_reason().empty() ? 1 : 0);
-        if (access_log_) {
-            s.counter("access_log_dropped_total", "Access-log lines that could not be written.",
-                      static_cast<double>(access_log_->dropped_lines()));
-        }
-        if (snapshot_->settings.trace) {
-            s.counter("trace_spans_sent_total", "Spans that the collector took.",
-                      static_cast<double>(traces_->sent()));
-            s.counter("trace_spans_dropped_total", "Spans that the collector did not take, or not in time.",
-                      static_cast<double>(traces_->dropped()));
-        }
-        for (const Leadership::View& group : leadership_->view())
-            s.gauge("leader_generation", "The token with which this sidecar leads, or 0.",
-                    group.leads ? static_cast<double>(group.token) : 0, {{"group", group.group}});
-        for (const Leadership::Change& change : leadership_->changes())
-            s.counter("leadership_changes_total",
-                      "Times that this sidecar began (led) and ceased (released, lost) to lead.",
-                      static_cast<double>(change.count),
-                      {{"group", change.group}, {"reason", change.reason}});
-        collect_health(s);
-    });
-}
-
-void Server::collect_health(Samples& s) const {
-    for (const ListenerEntry& listener : snapshot_->listeners) {
-        for (const RouteEntry& route : listener.routes) {
-            const Samples::Labels labels{{"listener", listener.settings->name},
-                                         {"route", route.settings->name}};
-            if (route.concurrency) {
-                s.gauge("concurrency_limit", "What the adaptive limit allows now, all workers together.",
-                        total(route.concurrency->limit), labels);
-                s.gauge("concurrency_in_flight", "Requests under the adaptive limit now.",
-                        total(route.concurrency->in_flight), labels);
-            }
-            if (!route.hedge) continue;
-            std::int64_t wait = 0;
-            for (const Gauge& worker : route.hedge->wait_us)
-                wait = std::max(wait, worker.value());
-            s.gauge("hedge_wait_seconds", "How long the route waited last before it would have hedged.",
-                    static_cast<double>(wait) / 1e6, labels);
-        }
-    }
-    for (const ClusterEntry& entry : snapshot_->clusters) {
-        const std::string& cluster = entry.settings->name;
-        const std::vector<EndpointStatus> statuses = entry.health->statuses();
-        const auto usable =
-            std::count_if(statuses.begin(), statuses.end(), [](const auto& v) { return v.usable; });
-        s.gauge(
-            "cluster_panic",
-            "1 while so few endpoints are usable that health is disregarded (panic_percent).",
-            policy::panic(static_cast<std::size_t>(usable), statuses.size(), entry.settings->panic_percent)
-                ? 1
-                : 0,
-            {{"cluster", cluster}});
-        for (const EndpointStatus& status : statuses) {
-            s.gauge("endpoint_healthy", "1 while the endpoint is neither unhealthy nor ejected.",
-                    status.usable ? 1 : 0, {{"cluster", cluster}, {"endpoint", status.id}});
-        }
-        if (entry.settings->health) {
-            const CheckReport report = health_->report(cluster);
-            s.counter("health_checks_total", "Active checks, by result.", static_cast<double>(report.passed),
-                      {{"cluster", cluster}, {"result", "passed"}});
-            s.counter("health_checks_total", "Active checks, by result.", static_cast<double>(report.failed),
-                      {{"cluster", cluster}, {"result", "failed"}});
-        }
-        if (entry.settings->outlier) {
-            s.counter("outlier_ejections_total", "Endpoints ejected after failures in a row.",
-                      static_cast<double>(entry.health->ejections()), {{"cluster", cluster}});
-            s.counter("outlier_ejections_refused_total",
-                      "Ejections left out because too many were out already.",
-                      static_cast<double>(entry.health->ejections_refused()), {{"cluster", cluster}});
-        }
-    }
-}
-
 int Server::run() {
     loop_.run();
     signals_.reset();
@@ -480,83 +287,6 @@ int Server::run() {
     leadership_.reset();
     stores_.reset();  // what is still to be written is
     return exit_code_;
-}
-
-// ---- reload ---------------------------------------------------------------------------------------------------------------
-
-ReloadResult Server::reload(bool dry_run) {
-    ReloadResult result;
-    result.generation = snapshot_->generation;
-    if (draining_ && !dry_run) {
-        result.messages.emplace_back("draining: the configuration is not changed any more");
-        return result;
-    }
-    config::LoadResult loaded = config::load_file(config_path_);
-    for (const auto& d : loaded.diagnostics)
-        result.messages.push_back(config::to_string(d));
-    if (loaded.settings) {
-        if (std::string why = leadership_differs(started_with_, *loaded.settings); !why.empty()) {
-            result.messages.push_back(std::move(why));
-            loaded.settings.reset();
-        }
-    }
-    OpenSockets opened;
-    const auto bound_before = bound_;
-    if (loaded.settings && !dry_run) {
-        if (auto ok = open_listeners(*loaded.settings, opened); !ok) {
-            bound_ = bound_before;
-            result.messages.push_back(ok.error());
-            loaded.settings.reset();
-        }
-    }
-    if (loaded.settings && !dry_run) {
-        if (auto ok = stores_->open(loaded.settings->stores); !ok) {
-            bound_ = bound_before;
-            result.messages.push_back(ok.error());
-            loaded.settings.reset();
-        }
-    }
-    if (!loaded.settings) {
-        if (!dry_run) {
-            ++rejected_;
-            rejection_ = {rejection_ ? rejection_->since : loop_.wall(), result.messages};
-            for (const std::string& m : result.messages)
-                log_error("reload refused: {}", m);
-        }
-        return result;
-    }
-    result.ok = true;
-    for (std::string& m : needs_restart(started_with_, *loaded.settings))
-        result.messages.push_back(std::move(m));
-    if (dry_run) return result;
-    for (const std::string& m : result.messages)
-        log_warning("reload: {}", m);
-    const auto previous = snapshot_;
-    (void)set_log_level(loaded.settings->log.level);
-    activate(make_snapshot(loaded));
-    for (const auto& had : previous->settings.listeners) {
-        bool stays = false;
-        for (const auto& has : snapshot_->settings.listeners)
-            stays |= listener_key(has) == listener_key(had);
-        if (stays) continue;
-        const auto address = uv::SocketAddress::to_listen(had.listen.host, had.listen.port);
-        std::erase_if(bound_, [&](const auto& b) {
-            const bool gone = b.first == had.name &&
-                              (!address || had.listen.port == 0 || b.second.text() == address->text());
-            if (gone) leaving_.emplace_back(b.second, loop_.now());
-            return gone;
-        });
-        for (auto& worker : workers_)
-            worker->unlisten(had.name);
-    }
-    for (auto& [name, fds] : opened) {
-        for (std::size_t i = 0; i < fds.size(); ++i)
-            workers_[i]->listen(name, fds[i].release());
-    }
-    rejection_.reset();
-    result.generation = snapshot_->generation;
-    log_info("configuration generation {} is in use", result.generation);
-    return result;
 }
 
 // ---- end ------------------------------------------------------------------------------------------------------------------
@@ -660,68 +390,6 @@ void Server::finish(Duration last_spans) {
                 leadership_->close();
                 quorum_.reset();
                 traces_->close(last_spans, [this] { loop_.after(10ms, [this] { loop_.stop(); }); });
-            });
-        });
-    }
-}
-
-std::vector<std::int64_t> Server::connections_by_worker() const {
-    std::vector<std::int64_t> out;
-    for (const auto& worker : workers_)
-        out.push_back(worker->connections());
-    return out;
-}
-
-std::int64_t Server::in_flight() const {
-    std::int64_t sum = 0;
-    for (const auto& worker : workers_)
-        sum += worker->in_flight();
-    return sum;
-}
-
-void Server::collect_reports(std::function<void(WorkerReport)> done) {
-    auto left = std::make_shared<std::size_t>(workers_.size());
-    auto sum = std::make_shared<WorkerReport>();
-    auto finished = std::make_shared<std::function<void(WorkerReport)>>(std::move(done));
-    const auto add = [sum = &sum->clusters](const std::vector<ClusterReport>& part) {
-        for (const ClusterReport& cluster : part) {
-            auto known =
-                std::find_if(sum->begin(), sum->end(), [&](const auto& c) { return c.name == cluster.name; });
-            if (known == sum->end()) {
-                sum->push_back(cluster);
-                continue;
-            }
-            known->pending += cluster.pending;
-            known->panic |= cluster.panic;
-            for (const EndpointReport& e : cluster.endpoints) {
-                auto at = std::find_if(known->endpoints.begin(), known->endpoints.end(),
-                                       [&](const auto& k) { return k.id == e.id; });
-                if (at == known->endpoints.end()) {
-                    known->endpoints.push_back(e);
-                    continue;
-                }
-                at->in_flight += e.in_flight;
-                at->connections += e.connections;
-                at->idle += e.idle;
-                at->requests += e.requests;
-                at->failures += e.failures;
-                at->latency_ewma_us = std::max(at->latency_ewma_us, e.latency_ewma_us);
-                at->channels += e.channels;
-                at->channel_depth += e.channel_depth;
-                at->stalls += e.stalls;
-                if (at->fallback.empty()) at->fallback = e.fallback;
-            }
-        }
-    };
-    for (auto& worker : workers_) {
-        worker->report([this, left, sum, finished, add](WorkerReport part) {
-            loop_.post([left, sum, finished, add, part = std::move(part)] {
-                add(part.clusters);
-                for (const auto& [route, failures] : part.failures) {
-                    std::vector<FailedRequest>& all = sum->failures[route];
-                    all.insert(all.end(), failures.begin(), failures.end());
-                }
-                if (--*left == 0) (*finished)(std::move(*sum));
             });
         });
     }

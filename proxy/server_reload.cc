@@ -1,0 +1,188 @@
+// Changes the configuration of a running sidecar, and opens the listeners that it names.
+#include <map>
+#include <tuple>
+
+#include <unistd.h>
+
+#include "base/log.h"
+#include "proxy/server.h"
+
+namespace outrider::proxy {
+
+namespace {
+using namespace std::chrono_literals;
+
+constexpr Duration kLeaving = 1s;  // so long the port of a removed listener counts as ours
+
+std::string listener_key(const config::ListenerSettings& l) {
+    return l.name + " " + config::to_string(l.listen);
+}
+
+// Lists the changed settings that need a restart.
+std::vector<std::string> needs_restart(const config::Settings& now, const config::Settings& next) {
+    std::vector<std::string> out;
+    const auto note = [&](bool differs, const char* key) {
+        if (differs)
+            out.push_back(std::string("warning: ") + key + " changed; it takes effect at the next start");
+    };
+    note(now.runtime.workers != next.runtime.workers, "runtime.workers");
+    note(now.admin != next.admin, "admin");
+    note(now.log.access != next.log.access, "log.access");
+    note(now.log.access_format != next.log.access_format, "log.access_format");
+    return out;
+}
+
+// An old and a new majority could each elect a leader. Empty: nothing differs.
+std::string leadership_differs(const config::Settings& now, const config::Settings& next) {
+    if (now.leadership.empty() && next.leadership.empty()) return {};
+    const auto identity = [](const config::Settings& settings) {
+        std::vector<config::LeadershipSettings> groups = settings.leadership;
+        for (config::LeadershipSettings& group : groups) {
+            group.hold = group.max_staleness = {};
+            group.reads = {};
+        }
+        std::map<std::string, std::string> guarded;  // the listener of each group
+        for (const config::RouteSettings& route : settings.routes) {
+            if (!route.leader_guard.empty()) guarded[route.leader_guard] = route.listener;
+        }
+        for (auto& [group, name] : guarded) {
+            for (const config::ListenerSettings& listener : settings.listeners) {
+                if (listener.name == name) name = listener_key(listener);
+            }
+        }
+        return std::tuple(settings.node.name, settings.node.address, settings.node.state, settings.control,
+                          std::move(groups), std::move(guarded));
+    };
+    if (identity(now) == identity(next)) return {};
+    return "leadership: groups, members, secret, lease, guarded listeners, [control], node.name, "
+           "node.address and "
+           "node.state stay as they are while a sidecar runs. Stop all sidecars of the group, then start "
+           "them with "
+           "the new file";
+}
+
+}  // namespace
+
+OpenSocket::~OpenSocket() {
+    if (fd_ >= 0) ::close(fd_);
+}
+
+// `ask_first`: is the port free? Not asked for one that this process listens on already, under another name.
+Result<std::vector<OpenSocket>> Server::open_sockets(const config::ListenerSettings& listener,
+                                                     bool ask_first) const {
+    auto address = uv::SocketAddress::to_listen(listener.listen.host, listener.listen.port);
+    if (!address) return Error{"listener " + listener.name + ": " + address.error()};
+    std::vector<OpenSocket> fds;
+    for (std::size_t i = 0; i < workers_.size(); ++i) {
+        // The first socket of several asks whether the port is free; port 0 is settled by it for all.
+        // A Unix socket is one for all workers.
+        auto fd = address->is_unix() && i != 0
+                      ? uv::share_socket(fds.front().fd())
+                      : uv::open_listening_socket(*address, true, ask_first && i == 0);
+        if (!fd) return Error{"listener " + listener.name + ": " + fd.error()};
+        fds.emplace_back(*fd);
+        if (i == 0) address = uv::local_address(*fd);
+    }
+    return fds;
+}
+
+// Opens what `next` listens on and the process does not; all or nothing.
+Result<void> Server::open_listeners(const config::Settings& next, OpenSockets& opened) {
+    for (const auto& listener : next.listeners) {
+        bool known = false;
+        if (snapshot_) {
+            for (const auto& have : snapshot_->settings.listeners)
+                known |= listener_key(have) == listener_key(listener);
+        }
+        if (known) continue;
+        const auto wanted = uv::SocketAddress::to_listen(listener.listen.host, listener.listen.port);
+        bool ours = false;
+        for (const auto& [name, address] : bound_)
+            ours |= wanted && address.text() == wanted->text();
+        std::erase_if(leaving_, [this](const auto& left) { return loop_.now() - left.second > kLeaving; });
+        for (const auto& [address, since] : leaving_)
+            ours |= wanted && address.text() == wanted->text();
+        auto fds = open_sockets(listener, !ours);
+        if (!fds) return Error{fds.error()};
+        bound_.emplace_back(listener.name, uv::local_address(fds->front().fd()));
+        opened.emplace_back(listener.name, std::move(*fds));
+    }
+    return {};
+}
+
+ReloadResult Server::reload(bool dry_run) {
+    ReloadResult result;
+    result.generation = snapshot_->generation;
+    if (draining_ && !dry_run) {
+        result.messages.emplace_back("draining: the configuration is not changed any more");
+        return result;
+    }
+    config::LoadResult loaded = config::load_file(config_path_);
+    for (const auto& d : loaded.diagnostics)
+        result.messages.push_back(config::to_string(d));
+    if (loaded.settings) {
+        if (std::string why = leadership_differs(started_with_, *loaded.settings); !why.empty()) {
+            result.messages.push_back(std::move(why));
+            loaded.settings.reset();
+        }
+    }
+    OpenSockets opened;
+    const auto bound_before = bound_;
+    if (loaded.settings && !dry_run) {
+        if (auto ok = open_listeners(*loaded.settings, opened); !ok) {
+            bound_ = bound_before;
+            result.messages.push_back(ok.error());
+            loaded.settings.reset();
+        }
+    }
+    if (loaded.settings && !dry_run) {
+        if (auto ok = stores_->open(loaded.settings->stores); !ok) {
+            bound_ = bound_before;
+            result.messages.push_back(ok.error());
+            loaded.settings.reset();
+        }
+    }
+    if (!loaded.settings) {
+        if (!dry_run) {
+            ++rejected_;
+            rejection_ = {rejection_ ? rejection_->since : loop_.wall(), result.messages};
+            for (const std::string& m : result.messages)
+                log_error("reload refused: {}", m);
+        }
+        return result;
+    }
+    result.ok = true;
+    for (std::string& m : needs_restart(started_with_, *loaded.settings))
+        result.messages.push_back(std::move(m));
+    if (dry_run) return result;
+    for (const std::string& m : result.messages)
+        log_warning("reload: {}", m);
+    const auto previous = snapshot_;
+    (void)set_log_level(loaded.settings->log.level);
+    activate(make_snapshot(loaded));
+    for (const auto& had : previous->settings.listeners) {
+        bool stays = false;
+        for (const auto& has : snapshot_->settings.listeners)
+            stays |= listener_key(has) == listener_key(had);
+        if (stays) continue;
+        const auto address = uv::SocketAddress::to_listen(had.listen.host, had.listen.port);
+        std::erase_if(bound_, [&](const auto& b) {
+            const bool gone = b.first == had.name &&
+                              (!address || had.listen.port == 0 || b.second.text() == address->text());
+            if (gone) leaving_.emplace_back(b.second, loop_.now());
+            return gone;
+        });
+        for (auto& worker : workers_)
+            worker->unlisten(had.name);
+    }
+    for (auto& [name, fds] : opened) {
+        for (std::size_t i = 0; i < fds.size(); ++i)
+            workers_[i]->listen(name, fds[i].release());
+    }
+    rejection_.reset();
+    result.generation = snapshot_->generation;
+    log_info("configuration generation {} is in use", result.generation);
+    return result;
+}
+
+}  // namespace outrider::proxy
