@@ -1,0 +1,134 @@
+#include "base/http/grpc.h"
+
+#include <algorithm>
+#include <array>
+
+#include "base/bytes.h"
+#include "base/check.h"
+
+namespace outrider::grpc {
+
+namespace {
+
+using namespace std::chrono_literals;  // NOLINT: literals only
+
+struct TimeUnit {
+    char letter;
+    Duration length;
+};
+constexpr TimeUnit kTimeUnits[] = {{'n', 1ns}, {'u', 1us}, {'m', 1ms}, {'S', 1s}, {'M', 1min}, {'H', 1h}};
+constexpr std::int64_t kTimeoutCountMax = 99'999'999;
+constexpr Duration kTimeoutMax = 10 * 365 * 24h;
+
+}  // namespace
+
+bool is_content_type(std::string_view content_type) {
+    if (!iequals(content_type.substr(0, kContentType.size()), kContentType)) return false;
+    const std::string_view rest = trim_ows(content_type.substr(kContentType.size()));
+    return rest.empty() || rest.front() == '+' || rest.front() == ';';
+}
+
+std::string_view code_text(Code code) {
+    static constexpr std::array<std::string_view, kCodes> kTexts{
+        "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14", "15", "16"};
+    return kTexts[static_cast<std::size_t>(code)];
+}
+
+Code parse_code(std::string_view text) {
+    const std::optional<std::uint64_t> number = parse_decimal(text);
+    return number && *number < kCodes ? static_cast<Code>(*number) : Code::kUnknown;
+}
+
+std::optional<Code> code_of(std::span<const http::Field> trailers) {
+    for (const http::Field& f : trailers) {
+        if (iequals(f.name, "grpc-status")) return parse_code(f.value);
+    }
+    return {};
+}
+
+std::optional<Code> code_of(const http::ResponseHead& head) {
+    if (head.framing != http::Framing::kNone) return {};
+    const http::FieldRef* const field = head.find("grpc-status");
+    if (field == nullptr) return {};
+    return parse_code(head.value(*field));
+}
+
+int status_for(Code code) {
+    static constexpr std::array<int, kCodes> kStatuses{200, 499, 500, 400, 504, 404, 409, 403, 429,
+                                                       400, 409, 400, 404, 500, 503, 500, 401};
+    return kStatuses[static_cast<std::size_t>(code)];
+}
+
+Code code_for(int status) {
+    if (status == 401) return Code::kUnauthenticated;
+    if (status == 403) return Code::kPermissionDenied;
+    if (status == 404 || status == 501) return Code::kUnimplemented;
+    if (status == 408 || status == 504) return Code::kDeadlineExceeded;
+    if (status == 409) return Code::kAborted;
+    if (status == 413 || status == 429 || status == 431) return Code::kResourceExhausted;
+    if (status == 499) return Code::kCanceled;
+    if (status == 502 || status == 503) return Code::kUnavailable;
+    return status >= 500 ? Code::kInternal : status >= 400 ? Code::kInvalidArgument : Code::kUnknown;
+}
+
+Code code_seen_for(int status) {
+    if (status == 400) return Code::kInternal;
+    if (status == 401 || status == 403 || status == 404) return code_for(status);
+    return status == 429 || (status >= 502 && status <= 504) ? Code::kUnavailable : Code::kUnknown;
+}
+
+std::string percent_encoded(std::string_view text) {
+    constexpr std::string_view kHex = "0123456789ABCDEF";
+    std::string out;
+    // HTTP/2 forbids white space at the ends of a value (RFC 9113 section 8.2.1).
+    for (const char c : trim_ows(text)) {
+        const auto byte = static_cast<unsigned char>(c);
+        if (byte >= 0x20 && byte <= 0x7E && c != '%') {
+            out += c;
+        } else {
+            out += {'%', kHex[byte >> 4], kHex[byte & 15]};
+        }
+    }
+    return out;
+}
+
+std::optional<Duration> parse_timeout(std::string_view text) {
+    if (text.size() < 2 || text.size() > 9) return {};
+    const std::optional<std::uint64_t> count = parse_decimal(text.substr(0, text.size() - 1));
+    for (const TimeUnit& unit : kTimeUnits) {
+        if (count && unit.letter == text.back())
+            return unit.length * std::min(static_cast<std::int64_t>(*count), kTimeoutMax / unit.length);
+    }
+    return {};
+}
+
+std::string timeout_text(Duration time) {
+    // Every Duration has less than 8 digits of hours.
+    const TimeUnit* unit = kTimeUnits;
+    while (time / unit->length > kTimeoutCountMax)
+        ++unit;
+    return std::to_string(std::max<std::int64_t>(1, time / unit->length)) + unit->letter;
+}
+
+void append_message(std::string& out, std::string_view message) {
+    require(message.size() <= UINT32_MAX, "a gRPC message is smaller than 4 GiB");
+    out += '\0';
+    for (const int shift : {24, 16, 8, 0})
+        out += static_cast<char>(message.size() >> shift & 0xFF);
+    out += message;
+}
+
+Message take_message(std::string_view& input, std::size_t size_max) {
+    if (input.size() < kPrefixSize) return {Message::Kind::kNeedMore};
+    if (input.front() != '\0') return {Message::Kind::kCompressed};
+    std::size_t size = 0;
+    for (const char c : input.substr(1, 4))
+        size = size << 8 | static_cast<unsigned char>(c);
+    if (size > size_max) return {Message::Kind::kTooLarge};
+    if (input.size() - kPrefixSize < size) return {Message::Kind::kNeedMore};
+    const std::string_view bytes = input.substr(kPrefixSize, size);
+    input.remove_prefix(kPrefixSize + size);
+    return {Message::Kind::kWhole, bytes};
+}
+
+}  // namespace outrider::grpc
