@@ -14,8 +14,6 @@ import socket
 import subprocess
 from email.utils import parsedate_to_datetime
 
-import pytest
-
 from harness import Process, free_port
 from sidecar import PROGRAM, run, wait_until
 
@@ -249,8 +247,6 @@ class Cluster:
     def refused(self, path, body, status, code, text):
         """A refusal in the gateway's form, with etcd's words."""
         answer = self.ask(path, body)
-        if answer[0] == 501 and "not served yet" in answer[1]["error"]:
-            pytest.skip(answer[1]["error"])
         assert answer == (status, {"error": text, "message": text, "code": code}), (path, body, answer)
 
     def watch(self, create, *more, member=None):

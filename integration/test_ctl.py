@@ -233,8 +233,6 @@ def test_members_are_listed_added_and_removed(cluster):
     assert {member["ROLE"] for member in members} == {"voter"}
     # etcd refuses until all have been connected for five seconds; ctl asks again meanwhile.
     result = ctl(cluster, "--timeout", "20s", "member", "add", f"127.0.0.1:{closed_port()}", "--learner", patience=40)
-    if "not served yet" in result.stderr:
-        pytest.skip(result.stderr)
     added = done(result)
     new = re.match(r"member (0x[0-9a-f]{16}) added\n", added).group(1)
     roles = {row["ID"]: row["ROLE"] for row in rows(added.split("\n", 1)[1])}
