@@ -159,7 +159,7 @@ void RedisClient::claimed(Ask& ask, const Claimed& claim, const ArriveReply& rep
 
 void RedisClient::in_flight(const RedisQuestionRef& question, const InFlight& found) {
     const policy::IdempotencyPolicy& policy = question->policy;
-    if (policy.in_flight == policy::InFlightPolicy::kConflict || question->left) {
+    if (policy.in_flight == policy::InFlightPolicy::kConflict || question->abandoned) {
         answer(*question, policy::Conflict{policy::ConflictWhy::kInFlight, 0});
         return;
     }
@@ -199,7 +199,7 @@ void RedisClient::answer(RedisQuestion& question, const policy::Verdict& verdict
 void RedisClient::leave(Claimant& claimant) {
     auto* const slot = static_cast<RedisQuestion*>(claimant.store_slot);
     if (slot == nullptr || parts_ == nullptr) return;
-    slot->left = true;
+    slot->abandoned = true;
     if (!slot->waiter) return;  // its answer is on its way
     const auto found = questions_.find(std::shared_ptr<RedisQuestion>(std::shared_ptr<void>(), slot));
     if (found == questions_.end()) return;

@@ -28,7 +28,7 @@ struct RedisQuestion {
     policy::Digest fingerprint;
     policy::IdempotencyPolicy policy;
     Instant arrived{};
-    bool left = false;
+    bool abandoned = false;
     bool waited = false;                     // it was parked once
     std::optional<policy::WaiterId> waiter;  // it waits
 };

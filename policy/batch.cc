@@ -55,8 +55,8 @@ BatchQueue::Left BatchQueue::leave(MemberId id) {
     }
     for (auto& [call, members] : in_flight_) {
         for (Sent& sent : members) {
-            if (sent.id != id || sent.left) continue;
-            sent.left = true;
+            if (sent.id != id || sent.abandoned) continue;
+            sent.abandoned = true;
             return Left::kDropAnswer;
         }
     }
@@ -67,7 +67,7 @@ bool BatchQueue::wants_answer(CallId call, MemberId id) const {
     const auto found = in_flight_.find(call);
     if (found == in_flight_.end()) return false;
     return std::any_of(found->second.begin(), found->second.end(),
-                       [id](const Sent& sent) { return sent.id == id && !sent.left; });
+                       [id](const Sent& sent) { return sent.id == id && !sent.abandoned; });
 }
 
 void BatchQueue::finished(CallId call) {
@@ -80,7 +80,7 @@ BatchQueue::Split BatchQueue::failed(CallId call, bool split_on_failure) {
     Split split;
     const bool may_split = split_on_failure && found->second.size() > 1;
     for (const Sent& sent : found->second) {
-        if (sent.left) continue;
+        if (sent.abandoned) continue;
         (may_split && sent.repeatable ? split.one_by_one : split.failed).push_back(sent.id);
     }
     in_flight_.erase(found);

@@ -101,7 +101,7 @@ class BatchQueue {
     struct Sent {
         MemberId id{};
         bool repeatable = false;
-        bool left = false;
+        bool abandoned = false;
     };
     bool full() const;
 

@@ -65,7 +65,7 @@ bool Channel::leave(RideId id) {
     const auto found = std::find_if(line_.begin(), line_.end(), [id](const Ride& r) { return r.id == id; });
     if (found == line_.end()) return false;
     if (found->stage != Stage::kWritten) {
-        found->left = true;
+        found->abandoned = true;
         return false;
     }
     line_.erase(found);
@@ -78,7 +78,7 @@ std::optional<RideId> Channel::front() const {
 }
 
 std::optional<RideId> Channel::front_client() const {
-    if (line_.front().left) return std::nullopt;
+    if (line_.front().abandoned) return std::nullopt;
     return line_.front().id;
 }
 
@@ -90,16 +90,16 @@ std::optional<Instant> Channel::stalls_at() const {
 Channel::Delivery Channel::response_head(ResponseHead head) {
     if (end_) return {};
     if (line_.empty() || line_.front().stage == Stage::kWritten || responding_)
-        return {.to = std::nullopt, .left = finish(ChannelEnd::kUnasked)};
+        return {.to = std::nullopt, .unanswered = finish(ChannelEnd::kUnasked)};
     responding_ = true;
-    Delivery delivery{.to = front_client(), .left = {}};
+    Delivery delivery{.to = front_client(), .unanswered = {}};
     const bool http10 = head.version_minor == 0;
     if (http10 || !head.keep_alive) {
         last_response_ = http10 ? ChannelEnd::kHttp10 : ChannelEnd::kClosed;
-        hand_back(1, true, delivery.left);
+        hand_back(1, true, delivery.unanswered);
     } else if (line_.front().stage != Stage::kSent) {
         last_response_ = ChannelEnd::kAnsweredEarly;
-        hand_back(1, true, delivery.left);  // what lies behind an unfinished body cannot have left
+        hand_back(1, true, delivery.unanswered);  // what lies behind an unfinished body cannot have left
     }
     return delivery;
 }
@@ -107,54 +107,54 @@ Channel::Delivery Channel::response_head(ResponseHead head) {
 Channel::Delivery Channel::response_end(Instant now) {
     if (end_) return {};
     require(responding_, "a response ends after it began");
-    Delivery delivery{.to = front_client(), .left = {}};
+    Delivery delivery{.to = front_client(), .unanswered = {}};
     responding_ = false;
     alone_ = false;
     ++answered_;
     if (line_.size() > 1) ++answered_pipelined_;
     line_.pop_front();
     if (last_response_) {
-        delivery.left = finish(*last_response_);
+        delivery.unanswered = finish(*last_response_);
     } else if (!line_.empty()) {
         front_since_ = now;
     }
     return delivery;
 }
 
-LeftBehind Channel::broke() {
+Unanswered Channel::broke() {
     return finish(line_.empty() ? ChannelEnd::kIdle : ChannelEnd::kBroke);
 }
 
-LeftBehind Channel::release_behind() {
-    LeftBehind left;
-    if (end_ || !responding_) return left;
+Unanswered Channel::release_behind() {
+    Unanswered unanswered;
+    if (end_ || !responding_) return unanswered;
     if (!last_response_) last_response_ = ChannelEnd::kGivenUp;
-    hand_back(1, false, left);
-    return left;
+    hand_back(1, false, unanswered);
+    return unanswered;
 }
 
-LeftBehind Channel::finish(ChannelEnd end) {
-    LeftBehind left;
-    if (end_) return left;
+Unanswered Channel::finish(ChannelEnd end) {
+    Unanswered unanswered;
+    if (end_) return unanswered;
     end_ = end;
     std::size_t first = 0;
     if (responding_) {
-        if (!line_.front().left) left.failed.push_back(line_.front().id);
+        if (!line_.front().abandoned) unanswered.failed.push_back(line_.front().id);
         ++unanswered_;
         first = 1;
     }
-    left.start_alone = line_.size() > first && end != ChannelEnd::kClosed;
-    hand_back(first, false, left);
+    unanswered.start_alone = line_.size() > first && end != ChannelEnd::kClosed;
+    hand_back(first, false, unanswered);
     line_.clear();
     responding_ = false;
-    return left;
+    return unanswered;
 }
 
-void Channel::hand_back(std::size_t first, bool unprocessed, LeftBehind& out) {
+void Channel::hand_back(std::size_t first, bool unprocessed, Unanswered& out) {
     for (std::size_t i = first; i < line_.size(); ++i) {
         ++unanswered_;
         const Ride& ride = line_[i];
-        if (ride.left) continue;
+        if (ride.abandoned) continue;
         const bool executed_perhaps = !unprocessed && ride.stage != Stage::kWritten;
         if (executed_perhaps && ride.repeated) {
             out.failed.push_back(ride.id);

@@ -65,7 +65,7 @@ struct Return {
 };
 
 // Those whom an ending channel leaves behind, in their order.
-struct LeftBehind {
+struct Unanswered {
     std::vector<Return> send_again;
     std::vector<RideId> failed;
     // The connection that takes their place starts kAlone.
@@ -100,8 +100,8 @@ class Channel {
     };
     struct Delivery {
         std::optional<RideId>
-            to;           // nothing: drop the response (its client has left), or the channel has ended
-        LeftBehind left;  // those behind a response that closes the connection
+            to;                 // nothing: drop the response (its client has left), or the channel has ended
+        Unanswered unanswered;  // those behind a response that closes the connection
     };
     // A final response to the front begins. ended(): it belongs to nobody.
     Delivery response_head(ResponseHead head);
@@ -109,12 +109,12 @@ class Channel {
     Delivery response_end(Instant now);
 
     // Bytes behind the end of the last response, or the connection is gone, or the caller gives it up.
-    LeftBehind extra_bytes() { return finish(ChannelEnd::kUnasked); }
-    LeftBehind broke();
-    LeftBehind give_up() { return finish(ChannelEnd::kGivenUp); }
+    Unanswered extra_bytes() { return finish(ChannelEnd::kUnasked); }
+    Unanswered broke();
+    Unanswered give_up() { return finish(ChannelEnd::kGivenUp); }
     // The response under way becomes the last: its client reads so slowly that those behind are not to wait for it. They
     // are handed back, it goes on. Nothing happens when no response is under way.
-    LeftBehind release_behind();
+    Unanswered release_behind();
 
     std::optional<RideId> front() const;
     std::size_t in_flight() const { return line_.size(); }
@@ -135,14 +135,14 @@ class Channel {
         RideId id{};
         Stage stage = Stage::kWritten;
         bool repeated = false;
-        bool left = false;
+        bool abandoned = false;
         Instant pushed{};
     };
     Ride* find(RideId id);
     std::optional<RideId> front_client() const;
-    LeftBehind finish(ChannelEnd end);
+    Unanswered finish(ChannelEnd end);
     // Hands back those from `first` on. `unprocessed`: the upstream has promised not to look at them.
-    void hand_back(std::size_t first, bool unprocessed, LeftBehind& out);
+    void hand_back(std::size_t first, bool unprocessed, Unanswered& out);
 
     ChannelLimits limits_;
     std::deque<Ride> line_;  // the front is answered next
@@ -178,7 +178,7 @@ class PipelineSupport {
 
     // False: take a pooled connection.
     bool may_pipeline(Instant now) const { return !unfit_ || now >= retry_at_; }
-    // What a new channel starts with; `after_break`: LeftBehind::start_alone.
+    // What a new channel starts with; `after_break`: Unanswered::start_alone.
     Channel::Start start(bool after_break) const;
 
     // kAnswersMin answers with others behind have come: call it when that is so, once a channel.

@@ -44,7 +44,7 @@ bool status_listed(const RetryLimits& limits, int status) {
 RetryDecision decide_retry(const RetryLimits& limits, const RetrySituation& situation,
                            const AttemptResult& result, RetryBudget& budget, Instant now, Random& random) {
     if (!listed(limits, result)) return refuse(RetryRefusal::kNotListed);
-    if (result.request_left && !situation.safe_to_repeat) return refuse(RetryRefusal::kNotSafe);
+    if (result.request_sent && !situation.safe_to_repeat) return refuse(RetryRefusal::kNotSafe);
     if (situation.attempts_made >= limits.attempts) return refuse(RetryRefusal::kAttemptsSpent);
     if (!situation.body_kept) return refuse(RetryRefusal::kBodyGone);
 

@@ -56,7 +56,7 @@ enum class AttemptEnd : std::uint8_t {
 struct AttemptResult {
     AttemptEnd end = AttemptEnd::kOther;
     int status = 0;            // kStatus only
-    bool request_left = true;  // a byte of the request may have reached the upstream
+    bool request_sent = true;  // a byte of the request may have reached the upstream
     std::optional<Duration> retry_after;
 };
 

@@ -67,7 +67,7 @@ void PipelinedConnection::on_turn_end() {
     if (outgoing_.capacity() > kKeptMax) std::string().swap(outgoing_);
     for (; begun_ < line_.size(); ++begun_) {
         line_sending(line_[begun_].id);
-        if (line_[begun_].handler == nullptr) line_left(line_[begun_].id);
+        if (line_[begun_].handler == nullptr) line_abandoned(line_[begun_].id);
     }
     note_sent();
 }
@@ -90,8 +90,8 @@ void PipelinedConnection::leave(Id id) {
     for (std::size_t i = 0; i < line_.size(); ++i) {
         if (line_[i].id != id) continue;
         line_[i].handler = nullptr;
-        if (i < begun_) line_left(id);  // otherwise when it is written
-        if (i == 0) resume(id);         // its answer is read and dropped
+        if (i < begun_) line_abandoned(id);  // otherwise when it is written
+        if (i == 0) resume(id);              // its answer is read and dropped
         return;
     }
 }
@@ -308,7 +308,7 @@ void PipelinedConnection::fail_front(ClientError error, const char* reason) {
     if (front.handler == nullptr) return;
     leaving_.push_back({front.id, front.handler, {error, true, true, reason, false}});
     front.handler = nullptr;
-    line_left(front.id);
+    line_abandoned(front.id);
 }
 
 void PipelinedConnection::finish(Over over) {

@@ -77,9 +77,9 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
     };
     // The line, told in the order of what happens. They may call hand_back() and fail_ride(), nothing else of this class.
     virtual void line_opened() = 0;
-    virtual void line_sending(Id id) = 0;  // its first byte was handed to the kernel
-    virtual void line_sent(Id id) = 0;     // its last byte was
-    virtual void line_left(Id id) = 0;     // its handler has gone; its request has begun to leave
+    virtual void line_sending(Id id) = 0;    // its first byte was handed to the kernel
+    virtual void line_sent(Id id) = 0;       // its last byte was
+    virtual void line_abandoned(Id id) = 0;  // its handler has gone; its request has begun to leave
     // A final response to the front begins. False: it is nobody's, and the connection ends.
     virtual bool line_answers(std::uint8_t version_minor, bool keep_alive) = 0;
     // It ended whole. `paused`: its client did not keep up. False: it was the last.

@@ -74,7 +74,7 @@ class HeldBackOpen {
 
 namespace {
 // A socket's file stays when its process ends. Other files are never taken for one.
-bool left_behind(const SocketAddress& address, bool ours) {
+bool is_stale(const SocketAddress& address, bool ours) {
     struct stat file {};
     if (::lstat(address.path().c_str(), &file) != 0 || !S_ISSOCK(file.st_mode)) return false;
     if (ours) return true;
@@ -95,7 +95,7 @@ Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port,
     const int fd = ::socket(address.storage.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd < 0) return failed("open a socket for", fd);
     if (address.is_unix()) {
-        if (left_behind(address, !ask_first)) ::unlink(address.path().c_str());
+        if (is_stale(address, !ask_first)) ::unlink(address.path().c_str());
         if (::bind(fd, address.raw(), address.size()) != 0) return failed("listen on", fd);
         if (::listen(fd, kBacklog) != 0) return failed("listen on", fd);
         return fd;

@@ -48,7 +48,7 @@ class Channel final : public http::PipelinedConnection {
     void line_opened() override;
     void line_sending(Id) override {}
     void line_sent(Id) override {}
-    void line_left(Id) override {}
+    void line_abandoned(Id) override {}
     bool line_answers(std::uint8_t version_minor, bool keep_alive) override;
     bool line_answered(bool paused) override;
     void line_stuck() override {}

@@ -130,7 +130,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     const raft::Core& core() const { return *core_; }
     const raft::Configuration& members() const { return *core_->log().configuration(); }
     // It was removed: members() may still name it, as it hears of no later configuration.
-    bool left() const { return left_; }
+    bool retired() const { return retired_; }
     const store::Limits& limits() const { return limits_; }
     const NodePeers& peers() const { return *peers_; }
     const NodeStorage& storage() const { return *storage_; }
@@ -262,8 +262,8 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     Instant no_snapshot_before_{};  // the last one could not be made
     bool leader_known_ = false;     // there has been one since the start
     bool lease_leading_ = false;
-    bool member_ = false;  // by the last configuration that was applied
-    bool left_ = false;    // it was removed, and ends
+    bool member_ = false;   // by the last configuration that was applied
+    bool retired_ = false;  // it was removed, and ends
     bool failed_ = false;
     bool closed_ = false;
     bool in_turn_end_ = false;

@@ -96,9 +96,9 @@ void Node::tell_if_removed(raft::NodeId from) {
 }
 
 void Node::leave() {
-    if (left_) return;
+    if (retired_) return;
     log_warning("this node was removed from the cluster");
-    left_ = true;
+    retired_ = true;
     // A removed node receives no further entries, so these requests would wait for ever.
     for (const std::uint64_t sequence : requests_.of_kind(Kind::kMembers)) {
         const RequestTable::Entry* entry = requests_.find(sequence);

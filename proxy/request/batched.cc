@@ -129,7 +129,7 @@ class BatchLayer::Batch final : public RefCounted, private ResponseSink, private
 
     // `queued`: its number in the group's queue; nothing: a part of a call that failed, by itself.
     void begin(std::optional<policy::CallId> queued);
-    void left(const Part& part);
+    void abandon(const Part& part);
     bool sent() const { return request_->sent; }
 
   private:
@@ -306,7 +306,7 @@ void BatchLayer::Part::withdraw() {
             layer_->changed(group);
         }
     }
-    if (const Ref<Batch> batch = std::move(batch_)) batch->left(*this);
+    if (const Ref<Batch> batch = std::move(batch_)) batch->abandon(*this);
 }
 
 void BatchLayer::Part::leave() {
@@ -423,7 +423,7 @@ void BatchLayer::Batch::compose() {
     head.content_length = request_->body.size();
 }
 
-void BatchLayer::Batch::left(const Part& part) {
+void BatchLayer::Batch::abandon(const Part& part) {
     if (!call_) return;
     note_facts(part);
     if (request_->sent) request_->repeatable = false;  // who has left may have told its store that it was cut

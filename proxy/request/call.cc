@@ -378,7 +378,7 @@ void Call::attempt_failed(Attempt& attempt, const http::ClientFailure& failure) 
         if (route().retry) {
             policy::AttemptResult result;
             result.end = end_for(failure.error);
-            result.request_left = failure.request_sent;
+            result.request_sent = failure.request_sent;
             if (const std::optional<Duration> wait = wait_to_try_again(result)) {
                 *wait == Duration(0) ? begin_attempt(false) : enter(Phase::kBackoff, *wait);
                 return;

@@ -3,21 +3,23 @@
 namespace outrider::proxy {
 
 void Mirrors::give_up_all() {
-    while (Mirror* const first = all_.front()) {
-        if (first->upstream_ != nullptr) first->give_up();
-        delete first;
-    }
+    while (Mirror* const first = all_.front())
+        first->drop();
+}
+
+void Mirrors::add(Mirror& mirror) {
+    all_.push_back(mirror);
+    ++count_;
 }
 
 Mirror::Mirror(Mirrors& mirrors, const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endpoint,
                const Options& options)
     : mirrors_(mirrors), cluster_(cluster), endpoint_(endpoint), options_(options) {
-    mirrors.all_.push_back(*this);
-    ++mirrors.count_;
+    mirrors.add(*this);
 }
 
 Mirror::~Mirror() {
-    --mirrors_.count_;
+    mirrors_.on_deleted();
 }
 
 Mirror* Mirror::start(Mirrors& mirrors, const Ref<WorkerCluster>& cluster, std::uint64_t hash,

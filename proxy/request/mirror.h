@@ -22,9 +22,10 @@ class Mirrors {
     bool full() const { return count_ >= kMax; }
     // Ends all copies that are still under way. The worker ends its exchanges first.
     void give_up_all();
+    void add(Mirror& mirror);
+    void on_deleted() { --count_; }
 
   private:
-    friend class Mirror;
     List<Mirror> all_;
     std::uint32_t count_ = 0;
 };
@@ -46,11 +47,10 @@ class Mirror final : public Linked, private http::ClientHandler, private Timer {
     void body(std::span<const std::string_view> slices);
     // The request is complete: the mirror deletes itself when the shadow has answered or failed.
     void finish();
-    // The request broke off.
+    // Gives the copy up and deletes the mirror: the request broke off, or the worker stops.
     void drop();
 
   private:
-    friend class Mirrors;
     Mirror(Mirrors& mirrors, const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endpoint,
            const Options& options);
     ~Mirror();

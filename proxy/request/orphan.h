@@ -14,16 +14,15 @@ class Worker;
 class Orphan : public Linked, private Timer {
   public:
     explicit Orphan(Worker& worker) : worker_(worker) {}
+    // The worker stops, and no store answers any more: let go of this object.
+    virtual void on_orphan_dropped() = 0;
 
   protected:
-    // The client has left. `left`: the rest of the request's time; no value when the store's own time-out is the bound.
+    // The client has gone. `left` is the rest of the request's time. It has no value when the store's own time-out is the bound.
     void orphaned(std::optional<Duration> left);
 
   private:
-    friend class Worker;
     virtual void on_orphan_expired() = 0;
-    // The worker stops, and no store answers any more: let go of this object.
-    virtual void on_orphan_dropped() = 0;
     void on_timeout(Instant now) final;
 
     Worker& worker_;

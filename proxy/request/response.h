@@ -59,20 +59,20 @@ class ResponseSource {
     // The request's time is over. The sink hears on_failed() at once, or after a store has heard of the failure.
     virtual void expire() = 0;
 
+    struct Leave {
+        void operator()(ResponseSource* source) const { source->leave(); }
+    };
+
   protected:
     virtual ~ResponseSource() = default;
 
   private:
-    friend struct Leave;
     // The sink lets go, after the end or before it. Called once. The source deletes itself: now, or later if a store or another
     // sink still needs it.
     virtual void leave() = 0;
 };
-struct Leave {
-    void operator()(ResponseSource* source) const { source->leave(); }
-};
 // The sink owns its source.
-using Pending = std::unique_ptr<ResponseSource, Leave>;
+using Pending = std::unique_ptr<ResponseSource, ResponseSource::Leave>;
 
 // A layer is one thing that a route does with its requests. There is one object for each route, worker and configuration.
 class Layer : public RefCounted {

@@ -34,13 +34,13 @@ bool PipelinedChannel::newly_stalled(Instant now) {
 bool PipelinedChannel::line_answers(std::uint8_t version_minor, bool keep_alive) {
     const policy::Channel::Delivery delivery =
         line_.response_head({.version_minor = version_minor, .keep_alive = keep_alive});
-    take(delivery.left);
+    take(delivery.unanswered);
     return !line_.ended();
 }
 
 bool PipelinedChannel::line_answered(bool paused) {
     const policy::Channel::Delivery delivery = line_.response_end(loop().now());
-    take(delivery.left);
+    take(delivery.unanswered);
     owner_.on_channel_answered(*this, !paused);
     return !line_.ended() && !(retired_ && line_.in_flight() == 0);
 }
@@ -59,11 +59,11 @@ void PipelinedChannel::line_over(Over over) {
     }
 }
 
-void PipelinedChannel::take(const policy::LeftBehind& left) {
-    start_alone_ |= left.start_alone;
-    for (const policy::Return& r : left.send_again)
+void PipelinedChannel::take(const policy::Unanswered& unanswered) {
+    start_alone_ |= unanswered.start_alone;
+    for (const policy::Return& r : unanswered.send_again)
         hand_back(static_cast<Id>(r.id));
-    for (const policy::RideId id : left.failed)
+    for (const policy::RideId id : unanswered.failed)
         fail_ride(static_cast<Id>(id));
 }
 

@@ -55,14 +55,14 @@ class PipelinedChannel : public http::PipelinedConnection {
     void line_opened() override { owner_.on_channel_open(*this); }
     void line_sending(Id id) override { line_.sending(policy::RideId{id}); }
     void line_sent(Id id) override { line_.sent(policy::RideId{id}); }
-    void line_left(Id id) override { line_.leave(policy::RideId{id}); }
+    void line_abandoned(Id id) override { line_.leave(policy::RideId{id}); }
     bool line_answers(std::uint8_t version_minor, bool keep_alive) override;
     bool line_answered(bool paused) override;
     void line_stuck() override { take(line_.release_behind()); }
     void line_over(Over over) override;
     void line_gone() override { owner_.on_channel_gone(*this, start_alone_); }
     void on_closed() override { owner_.on_channel_closed(*this); }
-    void take(const policy::LeftBehind& left);
+    void take(const policy::Unanswered& unanswered);
 
     PipelinedChannelOwner& owner_;
     policy::Channel line_;

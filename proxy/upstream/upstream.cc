@@ -212,8 +212,8 @@ bool WorkerCluster::wait(Waiter& waiter, Admission why) {
     const std::uint32_t max = settings_.limits.max_pending;
     if (max != 0 && sum(pending_) >= max) return false;
     waiters_.push_back(waiter);
-    waiter.for_connection_ = why == Admission::kConnectionsBusy;
-    if (waiter.for_connection_) ++waiting_for_connection_;
+    waiter.for_connection = why == Admission::kConnectionsBusy;
+    if (waiter.for_connection) ++waiting_for_connection_;
     ++waiting_count_;
     cells_.pending->add(1);
     if (why == Admission::kNoEndpoint && no_endpoint()) recovery_.begin(loop_.now());
@@ -224,7 +224,7 @@ void WorkerCluster::stop_waiting(Waiter& waiter) {
     if (!waiter.in_list()) return;
     waiter.leave_list();
     --waiting_count_;
-    if (waiter.for_connection_) --waiting_for_connection_;
+    if (waiter.for_connection) --waiting_for_connection_;
     cells_.pending->add(-1);
     if (waiting_count_ == 0) recovery_.end();
 }
@@ -316,10 +316,14 @@ void WorkerCluster::answered(Duration latency) {
 }
 
 void PooledConnection::cancel() {
-    if (cluster->settings_.limits.max_connections == 0 || cluster->retired_) {
-        abandon();
-    } else if (leave()) {
-        cluster->given_up_.insert(this);
+    cluster->cancel(*this);
+}
+
+void WorkerCluster::cancel(PooledConnection& connection) {
+    if (settings_.limits.max_connections == 0 || retired_) {
+        connection.abandon();
+    } else if (connection.leave()) {
+        given_up_.insert(&connection);
     }
 }
 

@@ -97,9 +97,8 @@ class Waiter : public Linked {
 
     virtual void on_may_start() = 0;
 
-  private:
-    friend class WorkerCluster;
-    bool for_connection_ = false;  // an endpoint there was
+    // The waiter had found an endpoint, but no free connection. WorkerCluster::wait() sets this.
+    bool for_connection = false;
 };
 
 enum class Admission : std::uint8_t {
@@ -173,6 +172,8 @@ class WorkerCluster final : public RefCounted,
     // release_waiting() from the loop, soon.
     void release_soon() { loop_.schedule(*this, Duration(0)); }
 
+    // See PooledConnection::cancel().
+    void cancel(PooledConnection& connection);
     // Closes what is idle; the rest closes when its exchange ends.
     void close_idle();
     void retire() {
@@ -187,7 +188,6 @@ class WorkerCluster final : public RefCounted,
     const policy::EndpointLoad& load(const Endpoint& e) const { return loads_[e.index]; }
 
   private:
-    friend class PooledConnection;
     PooledConnection& connection(const Ref<Endpoint>& endpoint, const StreamOptions& options);
     // Where a request rides, counted there already. Null: it takes connection().
     UpstreamChannel* channel_for(const Ref<Endpoint>& endpoint, policy::ChannelDepth::Class cls);

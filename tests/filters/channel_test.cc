@@ -82,9 +82,9 @@ TEST(Channel, ASlowClientKeepsTheConnectionAndThoseBehindAreHandedBack) {
     EXPECT_THAT(channel.release_behind().send_again, IsEmpty()) << "nobody is being answered";
     channel.response_head({});
     channel.push(RideId{3}, false, t0);
-    const LeftBehind left = channel.release_behind();
-    EXPECT_THAT(left.send_again, ElementsAre(again(2), again(3, false)));
-    EXPECT_THAT(left.failed, IsEmpty());
+    const Unanswered unanswered = channel.release_behind();
+    EXPECT_THAT(unanswered.send_again, ElementsAre(again(2), again(3, false)));
+    EXPECT_THAT(unanswered.failed, IsEmpty());
     EXPECT_EQ(channel.refusal(true, t0), Refusal::kEnded);
     EXPECT_THAT(channel.release_behind().send_again, IsEmpty());
     EXPECT_EQ(channel.response_end(t0).to, RideId{1});
@@ -99,10 +99,10 @@ TEST(Channel, ABreakHandsBackTheUnansweredAndFailsWhatHadBegun) {
     channel.push(RideId{4}, false, t0);  // of which no byte has left
     answer(channel);
     channel.response_head({});
-    const LeftBehind left = channel.broke();
-    EXPECT_THAT(left.failed, ElementsAre(RideId{2}));
-    EXPECT_THAT(left.send_again, ElementsAre(again(3), again(4, false)));
-    EXPECT_TRUE(left.start_alone);
+    const Unanswered unanswered = channel.broke();
+    EXPECT_THAT(unanswered.failed, ElementsAre(RideId{2}));
+    EXPECT_THAT(unanswered.send_again, ElementsAre(again(3), again(4, false)));
+    EXPECT_TRUE(unanswered.start_alone);
     EXPECT_EQ(channel.ended(), ChannelEnd::kBroke);
     EXPECT_EQ(channel.refusal(true, t0), Refusal::kEnded);
     EXPECT_EQ(channel.unanswered(), 3u);
@@ -115,18 +115,18 @@ TEST(Channel, ARepetitionIsNotRepeated) {
     send(channel, 1, t0, true);
     channel.push(RideId{2}, true, t0);
     send(channel, 3);
-    const LeftBehind left = channel.broke();
-    EXPECT_THAT(left.failed, ElementsAre(RideId{1}));
-    EXPECT_THAT(left.send_again, ElementsAre(again(2, true), again(3))) << "2 never left this time";
+    const Unanswered unanswered = channel.broke();
+    EXPECT_THAT(unanswered.failed, ElementsAre(RideId{1}));
+    EXPECT_THAT(unanswered.send_again, ElementsAre(again(2, true), again(3))) << "2 never left this time";
 }
 
 TEST(Channel, AnIdleConnectionMayCloseWithoutNotice) {
     Channel channel(kLimits, Channel::Start::kTogether);
     send(channel, 1);
     answer(channel);
-    const LeftBehind left = channel.broke();
-    EXPECT_THAT(left.send_again, IsEmpty());
-    EXPECT_FALSE(left.start_alone);
+    const Unanswered unanswered = channel.broke();
+    EXPECT_THAT(unanswered.send_again, IsEmpty());
+    EXPECT_FALSE(unanswered.start_alone);
     EXPECT_EQ(channel.ended(), ChannelEnd::kIdle);
 }
 
@@ -139,7 +139,7 @@ TEST(Channel, AResponseThatNobodyAskedForEndsTheChannelAndIsNobodys) {
     early.push(RideId{1}, false, t0);
     const Channel::Delivery delivery = early.response_head({});
     EXPECT_EQ(delivery.to, std::nullopt) << "no byte of the request had left";
-    EXPECT_THAT(delivery.left.send_again, ElementsAre(again(1, false)));
+    EXPECT_THAT(delivery.unanswered.send_again, ElementsAre(again(1, false)));
     EXPECT_EQ(early.ended(), ChannelEnd::kUnasked);
 
     Channel more(kLimits, Channel::Start::kTogether);
@@ -158,7 +158,7 @@ TEST(Channel, AnAnswerBeforeTheRequestHasLeftWholeIsDeliveredAndIsTheLast) {
     channel.sending(RideId{1});
     const Channel::Delivery head = channel.response_head({});
     EXPECT_EQ(head.to, RideId{1});
-    EXPECT_THAT(head.left.send_again, ElementsAre(again(2, false)));
+    EXPECT_THAT(head.unanswered.send_again, ElementsAre(again(2, false)));
     channel.sent(RideId{1});  // too late to matter
     EXPECT_EQ(channel.refusal(true, t0), Refusal::kEnded);
     EXPECT_EQ(channel.response_end(t0).to, RideId{1});
@@ -172,8 +172,9 @@ TEST(Channel, AResponseThatClosesHandsBackThoseBehindAtItsHead) {
     send(channel, 2, t0, true);
     const Channel::Delivery head = channel.response_head({.version_minor = 1, .keep_alive = false});
     EXPECT_EQ(head.to, RideId{1});
-    EXPECT_THAT(head.left.send_again, ElementsAre(again(2, true))) << "the upstream does not process it";
-    EXPECT_FALSE(head.left.start_alone);
+    EXPECT_THAT(head.unanswered.send_again, ElementsAre(again(2, true)))
+        << "the upstream does not process it";
+    EXPECT_FALSE(head.unanswered.start_alone);
     EXPECT_EQ(channel.refusal(true, t0), Refusal::kEnded);
     EXPECT_FALSE(channel.ended()) << "its body is still to come";
     EXPECT_EQ(channel.response_end(t0).to, RideId{1});
@@ -185,9 +186,9 @@ TEST(Channel, AResponseThatClosesAndIsCutFails) {
     send(channel, 1);
     send(channel, 2);
     channel.response_head({.version_minor = 0, .keep_alive = false});
-    const LeftBehind left = channel.broke();
-    EXPECT_THAT(left.failed, ElementsAre(RideId{1}));
-    EXPECT_THAT(left.send_again, IsEmpty()) << "2 was handed back before";
+    const Unanswered unanswered = channel.broke();
+    EXPECT_THAT(unanswered.failed, ElementsAre(RideId{1}));
+    EXPECT_THAT(unanswered.send_again, IsEmpty()) << "2 was handed back before";
 }
 
 TEST(Channel, AnAnswerInHttp10IsTheLast) {
@@ -211,9 +212,9 @@ TEST(Channel, TheAnswerOfAClientThatHasLeftIsDropped) {
     EXPECT_EQ(channel.response_end(t0).to, std::nullopt);
     EXPECT_EQ(channel.response_head({}).to, RideId{2});
     channel.leave(RideId{2});
-    const LeftBehind left = channel.broke();
-    EXPECT_THAT(left.failed, IsEmpty());
-    EXPECT_THAT(left.send_again, IsEmpty());
+    const Unanswered unanswered = channel.broke();
+    EXPECT_THAT(unanswered.failed, IsEmpty());
+    EXPECT_THAT(unanswered.send_again, IsEmpty());
 }
 
 TEST(Channel, AStallMovesNewRequestsAwayUntilTheFrontIsAnswered) {
@@ -229,8 +230,8 @@ TEST(Channel, AStallMovesNewRequestsAwayUntilTheFrontIsAnswered) {
     channel.response_end(t0 + 1100ms);
     EXPECT_EQ(channel.stalls_at(), t0 + 2100ms) << "2 is due only from now on";
     EXPECT_EQ(channel.refusal(true, t0 + 2s), Refusal::kNone);
-    const LeftBehind left = channel.give_up();
-    EXPECT_THAT(left.send_again, ElementsAre(again(2)));
+    const Unanswered unanswered = channel.give_up();
+    EXPECT_THAT(unanswered.send_again, ElementsAre(again(2)));
 }
 
 // An upstream that answers `k` of what it is sent on a connection and then resets it, for every k: nothing is delivered
@@ -281,16 +282,16 @@ struct Cluster {
             ++answered;
         }
     }
-    void take(const LeftBehind& left) {
-        for (const RideId id : left.failed) {
+    void take(const Unanswered& unanswered) {
+        for (const RideId id : unanswered.failed) {
             EXPECT_TRUE(failed.insert(static_cast<std::uint64_t>(id)).second);
         }
-        for (const Return& ride : left.send_again) {
+        for (const Return& ride : unanswered.send_again) {
             if (ride.repeated) {
                 EXPECT_TRUE(repeated.insert(static_cast<std::uint64_t>(ride.id)).second) << "once only";
             }
         }
-        waiting.insert(waiting.begin(), left.send_again.begin(), left.send_again.end());
+        waiting.insert(waiting.begin(), unanswered.send_again.begin(), unanswered.send_again.end());
     }
 };
 

@@ -24,7 +24,7 @@ struct RetryCase : testing::Test {
                        .backoff_base = 25ms,
                        .backoff_max = 250ms};
     RetrySituation situation{.attempts_made = 1, .safe_to_repeat = true, .body_kept = true, .time_left = {}};
-    AttemptResult result{.end = End::kReset, .status = 0, .request_left = true, .retry_after = {}};
+    AttemptResult result{.end = End::kReset, .status = 0, .request_sent = true, .retry_after = {}};
     RetryBudget budget{1, 1000};
     Random random{1};
 
@@ -51,7 +51,7 @@ TEST_F(RetryCase, OnlyListedOutcomesAreRepeated) {
     };
     const RetryLimits usual = limits;
     for (const auto& row : rows) {
-        result = {.end = row.end, .status = row.status, .request_left = true, .retry_after = {}};
+        result = {.end = row.end, .status = row.status, .request_sent = true, .retry_after = {}};
         const std::pair<const RetryLimits*, bool> asked[] = {
             {&all, row.by_all}, {&none, row.by_none}, {&usual, row.by_default}};
         for (const auto& [by, again] : asked) {
@@ -78,7 +78,7 @@ TEST_F(RetryCase, AnUnsafeRequestIsRepeatedOnlyWhenNothingOfItLeft) {
     };
     for (const auto& row : rows) {
         situation.safe_to_repeat = row.safe;
-        result = {.end = row.end, .status = 0, .request_left = row.left, .retry_after = {}};
+        result = {.end = row.end, .status = 0, .request_sent = row.left, .retry_after = {}};
         const RetryDecision decision = decide();
         EXPECT_EQ(decision.again, row.again) << int(row.end) << row.left << row.safe;
         if (!row.again) {
@@ -108,7 +108,7 @@ TEST_F(RetryCase, AttemptsCountTheFirstOne) {
 TEST_F(RetryCase, ABodyThatIsGoneIsNotRepeatedEvenWhenNothingLeft) {
     situation.body_kept = false;
     for (const bool left : {true, false}) {
-        result.request_left = left;
+        result.request_sent = left;
         EXPECT_FALSE(decide().again);
         EXPECT_EQ(decide().why, Why::kBodyGone);
     }

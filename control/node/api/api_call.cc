@@ -30,11 +30,11 @@ ApiCall::~ApiCall() {
     withdraw();
     drop_watches();
     server_.remove_stream(*this);
-    server_.hold(reserved_bytes_, 0);
+    server_.reserve(reserved_bytes_, 0);
 }
 
-bool ApiCall::hold(std::size_t bytes) {
-    const bool taken = server_.hold(reserved_bytes_, bytes);
+bool ApiCall::reserve(std::size_t bytes) {
+    const bool taken = server_.reserve(reserved_bytes_, bytes);
     reserved_bytes_ = bytes;
     if (!taken && stream_)
         fail_stream(api::kTooManyRequests);
@@ -78,7 +78,7 @@ void ApiCall::on_request_body(std::span<const std::string_view> slices) {
     } else if (stream_) {
         for (const std::string_view slice : slices)
             messages_.add(slice);
-        if (hold(messages_.pending())) next_message();
+        if (reserve(messages_.pending())) next_message();
     } else if (!client_.response_started()) {
         take_body(slices);
     }
@@ -92,7 +92,7 @@ void ApiCall::take_body(std::span<const std::string_view> slices) {
         }
         body_.append(slice);
     }
-    hold(body_.size());
+    reserve(body_.size());
 }
 
 void ApiCall::on_request_end(std::span<const http::Field>) {

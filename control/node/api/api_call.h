@@ -62,7 +62,7 @@ class ApiCall final : public http::RequestHandler, public Request {
     std::string health() const;
 
     // Says that the request now holds so many bytes. False: the request was refused for it.
-    bool hold(std::size_t bytes);
+    bool reserve(std::size_t bytes);
 
     // Unary calls; `request_` is what was asked.
     void take_body(std::span<const std::string_view> slices);

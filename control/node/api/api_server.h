@@ -34,7 +34,7 @@ class ApiCall;
 // the memory of the node.
 inline constexpr std::uint64_t kReservedBytesMax = std::uint64_t{256} << 20;
 // A request below this size is never refused for the bytes of others: keepalives and most writes.
-inline constexpr std::uint64_t kHeldBytesFree = std::uint64_t{64} << 10;
+inline constexpr std::uint64_t kReservedBytesFree = std::uint64_t{64} << 10;
 
 class ApiServer final : private WatchSink {
   public:
@@ -70,9 +70,9 @@ class ApiServer final : private WatchSink {
     // The text of a batch; the last one made is kept, since many watch the same.
     const std::string& batch_text(std::int64_t watch_id, const store::WatchBatch& batch);
     // A call holds so many bytes of its request now, and held `before`. False: all together hold too many, and this one many.
-    bool hold(std::uint64_t before, std::uint64_t now) {
+    bool reserve(std::uint64_t before, std::uint64_t now) {
         reserved_bytes_ += now - before;
-        return reserved_bytes_ <= kReservedBytesMax || now <= kHeldBytesFree;
+        return reserved_bytes_ <= kReservedBytesMax || now <= kReservedBytesFree;
     }
     std::size_t connections() const;
     std::vector<api::Member> members() const;

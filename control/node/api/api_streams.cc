@@ -37,8 +37,8 @@ void ApiCall::next_message() {
     if (!*alive) return;
     taking_ = false;
     if (!stream_ || client_.response_finished()) return;
-    server_.hold(std::exchange(reserved_bytes_, messages_.pending()),
-                 messages_.pending());  // it only shrinks here
+    server_.reserve(std::exchange(reserved_bytes_, messages_.pending()),
+                    messages_.pending());  // it only shrinks here
     const bool busy = waiting() || client_.blocked();
     if (!input_ended_) busy ? client_.pause_request() : client_.resume_request();
     // A watch goes on when its client has said all it has to say.

@@ -69,7 +69,7 @@ void ApiCall::read_websocket(std::span<const std::string_view> slices) {
         else if (message.kind != api::WebSocketKind::kPong)
             messages_.add(message.payload);
     }
-    if (hold(messages_.pending() + socket_->pending())) next_message();
+    if (reserve(messages_.pending() + socket_->pending())) next_message();
 }
 
 void ApiCall::write_frame(api::WebSocketKind kind, std::string_view payload) {
