@@ -25,6 +25,7 @@ Settings read_settings(const Value& document, ReadContext context, const std::st
     read_clusters(root, settings.clusters);
     read_stores(root, settings.stores);
     read_quorum(root, settings.control);
+    read_gossip(root, settings.gossip);
     read_leadership(root, settings.leadership);
     root.finish();
     if (settings.node.name.empty()) settings.node.name = usable_host_name(host_name);

@@ -19,15 +19,6 @@ constexpr Duration kHoldMax = 5min;
 constexpr std::uint32_t kChannelConnectionsMax = 64;
 constexpr std::uint32_t kChannelDepthMax = 1024;
 
-// There is no choice yet, so settings have no field for it.
-Result<std::string> parse_prober(std::string_view text) {
-    if (text == "all") return std::string(text);
-    if (text == "emergent-leader") {
-        return Error{"'emergent-leader' comes with gossip, which this version does not have; use \"all\""};
-    }
-    return Error{in_quotes(text) + " is not one of: all" + did_you_mean(text, {"all"})};
-}
-
 void read_detector(TableReader& health, HealthSettings& out) {
     const bool known = health.choice<HealthDetectorKind>("detector", kHealthDetectors, out.detector) ||
                        !health.has("detector");
@@ -65,8 +56,7 @@ void read_health(TableReader& cluster, std::optional<HealthSettings>& out) {
                            outrider::to_string(health.interval));
     }
     read_detector(*table, health);
-    std::string prober;
-    table->parsed("prober", prober, parse_prober);
+    table->choice<Prober>("prober", kProbers, health.prober);
     table->finish();
     out = std::move(health);
 }

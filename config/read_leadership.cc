@@ -1,4 +1,4 @@
-// [control] and [leadership.NAME]
+// [control], [gossip] and [leadership.NAME]
 #include <algorithm>
 #include <string>
 
@@ -13,6 +13,8 @@ constexpr std::size_t kMembersMax = 5;
 constexpr std::size_t kQuorumEndpointsMax = 64;
 constexpr std::size_t kQuorumPrefixMax = 200;
 constexpr std::uint32_t kPartitionsMax = 1024;
+constexpr std::size_t kJoinMax = 64;
+constexpr std::size_t kGossipKeysMax = 4;
 constexpr std::size_t kSecretMin = 32;
 constexpr std::size_t kSecretMax = 256;
 
@@ -80,6 +82,17 @@ void read_quorum(TableReader& root, std::optional<QuorumSettings>& out) {
     if (table->require_key("endpoints", "endpoints = [\"core-0:2379\", \"core-1:2379\", \"core-2:2379\"]"))
         table->list("endpoints", out->endpoints, parse_host_port, {1, kQuorumEndpointsMax});
     table->parsed("prefix", out->prefix, parse_quorum_prefix);
+    table->finish();
+}
+
+void read_gossip(TableReader& root, std::optional<GossipSettings>& out) {
+    auto table = root.table("gossip");
+    if (!table) return;
+    out.emplace();
+    table->parsed("listen", out->listen, parse_listen);
+    table->list("join", out->join, parse_host_port, {0, kJoinMax});
+    if (table->require_key("keys", "keys = [\"${OUTRIDER_KEY}\"]"))
+        table->list("keys", out->keys, parse_secret, {1, kGossipKeysMax});
     table->finish();
 }
 

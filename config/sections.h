@@ -37,6 +37,8 @@ inline constexpr Choice<ChannelMode> kChannelModes[] = {{"pooled", ChannelMode::
                                                         {"pipelined", ChannelMode::kPipelined}};
 inline constexpr Choice<HealthDetectorKind> kHealthDetectors[] = {{"count", HealthDetectorKind::kCount},
                                                                   {"phi", HealthDetectorKind::kPhi}};
+inline constexpr Choice<Prober> kProbers[] = {{"all", Prober::kAll},
+                                              {"emergent-leader", Prober::kEmergentLeader}};
 inline constexpr Choice<AccessFormat> kAccessFormats[] = {{"text", AccessFormat::kText},
                                                           {"json", AccessFormat::kJson}};
 inline constexpr Choice<KeySyntax> kKeySyntaxes[] = {{"strict", KeySyntax::kStrict},
@@ -65,6 +67,7 @@ void read_admin(TableReader& root, AdminSettings& out);
 void read_log(TableReader& root, LogSettings& out);
 void read_drain(TableReader& root, DrainSettings& out);
 void read_trace(TableReader& root, std::optional<TraceSettings>& out);
+void read_gossip(TableReader& root, std::optional<GossipSettings>& out);
 void read_listeners(TableReader& root, std::vector<ListenerSettings>& out);
 void read_routes(TableReader& root, std::vector<RouteSettings>& out);
 void read_clusters(TableReader& root, std::vector<ClusterSettings>& out);

@@ -319,16 +319,17 @@ struct RouteSettings {
 
 enum class Balance : std::uint8_t { kRoundRobin, kLeastRequest, kRingHash, kMaglev };
 
-enum class DiscoverKind : std::uint8_t { kDns, kDnsSrv };
+enum class DiscoverKind : std::uint8_t { kDns, kDnsSrv, kRegistry, kGossip };
 struct Discover {
     DiscoverKind kind = DiscoverKind::kDns;
-    std::string name;        // host name, or the SRV owner name (_http._tcp.example)
+    std::string name;        // host name, SRV owner name (_http._tcp.example) or service
     std::uint16_t port = 0;  // dns only
     friend bool operator==(const Discover&, const Discover&) = default;
 };
 
 enum class HealthKind : std::uint8_t { kHttp, kTcp };
 enum class HealthDetectorKind : std::uint8_t { kCount, kPhi };
+enum class Prober : std::uint8_t { kAll, kEmergentLeader };
 
 // Active checks, made by the main thread for the whole process.
 struct HealthSettings {
@@ -341,6 +342,7 @@ struct HealthSettings {
     std::uint32_t healthy_after = 2;    // successes in a row; 1 to 100
     HealthDetectorKind detector = HealthDetectorKind::kCount;
     double phi_threshold = 8;  // 1 to 16; phi only
+    Prober prober = Prober::kAll;
     friend bool operator==(const HealthSettings&, const HealthSettings&) = default;
 };
 
@@ -378,7 +380,8 @@ struct ClusterSettings {
     std::string name;
     std::vector<HostPort>
         endpoints;  // literal addresses, or names resolved by DNS (every address is an endpoint)
-    std::optional<Discover> discover;  // "dns:name:port" | "dns-srv:name"
+    std::optional<Discover>
+        discover;  // "dns:name:port" | "dns-srv:name" | "registry:service" | "gossip:service"
     Balance balance = Balance::kLeastRequest;
     std::optional<HashKey> hash_key;  // required for ring-hash and maglev
     Duration connect_timeout = 2s;    // above 1 s, after which Linux repeats a SYN that was dropped
@@ -434,6 +437,14 @@ struct QuorumSettings {
     friend bool operator==(const QuorumSettings&, const QuorumSettings&) = default;
 };
 
+// [gossip]: sidecars that know each other without a quorum.
+struct GossipSettings {
+    HostPort listen{"0.0.0.0", 7946};  // UDP and TCP
+    std::vector<HostPort> join;        // up to 64
+    std::vector<std::string> keys;     // 1 to 4; the first one encrypts; never printed
+    friend bool operator==(const GossipSettings&, const GossipSettings&) = default;
+};
+
 // How a group agrees on its leader.
 enum class LeadershipBackend : std::uint8_t {
     kMembers,  // its three or five members vote
@@ -475,6 +486,7 @@ struct Settings {
     std::vector<ClusterSettings> clusters;
     std::vector<StoreSettings> stores;  // by name
     std::optional<QuorumSettings> control;
+    std::optional<GossipSettings> gossip;
     std::vector<LeadershipSettings> leadership;  // by name
     friend bool operator==(const Settings&, const Settings&) = default;
 };

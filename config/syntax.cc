@@ -210,6 +210,10 @@ std::string to_string(const HashKey& key) {
     return "source";
 }
 
+bool is_loopback(std::string_view host) {
+    return host == "localhost" || host == "::1" || host.starts_with("127.");
+}
+
 Result<Discover> parse_discover(std::string_view text) {
     const std::size_t colon = text.find(':');
     const std::string_view kind = text.substr(0, colon);
@@ -228,11 +232,19 @@ Result<Discover> parse_discover(std::string_view text) {
         if (name && !is_ip_literal(*name)) return Discover{DiscoverKind::kDnsSrv, *name, 0};
         return Error{in_quotes(rest) + " is not the DNS name of SRV records (_http._tcp.example)"};
     }
-    return Error{in_quotes(text) + " is not a discovery (dns:NAME:PORT or dns-srv:NAME)"};
+    if (kind == "registry" || kind == "gossip") {
+        Result<std::string> service = parse_name(rest);
+        if (!service) return Error{service.error()};
+        return Discover{kind == "gossip" ? DiscoverKind::kGossip : DiscoverKind::kRegistry, *service, 0};
+    }
+    return Error{in_quotes(text) +
+                 " is not a discovery (dns:NAME:PORT, dns-srv:NAME, registry:SERVICE or gossip:SERVICE)"};
 }
 
 std::string to_string(const Discover& discover) {
     if (discover.kind == DiscoverKind::kDnsSrv) return "dns-srv:" + discover.name;
+    if (discover.kind == DiscoverKind::kRegistry) return "registry:" + discover.name;
+    if (discover.kind == DiscoverKind::kGossip) return "gossip:" + discover.name;
     return "dns:" + discover.name + ":" + std::to_string(discover.port);
 }
 

@@ -32,6 +32,7 @@ Result<std::string> parse_method(std::string_view text);
 // A host without port: IPv4, [IPv6] or IPv6 (kept without brackets), DNS name.
 Result<std::string> parse_host(std::string_view text);
 bool is_ip_literal(std::string_view host);  // without brackets
+bool is_loopback(std::string_view host);
 // "host:port", port 1 to 65535.
 Result<HostPort> parse_host_port(std::string_view text);
 // The same, and without a port this one.

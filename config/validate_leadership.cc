@@ -20,8 +20,7 @@ const T* find_named(const std::vector<T>& all, const std::string& name) {
 }
 
 bool is_local(const HostPort& endpoint) {
-    return endpoint.host == "localhost" || endpoint.host == "::1" || endpoint.host.starts_with("127.") ||
-           is_unix_socket(endpoint.host);
+    return is_loopback(endpoint.host) || is_unix_socket(endpoint.host);
 }
 
 void check_group(const Settings& settings, const LeadershipSettings& group, Diagnostics& diagnostics) {

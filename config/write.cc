@@ -376,6 +376,7 @@ void write_health(const HealthSettings& s, Writer& w) {
     w.line("healthy_after", literal(s.healthy_after));
     w.line("detector", word(kHealthDetectors, s.detector));
     if (!counts) w.line("phi_threshold", literal(s.phi_threshold));
+    w.line("prober", word(kProbers, s.prober));
 }
 
 void write_cluster_policies(const ClusterSettings& s, Writer& w) {
@@ -437,6 +438,16 @@ void write_quorum(const QuorumSettings& s, Writer& w) {
     w.line("prefix", literal(s.prefix));
 }
 
+void write_gossip(const GossipSettings& s, Writer& w) {
+    w.section("[gossip]");
+    w.line("listen", literal(s.listen));
+    w.line("join", literal_list(s.join));
+    std::string keys;
+    for (const std::string& key : s.keys)
+        keys += (keys.empty() ? "" : ", ") + w.secret(key);
+    w.line("keys", "[" + keys + "]");
+}
+
 void write_leadership(const LeadershipSettings& s, Writer& w) {
     w.section("[leadership." + key_text(s.name) + "]");
     w.line("secret", w.secret(s.secret));
@@ -471,6 +482,7 @@ std::string to_toml(const Settings& settings, Secrets secrets) {
     for (const StoreSettings& store : settings.stores)
         write_store(store, writer);
     if (settings.control) write_quorum(*settings.control, writer);
+    if (settings.gossip) write_gossip(*settings.gossip, writer);
     for (const LeadershipSettings& group : settings.leadership)
         write_leadership(group, writer);
     return writer.take();

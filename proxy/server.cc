@@ -85,18 +85,19 @@ std::vector<std::string> Server::start() {
         [this](const std::string& cluster) {
             for (auto& worker : workers_)
                 worker->health_changed(cluster);
+            discovery_->health_changed(cluster);
             check_leaders_health();
         },
         [this](const std::string& cluster, const std::string& applied) {
             leader_poll_.on_applied(cluster, applied);
         });
-    discovery_ =
-        std::make_unique<Discovery>(loop_, [this](const std::string& cluster, const EndpointSet& set) {
-            leader_poll_.on_endpoints(cluster, set);
-            const EndpointSet checked = health_->attach(cluster, set);
-            for (auto& worker : workers_)
-                worker->publish_endpoints(cluster, checked);
-        });
+    discovery_ = std::make_unique<Discovery>(loop_, *health_,
+                                             [this](const std::string& cluster, const EndpointSet& set) {
+                                                 leader_poll_.on_endpoints(cluster, set);
+                                                 const EndpointSet checked = health_->attach(cluster, set);
+                                                 for (auto& worker : workers_)
+                                                     worker->publish_endpoints(cluster, checked);
+                                             });
     stores_ = std::make_unique<Stores>(loop_, *metrics_);
     if (auto ok = stores_->open(settings.stores); !ok) return {ok.error()};
     if (auto ok = open_leadership(settings); !ok) return {ok.error()};

@@ -6,6 +6,7 @@
 
 #include "base/log.h"
 #include "base/uv/acceptor.h"
+#include "config/syntax.h"
 #include "policy/dns_refresh.h"
 
 namespace outrider::proxy {
@@ -42,6 +43,21 @@ JoinedEndpoints join_endpoints(const std::vector<EndpointAddress>& literals,
     return out;
 }
 
+std::string advertised_address(const config::Settings& settings,
+                               const std::vector<std::pair<std::string, uv::SocketAddress>>& bound) {
+    std::string on_loopback;
+    for (const config::ListenerSettings& listener : settings.listeners) {
+        // During a reload a moved listener is bound twice, and the newer address is the later one.
+        const auto open = std::find_if(bound.rbegin(), bound.rend(),
+                                       [&](const auto& b) { return b.first == listener.name; });
+        if (open == bound.rend() || config::is_unix_socket(listener.listen.host)) continue;
+        std::string address = endpoint_id(settings.node.address, open->second.port());
+        if (!config::is_loopback(listener.listen.host)) return address;
+        if (on_loopback.empty()) on_loopback = std::move(address);
+    }
+    return config::is_loopback(settings.node.address) ? on_loopback : std::string();
+}
+
 class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluster> {
   public:
     Cluster(Discovery& owner, config::ClusterSettings settings)
@@ -61,10 +77,12 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
                 sources_.push_back({endpoint.host, endpoint.port, false});
             }
         }
-        if (settings_.discover) {
+        if (settings_.discover && (settings_.discover->kind == config::DiscoverKind::kDns ||
+                                   settings_.discover->kind == config::DiscoverKind::kDnsSrv)) {
             sources_.push_back({settings_.discover->name, settings_.discover->port,
                                 settings_.discover->kind == config::DiscoverKind::kDnsSrv});
         }
+        take_instances();
         rebuild();
         for (std::size_t i = 0; i < sources_.size(); ++i)
             ask(i);
@@ -83,10 +101,22 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         owner_->on_change_(settings_.name, set_);
     }
     const EndpointSet& set() const { return set_; }
+    // Null unless the registry or gossip provides the endpoints.
+    const Service* service() const {
+        return settings_.discover ? owner_->find_service(settings_.discover->kind, settings_.discover->name)
+                                  : nullptr;
+    }
+    void refresh_instances() {
+        if (!take_instances()) return;
+        rebuild();
+        owner_->on_change_(settings_.name, set_);
+    }
     bool settled() const {
+        if (const Service* const from = service()) return from->instances || !from->failure.empty();
         return std::all_of(sources_.begin(), sources_.end(), [](const Source& s) { return s.asked; });
     }
     std::string failure() const {
+        if (const Service* const from = service()) return from->failure;
         for (const Source& s : sources_) {
             if (!s.failure.empty()) return s.failure;
         }
@@ -102,6 +132,21 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         bool asked = false;
         std::string failure{};
     };
+
+    // Returns whether the endpoints have changed.
+    bool take_instances() {
+        const Service* const from = service();
+        if (from == nullptr || !from->instances) return false;
+        const std::vector<std::string> before = roster_.endpoints();
+        const bool spared_before = roster_.spared() > 0;
+        roster_.update(owner_->loop_.now(), *from->instances, owner_->health_.unhealthy(settings_.name));
+        if (!spared_before && roster_.spared() > 0)
+            log_warning(
+                "cluster {}: {} lost more than half of its instances; the remaining endpoints stay until "
+                "they fail",
+                settings_.name, config::to_string(*settings_.discover));
+        return roster_.endpoints() != before;
+    }
 
     void ask(std::size_t i) {
         const auto self = shared_from_this();
@@ -168,7 +213,10 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
     }
 
     void rebuild() {
-        std::vector<const std::vector<policy::BalancerEndpoint>*> found;
+        std::vector<policy::BalancerEndpoint> instances;
+        for (std::string& address : roster_.endpoints())
+            instances.push_back({std::move(address), 1});
+        std::vector<const std::vector<policy::BalancerEndpoint>*> found{&instances};
         for (const Source& source : sources_)
             found.push_back(&source.refresh.endpoints());
         JoinedEndpoints joined = join_endpoints(literals_, found);
@@ -186,13 +234,15 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
     config::ClusterSettings settings_;
     std::vector<EndpointAddress> literals_;
     std::vector<Source> sources_;
+    policy::Roster roster_;
     EndpointSet set_;
     EndpointSet inherited_;
     bool cut_ = false;  // there were too many, and the log says so
 };
 
-Discovery::Discovery(uv::Loop& loop, OnChange on_change)
+Discovery::Discovery(uv::Loop& loop, const HealthChecker& health, OnChange on_change)
     : loop_(loop),
+      health_(health),
       on_change_(std::move(on_change)),
       random_(uv::random_seed()),
       resolver_(std::make_unique<uv::Resolver>(loop.raw())) {}
@@ -205,10 +255,12 @@ void Discovery::close() {
     for (auto& [name, cluster] : clusters_)
         cluster->stop();
     clusters_.clear();
+    providers_.clear();
     if (resolver_) resolver_->close();
 }
 
 void Discovery::configure(const std::vector<config::ClusterSettings>& clusters) {
+    want_services(clusters);
     std::unordered_map<std::string, std::shared_ptr<Cluster>> next;
     std::vector<std::shared_ptr<Cluster>> fresh;
     for (const auto& settings : clusters) {
@@ -228,6 +280,49 @@ void Discovery::configure(const std::vector<config::ClusterSettings>& clusters) 
     clusters_ = std::move(next);
     for (const auto& cluster : fresh)
         cluster->start();
+}
+
+void Discovery::want_services(const std::vector<config::ClusterSettings>& clusters) {
+    for (auto& [kind, provider] : providers_) {
+        std::set<std::string> wanted;
+        for (const config::ClusterSettings& cluster : clusters) {
+            if (!cluster.discover || cluster.discover->kind != kind) continue;
+            wanted.insert(cluster.discover->name);
+            provider.services.try_emplace(cluster.discover->name);
+        }
+        std::erase_if(provider.services, [&](const auto& known) { return !wanted.contains(known.first); });
+        provider.on_wanted(wanted);
+    }
+}
+
+Discovery::Service* Discovery::find_service(config::DiscoverKind kind, const std::string& name) {
+    const auto provider = providers_.find(kind);
+    if (provider == providers_.end()) return nullptr;
+    const auto it = provider->second.services.find(name);
+    return it == provider->second.services.end() ? nullptr : &it->second;
+}
+
+void Discovery::set_instances(config::DiscoverKind kind, const std::string& service,
+                              const policy::Instances& instances) {
+    Service* const known = find_service(kind, service);
+    if (known == nullptr) return;
+    known->failure.clear();
+    known->instances = instances;
+    std::erase_if(*known->instances, [](const auto& instance) {
+        const Result<config::HostPort> address = config::parse_host_port(instance.first);
+        return !address || !config::is_ip_literal(address->host);
+    });
+    for (const auto& [name, cluster] : clusters_) {
+        if (cluster->service() == known) cluster->refresh_instances();
+    }
+}
+
+void Discovery::set_failure(config::DiscoverKind kind, const std::string& service, std::string why) {
+    if (Service* const known = find_service(kind, service)) known->failure = std::move(why);
+}
+
+void Discovery::health_changed(const std::string& cluster) {
+    if (const auto it = clusters_.find(cluster); it != clusters_.end()) it->second->refresh_instances();
 }
 
 void Discovery::set_endpoint(const std::string& cluster, const std::optional<config::HostPort>& endpoint) {

@@ -1,12 +1,15 @@
 // Where each cluster's endpoints come from: literal addresses, names (A/AAAA) and SRV records, asked again as their TTL says.
+// The registry and gossip hand in the instances of services, and policy::Roster decides which of those stay.
 //
 // Main thread. A cluster whose sources do not change keeps its endpoints over a reload. The last good answer stays in use
 // while names cannot be resolved.
 #pragma once
 
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <span>
 #include <string>
 #include <unordered_map>
@@ -17,7 +20,9 @@
 #include "base/uv/resolver.h"
 #include "config/settings.h"
 #include "policy/balancer.h"
+#include "policy/roster.h"
 #include "proxy/snapshot.h"
+#include "proxy/upstream/health_checker.h"
 
 namespace outrider::proxy {
 
@@ -30,10 +35,15 @@ struct JoinedEndpoints {
 JoinedEndpoints join_endpoints(const std::vector<EndpointAddress>& literals,
                                std::span<const std::vector<policy::BalancerEndpoint>* const> found);
 
+// Returns where callers reach this sidecar: [node] address, with the port of the first listener that is not on loopback. A node whose
+// address is on loopback takes its first TCP listener otherwise. Empty: no listener fits. `bound`: the listeners' addresses by name.
+std::string advertised_address(const config::Settings& settings,
+                               const std::vector<std::pair<std::string, uv::SocketAddress>>& bound);
+
 class Discovery {
   public:
     using OnChange = std::function<void(const std::string& cluster, const EndpointSet& endpoints)>;
-    Discovery(uv::Loop& loop, OnChange on_change);
+    Discovery(uv::Loop& loop, const HealthChecker& health, OnChange on_change);
     ~Discovery();
 
     void configure(const std::vector<config::ClusterSettings>& clusters);
@@ -47,11 +57,38 @@ class Discovery {
     // For a cluster without sources: its only endpoint, or none. `endpoint` has a literal address.
     void set_endpoint(const std::string& cluster, const std::optional<config::HostPort>& endpoint);
 
+    // --- for the registry and for gossip
+    // Each configure() first tells `on_wanted` which services the clusters of this kind name. The callback may call set_instances().
+    using OnWanted = std::function<void(const std::set<std::string>& services)>;
+    void follow(config::DiscoverKind kind, OnWanted on_wanted) {
+        providers_[kind].on_wanted = std::move(on_wanted);
+    }
+    // Takes ALL instances of a service. Ignores a service that is not wanted, and addresses that are not "ip:port".
+    void set_instances(config::DiscoverKind kind, const std::string& service,
+                       const policy::Instances& instances);
+    // The source has no answer. The endpoints stay, and settled() waits no longer. set_instances() ends the failure.
+    void set_failure(config::DiscoverKind kind, const std::string& service, std::string why);
+    // A lost instance that was spared may have failed now.
+    void health_changed(const std::string& cluster);
+
     void close();
 
   private:
     class Cluster;
+    struct Service {
+        std::optional<policy::Instances> instances;  // nothing before the first answer
+        std::string failure;
+    };
+    struct Provider {
+        OnWanted on_wanted;
+        std::map<std::string, Service> services;  // the wanted ones
+    };
+    Service* find_service(config::DiscoverKind kind, const std::string& name);
+    void want_services(const std::vector<config::ClusterSettings>& clusters);
+
     uv::Loop& loop_;
+    const HealthChecker& health_;
+    std::map<config::DiscoverKind, Provider> providers_;
     OnChange on_change_;
     Random random_;
     std::unique_ptr<uv::Resolver> resolver_;

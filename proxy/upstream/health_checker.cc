@@ -117,6 +117,7 @@ class HealthChecker::Cluster final : private Timer {
     bool settled() const {
         return std::all_of(checks_.begin(), checks_.end(), [](const auto& c) { return c.second->known(); });
     }
+    const EndpointSet& members() const { return members_; }
     const std::string& name() const { return name_; }
     const config::HealthSettings& settings() const { return settings_; }
     const std::shared_ptr<ClusterHealth>& health() const { return health_; }
@@ -274,6 +275,16 @@ EndpointSet HealthChecker::attach(const std::string& cluster, const EndpointSet&
 CheckReport HealthChecker::report(const std::string& cluster) const {
     const auto it = clusters_.find(cluster);
     return it == clusters_.end() ? CheckReport{} : it->second->count;
+}
+
+std::set<std::string> HealthChecker::unhealthy(const std::string& cluster) const {
+    std::set<std::string> out;
+    const auto it = clusters_.find(cluster);
+    if (it == clusters_.end() || !it->second->members()) return out;
+    for (const EndpointAddress& endpoint : *it->second->members()) {
+        if (endpoint.health->unhealthy()) out.insert(endpoint.id);
+    }
+    return out;
 }
 
 bool HealthChecker::settled() const {

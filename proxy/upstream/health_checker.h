@@ -13,6 +13,7 @@
 
 #include <functional>
 #include <memory>
+#include <set>
 #include <string>
 #include <unordered_map>
 #include <vector>
@@ -46,6 +47,8 @@ class HealthChecker {
     // The same endpoints with their health; from here on they, and only they, are checked.
     EndpointSet attach(const std::string& cluster, const EndpointSet& endpoints);
     CheckReport report(const std::string& cluster) const;
+    // Lists the endpoints that refused a connection or failed their checks.
+    std::set<std::string> unhealthy(const std::string& cluster) const;
     // Every endpoint of the clusters with [cluster.health] has been asked once.
     bool settled() const;
     // Ends every check under way; the loop has to turn once more.

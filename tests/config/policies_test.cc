@@ -257,8 +257,8 @@ TEST(ConfigPolicies, ValuesOfHealth) {
                      {"detector = \"phy\", phi_threshold = 8", "(did you mean 'phi'?)"},
                      {"detector = \"phi\", phi_threshold = 17", "17 is out of range (1 to 16)"},
                      {"prober = \"all\"", ""},
-                     {"prober = \"emergent-leader\"", "health.prober: 'emergent-leader' comes with gossip"},
-                     {"prober = \"al\"", "'al' is not one of: all (did you mean 'all'?)"}});
+                     {"prober = \"emergent-leader\"", "health.prober: 'emergent-leader' needs [gossip]"},
+                     {"prober = \"al\"", "'al' is not one of: all, emergent-leader (did you mean 'all'?)"}});
 }
 
 TEST(ConfigPolicies, ValuesOfOutlierAndLimits) {
