@@ -17,9 +17,10 @@ struct UdpSocket::Handle {
     bool ipv6 = true;
     std::array<char, kReadMax> buffer{};
 
-    int open(std::uint16_t port) {
+    int open(const std::string& only, std::uint16_t port) {
         // Machines without IPv6 have no such sockets.
-        ipv6 = uv_udp_init_ex(loop->raw(), &udp, AF_INET6) == 0;
+        ipv6 = (only.empty() || only.find(':') != std::string::npos) &&
+               uv_udp_init_ex(loop->raw(), &udp, AF_INET6) == 0;
         if (!ipv6) {
             if (const int error = uv_udp_init_ex(loop->raw(), &udp, AF_INET); error != 0) return error;
         }
@@ -28,8 +29,9 @@ struct UdpSocket::Handle {
             const int off = 0;
             ::setsockopt(fd(), IPPROTO_IPV6, IPV6_V6ONLY, &off, sizeof off);
         }
-        const auto any = SocketAddress::parse(ipv6 ? "::" : "0.0.0.0", port);
-        if (const int error = uv_udp_bind(&udp, any->raw(), 0); error != 0) return error;
+        const auto local = SocketAddress::parse(!only.empty() ? only : ipv6 ? "::" : "0.0.0.0", port);
+        if (!local) return UV_EINVAL;
+        if (const int error = uv_udp_bind(&udp, local->raw(), 0); error != 0) return error;
         // libuv reads at most 32 datagrams in a turn.
         return uv_udp_recv_start(&udp, &Handle::give_buffer, &Handle::receive);
     }
@@ -61,11 +63,12 @@ struct UdpSocket::Handle {
     }
 };
 
-Result<std::unique_ptr<UdpSocket>> UdpSocket::open(Loop& loop, std::uint16_t port, OnDatagram on_datagram) {
+Result<std::unique_ptr<UdpSocket>> UdpSocket::open(Loop& loop, std::uint16_t port, OnDatagram on_datagram,
+                                                   const std::string& only) {
     auto* const handle = new Handle;
     handle->loop = &loop;
     handle->on_datagram = std::move(on_datagram);
-    const int error = handle->open(port);
+    const int error = handle->open(only, port);
     if (error == 0) return std::unique_ptr<UdpSocket>(new UdpSocket(handle));
     if (handle->udp.data == nullptr) {
         delete handle;

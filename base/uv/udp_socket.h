@@ -21,8 +21,9 @@ class UdpSocket {
     // `datagram` is valid until the callback returns.
     using OnDatagram = std::function<void(const SocketAddress& from, std::string_view datagram)>;
 
-    // Listens on all addresses. Port 0: the kernel picks one.
-    static Result<std::unique_ptr<UdpSocket>> open(Loop& loop, std::uint16_t port, OnDatagram on_datagram);
+    // Listens on the IP address `only`, or on all addresses. Port 0: the kernel picks one.
+    static Result<std::unique_ptr<UdpSocket>> open(Loop& loop, std::uint16_t port, OnDatagram on_datagram,
+                                                   const std::string& only = {});
     ~UdpSocket();  // the loop has to turn once more
     UdpSocket(const UdpSocket&) = delete;
     UdpSocket& operator=(const UdpSocket&) = delete;

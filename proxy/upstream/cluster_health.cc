@@ -1,6 +1,7 @@
 #include "proxy/upstream/cluster_health.h"
 
 #include <algorithm>
+#include <map>
 #include <string_view>
 #include <unordered_map>
 #include <unordered_set>
@@ -85,6 +86,30 @@ void ClusterHealth::set_checked(EndpointHealth& endpoint, bool healthy, std::str
             keep_one_usable(now);
         }
         endpoint.checked_since_ = wall;
+        version_.fetch_add(1, std::memory_order_release);
+    }
+    on_changed_(name_);
+}
+
+void ClusterHealth::avoid(const std::set<std::string>& marked, Instant now) {
+    {
+        const std::lock_guard lock(mutex_);
+        // The order makes all sidecars choose the same half.
+        std::map<std::string_view, EndpointHealth*> sorted;
+        for (const auto& member : members_)
+            sorted[member->id_] = member.get();
+        std::size_t room = sorted.size() / 2;
+        bool any = false;
+        for (const auto& [id, member] : sorted) {
+            const bool avoided = room > 0 && marked.contains(member->id_);
+            if (avoided) --room;
+            if (avoided == member->avoided()) continue;
+            log_info("cluster {}: {} is {}", name_, id, avoided ? "avoided" : "no longer avoided");
+            avoided ? member->set(EndpointHealth::kAvoided) : member->clear(EndpointHealth::kAvoided);
+            any = true;
+        }
+        if (!any) return;
+        keep_one_usable(now);
         version_.fetch_add(1, std::memory_order_release);
     }
     on_changed_(name_);
@@ -189,7 +214,10 @@ std::vector<EndpointStatus> ClusterHealth::statuses() const {
         status.ejections = outlier_.times_ejected(member->outlier_);
         status.usable = member->usable();
         status.since = member->checked_since_;
-        if (member->unhealthy()) {
+        if (member->avoided()) {
+            status.state = "avoided";
+            status.reason = "marked by an operator; see /members";
+        } else if (member->unhealthy()) {
             status.state = "unhealthy";
             status.reason = member->unhealthy_reason_;
         } else if (!member->usable() && !member->ejected()) {

@@ -4,9 +4,10 @@
 // each worker. A request that succeeds costs a load of an atomic; the lock is for what changes its state.
 //
 // Invariants:
-//   * an endpoint is usable when it is not new, unhealthy or ejected. New: a check has yet to pass. Unhealthy: a check failed, or
+//   * an endpoint is usable when it is not new, unhealthy, ejected or avoided. New: a check has yet to pass. Unhealthy: a check failed, or
 //     a request's connection was refused; HealthChecker asks until a check passes
 //   * no endpoint stays ejected, and none is ejected, while no other one is usable: a doubtful endpoint beats none
+//   * at most half of the endpoints are avoided, whatever operators have marked
 //   * version() grows with each change of usability, after it (release): a worker compares one number for a pick
 //   * on_changed is called after the change, from whichever thread made it, without the lock
 #pragma once
@@ -16,6 +17,7 @@
 #include <memory>
 #include <mutex>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -30,6 +32,7 @@ class EndpointHealth {
     bool usable() const { return bits_.load(std::memory_order_relaxed) == 0; }
     bool unhealthy() const { return (bits_.load(std::memory_order_relaxed) & kUnhealthy) != 0; }
     bool ejected() const { return (bits_.load(std::memory_order_relaxed) & kEjected) != 0; }
+    bool avoided() const { return (bits_.load(std::memory_order_relaxed) & kAvoided) != 0; }
     // Unhealthy because a request could not connect, and no check has spoken since.
     bool refused() const { return (bits_.load(std::memory_order_relaxed) & kRefused) != 0; }
 
@@ -39,6 +42,7 @@ class EndpointHealth {
     static constexpr std::uint8_t kEjected = 2;
     static constexpr std::uint8_t kRefused = 4;  // beside kUnhealthy
     static constexpr std::uint8_t kNew = 8;      // no check has spoken yet
+    static constexpr std::uint8_t kAvoided = 16;
 
     void set(int bits) { bits_.fetch_or(static_cast<std::uint8_t>(bits), std::memory_order_relaxed); }
     void clear(int bits) { bits_.fetch_and(static_cast<std::uint8_t>(~bits), std::memory_order_relaxed); }
@@ -58,7 +62,7 @@ class EndpointHealth {
 
 struct EndpointStatus {
     std::string id;
-    const char* state = "healthy";  // healthy | new | unhealthy | ejected
+    const char* state = "healthy";  // healthy | new | unhealthy | ejected | avoided
     std::string reason;             // empty when healthy
     WallTime since{};               // 0: since it was first seen
     std::uint64_t ejections = 0;
@@ -74,6 +78,8 @@ class ClusterHealth {
     // The endpoints there are now; those that stay keep their state.
     std::vector<std::shared_ptr<EndpointHealth>> set_members(const std::vector<std::string>& ids);
     void set_checked(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now, WallTime wall);
+    // Takes the endpoints that operators have marked, of any cluster. Call it after set_members(), too.
+    void avoid(const std::set<std::string>& marked, Instant now);
     // Ejections that are over end; when the next one does.
     std::optional<Instant> end_ejections(Instant now);
     std::vector<EndpointStatus> statuses() const;

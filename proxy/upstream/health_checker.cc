@@ -8,6 +8,10 @@
 namespace outrider::proxy {
 
 namespace {
+constexpr int kVerdictIntervals = 3;  // a verdict counts so long
+// A prober that cannot reach an endpoint must not keep it out for everybody. So callers check it after this many intervals.
+constexpr int kDoubtIntervals = 10;
+
 // For an endpoint that refused a connection, where the cluster has no check of its own.
 config::HealthSettings connecting() {
     config::HealthSettings settings;
@@ -40,10 +44,13 @@ class HealthChecker::Check final : private Timer {
     void configure();
     // A request may have found that it cannot connect.
     void look();
+    void hear(const std::map<std::uint64_t, bool>& verdicts);
 
   private:
     void on_timeout(Instant now) override;
     void ask();
+    bool shared() const;
+    bool prober_says(bool healthy) const;
     void on_result(Probe::Result result, const std::string& reason);
     Duration wait() const;
     void report(const std::string& reason);
@@ -58,6 +65,10 @@ class HealthChecker::Check final : private Timer {
     Instant next_ask_{};
     Instant out_since_{};
     std::string last_reason_;
+    Instant asked_at_{};
+    std::uint64_t subject_ = 0;
+    bool verdict_ = false;  // the prober's
+    Instant verdict_until_{};
 };
 
 class HealthChecker::Cluster final : private Timer {
@@ -91,6 +102,7 @@ class HealthChecker::Cluster final : private Timer {
         for (const EndpointAddress& e : *endpoints)
             ids.push_back(e.id);
         const auto health = health_->set_members(ids);
+        if (!checker_.marked_.empty()) health_->avoid(checker_.marked_, checker_.loop_.now());
         auto set = std::make_shared<std::vector<EndpointAddress>>(*endpoints);
         for (std::size_t i = 0; i < set->size(); ++i)
             (*set)[i].health = health[i];
@@ -112,6 +124,11 @@ class HealthChecker::Cluster final : private Timer {
         for (const auto& [id, check] : checks_)
             check->look();
         arm();
+    }
+
+    void hear(const std::map<std::uint64_t, bool>& verdicts) {
+        for (const auto& [id, check] : checks_)
+            check->hear(verdicts);
     }
 
     bool settled() const {
@@ -156,6 +173,7 @@ HealthChecker::Check::Check(HealthChecker& checker, Cluster& cluster, const Endp
       endpoint_(endpoint),
       health_(std::move(health)),
       detector_(detector_limits(cluster.settings())) {
+    if (checker_.sharing_.subject) subject_ = checker_.sharing_.subject(cluster_.name(), endpoint_);
     out_since_ = checker_.loop_.now();
     next_ask_ = out_since_ + policy::first_probe_wait(cluster_.settings().interval, checker_.random_);
     arm();
@@ -172,6 +190,25 @@ void HealthChecker::Check::look() {
     if (!health_->refused() || !detector_.on_refused(now).changed) return;  // or known already
     out_since_ = now;
     next_ask_ = std::min(next_ask_, now + policy::kReturnWaitMin);
+    arm();
+}
+
+bool HealthChecker::Check::shared() const {
+    return checker_.sharing_.tell && cluster_.settings().prober == config::Prober::kEmergentLeader;
+}
+
+bool HealthChecker::Check::prober_says(bool healthy) const {
+    return shared() && checker_.loop_.now() < verdict_until_ && verdict_ == healthy;
+}
+
+void HealthChecker::Check::hear(const std::map<std::uint64_t, bool>& verdicts) {
+    const auto verdict = verdicts.find(subject_);
+    if (!shared() || verdict == verdicts.end()) return;
+    const bool is_news = !prober_says(verdict->second);
+    verdict_ = verdict->second;
+    verdict_until_ = checker_.loop_.now() + kVerdictIntervals * cluster_.settings().interval;
+    if (!is_news || verdict_ == detector_.healthy()) return;
+    next_ask_ = checker_.loop_.now();
     arm();
 }
 
@@ -201,7 +238,14 @@ void HealthChecker::Check::on_timeout(Instant now) {
 }
 
 void HealthChecker::Check::ask() {
-    next_ask_ = checker_.loop_.now() + wait();
+    const Instant now = checker_.loop_.now();
+    next_ask_ = now + wait();
+    if (detector_.known() && prober_says(detector_.healthy())) {
+        // The phi detector needs its heartbeats.
+        if (verdict_ && last_reason_.empty()) return void(detector_.on_success(now));
+        if (!verdict_ && now < asked_at_ + kDoubtIntervals * cluster_.settings().interval) return;
+    }
+    asked_at_ = now;
     probe_ = new Probe(checker_.loop_, checker_.scratch_, cluster_.settings(), endpoint_, {},
                        [this](Probe::Result result, const std::string& reason, const std::string& applied) {
                            if (!applied.empty()) checker_.on_applied_(cluster_.name(), applied);
@@ -221,6 +265,8 @@ void HealthChecker::Check::on_result(Probe::Result result, const std::string& re
     const bool was_healthy = detector_.healthy();
     (void)(reason.empty() ? detector_.on_success(now)
                           : detector_.on_failure(now, result == Probe::Result::kRefused));
+    // The prober has counted the failures already, so one more is enough.
+    if (!reason.empty() && prober_says(false)) (void)detector_.on_refused(now);
     if (was_healthy && !detector_.healthy()) out_since_ = now;
     next_ask_ = std::min(next_ask_, now + wait());
     report(reason);
@@ -228,6 +274,7 @@ void HealthChecker::Check::on_result(Probe::Result result, const std::string& re
 }
 
 void HealthChecker::Check::report(const std::string& reason) {
+    if (shared()) checker_.sharing_.tell(subject_, detector_.healthy());
     cluster_.health()->set_checked(*health_, detector_.healthy(), reason.empty() ? "no heartbeat" : reason,
                                    checker_.loop_.now(), checker_.loop_.wall());
 }
@@ -285,6 +332,17 @@ std::set<std::string> HealthChecker::unhealthy(const std::string& cluster) const
         if (endpoint.health->unhealthy()) out.insert(endpoint.id);
     }
     return out;
+}
+
+void HealthChecker::hear(const std::map<std::uint64_t, bool>& verdicts) {
+    for (const auto& [name, cluster] : clusters_)
+        cluster->hear(verdicts);
+}
+
+void HealthChecker::avoid(std::set<std::string> marked) {
+    marked_ = std::move(marked);
+    for (const auto& [name, cluster] : clusters_)
+        cluster->health()->avoid(marked_, loop_.now());
 }
 
 bool HealthChecker::settled() const {

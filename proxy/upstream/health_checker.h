@@ -9,9 +9,13 @@
 // A check succeeds when, within `timeout` from its connecting: kind tcp: the connection stands; kind http: GET path is answered
 // with 200 to 299 and a body that ends within 64 KiB. Redirects are failures: what they point to may be another server. Each check has a
 // connection of its own, so that it also sees whether the endpoint accepts.
+//
+// With prober = "emergent-leader" a check is left out while the prober's fresh verdict agrees with this sidecar's own. A verdict
+// alone never changes an endpoint's health.
 #pragma once
 
 #include <functional>
+#include <map>
 #include <memory>
 #include <set>
 #include <string>
@@ -51,6 +55,21 @@ class HealthChecker {
     std::set<std::string> unhealthy(const std::string& cluster) const;
     // Every endpoint of the clusters with [cluster.health] has been asked once.
     bool settled() const;
+
+    // --- for gossip
+    struct Sharing {
+        // Returns the number under which all callers know the checks of this endpoint.
+        std::function<std::uint64_t(const std::string& cluster, const EndpointAddress& endpoint)> subject;
+        // Gets the verdict after each check that this sidecar made.
+        std::function<void(std::uint64_t subject, bool healthy)> tell;
+    };
+    // Call it before the first attach().
+    void share(Sharing sharing) { sharing_ = std::move(sharing); }
+    // Takes the prober's verdicts, by subject.
+    void hear(const std::map<std::uint64_t, bool>& verdicts);
+    // Takes all endpoints that operators have marked.
+    void avoid(std::set<std::string> marked);
+
     // Ends every check under way; the loop has to turn once more.
     void close();
 
@@ -62,6 +81,8 @@ class HealthChecker {
     uv::Loop& loop_;
     std::function<void(const std::string&)> on_changed_;
     std::function<void(const std::string&, const std::string&)> on_applied_;
+    Sharing sharing_;  // empty without gossip
+    std::set<std::string> marked_;
     Random random_;
     http::ParserScratch scratch_;
     std::unordered_map<std::string, std::unique_ptr<Cluster>> clusters_;
