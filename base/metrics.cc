@@ -86,6 +86,16 @@ void render_cells(ExpositionWriter& out, const LabelNames& names, const LabelVal
         code(status);
 }
 
+void render_cells(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
+                  const std::vector<GrpcCounters*>& cells) {
+    for (std::size_t code = 0; code < cells.front()->by_code.size(); ++code) {
+        std::uint64_t sum = 0;
+        for (const GrpcCounters* cell : cells)
+            sum += cell->by_code[code].value();
+        if (sum != 0) out.sample({}, names, values, "grpc_code", std::to_string(code), std::to_string(sum));
+    }
+}
+
 }  // namespace
 
 StatusCounters::~StatusCounters() {
@@ -208,6 +218,7 @@ template class Family<Gauge>;
 template class Family<Histogram>;
 template class Family<SizeHistogram>;
 template class Family<StatusCounters>;
+template class Family<GrpcCounters>;
 
 Registry::Registry(unsigned shards) : shards_(shards) {
     require(shards > 0, "a registry has a shard");
@@ -238,6 +249,11 @@ Family<Cell>& Registry::family(std::string_view name, std::string_view help, Met
 
 Family<Counter>& Registry::counter(std::string_view name, std::string_view help, LabelNames labels) {
     return family<Counter>(name, help, MetricKind::kCounter, std::move(labels));
+}
+
+Family<GrpcCounters>& Registry::grpc_counters(std::string_view name, std::string_view help,
+                                              LabelNames labels) {
+    return family<GrpcCounters>(name, help, MetricKind::kCounter, std::move(labels));
 }
 
 Family<Gauge>& Registry::gauge(std::string_view name, std::string_view help, LabelNames labels) {

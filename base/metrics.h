@@ -197,6 +197,11 @@ class StatusCounters {
     Counter none_;
 };
 
+// One counter for each of gRPC's 17 status codes, rendered as the label `grpc_code`. Codes never seen show nothing.
+struct GrpcCounters {
+    std::array<Counter, 17> by_code;
+};
+
 // Collects the values that live elsewhere at a scrape (process_*, build_info, a core's
 // state). Names as for Registry. A name that several collectors use is one family, with the first
 // one's help and kind.
@@ -267,7 +272,7 @@ class FamilyBase {
 
 }  // namespace metrics_detail
 
-// Cell is Counter, Gauge, Histogram, SizeHistogram or StatusCounters.
+// Cell is Counter, Gauge, Histogram, SizeHistogram, StatusCounters or GrpcCounters.
 template <typename Cell>
 class Family : public metrics_detail::FamilyBase {
   public:
@@ -307,6 +312,7 @@ class Registry {
     // A counter family with the label `code` after those given.
     Family<StatusCounters>& status_counters(std::string_view name, std::string_view help,
                                             LabelNames labels = {});
+    Family<GrpcCounters>& grpc_counters(std::string_view name, std::string_view help, LabelNames labels);
 
     // Called at every render, on the main thread, in the order of registration.
     void collect(std::function<void(Samples&)> collector);

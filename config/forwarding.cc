@@ -40,6 +40,8 @@ void add_forwarding(Settings& settings) {
         route.name = guarded.name + std::string(kLeader);
         route.listener = guarded.listener;
         route.timeout = guarded.timeout;
+        route.timeout_given = guarded.timeout_given;
+        route.safe = guarded.safe;
         for (const LeadershipSettings& group : settings.leadership) {
             if (group.name != guarded.leader_guard) continue;
             for (const std::string& part : led_parts(group))  // the request's partition says which

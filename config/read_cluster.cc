@@ -55,9 +55,14 @@ ClusterSettings read_cluster(TableReader& table) {
     read_members(table, out);
     read_balance(table, out);
     table.duration("connect_timeout", out.connect_timeout, {kTimeoutMin, kTimeoutMax});
-    table.duration("read_timeout", out.read_timeout, {0s, kTimeoutMax});
+    out.read_timeout_given = table.duration("read_timeout", out.read_timeout, {0s, kTimeoutMax});
     table.duration("idle_timeout", out.idle_timeout, {kTimeoutMin, kTimeoutMax});
     read_cluster_policies(table, out);
+    table.choice<Protocol>("protocol", kProtocols, out.protocol);
+    if (out.protocol == Protocol::kHttp2 && out.channel.mode == ChannelMode::kPipelined) {
+        table.error("protocol",
+                    "HTTP/2 shares its connections by itself; remove channel.mode = \"pipelined\"");
+    }
     table.finish();
     return out;
 }

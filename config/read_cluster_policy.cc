@@ -19,6 +19,12 @@ constexpr Duration kHoldMax = 5min;
 constexpr std::uint32_t kChannelConnectionsMax = 64;
 constexpr std::uint32_t kChannelDepthMax = 1024;
 
+// The length of the name takes one byte in the check's message.
+Result<std::string> parse_grpc_service(std::string_view text) {
+    if (text.size() > 127) return Error{"is longer than 127 bytes"};
+    return std::string(text);
+}
+
 void read_detector(TableReader& health, HealthSettings& out) {
     const bool known = health.choice<HealthDetectorKind>("detector", kHealthDetectors, out.detector) ||
                        !health.has("detector");
@@ -47,6 +53,11 @@ void read_health(TableReader& cluster, std::optional<HealthSettings>& out) {
             table->error(key, "has no effect with kind = \"tcp\", which only opens a connection");
         }
     }
+    table->parsed("service", health.service, parse_grpc_service);
+    if (health.kind == HealthKind::kGrpc && table->has("path"))
+        table->error("path", "has no effect with kind = \"grpc\"; use service instead");
+    if (health.kind != HealthKind::kGrpc && table->has("service"))
+        table->error("service", "has no effect without kind = \"grpc\"");
     const bool interval =
         table->duration("interval", health.interval, {kIntervalMin, kIntervalMax}) || !table->has("interval");
     const bool timeout =

@@ -21,8 +21,9 @@ ListenerSettings read_listener(TableReader& table) {
     }
     table.duration("header_timeout", out.header_timeout, {kClientTimeoutMin, kTimeoutMax});
     table.duration("idle_timeout", out.idle_timeout, {kClientTimeoutMin, kTimeoutMax});
-    table.duration("body_idle_timeout", out.body_idle_timeout, {kClientTimeoutMin, kTimeoutMax});
-    table.size("min_body_rate", out.min_body_rate, {Bytes{0}, Bytes{kGiB}});
+    out.body_idle_timeout_given =
+        table.duration("body_idle_timeout", out.body_idle_timeout, {kClientTimeoutMin, kTimeoutMax});
+    out.min_body_rate_given = table.size("min_body_rate", out.min_body_rate, {Bytes{0}, Bytes{kGiB}});
     table.size("min_read_rate", out.min_read_rate, {Bytes{0}, Bytes{kGiB}});
     table.size("max_header_bytes", out.max_header_bytes, {Bytes{kKiB}, Bytes{kMiB}});
     table.integer("max_headers", out.max_headers, {1, 1000});

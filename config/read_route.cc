@@ -237,8 +237,9 @@ RouteSettings read_route(TableReader& table, std::size_t number) {
     }
     read_match(table, out.match);
     read_target(table, out);
-    const bool timeout =
-        table.duration("timeout", out.timeout, {0s, kRouteTimeoutMax}) || !table.has("timeout");
+    out.timeout_given = table.duration("timeout", out.timeout, {0s, kRouteTimeoutMax});
+    const bool timeout = out.timeout_given || !table.has("timeout");
+    table.boolean("safe", out.safe);
     read_rewrite(table, out.rewrite);
     if (auto headers = table.table("headers")) {
         read_rules(*headers, "request", out.request_headers);

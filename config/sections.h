@@ -32,7 +32,9 @@ inline constexpr Choice<Balance> kBalances[] = {{"round-robin", Balance::kRoundR
                                                 {"least-request", Balance::kLeastRequest},
                                                 {"ring-hash", Balance::kRingHash},
                                                 {"maglev", Balance::kMaglev}};
-inline constexpr Choice<HealthKind> kHealthKinds[] = {{"http", HealthKind::kHttp}, {"tcp", HealthKind::kTcp}};
+inline constexpr Choice<HealthKind> kHealthKinds[] = {
+    {"http", HealthKind::kHttp}, {"tcp", HealthKind::kTcp}, {"grpc", HealthKind::kGrpc}};
+inline constexpr Choice<Protocol> kProtocols[] = {{"http1", Protocol::kHttp1}, {"http2", Protocol::kHttp2}};
 inline constexpr Choice<ChannelMode> kChannelModes[] = {{"pooled", ChannelMode::kPooled},
                                                         {"pipelined", ChannelMode::kPipelined}};
 inline constexpr Choice<HealthDetectorKind> kHealthDetectors[] = {{"count", HealthDetectorKind::kCount},

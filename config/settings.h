@@ -91,6 +91,9 @@ struct ListenerSettings {
     bool trust_forwarded = false;
     bool normalize_path = true;  // base/url_path.h
     bool half_close = false;     // a client that ended its direction still gets its answers
+    // The file has these keys, so their limits hold for gRPC calls, too.
+    bool body_idle_timeout_given = false;
+    bool min_body_rate_given = false;
     friend bool operator==(const ListenerSettings&, const ListenerSettings&) = default;
 };
 
@@ -299,6 +302,8 @@ struct RouteSettings {
     std::optional<RespondSettings> respond;
     std::optional<RedirectSettings> redirect;
     Duration timeout = 5min;  // whole exchange from the request's head to the response's last byte; 0 = none
+    bool timeout_given = false;  // so it limits gRPC calls
+    bool safe = false;           // its requests only read, whatever their method
     RewriteSettings rewrite;
     HeaderRules request_headers;   // headers.request
     HeaderRules response_headers;  // headers.response
@@ -327,7 +332,7 @@ struct Discover {
     friend bool operator==(const Discover&, const Discover&) = default;
 };
 
-enum class HealthKind : std::uint8_t { kHttp, kTcp };
+enum class HealthKind : std::uint8_t { kHttp, kTcp, kGrpc };
 enum class HealthDetectorKind : std::uint8_t { kCount, kPhi };
 enum class Prober : std::uint8_t { kAll, kEmergentLeader };
 
@@ -335,7 +340,8 @@ enum class Prober : std::uint8_t { kAll, kEmergentLeader };
 struct HealthSettings {
     HealthKind kind = HealthKind::kHttp;
     std::string path = "/";    // http only
-    std::string host;          // http only; default: the endpoint's address
+    std::string host;          // not tcp; default: the endpoint's address
+    std::string service{};     // grpc only; empty: the whole server
     Duration interval = 2s;    // each wait is drawn from [0.8, 1.0] of it; 10ms to 1h
     Duration timeout = 500ms;  // from connecting to the last byte that is looked at; not above interval
     std::uint32_t unhealthy_after = 3;  // failures in a row; 1 to 100; count only
@@ -374,6 +380,8 @@ struct ChannelSettings {
     friend bool operator==(const ChannelSettings&, const ChannelSettings&) = default;
 };
 
+enum class Protocol : std::uint8_t { kHttp1, kHttp2 };
+
 inline constexpr std::size_t kEndpointsMax = 4096;  // of a cluster, listed or discovered
 
 struct ClusterSettings {
@@ -387,11 +395,13 @@ struct ClusterSettings {
     Duration connect_timeout = 2s;    // above 1 s, after which Linux repeats a SYN that was dropped
     Duration read_timeout =
         60s;  // no byte from the upstream for so long while its answer is outstanding; 0 = none
-    Duration idle_timeout = 55s;  // a pooled connection unused for so long is closed
+    bool read_timeout_given = false;  // so it limits gRPC calls
+    Duration idle_timeout = 55s;      // a pooled connection unused for so long is closed
     std::optional<HealthSettings> health;
     std::optional<OutlierSettings> outlier;
     LimitSettings limits;
     ChannelSettings channel;
+    Protocol protocol = Protocol::kHttp1;  // gRPC calls always take HTTP/2
     // When less than this share of the endpoints is healthy and not ejected, health is disregarded and all are used:
     // the checks are then more likely wrong than the endpoints. 0 = never; 0 to 100.
     std::uint32_t panic_percent = 0;

@@ -102,6 +102,11 @@ class Writer {
     void line(std::string_view key, const std::string& value) {
         out_.append(key).append(" = ").append(value).append("\n");
     }
+    // A limit holds for gRPC calls when the file has its key. So a default is only a comment.
+    void limit(std::string_view key, const std::string& value, bool given) {
+        if (given) return line(key, value);
+        out_.append("# ").append(key).append(": ").append(value).append(", but none for gRPC calls\n");
+    }
     // A header's value, unless it is to be hidden.
     std::string header_value(std::string_view name, const std::string& value) const {
         return literal(secrets_ == Secrets::kHide && carries_credentials(name) ? std::string_view("***")
@@ -153,8 +158,8 @@ void write_listener(const ListenerSettings& s, Writer& w) {
     w.line("listen", literal(s.listen));
     w.line("header_timeout", literal(s.header_timeout));
     w.line("idle_timeout", literal(s.idle_timeout));
-    w.line("body_idle_timeout", literal(s.body_idle_timeout));
-    w.line("min_body_rate", literal(s.min_body_rate));
+    w.limit("body_idle_timeout", literal(s.body_idle_timeout), s.body_idle_timeout_given);
+    w.limit("min_body_rate", literal(s.min_body_rate), s.min_body_rate_given);
     w.line("min_read_rate", literal(s.min_read_rate));
     w.line("max_header_bytes", literal(s.max_header_bytes));
     w.line("max_headers", literal(s.max_headers));
@@ -342,7 +347,8 @@ void write_route(const RouteSettings& s, Writer& w) {
     w.line("listener", literal(s.listener));
     w.line("match", match_table(s.match, w));
     write_target(s, w);
-    w.line("timeout", literal(s.timeout));
+    w.limit("timeout", literal(s.timeout), s.timeout_given);
+    w.line("safe", literal(s.safe));
     if (!s.leader_guard.empty()) w.line("leader_guard", literal(s.leader_guard));
     InlineTable rewrite;
     if (s.rewrite.prefix) rewrite.add("prefix", literal(*s.rewrite.prefix));
@@ -365,10 +371,9 @@ void write_route(const RouteSettings& s, Writer& w) {
 void write_health(const HealthSettings& s, Writer& w) {
     w.section("[cluster.health]");
     w.line("kind", word(kHealthKinds, s.kind));
-    if (s.kind == HealthKind::kHttp) {
-        w.line("path", literal(s.path));
-        if (!s.host.empty()) w.line("host", literal(s.host));
-    }
+    if (s.kind == HealthKind::kHttp) w.line("path", literal(s.path));
+    if (s.kind == HealthKind::kGrpc) w.line("service", literal(s.service));
+    if (s.kind != HealthKind::kTcp && !s.host.empty()) w.line("host", literal(s.host));
     w.line("interval", literal(s.interval));
     w.line("timeout", literal(s.timeout));
     const bool counts = s.detector == HealthDetectorKind::kCount;
@@ -404,10 +409,11 @@ void write_cluster(const ClusterSettings& s, Writer& w) {
     w.line("name", literal(s.name));
     if (!s.endpoints.empty()) w.line("endpoints", literal_list(s.endpoints));
     if (s.discover) w.line("discover", literal(config::to_string(*s.discover)));
+    w.line("protocol", word(kProtocols, s.protocol));
     w.line("balance", word(kBalances, s.balance));
     if (s.hash_key) w.line("hash_key", literal(config::to_string(*s.hash_key)));
     w.line("connect_timeout", literal(s.connect_timeout));
-    w.line("read_timeout", literal(s.read_timeout));
+    w.limit("read_timeout", literal(s.read_timeout), s.read_timeout_given);
     w.line("idle_timeout", literal(s.idle_timeout));
     w.line("panic_percent", literal(s.panic_percent));
     write_cluster_policies(s, w);

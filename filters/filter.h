@@ -69,6 +69,9 @@ struct Context {
     Arena* arena = nullptr;
     // Another member of a group of [leadership] forwards this request. What it says of the client is believed.
     bool from_member = false;
+    bool grpc = false;  // the request is a gRPC call
+    // Streams may be silent for hours, so default time limits do not hold for calls. The claim of a key must end, though.
+    bool may_be_silent() const { return grpc && !key; }
     bool trusted() const { return from_member || listener->trust_forwarded; }
 
     // Down.

@@ -21,10 +21,12 @@ std::vector<RouteCells> route_cells(Registry& metrics, unsigned workers, const s
     auto& duration = metrics.histogram("http_request_duration_seconds",
                                        "From the request's head to the response's last byte.",
                                        {"listener", "route", "cluster"});
+    auto& calls = metrics.grpc_counters("grpc_requests_total",
+                                        "gRPC calls, by the status that their client got.", {"route"});
     std::vector<RouteCells> cells;
     for (unsigned w = 0; w < workers; ++w) {
-        cells.push_back(
-            {&requests.at({listener, route, cluster}, w), &duration.at({listener, route, cluster}, w)});
+        cells.push_back({&requests.at({listener, route, cluster}, w),
+                         &duration.at({listener, route, cluster}, w), &calls.at({route}, w)});
     }
     return cells;
 }
@@ -83,6 +85,7 @@ std::vector<ClusterCells> cluster_cells(Registry& metrics, unsigned workers, con
                          &held.at({cluster}, w),
                          &overflow.at({cluster, "requests"}, w),
                          &overflow.at({cluster, "pending"}, w),
+                         outcome("refused"),
                          {}});
         if (pipelined) cells.back().pipeline = pipeline_cells(metrics, w, cluster);
     }

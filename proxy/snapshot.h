@@ -34,6 +34,7 @@ class Gate;
 struct RouteCells {
     StatusCounters* requests = nullptr;
     Histogram* duration = nullptr;
+    GrpcCounters* grpc = nullptr;
 };
 // The counters of a cluster with [cluster.channel] mode = "pipelined"; all null otherwise.
 struct PipelineCells {
@@ -61,6 +62,7 @@ struct ClusterCells {
     Counter* held = nullptr;               // requests that had to wait
     Counter* overflow_requests = nullptr;  // refused: max_requests
     Counter* overflow_pending = nullptr;   // refused: max_pending
+    Counter* refused = nullptr;            // outcome="refused": HTTP/2 says "not processed"
     PipelineCells pipeline;
 };
 

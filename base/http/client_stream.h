@@ -34,6 +34,8 @@ struct ClientFailure {
     // The request shared its connection, which ended or went on without it. Nothing of its response came, and it may be sent once
     // more.
     bool returned = false;
+    // HTTP/2: the upstream has not processed the request, so any request may be sent again (RFC 9113 section 8.7).
+    bool unprocessed = false;
 
     // There was no connection, so nothing was sent.
     bool unconnected() const {

@@ -28,9 +28,16 @@ std::string kept_head(const ResponseHead& head) {
     return out;
 }
 
+void keep_trailers(std::string& text, std::span<const Field> trailers) {
+    if (!trailers.empty()) text += kLineEnd;
+    for (const Field& f : trailers)
+        text.append(f.name).append(": ").append(f.value).append(kLineEnd);
+}
+
 bool KeptHead::parse(std::string_view text, int status) {
     head_ = ResponseHead();
     fields_.clear();
+    trailers_.clear();
     if (status < 200 || status > 999 || text.size() > UINT32_MAX) return false;
     head_.bytes = text.data();
     head_.bytes_size = static_cast<std::uint32_t>(text.size());
@@ -39,9 +46,16 @@ bool KeptHead::parse(std::string_view text, int status) {
     if (at == std::string_view::npos || !is_field_text(text.substr(0, at))) return false;
     head_.reason_size = static_cast<std::uint32_t>(at);
     at += kLineEnd.size();
+    bool in_trailers = false;
     while (at < text.size()) {
         const std::size_t end = text.find(kLineEnd, at);
-        if (end == std::string_view::npos || fields_.size() == kKeptFieldsMax) return false;
+        if (end == std::string_view::npos) return false;
+        if (end == at && !in_trailers) {
+            in_trailers = true;
+            at += kLineEnd.size();
+            continue;
+        }
+        if ((in_trailers ? trailers_.size() : fields_.size()) == kKeptFieldsMax) return false;
         const std::string_view line = text.substr(at, end - at);
         const std::size_t colon = line.find(": ");
         if (colon == std::string_view::npos || colon == 0 || colon > UINT16_MAX) return false;
@@ -55,12 +69,12 @@ bool KeptHead::parse(std::string_view text, int status) {
         field.value_size = static_cast<std::uint32_t>(value.size());
         field.id = field_id(name);
         if (frames(field.id)) return false;
-        fields_.push_back(field);
+        in_trailers ? trailers_.push_back({name, value}) : fields_.push_back(field);
         at = end + kLineEnd.size();
     }
     head_.fields = fields_.data();
     head_.field_count = static_cast<std::uint32_t>(fields_.size());
-    return true;
+    return !in_trailers || !trailers_.empty();
 }
 
 }  // namespace outrider::http

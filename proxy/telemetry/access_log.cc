@@ -336,6 +336,10 @@ std::size_t format(const AccessEntry& e, char* out, std::size_t cap) {
     line.word(e.idempotency);
     line.key(" client=", ",\"client\":");
     line.word(e.client);
+    if (e.grpc_status >= 0) {
+        line.key(" grpc_status=", ",\"grpc_status\":");
+        line.number(static_cast<std::uint64_t>(e.grpc_status));
+    }
     line.key("\n", "}\n");
     return line.size();
 }

@@ -31,6 +31,7 @@ struct AccessEntry {
     std::string_view protocol = "HTTP/1.1";
     int status = 0;  // 0: the client went before a status was sent
     filters::Flags flags;
+    int grpc_status = -1;         // written for gRPC calls only
     std::uint64_t bytes_in = 0;   // of the request's body
     std::uint64_t bytes_out = 0;  // of the response's body
     // Written as milliseconds with three decimals, cut to the microsecond.

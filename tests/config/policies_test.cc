@@ -246,7 +246,8 @@ TEST(ConfigPolicies, AFaultIsPointedOut) {
 
 TEST(ConfigPolicies, ValuesOfHealth) {
     check(checking, {{"kind = \"tcp\"", ""},
-                     {"kind = \"https\"", "'https' is not one of: http, tcp"},
+                     {"kind = \"https\"", "'https' is not one of: http, tcp, grpc"},
+                     {"service = \"a.B\"", "has no effect without kind = \"grpc\""},
                      {"path = \"healthz\"", "must begin with '/'"},
                      {"host = \"a b\"", "is not a host or host:port"},
                      {"interval = \"9ms\"", "9ms is out of range (10ms to 1h)"},

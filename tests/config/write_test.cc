@@ -39,6 +39,7 @@ Settings unusual_settings() {
     listener.idle_timeout = 12s;
     listener.body_idle_timeout = 13min;
     listener.min_body_rate = Bytes{0};
+    listener.body_idle_timeout_given = listener.min_body_rate_given = true;
     listener.min_read_rate = Bytes{1};
     listener.max_header_bytes = Bytes{1025};
     listener.max_headers = 7;
@@ -55,6 +56,7 @@ Settings unusual_settings() {
     forward.match = {"*.a.example", "", "/pay", {"GET", "M-SEARCH"}, {{"X-A", "${x} \\ \" \t."}, {"B", ""}}};
     forward.clusters = {{"a", 0}, {"b", 9}};
     forward.timeout = 0s;
+    forward.timeout_given = forward.safe = true;
     forward.rewrite = {"/", "b.example:81"};
     forward.request_headers = {{{"X-S", "$${"}}, {{"X-1", "1"}, {"X-2", "2"}, {"X-2", "\u00e4"}}, {"X-R"}};
     forward.response_headers = {{}, {}, {"Server", "X-Powered-By"}};
@@ -99,6 +101,7 @@ Settings unusual_settings() {
     a.hash_key = HashKey{HashKey::Kind::kQuery, "user"};
     a.connect_timeout = 1ms;
     a.read_timeout = 0s;
+    a.read_timeout_given = true;
     a.idle_timeout = 24h;
     ClusterSettings b;
     b.name = "b";
@@ -110,6 +113,7 @@ Settings unusual_settings() {
     a.outlier = OutlierSettings{1, 1500ms, 100};
     a.limits = {7, 0, 9, 0s};
     a.panic_percent = 100;
+    b.protocol = Protocol::kHttp2;
     b.health.emplace();
     b.health->kind = HealthKind::kTcp;
     b.health->detector = HealthDetectorKind::kPhi;
@@ -160,8 +164,10 @@ TEST(ConfigWrite, WhatOnlyGoesWithAnotherValueReadsBack) {
         ASSERT_TRUE(second.settings) << lines << testing::PrintToString(lines_of(second));
         EXPECT_EQ(*first.settings, *second.settings) << lines;
     }
-    for (const char* lines : {"health = {}", "health = { kind = \"tcp\" }", "health = { detector = \"phi\" }",
-                              "limits = { max_pending = 0 }", "outlier = {}\npanic_percent = 1"}) {
+    for (const char* lines :
+         {"health = {}", "health = { kind = \"tcp\" }", "health = { detector = \"phi\" }",
+          "health = { kind = \"grpc\", service = \"a.B\", host = \"h\" }", "read_timeout = \"60s\"",
+          "limits = { max_pending = 0 }", "outlier = {}\npanic_percent = 1"}) {
         const LoadResult first =
             parse_text(file_with_cluster("endpoints = [\"a:1\"]\n" + std::string(lines)));
         ASSERT_TRUE(first.settings) << testing::PrintToString(lines_of(first));
