@@ -1,1 +1,1 @@
-outrider_layer(outrider_filters outrider_policy outrider_rules outrider_config outrider_http1)
+outrider_layer(outrider_filters outrider_policy outrider_rules outrider_config outrider_http2)

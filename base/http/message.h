@@ -85,6 +85,7 @@ struct Head {
     bool keep_alive = true;          // what the sender allows
     bool upgrade = false;            // Connection names Upgrade, and an Upgrade field is there
     bool has_trailer_field = false;
+    bool http2 = false;  // it came by HTTP/2
 
     std::string_view at(std::uint32_t begin, std::uint32_t size) const { return {bytes + begin, size}; }
     std::string_view name(const FieldRef& f) const { return at(f.name_begin, f.name_size); }

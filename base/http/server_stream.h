@@ -1,4 +1,4 @@
-// One request of a client and its response, whatever the protocol. HTTP/1.1's is in base/http1/server_connection.h.
+// One request of a client and its response, whatever the protocol. base/http1/ and base/http2/ implement it.
 //
 // A connection makes a ServerStream for each request. Its owner names the RequestHandler that answers.
 //
@@ -13,6 +13,7 @@
 
 #include "base/http/head_writer.h"
 #include "base/http/message.h"
+#include "base/ref.h"
 #include "base/uv/tcp_stream.h"
 
 namespace outrider::http {
@@ -61,7 +62,9 @@ class ServerStream {
         head = std::exchange(request_, {});
         std::swap(storage, storage_);
     }
-    // Back-pressure towards the client's body.
+    // For work that outlives this stream: while the result is held, the request counts against its connection's limit on streams.
+    virtual Ref<RefCounted> keep_place() { return {}; }
+    // Back-pressure towards the client's body. Up to 64 KiB and the body's end may still come.
     virtual void pause_request() = 0;
     virtual void resume_request() = 0;
     // The body is a stream of messages that may come when they like: no deadline and no rate is held against it.

@@ -103,8 +103,15 @@ bool bodiless_status(int status) {
     return status < 200 || status == 204 || status == 304;
 }
 
-// Fields that frame, route or modify a message must not come as trailers (RFC 9110 section 6.5.1). Applications behind CGI also take
-// names with '_' for them.
+// Returns the name as applications behind CGI compare it.
+std::string folded(std::string_view name) {
+    std::string out(name);
+    std::transform(out.begin(), out.end(), out.begin(), cgi_folded);
+    return out;
+}
+
+}  // namespace
+
 bool may_be_trailer(std::string_view name) {
     std::string known = to_lower(name);
     std::replace(known.begin(), known.end(), '_', '-');
@@ -117,15 +124,6 @@ bool may_be_trailer(std::string_view name) {
                         [&](std::string_view begin) { return known.starts_with(begin); }) &&
            std::find(kNames.begin(), kNames.end(), known) == kNames.end();
 }
-
-// Returns the name as applications behind CGI compare it.
-std::string folded(std::string_view name) {
-    std::string out(name);
-    std::transform(out.begin(), out.end(), out.begin(), cgi_folded);
-    return out;
-}
-
-}  // namespace
 
 int status_for(ParseError error) {
     switch (error) {

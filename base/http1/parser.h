@@ -40,6 +40,10 @@ enum class ParseError : std::uint8_t {
 };
 int status_for(ParseError error);
 
+// Fields that frame, route or modify a message must not come as trailers (RFC 9110 section 6.5.1). Applications behind CGI also take
+// names with '_' for them.
+bool may_be_trailer(std::string_view name);
+
 struct ParserLimits {
     std::size_t head_bytes_max = 32 * 1024;  // start line and fields; trailers count anew
     std::uint32_t fields_max = 100;

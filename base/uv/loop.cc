@@ -68,7 +68,9 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
     timer_.data = prepare_.data = async_.data = this;
     uv_prepare_start(&prepare_, [](uv_prepare_t* handle) {
         auto& loop = *static_cast<Loop*>(handle->data);
-        if (!loop.turn_ends_.empty()) loop.run_turn_ends();
+        // A stream that the hooks blocked or broke hears of it after them, and may add hooks again.
+        while (!loop.turn_ends_.empty())
+            loop.run_turn_ends();
         if (loop.now_valid_)
             loop.turn_length_ += (read_clock() - loop.now_ - loop.turn_length_) / kTurnMemory;
         loop.arm_timer();

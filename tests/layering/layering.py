@@ -6,6 +6,7 @@
 Rules:
   layer   a file includes only what its layer may include (LAYERS below)
   uv      uv_* and <uv.h> stand only under base/uv
+  nghttp2 nghttp2_* stands only under base/http2
   clock   only base/uv reads a clock; everything else is handed the time
   sleep   no test sleeps
   allow   an exception in ALLOWED that nothing needs any more
@@ -16,7 +17,7 @@ import re
 import sys
 from typing import Dict, Iterator, List, NamedTuple, Sequence, Set, Tuple
 
-BASE = ("base", "base/uv", "base/http", "base/http1")
+BASE = ("base", "base/uv", "base/http", "base/http1", "base/http2")
 ALL = ("*",)
 
 # Layer -> the layers it may include besides itself. The longest prefix of a file's path decides, so that
@@ -26,6 +27,7 @@ LAYERS: Dict[str, Sequence[str]] = {
     "base/uv": ("base",),
     "base/http": ("base", "base/uv"),
     "base/http1": ("base", "base/uv", "base/http"),
+    "base/http2": BASE,
     "base/wal": ("base",),
     "config": ("base",),
     "control/raft": ("base",),
@@ -64,6 +66,7 @@ SKIPPED = {"build", ".git", ".cache", "node_modules"}
 
 INCLUDE = re.compile(r'^[ \t]*#[ \t]*include[ \t]*([<"])([^>"\n]+)[>"]', re.M)
 UV = re.compile(r"\b(?:uv_[A-Za-z0-9_]+|UV_[A-Z0-9_]+)\b")
+NGHTTP2 = re.compile(r"\bnghttp2_\w+", re.I)
 CLOCK = re.compile(
     r"\b\w+_clock\s*::\s*now\b"
     r"|\busing\s+\w+\s*=\s*(?:::)?(?:std\s*::\s*)?chrono\s*::\s*\w+_clock\b"  # a name to hide now() behind
@@ -155,6 +158,9 @@ def check_file(root: str, file: str) -> Iterator[Violation]:
     if not under(file, UV_FOLDER) and not under(file, UV_TESTS):
         for match in UV.finditer(code):
             yield Violation(file, at(match.start()), "uv", f"names {match.group()} outside {UV_FOLDER}")
+    if not under(file, "base/http2"):
+        for match in NGHTTP2.finditer(code):
+            yield Violation(file, at(match.start()), "nghttp2", f"names {match.group()} outside base/http2")
     if not any(under(file, folder) for folder in CLOCK_FOLDERS):
         for match in CLOCK.finditer(code):
             yield Violation(file, at(match.start()), "clock",

@@ -1,0 +1,139 @@
+#include "base/http2/field_block.h"
+
+#include <algorithm>
+
+#include "base/bytes.h"
+
+namespace outrider::http2 {
+
+namespace {
+constexpr std::size_t kFieldOverhead = 32;  // RFC 9113 section 6.5.2
+constexpr std::size_t kHopeless = 4;        // times the limits
+
+// add() has applied the limits on size and count. The lines that this file adds must not count against them.
+http::ParserLimits without_head_limits(http::ParserLimits limits) {
+    limits.head_bytes_max = limits.fields_max = INT32_MAX;
+    return limits;
+}
+}  // namespace
+
+bool FieldBlock::add(std::string_view name, std::string_view value, const http::ParserLimits& limits) {
+    facts_.size += name.size() + value.size() + kFieldOverhead;
+    if (facts_.too_large || facts_.size > limits.head_bytes_max) {
+        facts_.too_large = true;
+        return facts_.size < kHopeless * limits.head_bytes_max &&
+               ++facts_.lines < kHopeless * limits.fields_max;
+    }
+    if (name.starts_with(':')) {
+        add_pseudo(name, value);
+        return true;
+    }
+    start();
+    if (name == "cookie") {  // RFC 9113 section 8.2.3
+        if (!cookies_.empty() && !value.empty()) cookies_ += "; ";
+        cookies_ += value;
+    } else if (name == "host" && facts_.authority.size != 0) {
+        facts_.other_host |= !iequals(value, part(facts_.authority));
+    } else {
+        facts_.has_length |= name == "content-length";
+        add_line(name, value);
+    }
+    facts_.too_large = facts_.lines + (cookies_.empty() ? 0 : 1) > limits.fields_max;
+    return true;
+}
+
+void FieldBlock::add_pseudo(std::string_view name, std::string_view value) {
+    Part* const known = name == ":method"      ? &facts_.method
+                        : name == ":path"      ? &facts_.path
+                        : name == ":authority" ? &facts_.authority
+                        : name == ":status"    ? &facts_.status
+                                               : nullptr;
+    if (known == nullptr || facts_.started) return;
+    *known = {static_cast<std::uint32_t>(text_.size()), static_cast<std::uint32_t>(value.size())};
+    text_ += value;
+}
+
+inline void FieldBlock::append(std::initializer_list<std::string_view> pieces) {
+    std::size_t more = 0;
+    for (const std::string_view piece : pieces)
+        more += piece.size();
+    text_.append(more, '\0');
+    char* out = text_.data() + text_.size() - more;
+    for (const std::string_view piece : pieces)
+        out = std::copy(piece.begin(), piece.end(), out);
+}
+
+void FieldBlock::add_line(std::string_view name, std::string_view value) {
+    append({name, ": ", value, "\r\n"});
+    ++facts_.lines;
+}
+
+// Writes what the pseudo-fields say. Trailers have none.
+void FieldBlock::start() {
+    if (facts_.started) return;
+    facts_.started = true;
+    facts_.head_begin = text_.size();
+    text_.reserve(3 * text_.size() + 64);  // the parts must not move
+    if (facts_.status.size != 0) {
+        const auto status = static_cast<int>(parse_decimal(part(facts_.status)).value_or(0));
+        append({"HTTP/1.1 ", part(facts_.status), " ", http::reason_phrase(status), "\r\n"});
+    } else if (facts_.method.size != 0) {
+        const Part target = facts_.path.size != 0 ? facts_.path : facts_.authority;  // CONNECT has no path
+        append({part(facts_.method), " ", part(target), " HTTP/1.1\r\n"});
+        if (facts_.authority.size != 0) add_line("host", part(facts_.authority));
+    }
+}
+
+std::optional<BadHead> FieldBlock::parse(bool more, http::Http1Parser& parser, http::Head& head) {
+    if (facts_.too_large) return BadHead{431, "header fields larger or more than the limit"};
+    start();
+    if (!cookies_.empty()) add_line("cookie", cookies_);
+    if (more && !facts_.has_length) add_line("transfer-encoding", "chunked");
+    text_ += "\r\n";
+    const std::string_view text = std::string_view(text_).substr(facts_.head_begin);
+    const http::Step step = parser.step(text);
+    if (step.kind == http::Step::Kind::kError)
+        return BadHead{http::status_for(parser.error()), parser.error_reason()};
+    // nghttp2 refuses line ends within a field. This check does not rely on that.
+    if (step.kind != http::Step::Kind::kHead || step.consumed != text.size() ||
+        head.field_count != facts_.lines) {
+        return BadHead{400, "a header field holds a line end"};
+    }
+    head.http2 = true;
+    if (!more) head.framing = http::Framing::kNone;
+    return std::nullopt;
+}
+
+std::optional<BadHead> FieldBlock::to_request(bool more, const http::ParserLimits& limits,
+                                              http::ParserScratch& scratch) {
+    if (facts_.other_host) return BadHead{400, "Host differs from :authority"};
+    const http::ParserLimits rest = without_head_limits(limits);
+    http::Http1Parser parser(http::Http1Parser::Side::kRequest, rest, scratch);
+    if (const auto bad = parse(more, parser, scratch.request)) return bad;
+    // nghttp2 checks the path only for the schemes http and https.
+    if (scratch.request.absolute_form) return BadHead{400, ":path is not a path"};
+    return std::nullopt;
+}
+
+std::optional<BadHead> FieldBlock::to_response(bool more, bool to_head, http::ParserScratch& scratch) {
+    const http::ParserLimits rest = without_head_limits({});
+    http::Http1Parser parser(http::Http1Parser::Side::kResponse, rest, scratch);
+    parser.reset(to_head);
+    const auto bad = parse(more && !interim(), parser, scratch.response);
+    scratch.response.keep_alive = true;
+    return bad;
+}
+
+void FieldBlock::to_trailers(std::vector<http::Field>& out) const {
+    for_each_line(text_, [&](std::string_view name, std::string_view value) {
+        if (name == "grpc-status" || http::may_be_trailer(name)) out.push_back({name, value});
+    });
+}
+
+void FieldBlock::clear() {
+    clear_buffer(text_);
+    clear_buffer(cookies_);
+    facts_ = {};
+}
+
+}  // namespace outrider::http2

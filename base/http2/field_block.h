@@ -1,0 +1,93 @@
+// Turns the fields of one HEADERS frame into a head or into trailers. Pure.
+//
+// The fields are written as the text of an HTTP/1.1 head, and HTTP/1.1's own parser reads that text. So no head passes in HTTP/2 that
+// would be refused, or read otherwise, in HTTP/1.1 (RFC 9113 section 8.2.1).
+//
+// Invariant: a block that is above its limits keeps no further field.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/http/message.h"
+#include "base/http1/parser.h"
+
+namespace outrider::http2 {
+
+struct BadHead {
+    int status = 400;  // for a request
+    const char* reason = "";
+};
+
+class FieldBlock {
+  public:
+    // Takes the next field; pseudo-fields come first. False: the block has reached four times its limits.
+    bool add(std::string_view name, std::string_view value, const http::ParserLimits& limits);
+    bool too_large() const { return facts_.too_large; }
+    // The block is the head of a 1xx response.
+    bool interim() const { return part(facts_.status).starts_with('1'); }
+
+    // One of the next three is called, once. Its result points into this block.
+    //
+    // Fills `scratch.request`. `more`: a body or trailers may follow. Without a Content-Length the framing is then kChunked.
+    std::optional<BadHead> to_request(bool more, const http::ParserLimits& limits,
+                                      http::ParserScratch& scratch);
+    // Fills `scratch.response` in the same way. `to_head`: the request's method was HEAD.
+    std::optional<BadHead> to_response(bool more, bool to_head, http::ParserScratch& scratch);
+    // Appends the fields that may be forwarded as trailers.
+    void to_trailers(std::vector<http::Field>& out) const;
+
+    // Keeps a small buffer for the next use.
+    void clear();
+
+  private:
+    struct Part {
+        std::uint32_t begin = 0;
+        std::uint32_t size = 0;
+    };
+    struct Facts {
+        Part method, path, authority, status;
+        std::size_t head_begin = 0;  // behind the pseudo-fields' values
+        std::size_t size = 0;        // as RFC 9113 section 6.5.2 counts
+        std::uint32_t lines = 0;
+        bool started = false;
+        bool too_large = false;
+        bool has_length = false;
+        bool other_host = false;
+    };
+
+    std::string_view part(Part p) const { return {text_.data() + p.begin, p.size}; }
+    void add_pseudo(std::string_view name, std::string_view value);
+    void append(std::initializer_list<std::string_view> pieces);
+    void add_line(std::string_view name, std::string_view value);
+    void start();
+    std::optional<BadHead> parse(bool more, http::Http1Parser& parser, http::Head& head);
+
+    std::string text_;
+    std::string cookies_;
+    Facts facts_;
+};
+
+// Calls f(name, value) for each line "name: value CRLF", as a HeadWriter writes them. A name may begin with ':'.
+template <typename F>
+void for_each_line(std::string_view lines, F&& f) {
+    while (!lines.empty()) {
+        const std::size_t colon = lines.find(':', 1);
+        const std::size_t end = lines.find('\r', colon);
+        if (end == std::string_view::npos) return;
+        f(lines.substr(0, colon), lines.substr(colon + 2, end - colon - 2));
+        lines.remove_prefix(end + 2);
+    }
+}
+
+// Empties a buffer of an object that goes back to its pool.
+inline void clear_buffer(std::string& text) {
+    constexpr std::size_t kKeptMax = 4096;
+    if (text.capacity() > kKeptMax) std::string().swap(text);
+    text.clear();
+}
+
+}  // namespace outrider::http2

@@ -1,0 +1,221 @@
+#include "base/http2/session.h"
+
+#include <array>
+
+#include <nghttp2/nghttp2.h>
+
+#include "base/check.h"
+
+namespace outrider::http2 {
+
+namespace {
+// Frames that nghttp2 keeps for a peer that does not read. Its own bound counts only the responses to PING and SETTINGS.
+constexpr std::size_t kQueuedFramesMax = 4000;
+
+void append_big_endian(std::string& out, std::uint32_t number) {
+    for (int shift = 24; shift >= 0; shift -= 8)
+        out += static_cast<char>(number >> shift);
+}
+
+// RFC 9113 section 6.8. After a fatal error nghttp2 sends nothing more, so this frame is made by hand.
+std::string goaway_frame(std::int32_t last_id, ErrorCode code, std::string_view text) {
+    std::string frame;
+    append_big_endian(frame, static_cast<std::uint32_t>(8 + text.size()) << 8 | NGHTTP2_GOAWAY);
+    frame.append(5, '\0');
+    append_big_endian(frame, static_cast<std::uint32_t>(last_id));
+    append_big_endian(frame, static_cast<std::uint32_t>(code));
+    return frame.append(text);
+}
+}  // namespace
+
+const char* trouble_name(Trouble trouble) {
+    constexpr std::array<const char*, kTroubles> kNames = {
+        "protocol_error", "resets",           "frame_flood",    "large_head",  "continuations",
+        "slow_head",      "unread_responses", "refused_stream", "slow_reader", "no_memory"};
+    return kNames[static_cast<std::size_t>(trouble)];
+}
+
+void Session::Delete::operator()(nghttp2_session* session) const {
+    nghttp2_session_del(session);
+}
+
+Session::Session(uv::Loop& loop, Side side) : TcpStream(loop), side_(side), session_(new_session()) {}
+
+Session::~Session() {
+    require(streams_.empty() && noted_.empty(), "a session ends before its socket closes");
+}
+
+void Session::begin() {
+    using Setting = nghttp2_settings_entry;
+    const std::array<Setting, 2> settings = {
+        side_ == Side::kServer ? Setting{NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, kStreamsMax}
+                               : Setting{NGHTTP2_SETTINGS_ENABLE_PUSH, 0},
+        Setting{NGHTTP2_SETTINGS_NO_RFC7540_PRIORITIES, 1}};
+    nghttp2_submit_settings(session_.get(), NGHTTP2_FLAG_NONE, settings.data(), settings.size());
+    nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, 0, kConnectionWindow);
+    begun_ = true;
+    start_reading();
+    send_later();
+}
+
+std::uint32_t Session::peer_streams_max() const {
+    return nghttp2_session_get_remote_settings(session_.get(), NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS);
+}
+
+bool Session::takes_requests() const {
+    return !ended_ && nghttp2_session_check_request_allowed(session_.get()) != 0;
+}
+
+// ---- streams ----------------------------------------------------------------------------------------------------------
+
+void Session::attach(Stream& stream) {
+    require(!ended_, "a session that has ended gets no stream");
+    stream.wire().is = {};
+    stream.wire().is.session = this;
+    streams_.push_back(stream);
+    ++open_streams_;
+}
+
+void Session::note(Stream& stream) {
+    if (std::exchange(stream.wire().is.noted, true)) return;
+    noted_.push_back(&stream);
+    send_later();
+}
+
+// nghttp2 may know the stream for longer, but does not find the object any more.
+void Session::mark_closed(Stream& stream, ErrorCode code) {
+    Stream::Wire::State& is = stream.wire().is;
+    if (is.id != 0) nghttp2_session_set_stream_user_data(session_.get(), is.id, nullptr);
+    if (decoding_ == &stream) decoding_ = nullptr;
+    is.closed = true;
+    is.code = code;
+    // A client still wants what came of a response. A server must not start a request that nobody waits for.
+    if (side_ == Side::kServer) is.muted = true;
+    stream.leave_list();
+    --open_streams_;
+    note(stream);
+}
+
+void Session::submit_reset(Stream& stream, ErrorCode code) {
+    mark_closed(stream, code);
+    if (const std::int32_t id = stream.wire().is.id; id != 0)
+        nghttp2_submit_rst_stream(session_.get(), NGHTTP2_FLAG_NONE, id, static_cast<std::uint32_t>(code));
+}
+
+void Session::open_window(Stream& stream, std::size_t bytes) {
+    nghttp2_session_consume_stream(session_.get(), stream.wire().is.id, bytes);
+    send_later();
+}
+
+void Session::submit(Stream& stream) {
+    Stream::Wire::State& is = stream.wire().is;
+    if (is.blocked && side_ == Side::kServer) {
+        // Large responses take turns. By default nghttp2 prefers the oldest stream, which would starve the others.
+        const nghttp2_extpri in_turns{NGHTTP2_EXTPRI_DEFAULT_URGENCY, 1};
+        nghttp2_session_change_extpri_stream_priority(session_.get(), is.id, &in_turns, 1);
+    }
+    if (is.head_ready && !std::exchange(is.head_submitted, true)) {
+        submit_head(stream);
+    } else if (is.deferred && (stream.wire().unsent() != 0 || is.end_ready || is.cut)) {
+        is.deferred = false;
+        nghttp2_session_resume_data(session_.get(), is.id);
+    }
+}
+
+// Tells each noted stream its events, and gives its output to nghttp2.
+void Session::settle() {
+    if (std::exchange(settling_, true)) return;
+    for (std::size_t i = 0; i < noted_.size(); ++i) {  // an event may note further streams
+        Stream& stream = *noted_[i];
+        stream.tell(trailers_);
+        if (!stream.wire().is.closed) submit(stream);
+        stream.wire().is.noted = false;
+        if (stream.wire().is.closed) stream.tell_closed();
+    }
+    noted_.clear();
+    settling_ = false;
+    if (ended_ && !std::exchange(end_told_, true)) on_ended();
+}
+
+// ---- the socket -------------------------------------------------------------------------------------------------------
+
+void Session::on_read(std::string_view data) {
+    if (ended_) return;
+    doubtful_frames_ = 0;
+    const auto result = nghttp2_session_mem_recv(
+        session_.get(), reinterpret_cast<const std::uint8_t*>(data.data()), data.size());
+    if (result == NGHTTP2_ERR_TOO_MANY_CONTINUATIONS) trouble_ = Trouble::kContinuations;
+    if (result == NGHTTP2_ERR_FLOODED ||
+        nghttp2_session_get_outbound_queue_size(session_.get()) > kQueuedFramesMax) {
+        trouble_ = blocked() ? Trouble::kUnreadResponses : Trouble::kFrameFlood;
+    }
+    if (trouble_) return end_with(ErrorCode::kEnhanceYourCalm, trouble_);
+    if (result < 0) return end_with(ErrorCode::kProtocol, Trouble::kProtocol);
+    on_parsed();
+    // nghttp2 reveals some errors only by the frame that it sends for them. Such a request should not start.
+    if (doubtful_frames_ != 0 && side_ == Side::kServer) send();
+    settle();
+    if (ended_) return;
+    send_later();
+    on_settled();
+}
+
+void Session::flush() {
+    if (settling_) return;
+    settle();
+    send();
+    settle();  // what this submits leaves in another round of this turn's end
+    if (!ended_) on_settled();
+}
+
+void Session::send() {
+    if (!begun_ || ended_) return;
+    while (!blocked()) {
+        const std::uint8_t* bytes = nullptr;
+        const auto size = nghttp2_session_mem_send(session_.get(), &bytes);
+        if (size < 0) return end_with(ErrorCode::kInternal);
+        if (size == 0) break;
+        write_copy({reinterpret_cast<const char*>(bytes), static_cast<std::size_t>(size)});
+    }
+    loop().flush();  // the batch points into the streams' buffers
+    unflushed_ = 0;
+    if (trouble_ == Trouble::kResets) return end_with(ErrorCode::kEnhanceYourCalm, trouble_);
+    if (nghttp2_session_want_read(session_.get()) == 0 && nghttp2_session_want_write(session_.get()) == 0)
+        end();
+}
+
+// ---- ends -------------------------------------------------------------------------------------------------------------
+
+void Session::announce_goaway() {
+    nghttp2_submit_shutdown_notice(session_.get());
+    // nghttp2 sends a PING before all other frames, but this one must follow the GOAWAY. Callbacks::on_frame_sent submits it.
+    ping_answered_ = false;
+    send_later();
+}
+
+void Session::send_goaway() {
+    nghttp2_submit_goaway(session_.get(), NGHTTP2_FLAG_NONE,
+                          nghttp2_session_get_last_proc_stream_id(session_.get()), NGHTTP2_NO_ERROR, nullptr,
+                          0);
+    send_later();
+}
+
+void Session::end_with(ErrorCode code, std::optional<Trouble> trouble) {
+    if (ended_) return;
+    trouble_ = trouble;
+    if (begun_) {
+        write_copy(goaway_frame(nghttp2_session_get_last_proc_stream_id(session_.get()), code,
+                                trouble ? trouble_name(*trouble) : ""));
+        loop().flush();
+    }
+    end();
+}
+
+void Session::end() {
+    if (std::exchange(ended_, true)) return;
+    while (Stream* const stream = streams_.front())
+        mark_closed(*stream, ErrorCode::kCancel);
+    settle();
+}
+
+}  // namespace outrider::http2

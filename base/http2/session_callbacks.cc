@@ -1,0 +1,319 @@
+// What nghttp2 calls, and how lines of text become its fields.
+#include <algorithm>
+
+#include <nghttp2/nghttp2.h>
+
+#include "base/bytes.h"
+#include "base/check.h"
+#include "base/http2/session.h"
+
+namespace outrider::http2 {
+
+namespace {
+constexpr std::size_t kContinuationsMax = 8;
+constexpr std::size_t kUnreadResponsesMax = 1000;
+constexpr std::size_t kInterimMax = 16;         // 1xx responses of one stream in one read
+constexpr std::size_t kSentHeadMax = 4 << 20;   // above any head that was let in
+constexpr std::size_t kFlushEvery = 256 << 10;  // bounds what a full socket makes us copy
+constexpr std::size_t kCopiedMax = 2048;        // cheaper than a piece of its own
+constexpr std::size_t kFrameHeadSize = 9;
+
+std::string_view text_of(const std::uint8_t* bytes, std::size_t size) {
+    return {reinterpret_cast<const char*>(bytes), size};
+}
+
+std::uint8_t* bytes_of(std::string_view text) {
+    return reinterpret_cast<std::uint8_t*>(const_cast<char*>(text.data()));
+}
+
+// The result is valid until the thread's next call. nghttp2 copies the fields, and lowers their names.
+std::span<const nghttp2_nv> fields_of(std::string_view lines) {
+    thread_local std::vector<nghttp2_nv> memory;
+    std::vector<nghttp2_nv>& fields = memory;
+    fields.clear();
+    for_each_line(lines, [&](std::string_view name, std::string_view value) {
+        std::uint8_t flags = NGHTTP2_NV_FLAG_NONE;
+        switch (http::field_id(name)) {
+            case http::FieldId::kConnection:  // RFC 9113 section 8.2.2
+            case http::FieldId::kKeepAlive:
+            case http::FieldId::kProxyConnection:
+            case http::FieldId::kTransferEncoding:
+            case http::FieldId::kUpgrade:
+                return;
+            // Values that never repeat would only evict others from HPACK's table. Outrider's own may be secret.
+            case http::FieldId::kXRequestId:
+            case http::FieldId::kTraceparent:
+                flags = NGHTTP2_NV_FLAG_NO_INDEX;
+                break;
+            case http::FieldId::kOutrider:
+                if (iequals(name, "outrider-member")) flags = NGHTTP2_NV_FLAG_NO_INDEX;
+                break;
+            default:
+                break;
+        }
+        value = trim_ows(value);
+        fields.push_back({bytes_of(name), bytes_of(value), name.size(), value.size(), flags});
+    });
+    return fields;
+}
+
+bool ends_stream(const nghttp2_frame& frame) {
+    return (frame.hd.flags & NGHTTP2_FLAG_END_STREAM) != 0;
+}
+}  // namespace
+
+struct Session::Callbacks {
+    static Session& self(void* user) { return *static_cast<Session*>(user); }
+    static Stream* find(nghttp2_session* raw, std::int32_t id) {
+        return static_cast<Stream*>(nghttp2_session_get_stream_user_data(raw, id));
+    }
+    static void count_reset(Session& session, Stream* stream) {
+        if (!session.tolerates_reset(stream)) session.trouble_ = Trouble::kResets;
+        if (stream != nullptr && session.side_ == Side::kServer) stream->wire().drop_input();
+    }
+
+    // ---- input
+
+    static int on_frame_begins(nghttp2_session*, const nghttp2_frame_hd* head, void* user) {
+        if (head->type == NGHTTP2_DATA) ++self(user).doubtful_frames_;
+        return self(user).trouble_ ? NGHTTP2_ERR_CALLBACK_FAILURE : 0;
+    }
+
+    static int on_fields_begin(nghttp2_session* raw, const nghttp2_frame* frame, void* user) {
+        Session& session = self(user);
+        const std::int32_t id = frame->hd.stream_id;
+        if (frame->hd.type != NGHTTP2_HEADERS) return NGHTTP2_ERR_CALLBACK_FAILURE;  // we forbade push
+        if (frame->headers.cat != NGHTTP2_HCAT_REQUEST) {
+            session.decoding_ = find(raw, id);
+            return 0;
+        }
+        Stream* const stream = session.decoding_ = session.accept_stream();
+        if (stream == nullptr) {
+            count_reset(session, nullptr);
+            nghttp2_submit_rst_stream(raw, NGHTTP2_FLAG_NONE, id, NGHTTP2_REFUSED_STREAM);
+            return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
+        }
+        session.attach(*stream);
+        stream->wire().is.id = id;
+        nghttp2_session_set_stream_user_data(raw, id, stream);
+        return 0;
+    }
+
+    static int on_field(nghttp2_session*, const nghttp2_frame*, const std::uint8_t* name,
+                        std::size_t name_size, const std::uint8_t* value, std::size_t value_size,
+                        std::uint8_t, void* user) {
+        Session& session = self(user);
+        // The stream was reset. nghttp2 then skips the rest of the block without checking each field.
+        if (session.decoding_ == nullptr) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
+        Stream::Wire& wire = session.decoding_->wire();
+        FieldBlock& block = wire.is.head_came ? wire.trailers_in : wire.head_in;
+        if (block.add(text_of(name, name_size), text_of(value, value_size), session.head_limits())) return 0;
+        session.trouble_ = Trouble::kLargeHead;
+        return NGHTTP2_ERR_CALLBACK_FAILURE;
+    }
+
+    static void fields_came(Session& session, Stream& stream, bool last) {
+        Stream::Wire& wire = stream.wire();
+        ++session.useful_frames_;
+        if (wire.trailers_in.too_large() || wire.interim_in.size() == kInterimMax) {
+            count_reset(session, &stream);
+            session.submit_reset(stream, ErrorCode::kEnhanceYourCalm);
+            return;
+        }
+        if (wire.head_in.interim()) {
+            wire.interim_in.push_back(std::exchange(wire.head_in, {}));
+        } else {
+            wire.is.head_came = true;
+            wire.is.end_came = last;
+        }
+        session.note(stream);
+    }
+
+    static int on_data(nghttp2_session* raw, std::uint8_t, std::int32_t id, const std::uint8_t* bytes,
+                       std::size_t size, void* user) {
+        nghttp2_session_consume_connection(raw, size);
+        if (Stream* const stream = find(raw, id)) {
+            stream->wire().body_in.push_back(text_of(bytes, size));
+            self(user).note(*stream);
+        }
+        return 0;
+    }
+
+    static int on_frame(nghttp2_session* raw, const nghttp2_frame* frame, void* user) {
+        Session& session = self(user);
+        switch (frame->hd.type) {
+            case NGHTTP2_HEADERS:
+                if (Stream* const stream = std::exchange(session.decoding_, nullptr))
+                    fields_came(session, *stream, ends_stream(*frame));
+                break;
+            case NGHTTP2_DATA:
+                if (session.doubtful_frames_ != 0) --session.doubtful_frames_;
+                if (frame->hd.length > frame->data.padlen) ++session.useful_frames_;
+                if (Stream* const stream = ends_stream(*frame) ? find(raw, frame->hd.stream_id) : nullptr) {
+                    stream->wire().is.end_came = true;
+                    session.note(*stream);
+                }
+                break;
+            case NGHTTP2_SETTINGS:
+                session.settings_came_ = true;
+                break;
+            case NGHTTP2_PING:
+                if ((frame->hd.flags & NGHTTP2_FLAG_ACK) != 0) session.ping_answered_ = true;
+                break;
+            default:
+                break;
+        }
+        return 0;
+    }
+
+    // nghttp2 has queued RST_STREAM or GOAWAY.
+    static int on_invalid_frame(nghttp2_session* raw, const nghttp2_frame* frame, int error, void* user) {
+        Session& session = self(user);
+        ++session.doubtful_frames_;
+        Stream* const stream = find(raw, frame->hd.stream_id);
+        if (stream != nullptr || error == NGHTTP2_ERR_REFUSED_STREAM) count_reset(session, stream);
+        if (stream != nullptr) session.mark_closed(*stream, ErrorCode::kProtocol);
+        return 0;
+    }
+
+    static int on_stream_closed(nghttp2_session* raw, std::int32_t id, std::uint32_t code, void* user) {
+        Stream* const stream = find(raw, id);
+        if (stream == nullptr) return 0;
+        if (!stream->wire().is.head_sent) count_reset(self(user), stream);
+        self(user).mark_closed(*stream, static_cast<ErrorCode>(code));
+        return 0;
+    }
+
+    // ---- output
+
+    // Says how large the next DATA frame is. write_data() follows at once.
+    static ssize_t measure_data(nghttp2_session* raw, std::int32_t id, std::uint8_t*, std::size_t room,
+                                std::uint32_t* flags, nghttp2_data_source*, void*) {
+        Stream* const stream = find(raw, id);
+        if (stream == nullptr) return NGHTTP2_ERR_DEFERRED;  // its reset is on the way
+        Stream::Wire& wire = stream->wire();
+        if (wire.unsent() == 0 && !wire.is.end_ready) {
+            wire.is.deferred = true;
+            return wire.is.cut ? NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE : NGHTTP2_ERR_DEFERRED;
+        }
+        if (wire.unsent() != 0) *flags |= NGHTTP2_DATA_FLAG_NO_COPY;
+        if (wire.unsent() <= room && wire.is.end_ready) {
+            *flags |= NGHTTP2_DATA_FLAG_EOF;
+            if (!wire.trailers_out.empty()) {
+                *flags |= NGHTTP2_DATA_FLAG_NO_END_STREAM;
+                const auto fields = fields_of(wire.trailers_out);
+                if (nghttp2_submit_trailer(raw, id, fields.data(), fields.size()) != 0)
+                    return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
+            }
+        }
+        return static_cast<ssize_t>(std::min(wire.unsent(), room));
+    }
+
+    static int write_data(nghttp2_session*, nghttp2_frame*, const std::uint8_t* head, std::size_t size,
+                          nghttp2_data_source* source, void* user) {
+        Session& session = self(user);
+        Stream& stream = *static_cast<Stream*>(source->ptr);
+        Stream::Wire& wire = stream.wire();
+        const std::string_view payload(wire.body_out.data() + wire.is.body_begin, size);
+        session.write_copy(text_of(head, kFrameHeadSize));
+        size <= kCopiedMax ? session.write_copy(payload) : session.write_stable(payload);
+        wire.is.body_begin += size;
+        wire.is.payload_sent += size;
+        ++session.useful_frames_;
+        if (wire.is.blocked && wire.unsent() == 0) session.note(stream);
+        session.unflushed_ += size;
+        if (session.unflushed_ >= kFlushEvery) {
+            session.unflushed_ = 0;
+            session.loop().flush();
+        }
+        return session.blocked() ? NGHTTP2_ERR_PAUSE : 0;
+    }
+
+    static int on_frame_sent(nghttp2_session* raw, const nghttp2_frame* frame, void* user) {
+        Session& session = self(user);
+        if (frame->hd.type == NGHTTP2_GOAWAY) {
+            if (frame->goaway.error_code != NGHTTP2_NO_ERROR) {
+                session.trouble_ = Trouble::kProtocol;
+            } else if (frame->goaway.last_stream_id == INT32_MAX) {
+                nghttp2_submit_ping(raw, NGHTTP2_FLAG_NONE, nullptr);
+            }
+        }
+        if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
+        Stream* const stream = find(raw, frame->hd.stream_id);
+        if (stream == nullptr) return 0;
+        Stream::Wire::State& is = stream->wire().is;
+        if (frame->hd.type == NGHTTP2_HEADERS) {
+            ++session.useful_frames_;
+            is.head_sent = is.head_submitted;  // otherwise it was a 1xx
+        }
+        // The response has ended before its request (RFC 9113 section 8.1).
+        if (session.side_ == Side::kServer && ends_stream(*frame) && !is.end_came)
+            session.submit_reset(*stream, ErrorCode::kNoError);
+        return 0;
+    }
+
+    // nghttp2 closes the stream of a request that it cannot send. Any other stream would wait for ever.
+    static int on_frame_not_sent(nghttp2_session* raw, const nghttp2_frame* frame, int, void* user) {
+        if (frame->hd.type != NGHTTP2_HEADERS || frame->headers.cat == NGHTTP2_HCAT_REQUEST) return 0;
+        if (Stream* const stream = find(raw, frame->hd.stream_id))
+            self(user).submit_reset(*stream, ErrorCode::kInternal);
+        return 0;
+    }
+};
+
+nghttp2_session* Session::new_session() {
+    nghttp2_session_callbacks* calls = nullptr;
+    nghttp2_option* options = nullptr;
+    require(nghttp2_session_callbacks_new(&calls) == 0, "memory for nghttp2's callbacks");
+    require(nghttp2_option_new(&options) == 0, "memory for nghttp2's options");
+    // There is no callback for invalid fields: with one, nghttp2 would drop such a field and let the request go on.
+    nghttp2_session_callbacks_set_on_begin_frame_callback(calls, Callbacks::on_frame_begins);
+    nghttp2_session_callbacks_set_on_begin_headers_callback(calls, Callbacks::on_fields_begin);
+    nghttp2_session_callbacks_set_on_header_callback(calls, Callbacks::on_field);
+    nghttp2_session_callbacks_set_on_data_chunk_recv_callback(calls, Callbacks::on_data);
+    nghttp2_session_callbacks_set_on_frame_recv_callback(calls, Callbacks::on_frame);
+    nghttp2_session_callbacks_set_on_invalid_frame_recv_callback(calls, Callbacks::on_invalid_frame);
+    nghttp2_session_callbacks_set_on_stream_close_callback(calls, Callbacks::on_stream_closed);
+    nghttp2_session_callbacks_set_send_data_callback(calls, Callbacks::write_data);
+    nghttp2_session_callbacks_set_on_frame_send_callback(calls, Callbacks::on_frame_sent);
+    nghttp2_session_callbacks_set_on_frame_not_send_callback(calls, Callbacks::on_frame_not_sent);
+    nghttp2_option_set_no_auto_window_update(options, 1);
+    nghttp2_option_set_no_closed_streams(options, 1);
+    nghttp2_option_set_max_continuations(options, kContinuationsMax);
+    nghttp2_option_set_max_outbound_ack(options, kUnreadResponsesMax);
+    nghttp2_option_set_max_send_header_block_length(options, kSentHeadMax);
+    // nghttp2's own limit of 33 resets a second ends honest connections with many cancelled calls.
+    nghttp2_option_set_stream_reset_rate_limit(options, UINT32_MAX, UINT32_MAX);
+    nghttp2_session* made = nullptr;
+    const auto make = side_ == Side::kServer ? nghttp2_session_server_new2 : nghttp2_session_client_new2;
+    require(make(&made, calls, this, options) == 0, "memory for an HTTP/2 session");
+    nghttp2_option_del(options);
+    nghttp2_session_callbacks_del(calls);
+    return made;
+}
+
+void Session::submit_head(Stream& stream) {
+    Stream::Wire& wire = stream.wire();
+    const auto fields = fields_of(wire.head_out);
+    const nghttp2_data_provider provider{{.ptr = &stream}, Callbacks::measure_data};
+    // An empty DATA frame behind a head that is the whole response breaks gRPC clients.
+    const bool whole = wire.is.end_ready && wire.unsent() == 0 && wire.trailers_out.empty();
+    const nghttp2_data_provider* const body = whole ? nullptr : &provider;
+    if (side_ == Side::kServer) {
+        if (nghttp2_submit_response(session_.get(), wire.is.id, fields.data(), fields.size(), body) != 0)
+            submit_reset(stream, ErrorCode::kInternal);
+        return;
+    }
+    wire.is.id = std::max(
+        0, nghttp2_submit_request(session_.get(), nullptr, fields.data(), fields.size(), body, &stream));
+    if (wire.is.id == 0) mark_closed(stream, ErrorCode::kRefusedStream);
+}
+
+void Session::submit_interim(Stream& stream, std::string_view lines) {
+    const auto fields = fields_of(lines);
+    nghttp2_submit_headers(session_.get(), NGHTTP2_FLAG_NONE, stream.wire().is.id, nullptr, fields.data(),
+                           fields.size(), nullptr);
+    send_later();
+}
+
+}  // namespace outrider::http2

@@ -1,0 +1,114 @@
+#include "base/http2/stream.h"
+
+#include <utility>
+
+#include "base/http2/session.h"
+
+namespace outrider::http2 {
+
+namespace {
+constexpr std::size_t kBlockedAt = 32 * 1024;  // unsent bytes
+constexpr std::size_t kSlicesKept = 64;
+}  // namespace
+
+void Stream::Wire::drop_input() {
+    interim_in.clear();
+    head_in.clear();
+    trailers_in.clear();
+    body_in.clear();
+}
+
+void Stream::tell(std::vector<http::Field>& trailers) {
+    Wire::State& is = wire_.is;
+    for (FieldBlock& interim : wire_.interim_in) {
+        if (!is.muted) on_stream_head(interim, true);
+    }
+    wire_.interim_in.clear();
+    trailers.clear();
+    if (is.end_came && !is.end_told) wire_.trailers_in.to_trailers(trailers);
+    if (!is.muted && is.head_came && !std::exchange(is.head_told, true))
+        on_stream_head(wire_.head_in, !is.end_came || !wire_.body_in.empty() || !trailers.empty());
+    if (!is.muted && !wire_.body_in.empty()) {
+        std::size_t bytes = 0;
+        for (const std::string_view slice : wire_.body_in)
+            bytes += slice.size();
+        is.withheld += bytes;
+        on_stream_body(wire_.body_in, bytes);
+        if (!is.window_held) release_window();
+    }
+    wire_.body_in.clear();
+    if (wire_.body_in.capacity() > kSlicesKept) std::vector<std::string_view>().swap(wire_.body_in);
+    if (!is.muted && is.end_came && !std::exchange(is.end_told, true)) on_stream_end(trailers);
+    if (!is.closed && is.blocked && wire_.unsent() == 0) {
+        is.blocked = false;
+        // A stream may be silent for hours behind one large message.
+        clear_buffer(wire_.body_out);
+        is.body_begin = 0;
+        on_stream_drained();
+    }
+}
+
+void Stream::tell_closed() {
+    wire_.drop_input();
+    clear_buffer(wire_.head_out);
+    clear_buffer(wire_.body_out);
+    clear_buffer(wire_.trailers_out);
+    wire_.is.body_begin = 0;
+    on_stream_closed(wire_.is.code);
+}
+
+http::HeadWriter Stream::begin_fields(std::size_t bound) {
+    wire_.head_out.resize(bound);
+    return http::HeadWriter(wire_.head_out.data());
+}
+
+void Stream::send_head(const http::HeadWriter& fields, bool bodiless) {
+    wire_.head_out.resize(fields.size());
+    if (bodiless || wire_.is.closed) return;
+    wire_.is.head_ready = true;
+    wire_.is.session->note(*this);
+}
+
+void Stream::send_interim(const http::HeadWriter& fields) {
+    if (!wire_.is.closed) wire_.is.session->submit_interim(*this, {wire_.head_out.data(), fields.size()});
+}
+
+std::size_t Stream::send_body(std::span<const std::string_view> slices) {
+    if (wire_.is.closed) return 0;
+    const std::size_t before = wire_.unsent();
+    if (wire_.is.body_begin > before) wire_.body_out.erase(0, std::exchange(wire_.is.body_begin, 0));
+    for (const std::string_view slice : slices)
+        wire_.body_out += slice;
+    if (wire_.unsent() >= kBlockedAt) wire_.is.blocked = true;
+    wire_.is.session->note(*this);
+    return wire_.unsent() - before;
+}
+
+void Stream::send_end(std::span<const http::Field> trailers) {
+    if (wire_.is.closed) return;
+    for (const http::Field& f : trailers)
+        wire_.trailers_out.append(f.name).append(": ").append(f.value).append("\r\n");
+    wire_.is.head_ready = wire_.is.end_ready = true;
+    wire_.is.session->note(*this);
+}
+
+void Stream::send_cut() {
+    if (wire_.is.closed) return;
+    if (!wire_.is.head_ready || (wire_.is.head_sent && wire_.unsent() == 0))
+        return reset(ErrorCode::kInternal);
+    wire_.is.cut = true;
+    wire_.is.session->note(*this);
+}
+
+void Stream::reset(ErrorCode code) {
+    wire_.is.muted = true;
+    if (!wire_.is.closed) wire_.is.session->submit_reset(*this, code);
+}
+
+void Stream::release_window() {
+    wire_.is.window_held = false;
+    const std::size_t bytes = std::exchange(wire_.is.withheld, 0);
+    if (bytes != 0 && !wire_.is.closed && !wire_.is.end_came) wire_.is.session->open_window(*this, bytes);
+}
+
+}  // namespace outrider::http2

@@ -1,0 +1,126 @@
+// One stream of an HTTP/2 connection, for both ends: what has arrived and was not told yet, and what waits to be sent.
+//
+// An end derives from it, and adds http::ServerStream or http::ClientStream.
+//
+// Invariants:
+//   * a stream hears its events when a whole socket read is parsed, at the turn's end, or within Session::end(). No function of
+//     the stream itself calls back
+//   * on_stream_closed() comes once and last, also after reset(). The object must live until then
+//   * a stream keeps no body that it receives. While its window is held, the peer can send at most kStreamWindow more
+#pragma once
+
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/http/head_writer.h"
+#include "base/http2/field_block.h"
+#include "base/list.h"
+
+namespace outrider::http2 {
+
+class Session;
+
+// RFC 9113 section 7. A peer may send any other number, too.
+enum class ErrorCode : std::uint32_t {
+    kNoError = 0,
+    kProtocol = 1,
+    kInternal = 2,
+    kStreamClosed = 5,
+    kRefusedStream = 7,
+    kCancel = 8,
+    kEnhanceYourCalm = 11,
+};
+
+inline constexpr std::uint32_t kStreamWindow = 65'535;
+inline constexpr std::uint32_t kConnectionWindow = 1 << 20;
+inline constexpr std::uint32_t kStreamsMax = 100;
+
+// Linked for its session.
+class Stream : public Linked {
+  public:
+    // The session reads and writes this part. The ends do not.
+    struct Wire {
+        struct State {
+            Session* session = nullptr;
+            std::int32_t id = 0;  // 0: a request that is not submitted yet
+            ErrorCode code = ErrorCode::kNoError;
+            std::size_t body_begin = 0;  // of the unsent rest
+            std::size_t withheld = 0;
+            std::uint64_t payload_sent = 0;
+            bool noted = false;  // the session will look at it
+            bool closed = false;
+            bool muted = false;  // only its close is told
+            bool head_came = false, head_told = false;
+            bool end_came = false, end_told = false;
+            bool head_ready = false, head_submitted = false, head_sent = false;
+            bool end_ready = false, cut = false;
+            bool deferred = false;  // nghttp2 waits for more of the body
+            bool blocked = false;
+            bool window_held = false;
+        } is;
+        std::vector<FieldBlock> interim_in;
+        FieldBlock head_in, trailers_in;
+        std::vector<std::string_view> body_in;  // in the loop's read buffer
+        std::string head_out, body_out, trailers_out;
+
+        std::size_t unsent() const { return body_out.size() - is.body_begin; }
+        void drop_input();
+    };
+    Wire& wire() { return wire_; }
+    // Tells the noted events. `trailers` is memory to use.
+    void tell(std::vector<http::Field>& trailers);
+    void tell_closed();
+
+  protected:
+    Stream() = default;
+    ~Stream() = default;
+
+    // A request's head, or each head of a response. `more` is false when the message has neither body nor trailers.
+    virtual void on_stream_head(FieldBlock& head, bool more) = 0;
+    // The slices stay valid until the current event ends.
+    virtual void on_stream_body(std::span<const std::string_view> slices, std::size_t bytes) = 0;
+    // The peer's message is whole. It also follows a head without `more`.
+    virtual void on_stream_end(std::span<const http::Field> trailers) = 0;
+    // send_blocked() was true, and all of the body has left now.
+    virtual void on_stream_drained() = 0;
+    // The object may be deleted or given to a pool. Above a GOAWAY's last id `code` is kRefusedStream. When the connection has ended
+    // it is kCancel.
+    virtual void on_stream_closed(ErrorCode code) = 0;
+
+    // Returns room for `bound` bytes of lines. Pseudo-fields come first: field(":status", "200"). Names may have any case. Fields of
+    // the connection are left out when the head is sent, but "te" is not.
+    http::HeadWriter begin_fields(std::size_t bound);
+    // `bodiless`: the head waits for send_end(), so that both are one frame. Any other head does so until the turn's end.
+    void send_head(const http::HeadWriter& fields, bool bodiless);
+    // Sends the fields as a 1xx response.
+    void send_interim(const http::HeadWriter& fields);
+    // Copies the slices, and returns their size.
+    std::size_t send_body(std::span<const std::string_view> slices);
+    void send_end(std::span<const http::Field> trailers);
+    // Sends what was given so far, and then RST_STREAM(INTERNAL_ERROR).
+    void send_cut();
+    // Nothing more is sent, and only on_stream_closed() follows. A request whose head has not left never leaves.
+    void reset(ErrorCode code);
+
+    // The producer should pause until on_stream_drained(). Only send_body() makes it true.
+    bool send_blocked() const { return wire_.is.blocked; }
+    std::size_t unsent_bytes() const { return wire_.unsent(); }
+    std::uint64_t payload_sent() const { return wire_.is.payload_sent; }
+    // The head was given to the socket.
+    bool head_sent() const { return wire_.is.head_sent; }
+    bool stream_closed() const { return wire_.is.closed; }
+
+    // Back-pressure: the bytes that are told from now on, and those being told, do not open the window again.
+    void hold_window() { wire_.is.window_held = true; }
+    void release_window();
+    bool window_held() const { return wire_.is.window_held; }
+    std::size_t withheld_bytes() const { return wire_.is.withheld; }
+
+  private:
+    Wire wire_;
+};
+
+}  // namespace outrider::http2
