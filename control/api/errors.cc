@@ -60,36 +60,19 @@ Problem problem_of(store::Status status) {
 }
 
 int http_status(Code code) {
-    switch (code) {
-        case Code::kUnknown:
-        case Code::kInternal:
-            return 500;
-        case Code::kInvalidArgument:
-        case Code::kOutOfRange:
-            return 400;
-        case Code::kDeadlineExceeded:
-            return 504;
-        case Code::kNotFound:
-            return 404;
-        case Code::kPermissionDenied:
-            return 403;
-        case Code::kResourceExhausted:
-            return 429;
-        case Code::kFailedPrecondition:
-            return 412;
-        case Code::kUnimplemented:
-            return 501;
-        case Code::kUnavailable:
-            return 503;
-    }
-    return 500;
+    // etcd's gateway differs from gRPC's own table in these two.
+    if (code == Code::kFailedPrecondition) return 412;
+    if (code == Code::kUnimplemented) return 501;
+    return grpc::status_for(code);
 }
 
 namespace {
 
-Answer refuse(Code code, std::string_view error, std::string_view message) {
+Answer refusal(Code code, std::string_view error, std::string_view message) {
     Answer answer;
     answer.status = http_status(code);
+    answer.code = code;
+    answer.error = error;
     answer.body = "{\"error\":\"";
     append_json_escaped(answer.body, error);
     answer.body += "\",\"message\":\"";
@@ -101,13 +84,13 @@ Answer refuse(Code code, std::string_view error, std::string_view message) {
 }  // namespace
 
 Answer refuse(Code code, std::string_view text) {
-    return refuse(code, text, text);
+    return refusal(code, text, text);
 }
 
 Answer refuse_without_space(Bytes store_max) {
-    return refuse(kNoSpace.code, kNoSpace.text,
-                  std::string(kNoSpace.text) + ": control.max_store is " + to_string(store_max) +
-                      ". Delete keys to make room");
+    return refusal(kNoSpace.code, kNoSpace.text,
+                   std::string(kNoSpace.text) + ": control.max_store is " + to_string(store_max) +
+                       ". Delete keys to make room");
 }
 
 Answer refuse(store::Status status) {

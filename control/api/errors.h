@@ -6,30 +6,24 @@
 #include <string>
 #include <string_view>
 
+#include "base/http/grpc.h"
 #include "base/units.h"
 #include "control/store/types.h"
 
 namespace outrider::api {
 
-// gRPC's codes (google/rpc/code.proto), those that occur.
-enum class Code : std::uint8_t {
-    kUnknown = 2,
-    kInvalidArgument = 3,
-    kDeadlineExceeded = 4,
-    kNotFound = 5,
-    kPermissionDenied = 7,
-    kResourceExhausted = 8,
-    kFailedPrecondition = 9,
-    kOutOfRange = 11,
-    kUnimplemented = 12,
-    kInternal = 13,
-    kUnavailable = 14,
-};
+using Code = grpc::Code;
+
+// How the messages of a call are written: as by etcd's JSON gateway, or as protobuf behind gRPC's prefix.
+enum class Encoding : std::uint8_t { kJson, kGrpc };
 
 struct Answer {
     int status = 200;  // of HTTP
     std::string_view content_type = "application/json";
     std::string body;
+    // For a refusal, gRPC sends these two instead of the body.
+    Code code = Code::kOk;
+    std::string error{};
 };
 
 struct Problem {

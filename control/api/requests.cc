@@ -4,6 +4,7 @@
 #include <array>
 #include <utility>
 
+#include <google/protobuf/io/coded_stream.h>
 #include <google/protobuf/util/json_util.h>
 
 #include "control/api/convert.h"
@@ -51,6 +52,62 @@ constexpr std::array<std::pair<std::string_view, Call>, 35> kCalls{{
     {"/v3/session/open", Call::kSessionOpen},
     {"/v3/session/close", Call::kSessionClose},
 }};
+
+constexpr std::pair<std::string_view, Call> kGrpcCalls[] = {
+    {"/etcdserverpb.KV/Range", Call::kRange},
+    {"/etcdserverpb.KV/Put", Call::kPut},
+    {"/etcdserverpb.KV/DeleteRange", Call::kDeleteRange},
+    {"/etcdserverpb.KV/Txn", Call::kTxn},
+    {"/etcdserverpb.KV/Compact", Call::kCompaction},
+    {"/etcdserverpb.Watch/Watch", Call::kWatch},
+    {"/etcdserverpb.Lease/LeaseGrant", Call::kLeaseGrant},
+    {"/etcdserverpb.Lease/LeaseRevoke", Call::kLeaseRevoke},
+    {"/etcdserverpb.Lease/LeaseKeepAlive", Call::kLeaseKeepAlive},
+    {"/etcdserverpb.Lease/LeaseTimeToLive", Call::kLeaseTimeToLive},
+    {"/etcdserverpb.Lease/LeaseLeases", Call::kLeaseLeases},
+    {"/etcdserverpb.Cluster/MemberList", Call::kMemberList},
+    {"/etcdserverpb.Cluster/MemberAdd", Call::kMemberAdd},
+    {"/etcdserverpb.Cluster/MemberRemove", Call::kMemberRemove},
+    {"/etcdserverpb.Cluster/MemberUpdate", Call::kMemberUpdate},
+    {"/etcdserverpb.Cluster/MemberPromote", Call::kMemberPromote},
+    {"/etcdserverpb.Maintenance/Status", Call::kStatus},
+    {"/etcdserverpb.Maintenance/Hash", Call::kHash},
+    {"/etcdserverpb.Maintenance/Defragment", Call::kDefragment},
+    {"/etcdserverpb.Maintenance/Alarm", Call::kAlarm},
+    {"/etcdserverpb.Maintenance/Snapshot", Call::kSnapshot},
+    {"/etcdserverpb.Maintenance/MoveLeader", Call::kMoveLeader},
+    {"/etcdserverpb.Maintenance/HashKV", Call::kHash},
+    {"/grpc.health.v1.Health/Check", Call::kHealth},
+};
+
+struct Encoded {
+    std::string_view bytes;
+    Encoding encoding;
+};
+
+// The size of the first gRPC message with its prefix. 0: the message is not whole yet.
+Result<std::size_t> grpc_size(std::string_view bytes) {
+    using Kind = grpc::Message::Kind;
+    const grpc::Message message = grpc::take_message(bytes, kBodyBytesMax);
+    if (message.kind == Kind::kTooLarge) return Error{"a message is larger than this server reads"};
+    if (message.kind == Kind::kCompressed) return Error{"this server reads no compressed messages"};
+    return message.kind == Kind::kWhole ? grpc::kPrefixSize + message.bytes.size() : 0;
+}
+
+Result<void> read_grpc(std::string_view bytes, google::protobuf::Message& message) {
+    const Result<std::size_t> size = grpc_size(bytes);
+    if (!size) return Error{size.error()};
+    if (*size == 0 || *size != bytes.size()) return Error{"this call takes exactly one message"};
+    bytes.remove_prefix(grpc::kPrefixSize);
+    // Otherwise protobuf logs each text of a client that is not UTF-8.
+    const google::protobuf::LogSilencer silence;
+    google::protobuf::io::CodedInputStream in(reinterpret_cast<const std::uint8_t*>(bytes.data()),
+                                              static_cast<int>(bytes.size()));
+    in.SetRecursionLimit(kJsonDepthMax);
+    if (!message.ParseFromCodedStream(&in) || !in.ConsumedEntireMessage())
+        return Error{"the message is not a valid " + message.GetDescriptor()->name()};
+    return {};
+}
 
 bool is_space(char c) {
     return c == ' ' || c == '\t' || c == '\n' || c == '\r';
@@ -107,9 +164,13 @@ std::string without_line_breaks(std::string_view object) {
 }
 
 template <typename Message>
-Result<Message> parse(std::string_view body) {
+Result<Message> parse(Encoded body) {
     Message message;
-    Result<std::string> object = first_object(body);
+    if (body.encoding == Encoding::kGrpc) {
+        if (const auto read = read_grpc(body.bytes, message); !read) return Error{read.error()};
+        return message;
+    }
+    Result<std::string> object = first_object(body.bytes);
     if (!object) return Error{object.error()};
     if (object->empty()) return message;
     auto status = read_json(*object, message);
@@ -126,20 +187,20 @@ Result<Message> parse(std::string_view body) {
 using Parsed = std::variant<Request, Answer>;
 
 template <typename Message, typename Convert>
-Parsed parse_as(std::string_view body, Convert&& convert) {
+Parsed parse_as(Encoded body, Convert&& convert) {
     const Result<Message> message = parse<Message>(body);
     if (!message) return refuse(Code::kInvalidArgument, message.error());
     return Request(convert(*message));
 }
 
 template <typename Message>
-Parsed parse_kv(std::string_view body) {
+Parsed parse_kv(Encoded body) {
     return parse_as<Message>(body, [](const Message& in) { return from_proto(in); });
 }
 
 // Only that it is well-formed is of interest.
 template <typename Message, typename Out>
-Parsed parse_empty(std::string_view body) {
+Parsed parse_empty(Encoded body) {
     return parse_as<Message>(body, [](const Message&) { return Out{}; });
 }
 
@@ -179,7 +240,7 @@ std::vector<std::string> strings(const Urls& urls) {
     return {urls.begin(), urls.end()};
 }
 
-Parsed parse_lease_call(Call call, std::string_view body) {
+Parsed parse_lease_call(Call call, Encoded body) {
     switch (call) {
         case Call::kLeaseGrant:
             return parse_as<v3::LeaseGrantRequest>(body, [](const v3::LeaseGrantRequest& in) {
@@ -203,7 +264,7 @@ Parsed parse_lease_call(Call call, std::string_view body) {
 
 // A change of the key that makes its owner the leader.
 template <typename Message, typename Change>
-Parsed parse_leaders_change(std::string_view body, Change&& change) {
+Parsed parse_leaders_change(Encoded body, Change&& change) {
     const Result<Message> message = parse<Message>(body);
     if (!message) return refuse(Code::kInvalidArgument, message.error());
     if (!message->has_leader()) return refuse(Code::kUnknown, "\"leader\" field must be provided");
@@ -211,7 +272,7 @@ Parsed parse_leaders_change(std::string_view body, Change&& change) {
     return Request(if_still(leader.key(), {leader.rev()}, {change(*message)}));
 }
 
-Parsed parse_election_call(Call call, std::string_view body) {
+Parsed parse_election_call(Call call, Encoded body) {
     switch (call) {
         case Call::kLock:
             return parse_as<v3::LockRequest>(body, [](const v3::LockRequest& in) {
@@ -243,7 +304,7 @@ Parsed parse_election_call(Call call, std::string_view body) {
     }
 }
 
-Parsed parse_member_call(Call call, std::string_view body) {
+Parsed parse_member_call(Call call, Encoded body) {
     switch (call) {
         case Call::kMemberAdd:
             return parse_as<v3::MemberAddRequest>(body, [](const v3::MemberAddRequest& in) {
@@ -280,7 +341,16 @@ std::variant<Call, Answer> find_call(std::string_view method, std::string_view t
     return it->second;
 }
 
-std::variant<Request, Answer> parse_request(Call call, std::string_view body) {
+std::variant<Call, Answer> find_grpc_call(std::string_view method, std::string_view path) {
+    for (const auto& [known, call] : kGrpcCalls) {
+        if (method == "POST" && path == known) return call;
+    }
+    return refuse(Code::kUnimplemented,
+                  "outrider's quorum does not serve " + std::string(path.substr(0, 100)));
+}
+
+std::variant<Request, Answer> parse_request(Call call, std::string_view bytes, Encoding encoding) {
+    const Encoded body{bytes, encoding};
     switch (call) {
         case Call::kRange:
             return parse_kv<v3::RangeRequest>(body);
@@ -303,7 +373,15 @@ std::variant<Request, Answer> parse_request(Call call, std::string_view body) {
             return parse_as<v3::WatchRequest>(body, watch_message);
         case Call::kStatus:
             return parse_empty<v3::StatusRequest, StatusCall>(body);
+        case Call::kHealth:
+            return parse_empty<v3::HealthCheckRequest, StatusCall>(body);
+        case Call::kMoveLeader:
+            return parse_as<v3::MoveLeaderRequest>(
+                body, [](const v3::MoveLeaderRequest& in) { return MoveLeader{in.targetid()}; });
         case Call::kHash:
+            // The only field of HashKV's request is a revision.
+            if (encoding == Encoding::kGrpc && bytes.size() > grpc::kPrefixSize)
+                return refuse(Code::kInvalidArgument, "only the newest state has a hash: name no revision");
             return parse_empty<v3::HashRequest, HashCall>(body);
         case Call::kDefragment:
             return parse_empty<v3::DefragmentRequest, DefragmentCall>(body);
@@ -336,9 +414,19 @@ std::variant<Request, Answer> parse_request(Call call, std::string_view body) {
     return refuse(Code::kUnimplemented, "unknown call");
 }
 
-Result<std::optional<std::string>> MessageSplitter::next() {
-    for (; looked_at_ < pending_.size(); ++looked_at_) {
-        const char c = pending_[looked_at_];
+Result<std::optional<std::string>> MessageSplitter::next(Encoding encoding) {
+    const std::string_view rest = std::string_view(pending_).substr(taken_);
+    const Result<std::size_t> size = encoding == Encoding::kGrpc ? grpc_size(rest) : object_size(rest);
+    if (!size) return Error{size.error()};
+    if (*size == 0) return std::optional<std::string>();
+    taken_ += *size;
+    return std::optional(std::string(rest.substr(0, *size)));
+}
+
+// The size of the first JSON object. 0: the object is not whole yet.
+Result<std::size_t> MessageSplitter::object_size(std::string_view rest) {
+    for (; looked_at_ < rest.size(); ++looked_at_) {
+        const char c = rest[looked_at_];
         if (depth_ == 0 && is_space(c)) continue;
         if (depth_ == 0 && c != '{') return Error{"a message of a stream is a JSON object"};
         if (looked_at_ >= kBodyBytesMax) break;
@@ -353,15 +441,10 @@ Result<std::optional<std::string>> MessageSplitter::next() {
         }
         if (c == '"') in_string_ = true;
         if ((c == '{' || c == '[') && ++depth_ > kJsonDepthMax) return Error{"the JSON is nested too deep"};
-        if ((c == '}' || c == ']') && --depth_ == 0) {
-            std::string message = pending_.substr(0, looked_at_ + 1);
-            pending_.erase(0, looked_at_ + 1);
-            looked_at_ = 0;
-            return std::optional(std::move(message));
-        }
+        if ((c == '}' || c == ']') && --depth_ == 0) return std::exchange(looked_at_, 0) + 1;
     }
-    if (pending_.size() > kBodyBytesMax) return Error{"a message is larger than this server reads"};
-    return std::optional<std::string>();
+    if (rest.size() > kBodyBytesMax) return Error{"a message is larger than this server reads"};
+    return std::size_t{0};
 }
 
 }  // namespace outrider::api

@@ -1,4 +1,4 @@
-// Reads requests from HTTP: which call a path names, and what its JSON body asks for.
+// Reads requests from HTTP: which call a path names, and what its body asks for, in JSON or in gRPC.
 //
 // etcd's gateway decides what is accepted (tests/control_api/golden.json was recorded from it): field names as in the
 // schema or in camelCase; fields that it does not know are passed over; a unary call takes the first JSON value of
@@ -17,6 +17,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <variant>
 #include <vector>
 
@@ -63,7 +64,9 @@ enum class Call : std::uint8_t {
     kProclaim,
     kResign,
     kLeader,
-    kObserve,  // answers with a stream
+    kObserve,     // answers with a stream
+    kMoveLeader,  // only in gRPC
+    kHealth,      // only in gRPC
 };
 // Its body is a sequence of messages, each with an answer of its own.
 constexpr bool is_stream(Call call) {
@@ -112,6 +115,9 @@ struct MemberUpdate {
 struct MemberPromote {
     std::uint64_t id = 0;
 };
+struct MoveLeader {
+    std::uint64_t id = 0;
+};
 struct Authenticate {};  // there are no users: name and password are not read
 struct SessionOpen {};
 struct SessionClose {
@@ -123,26 +129,32 @@ using Request = std::variant<store::RangeRequest, store::PutRequest, store::Dele
                              LeaseKeepAlive, LeaseTimeToLive, LeaseLeases, WatchCreate, WatchCancel,
                              WatchProgress, WatchNothing, StatusCall, HashCall, DefragmentCall, AlarmCall,
                              SnapshotCall, MemberList, MemberAdd, MemberRemove, MemberUpdate, MemberPromote,
-                             SessionOpen, SessionClose, Authenticate, Candidate>;
+                             SessionOpen, SessionClose, Authenticate, Candidate, MoveLeader>;
 
 // The call, or 404 or 405 as etcd words them. A query is passed over.
 std::variant<Call, Answer> find_call(std::string_view method, std::string_view target);
+// The call for a path such as "/etcdserverpb.KV/Range", or UNIMPLEMENTED.
+std::variant<Call, Answer> find_grpc_call(std::string_view method, std::string_view path);
 
-// A unary call's body, or one message of a stream.
-std::variant<Request, Answer> parse_request(Call call, std::string_view body);
+// Reads a unary call's body, or one message of a stream. In gRPC that is exactly one message with its prefix.
+std::variant<Request, Answer> parse_request(Call call, std::string_view body,
+                                            Encoding encoding = Encoding::kJson);
 
 // Cuts the body of a stream into its messages, from pieces of any size.
 class MessageSplitter {
   public:
     // The next whole message, or nothing yet. After an error, the same again.
-    Result<std::optional<std::string>> next();
-    void add(std::string_view bytes) { pending_.append(bytes); }
+    Result<std::optional<std::string>> next(Encoding encoding = Encoding::kJson);
+    void add(std::string_view bytes) { pending_.erase(0, std::exchange(taken_, 0)).append(bytes); }
     // Bytes that have not come out yet.
-    std::size_t pending() const { return pending_.size(); }
+    std::size_t pending() const { return pending_.size() - taken_; }
 
   private:
+    Result<std::size_t> object_size(std::string_view rest);
+
     std::string pending_;
-    std::size_t looked_at_ = 0;  // of pending_
+    std::size_t taken_ = 0;      // of pending_
+    std::size_t looked_at_ = 0;  // behind those
     std::size_t depth_ = 0;
     bool in_string_ = false;
     bool escaped_ = false;

@@ -21,14 +21,6 @@ std::string json(const google::protobuf::Message& message) {
     return text;
 }
 
-Answer answer(const google::protobuf::Message& message) {
-    return {200, "application/json", json(message)};
-}
-
-std::string result(const google::protobuf::Message& message) {
-    return "{\"result\":" + json(message) + "}\n";
-}
-
 template <typename Message>
 Message with_header(const Identity& identity, store::Revision revision) {
     Message message;
@@ -38,15 +30,6 @@ Message with_header(const Identity& identity, store::Revision revision) {
     header.set_revision(revision.value);
     header.set_raft_term(identity.raft_term);
     return message;
-}
-
-template <typename Message, typename Body>
-Answer body_answer(const Identity& identity, const store::Response& response) {
-    auto message = with_header<Message>(identity, response.revision);
-    const auto* body = std::get_if<Body>(&response.body);
-    if (body == nullptr) return refuse(kAnotherCall);  // a session's remembered answer
-    to_proto(*body, message);
-    return answer(message);
 }
 
 void write_record(const store::Record& in, v3::KeyValue& out) {
@@ -85,6 +68,37 @@ Answer refuse(Call call, const Problem& problem) {
     return refuse(lost ? Code::kUnknown : problem.code, problem.text);
 }
 
+std::string Responder::streamed(const google::protobuf::Message& message) const {
+    if (encoding_ == Encoding::kJson) return "{\"result\":" + json(message) + "}\n";
+    std::string out;
+    grpc::append_message(out, message.SerializeAsString());
+    return out;
+}
+
+Answer Responder::answer(const google::protobuf::Message& message) const {
+    if (encoding_ == Encoding::kJson) return {200, "application/json", json(message)};
+    return {200, grpc::kContentType, streamed(message)};
+}
+
+template <typename Message, typename Body>
+Answer Responder::body_answer(const store::Response& response) const {
+    auto message = with_header<Message>(identity_, response.revision);
+    const auto* body = std::get_if<Body>(&response.body);
+    if (body == nullptr) return refuse(kAnotherCall);  // a session's remembered answer
+    to_proto(*body, message);
+    return answer(message);
+}
+
+Answer Responder::empty() const {
+    return answer(v3::DefragmentResponse());
+}
+
+Answer Responder::health(bool serving) const {
+    v3::HealthCheckResponse message;
+    message.set_status(serving ? v3::HealthCheckResponse::SERVING : v3::HealthCheckResponse::NOT_SERVING);
+    return answer(message);
+}
+
 Answer Responder::command(Call call, const store::Response& response) const {
     if (response.status != store::Status::kOk) return refuse(call, problem_of(response.status));
     switch (call) {
@@ -95,11 +109,11 @@ Answer Responder::command(Call call, const store::Response& response) const {
         case Call::kUnlock:
             return answer(with_header<v3::CompactionResponse>(identity_, response.revision));
         case Call::kPut:
-            return body_answer<v3::PutResponse, store::PutResponse>(identity_, response);
+            return body_answer<v3::PutResponse, store::PutResponse>(response);
         case Call::kDeleteRange:
-            return body_answer<v3::DeleteRangeResponse, store::DeleteResponse>(identity_, response);
+            return body_answer<v3::DeleteRangeResponse, store::DeleteResponse>(response);
         case Call::kTxn:
-            return body_answer<v3::TxnResponse, store::TxnResponse>(identity_, response);
+            return body_answer<v3::TxnResponse, store::TxnResponse>(response);
         case Call::kLeaseGrant: {
             auto message = with_header<v3::LeaseGrantResponse>(identity_, response.revision);
             const auto* grant = std::get_if<store::LeaseGrantResponse>(&response.body);
@@ -182,7 +196,7 @@ Answer Responder::leader(store::Revision revision, const store::KeyValue& leader
 }
 
 std::string Responder::observed(store::Revision revision, const store::KeyValue& leader) const {
-    return result(leader_message(identity_, revision, leader));
+    return streamed(leader_message(identity_, revision, leader));
 }
 
 Answer Responder::hash(store::Revision revision, std::uint32_t hash) const {
@@ -192,12 +206,16 @@ Answer Responder::hash(store::Revision revision, std::uint32_t hash) const {
 }
 
 Answer Responder::members(const std::vector<Member>& members, const Member* added) const {
-    // Membership has no revision in its header. All five answers are of this shape.
+    const auto with_members = [&](auto message) {
+        for (const Member& member : members)
+            write_member(member, *message.add_members());
+        return answer(message);
+    };
+    // Membership has no revision in its header.
+    if (added == nullptr) return with_members(with_header<v3::MemberListResponse>(identity_, {}));
     auto message = with_header<v3::MemberAddResponse>(identity_, {});
-    if (added != nullptr) write_member(*added, *message.mutable_member());
-    for (const Member& member : members)
-        write_member(member, *message.add_members());
-    return answer(message);
+    write_member(*added, *message.mutable_member());
+    return with_members(message);
 }
 
 std::string Responder::keep_alive(store::Revision revision, store::LeaseId id,
@@ -205,14 +223,14 @@ std::string Responder::keep_alive(store::Revision revision, store::LeaseId id,
     auto message = with_header<v3::LeaseKeepAliveResponse>(identity_, revision);
     message.set_id(id.value);
     message.set_ttl(ttl_seconds);
-    return result(message);
+    return streamed(message);
 }
 
 std::string Responder::watch_created(store::Revision revision, std::int64_t watch_id) const {
     auto message = with_header<v3::WatchResponse>(identity_, revision);
     message.set_watch_id(watch_id);
     message.set_created(true);
-    return result(message);
+    return streamed(message);
 }
 
 std::string Responder::watch_refused(store::Revision revision, std::string_view reason) const {
@@ -221,20 +239,20 @@ std::string Responder::watch_refused(store::Revision revision, std::string_view 
     message.set_created(true);
     message.set_canceled(true);
     message.set_cancel_reason(reason.data(), reason.size());
-    return result(message);
+    return streamed(message);
 }
 
 std::string Responder::watch_cancelled(store::Revision revision, std::int64_t watch_id) const {
     auto message = with_header<v3::WatchResponse>(identity_, revision);
     message.set_watch_id(watch_id);
     message.set_canceled(true);
-    return result(message);
+    return streamed(message);
 }
 
 std::string Responder::watch_progress(store::Revision revision) const {
     auto message = with_header<v3::WatchResponse>(identity_, revision);
     message.set_watch_id(-1);
-    return result(message);
+    return streamed(message);
 }
 
 std::string Responder::watch_batch(std::int64_t watch_id, const store::WatchBatch& batch) const {
@@ -252,14 +270,14 @@ std::string Responder::watch_batch(std::int64_t watch_id, const store::WatchBatc
         write_record(*event.record, *out.mutable_kv());
         if (event.prev != nullptr) write_record(*event.prev, *out.mutable_prev_kv());
     }
-    return result(message);
+    return streamed(message);
 }
 
 std::string Responder::snapshot_piece(std::string_view bytes, std::uint64_t remaining_bytes) const {
     v3::SnapshotResponse message;
     message.set_remaining_bytes(remaining_bytes);
     message.set_blob(bytes.data(), bytes.size());
-    return result(message);
+    return streamed(message);
 }
 
 }  // namespace outrider::api

@@ -1,4 +1,4 @@
-// Writes answers as JSON, in the shape of etcd's gateway: 64-bit integers as strings, bytes in base64, zero values left out.
+// Writes answers for gRPC, or as the JSON of etcd's gateway: 64-bit integers as strings, bytes in base64, zero values left out.
 #pragma once
 
 #include <cstdint>
@@ -11,6 +11,10 @@
 #include "control/api/requests.h"
 #include "control/store/store.h"
 #include "control/store/watch_hub.h"
+
+namespace google::protobuf {
+class Message;
+}
 
 namespace outrider::api {
 
@@ -48,7 +52,8 @@ Answer refuse(Call call, const Problem& problem);
 // Makes the answers of one member; `identity` is what it is now.
 class Responder {
   public:
-    explicit Responder(const Identity& identity) : identity_(identity) {}
+    explicit Responder(const Identity& identity, Encoding encoding = Encoding::kJson)
+        : identity_(identity), encoding_(encoding) {}
 
     // Answers the command that `call` made; a status that is not kOk is refused.
     Answer command(Call call, const store::Response& response) const;
@@ -63,11 +68,12 @@ class Responder {
                    store::Revision entered) const;
     Answer leader(store::Revision revision, const store::KeyValue& leader) const;
     Answer hash(store::Revision revision, std::uint32_t hash) const;
-    Answer empty() const { return {200, "application/json", "{}"}; }
+    Answer empty() const;
+    Answer health(bool serving) const;
     // List, and what add, remove, update and promote answer; `added` is set for add.
     Answer members(const std::vector<Member>& members, const Member* added = nullptr) const;
 
-    // Messages of streams: {"result": …} and a line feed.
+    // Messages of streams. In JSON each is {"result": …} and a line feed.
     std::string keep_alive(store::Revision revision, store::LeaseId id, std::int64_t ttl_seconds) const;
     std::string watch_created(store::Revision revision, std::int64_t watch_id) const;
     // Created and cancelled at once, with etcd's reasons below.
@@ -81,7 +87,13 @@ class Responder {
     std::string snapshot_piece(std::string_view bytes, std::uint64_t remaining_bytes) const;
 
   private:
+    Answer answer(const google::protobuf::Message& message) const;
+    std::string streamed(const google::protobuf::Message& message) const;
+    template <typename Message, typename Body>
+    Answer body_answer(const store::Response& response) const;
+
     const Identity identity_;
+    const Encoding encoding_;
 };
 
 inline constexpr std::string_view kWatchRangeEmpty = "mvcc: watcher range is empty";

@@ -107,6 +107,8 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void forget(Request& request) { requests_.forget(request); }
     // When leadership has moved to another, or could not, within an election timeout.
     void hand_over(std::function<void()> done);
+    // Asks this voter to lead. core().leader() shows later whether it does.
+    void transfer_to(raft::NodeId voter) { step(raft::TransferLeadership{voter}); }
 
     // The state as it is, once it is collected, in a file without a name (Storage::save_backup). False: another snapshot is
     // being made.

@@ -136,6 +136,7 @@ class Member {
     }
     Answer serve(const HashCall&) { return responder_.hash(store_.revision(), 1); }
     Answer serve(const DefragmentCall&) { return responder_.empty(); }
+    Answer serve(const MoveLeader&) { return responder_.empty(); }
     Answer serve(const AlarmCall&) { return responder_.empty(); }
     Answer serve(const SnapshotCall&) { return responder_.empty(); }
     Answer serve(const SessionOpen&) { return run(store::SessionOpenRequest{}); }

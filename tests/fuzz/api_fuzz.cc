@@ -1,4 +1,4 @@
-// Any bytes as the JSON body of a call of the quorum's API.
+// Any bytes as the JSON body, and as the gRPC message, of a call of the quorum's API.
 //
 // Held here: a body is parsed or refused with a status of 4xx and JSON; cut into messages it never yields more than went
 // in; what was parsed and may be proposed comes back from its bytes in the log, and the store applies it without
@@ -75,7 +75,7 @@ struct Propose {
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     if (size == 0) return 0;
-    const auto call = static_cast<api::Call>(data[0] % (static_cast<int>(api::Call::kObserve) + 1));
+    const auto call = static_cast<api::Call>(data[0] % (static_cast<int>(api::Call::kHealth) + 1));
     const std::unique_ptr<char[]> exact(new char[size]);  // the sanitizer guards its ends
     for (std::size_t i = 1; i < size; ++i)
         exact[i - 1] = static_cast<char>(data[i]);
@@ -92,16 +92,23 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         std::visit(Propose{call}, std::get<api::Request>(parsed));
     }
 
-    api::MessageSplitter splitter;
-    splitter.add(body);
-    std::size_t total = 0;
-    for (auto next = splitter.next(); next.ok() && *next; next = splitter.next())
-        total += (*next)->size();
-    require(total <= body.size(), "messages are parts of the body");
+    std::string prefixed;
+    grpc::append_message(prefixed, body);
+    const auto binary = api::parse_request(call, prefixed, api::Encoding::kGrpc);
+    if (const auto* request = std::get_if<api::Request>(&binary)) std::visit(Propose{call}, *request);
+
+    for (const api::Encoding encoding : {api::Encoding::kJson, api::Encoding::kGrpc}) {
+        api::MessageSplitter splitter;
+        splitter.add(body);
+        std::size_t total = 0;
+        for (auto next = splitter.next(encoding); next.ok() && *next; next = splitter.next(encoding))
+            total += (*next)->size();
+        require(total + splitter.pending() == body.size(), "messages are parts of the body");
+    }
 
     api::WebSocketReader socket;
     socket.add(body);
-    total = 0;
+    std::size_t total = 0;
     for (auto next = socket.next(); next.ok() && *next; next = socket.next())
         total += (*next)->payload.size();
     require(total <= body.size(), "messages are parts of what a client sent");

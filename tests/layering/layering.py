@@ -41,7 +41,7 @@ LAYERS: Dict[str, Sequence[str]] = {
     "control/proto": (),
     "control/store": ("base",),
     "control/leadership": ("base", "control/proto"),
-    "control/api": ("base", "control/proto", "control/store"),
+    "control/api": ("base", "base/http", "control/proto", "control/store"),
     "control/agent": (*BASE, "control/proto", "control/store", "control/api"),
     "control/node": (*BASE, "base/wal", "config", "control/api", "control/proto", "control/raft", "control/store"),
     "cli": (*BASE, "base/wal", "config", "control/agent", "control/node", "control/proto", "filters", "policy", "proxy",

@@ -10,6 +10,7 @@ namespace outrider::node {
 namespace {
 
 constexpr std::uint64_t kPieceBytes = std::uint64_t{192} << 10;
+constexpr std::uint64_t kSectorBytes = 512;
 
 }  // namespace
 
@@ -31,6 +32,12 @@ void ApiCall::begin_backup() {
             backup_ = std::make_unique<Backup>();
             backup_->file = std::move(file);
             backup_->bytes = bytes;
+            if (is_grpc()) {
+                // etcdctl takes only whole sectors in front of the SHA-256. read_backup() skips these zeros.
+                const std::string zeros(kSectorBytes - bytes % kSectorBytes, '\0');
+                backup_->digest.add(zeros);
+                write_line(responder().snapshot_piece(zeros, bytes + Sha256::kBytes));
+            }
             send_backup();
         });
     if (!begun) refuse(api::kTooManyRequests);
@@ -41,7 +48,7 @@ void ApiCall::begin_hash() {
         if (!*alive) return;
         const uv::Loop::Event event(server_.loop());
         if (hashed)
-            send(server_.responder().hash(hashed->revision, hashed->digest));
+            send(responder().hash(hashed->revision, hashed->digest));
         else
             refuse(api::kStopped);
     });
@@ -55,9 +62,8 @@ void ApiCall::send_backup() {
         if (left == 0) {
             const Sha256::Digest digest = backup.digest.finish();
             backup_.reset();
-            write_line(server_.responder().snapshot_piece(std::string(digest.begin(), digest.end()), 0));
-            stream_ = false;
-            client_.finish();
+            write_line(responder().snapshot_piece(std::string(digest.begin(), digest.end()), 0));
+            end_stream();
             return;
         }
         room.resize(std::min(kPieceBytes, left));
@@ -69,7 +75,7 @@ void ApiCall::send_backup() {
         }
         backup.digest.add(room);
         backup.at += room.size();
-        write_line(server_.responder().snapshot_piece(room, backup.bytes - backup.at + Sha256::kBytes));
+        write_line(responder().snapshot_piece(room, backup.bytes - backup.at + Sha256::kBytes));
         server_.loop().flush();
     }
 }

@@ -51,7 +51,8 @@ void ApiCall::on_request() {
         return;
     }
     if (head.method == http::Method::kGet && begin_websocket()) return;
-    const auto found = api::find_call(head.method_text(), head.path());
+    if (grpc::is_content_type(head.value_of("content-type"))) encoding_ = api::Encoding::kGrpc;
+    const auto found = (is_grpc() ? api::find_grpc_call : api::find_call)(head.method_text(), head.path());
     if (const auto* answer = std::get_if<api::Answer>(&found)) {
         send(*answer);
         return;
@@ -62,7 +63,7 @@ void ApiCall::on_request() {
         refuse(api::problem_of(store::Status::kRequestTooLarge));
         return;
     }
-    if (!take_session()) return;
+    if (!take_session() || !require_leader()) return;
     if (stream_) {
         server_.add_stream(*this);
         client_.let_body_rest();
@@ -113,7 +114,7 @@ void ApiCall::on_bad_request(int status, const char* reason) {
         server_.node().forget(*this);
         client_.cut();
     } else {
-        send({status, kText, std::string(reason) + "\n"});
+        send({status, kText, std::string(reason) + "\n", grpc::code_for(status), reason});
     }
 }
 
@@ -125,7 +126,7 @@ void ApiCall::on_aborted(http::AbortReason) {
 }
 
 void ApiCall::on_over() {
-    server_.count(client_.response_status());
+    server_.count(counts_as_.value_or(client_.response_status()));
     delete this;
 }
 
@@ -158,6 +159,7 @@ void ApiCall::begin_response(int status, http::Framing body, std::uint64_t lengt
 
 void ApiCall::send(const api::Answer& answer) {
     stream_ = false;
+    if (is_grpc()) return send_grpc(answer);
     begin_response(answer.status, http::Framing::kLength, answer.body.size(), answer.content_type);
     const std::string_view body = answer.body;
     client_.write_body({&body, 1}, false);
@@ -168,12 +170,11 @@ void ApiCall::send(const api::Answer& answer) {
 
 bool ApiCall::answer_page() {
     const std::string_view path = client_.request().path();
-    const bool ready = server_.node().has_leader() && !server_.draining();
     if (path == "/health") {
-        send({ready ? 200 : 503, "application/json",
-              ready ? "{\"health\":\"true\"}" : "{\"health\":\"false\"}"});
+        send({ready() ? 200 : 503, "application/json",
+              ready() ? "{\"health\":\"true\"}" : "{\"health\":\"false\"}"});
     } else if (path == "/ready") {
-        send({ready ? 200 : 503, kText, ready ? "ready\n" : "no leader is known\n"});
+        send({ready() ? 200 : 503, kText, ready() ? "ready\n" : "no leader is known\n"});
     } else if (path == "/live") {
         send({200, kText, "live\n"});
     } else if (path == "/version") {
@@ -192,7 +193,7 @@ bool ApiCall::answer_page() {
 // ---- unary calls ----------------------------------------------------------------------------------------------------
 
 void ApiCall::run() {
-    auto parsed = api::parse_request(call_, body_);
+    auto parsed = api::parse_request(call_, body_, encoding_);
     std::string().swap(body_);
     if (const auto* answer = std::get_if<api::Answer>(&parsed)) {
         send(*answer);
@@ -233,17 +234,23 @@ void ApiCall::run() {
             node.read(*this);
             break;
         case api::Call::kStatus:
-            send(server_.responder().status(revision, status()));
+            send(responder().status(revision, status()));
+            break;
+        case api::Call::kHealth:
+            send(responder().health(ready()));
+            break;
+        case api::Call::kMoveLeader:
+            begin_move();
             break;
         case api::Call::kHash:
             begin_hash();
             break;
         case api::Call::kDefragment:
         case api::Call::kAlarm:
-            send(server_.responder().empty());
+            send(responder().empty());
             break;
         case api::Call::kMemberList:
-            send(server_.responder().members(server_.members()));
+            send(responder().members(server_.members()));
             break;
         case api::Call::kMemberAdd:
         case api::Call::kMemberRemove:
@@ -304,7 +311,7 @@ void ApiCall::begin(store::RangeRequest& range) {
 void ApiCall::answer_range() {
     const Node& node = server_.node();
     const auto result = node.store().range(std::get<store::RangeRequest>(*request_), node.limits());
-    send(server_.responder().range(node.store().revision(), result));
+    send(responder().range(node.store().revision(), result));
 }
 
 void ApiCall::begin(store::TxnRequest& txn) {
@@ -342,7 +349,7 @@ void ApiCall::answer_without_space() {
     const store::SessionTable& sessions = server_.node().store().sessions();
     switch (sessions.judge(session_.session, session_.sequence)) {
         case store::SessionTable::Verdict::kRepeat:
-            send(server_.responder().command(call_, sessions.repeat(session_.session)));
+            send(responder().command(call_, sessions.repeat(session_.session)));
             break;
         case store::SessionTable::Verdict::kStale:
             refuse(api::problem_of(store::Status::kSessionStale));
@@ -361,7 +368,7 @@ void ApiCall::on_applied(const store::Response& response) {
         on_entered(response);
         return;
     }
-    send(server_.responder().command(call_, response));
+    send(responder().command(call_, response));
 }
 
 void ApiCall::on_readable() {
@@ -377,9 +384,9 @@ void ApiCall::on_readable() {
     } else if (call_ == api::Call::kRange) {
         answer_range();
     } else if (call_ == api::Call::kTxn) {
-        send(server_.responder().command(call_, node.store().read(std::get<store::TxnRequest>(*request_))));
+        send(responder().command(call_, node.store().read(std::get<store::TxnRequest>(*request_))));
     } else {
-        send(server_.responder().leases(node.store().revision(), node.store().leases()));
+        send(responder().leases(node.store().revision(), node.store().leases()));
     }
 }
 
@@ -388,11 +395,11 @@ void ApiCall::answer_time_to_live(std::int64_t seconds) {
     const store::Store& store = server_.node().store();
     const store::LeaseTable::Lease* lease = store.leases().find(ask.id);
     if (lease == nullptr || seconds < 0) {
-        send(server_.responder().time_to_live(store.revision(), ask.id, -1, 0, {}));
+        send(responder().time_to_live(store.revision(), ask.id, -1, 0, {}));
         return;
     }
     const std::vector<std::string> keys = ask.keys ? store.leases().keys(ask.id) : std::vector<std::string>();
-    send(server_.responder().time_to_live(store.revision(), ask.id, seconds, lease->ttl_seconds, keys));
+    send(responder().time_to_live(store.revision(), ask.id, seconds, lease->ttl_seconds, keys));
 }
 
 void ApiCall::on_lease(std::int64_t seconds) {
@@ -401,8 +408,8 @@ void ApiCall::on_lease(std::int64_t seconds) {
         return;
     }
     // etcd answers a lease that it does not know with no TTL at all.
-    write_line(server_.responder().keep_alive(server_.node().store().revision(), lease_,
-                                              std::max<std::int64_t>(seconds, 0)));
+    write_line(responder().keep_alive(server_.node().store().revision(), lease_,
+                                      std::max<std::int64_t>(seconds, 0)));
     next_message();
 }
 

@@ -23,7 +23,7 @@ namespace outrider::node {
 // Bounds the watches of one stream, and so the work for a progress request and for the stream's end.
 inline constexpr std::size_t kStreamWatchesMax = 10'000;
 
-class ApiCall final : public http::RequestHandler, public Request {
+class ApiCall final : public http::RequestHandler, public Request, private Timer {
   public:
     ApiCall(ApiServer& server, http::ServerStream& client, bool pages_only);
     ~ApiCall() override;
@@ -34,7 +34,7 @@ class ApiCall final : public http::RequestHandler, public Request {
     // Its client is slow: woken when it has read.
     void stall(store::WatchId id) { stalled_.push_back(id); }
     // The server stops: the stream ends in good order.
-    void end_stream();
+    void stop();
 
   private:
     // http::RequestHandler
@@ -54,12 +54,14 @@ class ApiCall final : public http::RequestHandler, public Request {
     void on_members(raft::Refusal refusal) override;
     void on_refused(const api::Problem& problem) override;
 
+    bool is_grpc() const { return encoding_ == api::Encoding::kGrpc; }
+    api::Responder responder() const { return server_.responder(encoding_); }
     bool take_session();
     void begin_response(int status, http::Framing body, std::uint64_t length, std::string_view content_type);
     void send(const api::Answer& answer);
     void refuse(const api::Problem& problem);
     bool answer_page();
-    std::string health() const;
+    bool ready() const { return server_.node().has_leader() && !server_.draining(); }
 
     // Says that the request now holds so many bytes. False: the request was refused for it.
     bool reserve(std::size_t bytes);
@@ -74,6 +76,14 @@ class ApiCall final : public http::RequestHandler, public Request {
     void answer_range();
     void answer_time_to_live(std::int64_t seconds);
     api::Status status() const;
+
+    // api_grpc.cc
+    void send_grpc(const api::Answer& answer);
+    bool require_leader();
+    void look_for_leader();
+    void begin_move();
+    void look_at_move();
+    void on_timeout(Instant now) override;
 
     // api_members.cc
     void begin_member_change();
@@ -109,13 +119,18 @@ class ApiCall final : public http::RequestHandler, public Request {
     void cancel_watch(std::int64_t watch_id);
     void tell_progress();
     bool told_progress(std::int64_t watch_id);
-    void fail_stream(const api::Problem& problem);
+    void fail_stream(const api::Problem& problem) { end_stream(api::refuse(problem)); }
+    // `last` is a refusal, or empty.
+    void end_stream(const api::Answer& last = {});
     void drop_watches();
 
     ApiServer& server_;
     http::ServerStream& client_;
     const bool pages_only_;
     api::Call call_ = api::Call::kRange;
+    api::Encoding encoding_ = api::Encoding::kJson;
+    std::optional<int> counts_as_;  // gRPC always sends status 200
+    unsigned looks_ = 0;            // for a leader, in vain
     bool stream_ = false;
     bool input_ended_ = false;
     bool taking_ = false;  // next_message() runs

@@ -78,7 +78,7 @@ void ApiCall::confirm_turn() {
     if (kvs.empty() || kvs.front().create_revision != entered_) {
         refuse(api::problem_of(store::Status::kLeaseNotFound));
     } else {
-        send(server_.responder().elected(call_, node.store().revision(), candidate, entered_));
+        send(responder().elected(call_, node.store().revision(), candidate, entered_));
     }
 }
 
@@ -96,7 +96,7 @@ void ApiCall::answer_leader() {
     if (found.response.kvs.empty()) {
         refuse(api::kNobodyLeads);
     } else {
-        send(server_.responder().leader(node.store().revision(), found.response.kvs.front()));
+        send(responder().leader(node.store().revision(), found.response.kvs.front()));
     }
 }
 
@@ -121,7 +121,7 @@ void ApiCall::observe_leader() {
     const auto found = node.store().range(leader, node.limits());
     if (found.response.kvs.empty() || found.response.kvs.front().mod_revision == observed_) return;
     observed_ = found.response.kvs.front().mod_revision;
-    write_line(server_.responder().observed(node.store().revision(), found.response.kvs.front()));
+    write_line(responder().observed(node.store().revision(), found.response.kvs.front()));
 }
 
 }  // namespace outrider::node

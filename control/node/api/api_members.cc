@@ -96,7 +96,9 @@ void ApiCall::on_members(raft::Refusal refusal) {
     const std::vector<api::Member> members = server_.members();
     const auto added = std::find_if(members.begin(), members.end(),
                                     [&](const api::Member& member) { return member.id == added_member_; });
-    send(server_.responder().members(members, added_member_ && added != members.end() ? &*added : nullptr));
+    // Another client may have removed the new member already.
+    if (added_member_ && added == members.end()) return refuse(api::kMemberNotFound);
+    send(responder().members(members, added_member_ ? &*added : nullptr));
 }
 
 }  // namespace outrider::node

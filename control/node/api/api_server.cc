@@ -78,8 +78,9 @@ std::size_t ApiServer::connections() const {
 
 void ApiServer::drain(std::function<void()> done) {
     draining_ = true;
-    for (ApiCall* call : std::vector<ApiCall*>(streams_.begin(), streams_.end()))
-        call->end_stream();
+    for (ApiCall* call : std::vector<ApiCall*>(streams_.begin(), streams_.end())) {
+        if (streams_.contains(call)) call->stop();  // one end may cause another
+    }
     for (auto& port : ports_)
         port->drain([this] { port_drained(); });
     drained_ = std::move(done);
@@ -96,9 +97,9 @@ void ApiServer::port_drained() {
     if (connections() == 0 && drained_) std::exchange(drained_, nullptr)();
 }
 
-api::Responder ApiServer::responder() const {
+api::Responder ApiServer::responder(api::Encoding encoding) const {
     return api::Responder(
-        {node_.identity().cluster_id, node_.identity().node.value, node_.core().term().value});
+        {node_.identity().cluster_id, node_.identity().node.value, node_.core().term().value}, encoding);
 }
 
 std::vector<api::Member> ApiServer::members() const {
@@ -149,7 +150,8 @@ bool ApiServer::on_watch(store::WatchId id) {
     return true;
 }
 
-const std::string& ApiServer::batch_text(std::int64_t watch_id, const store::WatchBatch& batch) {
+const std::string& ApiServer::batch_text(std::int64_t watch_id, const store::WatchBatch& batch,
+                                         api::Encoding encoding) {
     const auto same_events = [&] {
         return std::equal(
             batch.events.begin(), batch.events.end(), batch_.events.begin(), batch_.events.end(),
@@ -158,9 +160,10 @@ const std::string& ApiServer::batch_text(std::int64_t watch_id, const store::Wat
     const std::uint64_t applied = node_.store().applied_index();
     const bool same = batch_applied_ == applied && batch_watch_id_ == watch_id && batch_.kind == batch.kind &&
                       batch.kind == store::WatchBatch::Kind::kEvents && batch_.revision == batch.revision &&
-                      batch_.fragment == batch.fragment && same_events();
+                      batch_.fragment == batch.fragment && batch_encoding_ == encoding && same_events();
     if (!same) {
-        batch_text_ = responder().watch_batch(watch_id, batch);
+        batch_text_ = responder(encoding).watch_batch(watch_id, batch);
+        batch_encoding_ = encoding;
         batch_watch_id_ = watch_id;
         batch_ = batch;
         batch_applied_ = applied;

@@ -1,7 +1,7 @@
-// The client's side of a node: etcd v3's JSON API (control/api) on HTTP/1.1, and /health /ready /live /version /metrics.
+// The client's side of a node: etcd v3's API (control/api) in JSON and gRPC, and /health /ready /live /version /metrics.
 //
 // Every connection's requests are answered in order; what a request waits for is the node's (Node, Request). Streams (watch, lease
-// keepalive) are ordinary requests whose answer goes on: one JSON object a line.
+// keepalive) are ordinary requests whose answer goes on: one JSON object a line, or gRPC messages.
 //
 // Bounds: connections (one above is answered 503), bodies (control/api/requests.h), requests that wait (RequestTable), watchers
 // (WatchHub). A watch whose client does not read costs one batch and its place in history; when nothing has left for
@@ -55,7 +55,7 @@ class ApiServer final : private WatchSink {
     // ---- for its calls ----
     uv::Loop& loop() { return loop_; }
     Node& node() { return node_; }
-    api::Responder responder() const;
+    api::Responder responder(api::Encoding encoding) const;
     Registry& metrics() { return metrics_; }
     std::string_view date() { return http::http_date(loop_.wall().unix_seconds()); }
     void count(int status) { answers_.add(status); }
@@ -68,7 +68,8 @@ class ApiServer final : private WatchSink {
     void add_stream(ApiCall& call) { streams_.insert(&call); }
     void remove_stream(ApiCall& call) { streams_.erase(&call); }
     // The text of a batch; the last one made is kept, since many watch the same.
-    const std::string& batch_text(std::int64_t watch_id, const store::WatchBatch& batch);
+    const std::string& batch_text(std::int64_t watch_id, const store::WatchBatch& batch,
+                                  api::Encoding encoding);
     // A call holds so many bytes of its request now, and held `before`. False: all together hold too many, and this one many.
     bool reserve(std::uint64_t before, std::uint64_t now) {
         reserved_bytes_ += now - before;
@@ -100,6 +101,7 @@ class ApiServer final : private WatchSink {
     std::function<void()> drained_;
 
     std::string batch_text_;
+    api::Encoding batch_encoding_{};
     std::int64_t batch_watch_id_ = 0;
     store::WatchBatch batch_;
     std::uint64_t batch_applied_ = 0;  // records of the batch were valid then

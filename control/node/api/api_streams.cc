@@ -14,7 +14,8 @@ void ApiCall::write_line(std::string_view text) {
         write_frame(api::WebSocketKind::kText, text);
         return;
     }
-    if (!client_.response_started()) begin_response(200, http::Framing::kChunked, 0, "application/json");
+    if (!client_.response_started())
+        begin_response(200, http::Framing::kChunked, 0, is_grpc() ? grpc::kContentType : "application/json");
     client_.write_body({&text, 1}, false);
 }
 
@@ -25,7 +26,7 @@ void ApiCall::next_message() {
     taking_ = true;
     const std::shared_ptr<bool> alive = alive_;
     while (stream_ && !waiting() && !client_.blocked() && !client_.response_finished()) {
-        auto message = messages_.next();
+        auto message = messages_.next(encoding_);
         if (!message) {
             fail_stream({api::Code::kInvalidArgument, message.error()});
             break;
@@ -46,16 +47,8 @@ void ApiCall::next_message() {
 }
 
 void ApiCall::take_message(std::string_view message) {
-    auto parsed = api::parse_request(call_, message);
-    if (const auto* answer = std::get_if<api::Answer>(&parsed)) {
-        if (client_.response_started()) {
-            write_line(answer->body + "\n");
-            end_stream();
-        } else {
-            send(*answer);
-        }
-        return;
-    }
+    auto parsed = api::parse_request(call_, message, encoding_);
+    if (const auto* answer = std::get_if<api::Answer>(&parsed)) return end_stream(*answer);
     api::Request& request = std::get<api::Request>(parsed);
     if (const auto* keep = std::get_if<api::LeaseKeepAlive>(&request)) {
         lease_ = keep->id;
@@ -69,25 +62,20 @@ void ApiCall::take_message(std::string_view message) {
     }
 }
 
-void ApiCall::fail_stream(const api::Problem& problem) {
-    const api::Answer answer = api::refuse(problem);
-    if (!client_.response_started()) {
-        send(answer);
-        return;
-    }
-    write_line(answer.body + "\n");
-    end_stream();
+void ApiCall::stop() {
+    if (client_.response_finished()) return;
+    // etcd's gRPC clients try another node after UNAVAILABLE. After OK they give their watches up.
+    candidate_ || is_grpc() ? on_refused(api::kStopped) : end_stream();
 }
 
-void ApiCall::end_stream() {
-    if (candidate_) {
-        on_refused(api::kStopped);
-        return;
-    }
+void ApiCall::end_stream(const api::Answer& last) {
     drop_watches();
     const bool cut = std::exchange(backup_, nullptr) != nullptr;
     server_.node().forget(*this);
     if (client_.response_finished()) return;
+    const bool failed = last.code != api::Code::kOk;
+    if (is_grpc() || (failed && !client_.response_started())) return send(last);
+    if (failed) write_line(last.body + "\n");
     if (socket_) return close_websocket(api::kWebSocketNormal);
     if (cut) return client_.cut();  // half a backup must not look like a whole one
     if (!client_.response_started()) write_line({});
@@ -109,15 +97,15 @@ void ApiCall::on_client_ended() {
 void ApiCall::take_watch(const api::WatchCreate& create) {
     const store::Revision revision = server_.node().store().revision();
     if (create.request.empty()) {
-        write_line(server_.responder().watch_refused(revision, api::kWatchRangeEmpty));
+        write_line(responder().watch_refused(revision, api::kWatchRangeEmpty));
         return;
     }
     if (create.watch_id != 0 && watches_.contains(create.watch_id)) {
-        write_line(server_.responder().watch_refused(revision, api::kWatchIdDuplicate));
+        write_line(responder().watch_refused(revision, api::kWatchIdDuplicate));
         return;
     }
     if (watches_.size() >= kStreamWatchesMax) {
-        write_line(server_.responder().watch_refused(revision, api::kWatchesTooMany));
+        write_line(responder().watch_refused(revision, api::kWatchesTooMany));
         return;
     }
     std::int64_t id = create.watch_id;
@@ -128,11 +116,11 @@ void ApiCall::take_watch(const api::WatchCreate& create) {
     }
     const auto added = server_.add_watch(*this, id, create.request);
     if (!added) {
-        write_line(server_.responder().watch_refused(revision, api::kTooManyRequests.text));
+        write_line(responder().watch_refused(revision, api::kTooManyRequests.text));
         return;
     }
     watches_[id] = *added;
-    write_line(server_.responder().watch_created(revision, id));
+    write_line(responder().watch_created(revision, id));
 }
 
 void ApiCall::cancel_watch(std::int64_t watch_id) {
@@ -140,7 +128,7 @@ void ApiCall::cancel_watch(std::int64_t watch_id) {
     if (it == watches_.end()) return;
     server_.remove_watch(it->second);
     watches_.erase(it);
-    write_line(server_.responder().watch_cancelled(server_.node().store().revision(), watch_id));
+    write_line(responder().watch_cancelled(server_.node().store().revision(), watch_id));
     told_progress(watch_id);
 }
 
@@ -149,7 +137,7 @@ void ApiCall::cancel_watch(std::int64_t watch_id) {
 void ApiCall::tell_progress() {
     if (!progress_owed_.empty()) return;
     if (watches_.empty()) {
-        write_line(server_.responder().watch_progress(server_.node().store().revision()));
+        write_line(responder().watch_progress(server_.node().store().revision()));
         return;
     }
     for (const auto& [watch_id, id] : watches_) {
@@ -162,8 +150,7 @@ void ApiCall::tell_progress() {
 // False: nobody asked.
 bool ApiCall::told_progress(std::int64_t watch_id) {
     if (progress_owed_.erase(watch_id) == 0) return false;
-    if (progress_owed_.empty())
-        write_line(server_.responder().watch_progress(server_.node().store().revision()));
+    if (progress_owed_.empty()) write_line(responder().watch_progress(server_.node().store().revision()));
     return true;
 }
 
@@ -180,7 +167,7 @@ void ApiCall::on_batch(std::int64_t watch_id, store::WatchId, const store::Watch
         return;
     }
     if (batch.kind == Kind::kProgress && told_progress(watch_id)) return;
-    write_line(server_.batch_text(watch_id, batch));
+    write_line(server_.batch_text(watch_id, batch, encoding_));
     if (batch.kind != Kind::kCancelled) return;
     watches_.erase(watch_id);
     told_progress(watch_id);

@@ -41,7 +41,9 @@ Result<Loaded> load(wal::FileSystem& files, const std::string& name) {
         const wal::File::Count count = opened.file->read_at(at, room);
         if (count.error || count.bytes != room.size()) return failed("read", name, count.error);
         digest.add(room);
-        if (const auto added = parser.add(room); !added)
+        // A backup that was taken by gRPC begins with zeros (api_backup.cc).
+        const std::size_t zeros = at == 0 ? std::min(room.find_first_not_of('\0'), room.size()) : 0;
+        if (const auto added = parser.add(std::string_view(room).substr(zeros)); !added)
             return Error{fmt::format("{}: damaged, or not a backup: {}", name, added.error())};
     }
     room.resize(Sha256::kBytes);
