@@ -1,8 +1,11 @@
 """Leadership with leases of a quorum: the tests of test_leadership.py, once with Debian's etcd-server and once with outrider's."""
+import re
+
 import pytest
 
 from coordination import KINDS
-from ledger_group import Group
+from ledger_group import Group, post
+from sidecar import wait_until
 from test_leadership import (  # noqa: F401 pytest runs them with the quorum below
     test_a_dead_leader_is_replaced,
     test_a_leader_that_was_stopped_wakes_to_a_closed_gate,
@@ -30,3 +33,15 @@ def group(quorum):  # pylint: disable=unused-argument
     with Group() as one:
         one.leader()
         yield one
+
+
+def test_of_two_processes_with_one_name_one_leads_and_the_other_says_so():
+    group = Group()
+    for sidecar in group.sidecars:
+        sidecar.body = sidecar.body.replace(f'name = "{sidecar.member}"', 'name = "twin"')
+    with group:
+        leader = group.leader()
+        for other in set(group.sidecars) - {leader}:
+            wait_until(lambda: re.search(rf"at \S+:{leader.port} leads under the name twin, which this sidecar at \S+:{other.port}", other.log()), 30)
+            assert post(other, other.member.encode()).status == 200
+        group.check()

@@ -29,6 +29,8 @@ class Agreement {
     virtual void carry_out() = 0;
     // Where the leader's sidecar takes requests of other members.
     virtual std::optional<config::HostPort> address_of(const leadership::Leader& leader) const = 0;
+    // True if the leader has this sidecar's name, but another address.
+    virtual bool is_namesake(const leadership::Leader&) const { return false; }
     // Why this sidecar takes no part yet, in a few words. Empty: it does.
     virtual std::string waits_for() const = 0;
     // What is wrong with the group, for the log. Empty: nothing.

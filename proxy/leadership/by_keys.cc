@@ -75,6 +75,8 @@ class ByKeys final : public Agreement {
     ByKeys(AgreementParts parts, agent::Client& quorum, std::string keys)
         : loop_(parts.loop),
           group_(parts.part),
+          name_(parts.node.name),
+          address_{parts.node.address, parts.listener.port},
           lease_(parts.group.lease),
           watches_(parts.group.partitions == 0),
           keys_(std::move(keys)),
@@ -106,6 +108,19 @@ class ByKeys final : public Agreement {
     std::optional<config::HostPort> address_of(const leadership::Leader& leader) const override {
         if (leader.host.empty()) return std::nullopt;
         return config::HostPort{leader.host, leader.port};
+    }
+    bool is_namesake(const leadership::Leader& leader) const override {
+        return leader.name == name_ && address_of(leader) != address_;
+    }
+    std::string trouble() const override {
+        const Instant now = uv::read_boot_clock();
+        const std::optional<leadership::Leader> leader = election_.leader(now);
+        // A pod that restarts at a new address finds its former lease, which ends by itself.
+        if (!leader || !is_namesake(*leader) || now - leader->since < 2 * lease_) return {};
+        return fmt::format(
+            "the process at {}:{} leads under the name {}, which this sidecar at {} has too: give each its "
+            "own node.name",
+            leader->host, leader->port, name_, config::to_string(address_));
     }
     std::string waits_for() const override {
         if (election_.informed()) return {};
@@ -231,6 +246,8 @@ class ByKeys final : public Agreement {
 
     uv::Loop& loop_;
     const std::string group_;
+    const std::string name_;
+    const config::HostPort address_;
     const Duration lease_;
     const bool watches_;      // false: somebody calls leader_told()
     const std::string keys_;  // what stands before `leader` and `token`

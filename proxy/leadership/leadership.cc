@@ -180,7 +180,8 @@ class Leadership::Group final : public Partitions::Seat, private Timer {
     void tell_leader(Instant now) {
         const std::optional<leadership::Leader> leader = candidacy().leader(now);
         std::optional<config::HostPort> address;
-        if (leader && (leader->name != self_ || leads_)) address = agreement_->address_of(*leader);
+        if (leader && (leader->name != self_ || leads_ || agreement_->is_namesake(*leader)))
+            address = agreement_->address_of(*leader);
         if (address == leader_address_) return;
         if (!leader) log_info("{}: no member leads; requests wait for one", name_);
         leader_address_ = address;
