@@ -254,6 +254,13 @@ class Cluster:
         text = json.dumps({"create_request": create}) + "".join(json.dumps(message) for message in more)
         return Stream((member or self.next_member()).port, "/v3/watch", text)
 
+    def leader(self):
+        """The index of the member that leads."""
+        def leads(member):
+            status = self.ok("/v3/maintenance/status", {}, member)
+            return status.get("leader") == status["header"]["member_id"]
+        return wait_until(lambda: [i for i, member in enumerate(self.members) if member.alive() and leads(member)], PATIENCE, "a leader")[0]
+
     def kill(self, index):
         member = self.members[index]
         os.killpg(member.child.pid, signal.SIGKILL)
