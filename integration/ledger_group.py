@@ -20,6 +20,7 @@ class Ledger(ScriptedUpstream):
         self.writes = []
         self.partitions = []  # (partition, token) of each write, in a group that has partitions
         self.well = True
+        self.knows = None  # the highest token, which each response then tells
         self.large = None  # the body of each response, instead of the request's
         super().__init__(self.serve)
 
@@ -35,7 +36,7 @@ class Ledger(ScriptedUpstream):
         write = (token, body)
         self.writes.append(write)
         self.everywhere.append(write)
-        exchange.reply(body=self.large or body)
+        exchange.reply(body=self.large or body, fields=[(b"Outrider-Fencing-Token", b"%d" % self.knows)] if self.knows else [])
 
 
 class Group:
@@ -107,7 +108,8 @@ def post(sidecar, body, **keys):
 class Writers:
     """Clients that write through every sidecar, each write once. `answers`: (time, status, body)."""
 
-    def __init__(self, group, each=1):
+    def __init__(self, group, each=1, pause=0):
+        self.pause = pause  # seconds after each write
         self.answers, self.stopping = [], threading.Event()
         self.threads = [threading.Thread(target=self.write, args=(sidecar, number))
                         for sidecar in group.sidecars for number in range(each)]
@@ -122,6 +124,7 @@ class Writers:
                         body = f"{sidecar.member} {writer} {number}".encode()
                         answer = ask(client, "/append", method="POST", body=body)
                         self.answers.append((time.monotonic(), answer.status, body))
+                        self.stopping.wait(self.pause)
             except (OSError, ProtocolError, Truncated):  # its sidecar is gone, or was
                 self.stopping.wait(0.05)
 

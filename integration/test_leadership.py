@@ -1,6 +1,7 @@
 """Leadership without a control plane: three sidecars, one application each, and one writer at a time."""
 import os
 import random
+import shutil
 import signal
 import subprocess
 import time
@@ -145,6 +146,24 @@ def test_a_leader_that_hears_nobody_is_replaced():
     namespace.close()
 
 
+def test_a_group_that_lost_its_state_learns_the_token_from_its_application():
+    ahead = int(time.time() + 86400) * 1000  # a token from a clock that was a day ahead
+
+    def heals(group):
+        wait_until(lambda: post(group.leader(), b"").status == 200 and group.written[-1][0] > ahead, 30, "a higher token")
+
+    with Group() as group:
+        for ledger in group.ledgers:
+            ledger.knows = ahead
+        heals(group)
+        for sidecar in group.sidecars:
+            sidecar.kill()
+            shutil.rmtree(sidecar.directory / "state")
+        list(group.starters.map(lambda sidecar: sidecar.start(), group.sidecars))
+        assert group.leader().json("/leader/ledger")["token"] < ahead
+        heals(group)
+
+
 def test_without_a_majority_nobody_leads():
     with Group(hold="1s") as group:
         leader = group.leader()
@@ -196,7 +215,7 @@ def test_whatever_happens_there_is_one_writer_at_a_time():
             assert sidecar.reload()[0] == 200
 
         def kill_in_quorum(_):
-            index = draw.randrange(len(group.quorum.members))
+            index = group.quorum.leader() if draw.random() < 0.5 else draw.randrange(len(group.quorum.members))
             group.quorum.kill(index)
             time.sleep(draw.uniform(0, LEASE))  # what is tested: it is away for so long
             group.quorum.restart(index)

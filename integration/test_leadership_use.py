@@ -71,6 +71,7 @@ def test_the_applications_of_the_page_refuse_an_outdated_token(language, tmp_pat
             assert [post(sidecar, b"note").status for sidecar in group.sidecars] == [201] * 3
             assert write_past_the_guard(old, token) == 409
             assert write_past_the_guard(new, 0) == 409
+            assert all(note.stat().st_nlink <= 2 for note in storage.iterdir()), "several notes are one file"
     finally:
         for app in apps:
             app.kill()

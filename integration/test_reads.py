@@ -14,7 +14,7 @@ import time
 import pytest
 
 from ledger_group import LEASE, Group
-from sidecar import PROGRAM, wait_until
+from sidecar import PROGRAM, free_port, wait_until
 from wire import ProtocolError, Truncated
 
 STALENESS = 1.0  # seconds
@@ -31,10 +31,14 @@ def reading_group(**keys):
 
 class SharedLedger:
     def __init__(self, journal):
-        command = ["setpriv", "--pdeathsig", "KILL", PROGRAM, "ledger", "--quiet", "--listen", "127.0.0.1:0", "--initial", "1000000000",
-                   "--journal", journal, "--shared"]
+        self.journal, self.port = journal, free_port()
+        self.start()
+
+    def start(self):
+        command = ["setpriv", "--pdeathsig", "KILL", PROGRAM, "ledger", "--quiet", "--listen", f"127.0.0.1:{self.port}", "--initial", "1000000000",
+                   "--journal", self.journal, "--shared"]
         self.child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
-        self.port = int(re.search(r":(\d+)$", self.child.stdout.readline())[1])
+        assert self.port == int(re.search(r":(\d+)$", self.child.stdout.readline())[1])
 
     def control(self, **members):
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=15)) as connection:
@@ -248,6 +252,11 @@ def test_whatever_happens_a_session_never_goes_back():
         def transfer(sidecar):
             sidecar.admin("/leader/ledger/transfer", "POST")
 
+        def kill_application(sidecar):
+            sidecar.ledger.stop()
+            time.sleep(draw.uniform(0, 0.5))  # what is tested: it is away for so long
+            sidecar.ledger.start()
+
         def freeze(sidecar):
             sidecar.ledger.control(frozen=True)
             time.sleep(draw.uniform(0.1, 1.5 * STALENESS))  # so, too
@@ -258,7 +267,7 @@ def test_whatever_happens_a_session_never_goes_back():
             reader.thread.start()
         try:
             for step in range(STEPS):
-                event = draw.choice((kill, stop, transfer, freeze))
+                event = draw.choice((kill, stop, transfer, freeze, kill_application))
                 sidecar = group.leader() if draw.random() < 0.7 else draw.choice(group.sidecars)
                 print(f"{step}: {event.__name__} {sidecar.member}")
                 event(sidecar)
