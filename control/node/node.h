@@ -186,6 +186,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void on_installed(const raft::SnapshotMeta& meta, std::unique_ptr<store::Store> store) override;
     void on_saved(const std::optional<raft::SnapshotMeta>& meta) override;
     void pump_watches();
+    Instant lease_time();
     void expire_leases();
     void age_sessions();
     void compact_history();

@@ -12,6 +12,7 @@ namespace outrider::node {
 namespace {
 
 constexpr std::size_t kExpiredAtOnce = 1000;
+constexpr Duration kStandstill = std::chrono::seconds(1);
 constexpr Duration kSnapshotAgainAfter = std::chrono::seconds(30);
 
 }  // namespace
@@ -77,7 +78,7 @@ void Node::follow_leases(const store::Command& command, const store::Response& r
     if (const auto* revoke = std::get_if<store::LeaseRevokeRequest>(&command.request)) {
         lease_clock_.revoked(revoke->id);
     } else if (const auto* grant = std::get_if<store::LeaseGrantResponse>(&response.body)) {
-        lease_clock_.granted(loop_.now(), grant->id, grant->ttl_seconds);
+        lease_clock_.granted(lease_time(), grant->id, grant->ttl_seconds);
     }
 }
 
@@ -117,9 +118,18 @@ void Node::pump_watches() {
     schedule_turn();
 }
 
+// Returns the time for the lease clock, which first learns whether this process stood still. Otherwise a frozen machine would end
+// every registration and every leadership at once.
+Instant Node::lease_time() {
+    const Duration given = lease_clock_.awake(loop_.now(), kStandstill + settings_.heartbeat);
+    if (given > Duration(0))
+        log_warning("this node stood still for {:.1f} s; all leases get that time back", seconds_of(given));
+    return loop_.now();
+}
+
 void Node::expire_leases() {
     if (!lease_leading_) return;
-    for (const store::LeaseId id : lease_clock_.expired(loop_.now(), kExpiredAtOnce))
+    for (const store::LeaseId id : lease_clock_.expired(lease_time(), kExpiredAtOnce))
         propose_own(store_->expiry(id));
 }
 

@@ -302,8 +302,8 @@ void Node::answer_reads() {
 void Node::answer(const ReadItem& item) {
     const bool knows = leads() && lease_leading_;
     const auto ask_clock = [&](store::LeaseId lease, bool renew) {
-        return renew ? lease_clock_.keep_alive(loop_.now(), lease).value_or(-1)
-                     : lease_clock_.seconds_left(loop_.now(), lease);
+        return renew ? lease_clock_.keep_alive(lease_time(), lease).value_or(-1)
+                     : lease_clock_.seconds_left(lease_time(), lease);
     };
     if (item.from != raft::kNoNode) {
         tell_lease(item, knows ? std::optional(ask_clock(item.lease, item.renew)) : std::nullopt);
@@ -368,6 +368,7 @@ void Node::on_lease_tell(const proto::LeaseTell& tell) {
 // ---- time -----------------------------------------------------------------------------------------------------------
 
 void Node::on_housekeeping() {
+    lease_time();
     const Instant now = loop_.now();
     for (const std::uint64_t sequence : requests_.overdue(now)) {
         const RequestTable::Entry* entry = requests_.find(sequence);

@@ -23,6 +23,7 @@ void LeaseClock::set_deadline(LeaseId id, Entry& entry, Instant deadline) {
 
 void LeaseClock::lead(Instant now, const LeaseTable& leases, Duration election_timeout) {
     step_down();
+    awake_at_ = now;
     for (const auto& [id, lease] : leases.all()) {
         if (bug(Bug::kLeaderKeepsDeadlines) && leases_.contains(id)) continue;
         granted(now, id, lease.ttl_seconds);
@@ -35,6 +36,16 @@ void LeaseClock::step_down() {
     if (bug(Bug::kLeaderKeepsDeadlines)) return;
     leases_.clear();
     by_deadline_.clear();
+}
+
+Duration LeaseClock::awake(Instant now, Duration gap_max) {
+    const Duration gap = now - std::exchange(awake_at_, now);
+    if (gap <= gap_max || leases_.empty()) return {};
+    for (auto& [id, entry] : leases_) {
+        // A lease whose time was over before the gap stays expired, since its deadline stays in the past.
+        if (!entry.expired) set_deadline(id, entry, entry.deadline + gap);
+    }
+    return gap;
 }
 
 void LeaseClock::granted(Instant now, LeaseId id, std::int64_t ttl_seconds) {

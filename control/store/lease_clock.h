@@ -33,6 +33,10 @@ class LeaseClock {
     // It does no more: nothing expires here.
     void step_down();
 
+    // The member runs. If it last said so more than `gap_max` ago, it stood still and no holder could renew: all leases get that time
+    // back. Call this before the functions below, and more often than every `gap_max`. Returns the time that was given.
+    Duration awake(Instant now, Duration gap_max);
+
     // After the command has been applied.
     void granted(Instant now, LeaseId id, std::int64_t ttl_seconds);
     void revoked(LeaseId id);
@@ -59,6 +63,7 @@ class LeaseClock {
 
     void set_deadline(LeaseId id, Entry& entry, Instant deadline);
 
+    Instant awake_at_{};
     std::unordered_map<LeaseId, Entry, Hash> leases_;
     std::set<std::pair<Instant, LeaseId>> by_deadline_;
 };

@@ -18,6 +18,17 @@ TEST(LeaseClock, HandsOutALeaseAtItsDeadlineAndNotBefore) {
     EXPECT_EQ(clock.expired(t0 + 10s, 9), (std::vector<LeaseId>{{7}}));
 }
 
+TEST(LeaseClock, AMemberThatStoodStillGivesTheTimeBack) {
+    LeaseClock clock;
+    clock.awake(t0, 1s);
+    clock.granted(t0, {7}, 10);
+    clock.granted(t0, {8}, 1);
+    EXPECT_EQ(clock.awake(t0 + 1s, 1s), 0s);
+    EXPECT_EQ(clock.awake(t0 + 61s, 1s), 60s);
+    EXPECT_EQ(clock.seconds_left(t0 + 61s, {7}), 9);
+    EXPECT_EQ(clock.expired(t0 + 61s, 9), (std::vector<LeaseId>{{8}}));
+}
+
 TEST(LeaseClock, AKeepaliveGivesTheWholeTtlAgain) {
     LeaseClock clock;
     clock.granted(t0, {7}, 10);
