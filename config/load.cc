@@ -9,10 +9,8 @@
 #include "config/validate.h"
 
 namespace outrider::config {
-namespace {
 
-Settings read_settings(const Value& document, ReadContext context, const std::string& host_name) {
-    TableReader root(context, document, "");
+Settings read_sections(TableReader& root, TableReader& routing, const std::string& host_name) {
     Settings settings;
     read_node(root, settings.node);
     read_runtime(root, settings.runtime);
@@ -21,14 +19,22 @@ Settings read_settings(const Value& document, ReadContext context, const std::st
     read_drain(root, settings.drain);
     read_trace(root, settings.trace);
     read_listeners(root, settings.listeners);
-    read_routes(root, settings.routes);
-    read_clusters(root, settings.clusters);
+    read_routes(routing, settings.routes);
+    read_clusters(routing, settings.clusters);
     read_stores(root, settings.stores);
     read_quorum(root, settings.control);
     read_gossip(root, settings.gossip);
     read_leadership(root, settings.leadership);
-    root.finish();
     if (settings.node.name.empty()) settings.node.name = usable_host_name(host_name);
+    return settings;
+}
+
+namespace {
+
+Settings read_settings(const Value& document, ReadContext context, const std::string& host_name) {
+    TableReader root(context, document, "");
+    Settings settings = read_sections(root, root, host_name);
+    root.finish();
     return settings;
 }
 

@@ -55,6 +55,8 @@ class TableReader {
     TableReader(ReadContext& context, const Value& table, std::string path);
 
     bool has(std::string_view key);
+    // Lists the keys that were asked for so far.
+    const std::vector<std::string>& known() const { return known_; }
     bool holds(std::string_view key, Value::Kind kind);  // with a value of that kind; reports nothing
     // Reports a missing key at the table's header.
     bool require_key(std::string_view key, std::string_view example);

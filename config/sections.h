@@ -63,6 +63,8 @@ inline constexpr Choice<LeadershipBackend> kLeadershipBackends[] = {{"members", 
 inline constexpr Choice<Reads> kReads[] = {{"leader", Reads::kLeader}, {"followers", Reads::kFollowers}};
 inline constexpr Choice<SyncMode> kSyncModes[] = {{"group", SyncMode::kGroup}, {"none", SyncMode::kNone}};
 
+// Reads all sections: routes and clusters from `routing`, the others from `root`. Both are one reader for a plain file.
+Settings read_sections(TableReader& root, TableReader& routing, const std::string& host_name);
 void read_node(TableReader& root, NodeSettings& out);
 void read_runtime(TableReader& root, RuntimeSettings& out);
 void read_admin(TableReader& root, AdminSettings& out);

@@ -33,6 +33,7 @@
 #include "proxy/snapshot.h"
 #include "proxy/telemetry/access_log_writer.h"
 #include "proxy/telemetry/newest_failures.h"
+#include "proxy/telemetry/outcomes.h"
 #include "proxy/telemetry/trace_exporter.h"
 #include "proxy/upstream/upstream.h"
 
@@ -123,6 +124,7 @@ class Worker {
     // Requests in flight, readable from any thread.
     std::int64_t in_flight() const { return in_flight_.load(std::memory_order_relaxed); }
     std::int64_t connections() const { return placement_.open[index_].value.load(std::memory_order_relaxed); }
+    Outcomes& outcomes() { return outcomes_; }
 
     // --- the worker's own thread
     unsigned index() const { return index_; }
@@ -189,6 +191,7 @@ class Worker {
     std::unordered_map<std::string, Connected> stores_;  // by name; kept as long as the process
     AccessLogWriter::Worker* access_log_;
     TraceExporter::Buffer& traces_;
+    Outcomes outcomes_;
     Mirrors mirrors_;
     Pool<Request> requests_;
     Pool<CallMemory> calls_;

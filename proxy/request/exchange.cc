@@ -257,6 +257,7 @@ void Exchange::fail(Failure failure, std::string_view detail, Duration retry_aft
     const Problem problem = problem_for(failure);
     context().flags |= problem.flags;
     if (client_->response_started()) {
+        request_->own_error = problem.proxy_status;
         client_->cut();  // the client must see that it is cut
         return;
     }
@@ -265,6 +266,7 @@ void Exchange::fail(Failure failure, std::string_view detail, Duration retry_aft
 
 void Exchange::answer_problem(const Problem& problem, int status, std::string_view detail,
                               Duration retry_after) {
+    request_->own_error = problem.flags.has(filters::Flag::kNR) ? "no route matched" : problem.proxy_status;
     ProblemDocument document{problem.type, status, detail, context().request_id, {}, {}};
     std::string digest;
     std::string link;
@@ -287,6 +289,7 @@ void Exchange::answer_problem(const Problem& problem, int status, std::string_vi
 }
 
 void Exchange::answer_locally(const filters::LocalResponse& response) {
+    if (response.status >= 400) request_->own_error = "a route responds so";
     const std::string via = proxy_status(context().node->name, {}, {});
     filters::Additions& fields = context().response_fields;
     if (!response.location.empty()) fields.add("Location", response.location);

@@ -102,6 +102,7 @@ void Request::on_unused() {
     listener = nullptr;
     route = nullptr;
     careful = sent = of_member = false;
+    own_error = {};
     part = 0;
     pass.reset();
     needed.reset();
@@ -137,6 +138,9 @@ void Request::count() {
     if (context.range) route->range_requests[*context.range][worker]->add();
     cells.requests->add(client->status);
     cells.duration->observe(client->took);
+    worker_.outcomes().add_request();
+    if (client->status >= 400 || client->status == 0 || !own_error.empty()) [[unlikely]]
+        worker_.outcomes().add_failure({client->status, own_error});
     if (client->status >= 500 && route != nullptr) [[unlikely]]
         remember_failure();
     if (worker_.access_log() != nullptr || context.trace != nullptr) log_line();

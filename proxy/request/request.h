@@ -145,6 +145,7 @@ class Request final : public RefCounted {
     const ListenerEntry* listener = nullptr;
     const RouteEntry* route = nullptr;  // null: none matched
     filters::Context context;
+    std::string_view own_error;  // a literal; empty unless outrider itself failed the request
     Arena arena;
     RequestBody body;
     Instant began{};  // when its exchange started work

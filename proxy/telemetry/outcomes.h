@@ -1,0 +1,40 @@
+// Counts one worker's requests, and their failures by status and author. A rollout's judge compares these numbers.
+//
+// The worker writes, and the main thread reads. Only a failure takes the lock.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <mutex>
+#include <string_view>
+#include <utility>
+
+#include "base/metrics.h"
+
+namespace outrider::proxy {
+
+class Outcomes {
+  public:
+    // A status, or 0 when the client left first; and the name of outrider's own error, or nothing for the application's response.
+    // Names are literals, which bounds the table.
+    using Kind = std::pair<int, std::string_view>;
+
+    void add_request() { requests_.add(); }
+    void add_failure(Kind kind) {
+        const std::lock_guard lock(mutex_);
+        ++failures_[kind];
+    }
+
+    std::uint64_t requests() const { return requests_.value(); }
+    std::map<Kind, std::uint64_t> failures() const {
+        const std::lock_guard lock(mutex_);
+        return failures_;
+    }
+
+  private:
+    Counter requests_;
+    mutable std::mutex mutex_;
+    std::map<Kind, std::uint64_t> failures_;
+};
+
+}  // namespace outrider::proxy
