@@ -3,6 +3,7 @@ outrider_layer(outrider_base ${OUTRIDER_SPDLOG} Threads::Threads PkgConfig::CRYP
 if(OUTRIDER_STATIC)
   target_link_libraries(outrider_base PUBLIC zstd z)  # what Debian 13's archive of libcrypto needs
 endif()
+add_subdirectory(tls)
 add_subdirectory(uv)
 add_subdirectory(http)
 add_subdirectory(http1)

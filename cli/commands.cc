@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #include "base/log.h"
+#include "base/uv/identity_files.h"
 #include "base/uv/loop.h"
 #include "cli/admin_client.h"
 #include "cli/inject/inject.h"
@@ -73,14 +74,17 @@ int run_control(const std::string& config_path) {
 int validate(const std::string& config_path) {
     const bool control = config::is_control_file(config_path);
     bool right = false;
+    std::optional<tls::Files> files;
     std::vector<config::Diagnostic> diagnostics;
     if (control) {
         config::ControlLoadResult loaded = config::load_control_file(config_path);
         right = loaded.settings.has_value();
+        if (right) files = loaded.settings->tls;
         diagnostics = std::move(loaded.diagnostics);
     } else {
         config::LoadResult loaded = config::load_file(config_path);
         right = loaded.settings.has_value();
+        if (right) files = loaded.settings->tls;
         diagnostics = std::move(loaded.diagnostics);
     }
     for (const auto& d : diagnostics) {
@@ -88,6 +92,9 @@ int validate(const std::string& config_path) {
                      config::to_string(d).c_str());
     }
     if (!right) return 1;
+    // This is only a warning, because a build machine has no certificates.
+    if (const auto identity = uv::read_identity(files.value_or(tls::Files{})); !identity)
+        std::fprintf(stderr, "%s: warning: tls: %s\n", config_path.c_str(), identity.error().c_str());
     std::printf("OK\n");
     return 0;
 }

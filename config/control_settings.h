@@ -37,6 +37,8 @@ struct ControlSettings {
     Duration history = 1h;
     std::uint32_t max_connections = 10'000;  // of clients; 16 to 1,000,000
     std::uint32_t max_watchers = 100'000;    // 1 to 10,000,000
+    tls::Mode tls = tls::Mode::kOff;         // of the API and the peers
+    std::vector<std::string> operators{};    // base/tls/caller.h; empty: everybody
 
     // The members that found a new cluster: the peers, or this node alone.
     std::map<std::string, HostPort> founders() const;
@@ -48,6 +50,7 @@ struct ControlNodeSettings {
     std::optional<HostPort>
         admin_listen;  // [admin] listen: /health /ready /live /metrics, beside the API's port
     std::string log_level = "info";
+    std::optional<tls::Files> tls{};  // paths
     friend bool operator==(const ControlNodeSettings&, const ControlNodeSettings&) = default;
 };
 

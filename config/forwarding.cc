@@ -1,5 +1,8 @@
 #include "config/forwarding.h"
 
+#include <algorithm>
+#include <map>
+
 namespace outrider::config {
 
 namespace {
@@ -18,19 +21,44 @@ std::string leader_cluster(std::string_view part) {
     return std::string(part).append(kLeader);
 }
 
+std::string tls_leader_cluster(std::string_view part) {
+    return std::string(part).append("@tls").append(kLeader);
+}
+
 bool is_leader_cluster(std::string_view cluster) {
     return cluster.ends_with(kLeader);
 }
 
+tls::Mode listener_tls(const Settings& settings, const RouteSettings& route) {
+    for (const ListenerSettings& listener : settings.listeners) {
+        if (listener.name == route.listener) return listener.tls;
+    }
+    return tls::Mode::kOff;
+}
+
+tls::Mode member_tls(const Settings& settings) {
+    return settings.tls && !settings.tls->ca.empty() ? tls::Mode::kMutual : tls::Mode::kPublic;
+}
+
 void add_forwarding(Settings& settings) {
+    std::map<std::string, std::vector<WeightedCluster>> ways;  // by group
     for (const LeadershipSettings& group : settings.leadership) {
-        for (const std::string& part : led_parts(group)) {
-            ClusterSettings cluster;
-            cluster.name = leader_cluster(part);
-            cluster.limits.hold = group.hold;
-            cluster.read_timeout = Duration(0);  // the leader's sidecar has its own
-            settings.clusters.push_back(std::move(cluster));
-        }
+        const auto add = [&](auto name_of, tls::Mode mode) {
+            for (const std::string& part : led_parts(group)) {
+                ClusterSettings cluster;
+                cluster.name = name_of(part);
+                cluster.limits.hold = group.hold;
+                cluster.read_timeout = Duration(0);  // the leader's sidecar has its own
+                cluster.tls = mode;
+                ways[group.name].push_back({cluster.name, 1});
+                settings.clusters.push_back(std::move(cluster));
+            }
+        };
+        add(leader_cluster, tls::Mode::kOff);
+        if (std::any_of(settings.routes.begin(), settings.routes.end(), [&](const RouteSettings& route) {
+                return route.leader_guard == group.name && listener_tls(settings, route) != tls::Mode::kOff;
+            }))
+            add(tls_leader_cluster, member_tls(settings));
     }
     const std::size_t count = settings.routes.size();
     for (std::size_t i = 0; i < count; ++i) {
@@ -42,11 +70,7 @@ void add_forwarding(Settings& settings) {
         route.timeout = guarded.timeout;
         route.timeout_given = guarded.timeout_given;
         route.safe = guarded.safe;
-        for (const LeadershipSettings& group : settings.leadership) {
-            if (group.name != guarded.leader_guard) continue;
-            for (const std::string& part : led_parts(group))  // the request's partition says which
-                route.clusters.push_back({leader_cluster(part), 1});
-        }
+        route.clusters = ways[guarded.leader_guard];  // the request's partition says which
         route.forwards = guarded.leader_guard;
         settings.routes.push_back(std::move(route));
     }

@@ -17,8 +17,14 @@ std::vector<std::string> led_parts(const LeadershipSettings& group);
 // For validated settings. The new routes stand behind all others, and match no request by themselves.
 void add_forwarding(Settings& settings);
 
+tls::Mode listener_tls(const Settings& settings, const RouteSettings& route);
+// How this sidecar speaks TLS to another member's listener.
+tls::Mode member_tls(const Settings& settings);
+
 // No name in a file contains an '@'.
 std::string leader_cluster(std::string_view part);  // "ledger@leader"
+// A request is forwarded as it came, so a listener with TLS has this second cluster. A route lists these behind the plain ones.
+std::string tls_leader_cluster(std::string_view part);  // "ledger@tls@leader"
 bool is_leader_cluster(std::string_view cluster);
 
 }  // namespace outrider::config

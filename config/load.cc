@@ -18,6 +18,7 @@ Settings read_sections(TableReader& root, TableReader& routing, const std::strin
     read_log(root, settings.log);
     read_drain(root, settings.drain);
     read_trace(root, settings.trace);
+    read_tls(root, settings.tls);
     read_listeners(root, settings.listeners);
     read_routes(routing, settings.routes);
     read_clusters(routing, settings.clusters);
@@ -47,6 +48,7 @@ const KeyIndex& all_keys() {
 [log]
 [drain]
 [trace]
+[tls]
 [[listener]]
 [[route]]
 match.headers = {}

@@ -1,4 +1,4 @@
-// A control-plane node's file: [control], [admin] and [log].
+// A control-plane node's file: [control], [tls], [admin] and [log].
 #include <algorithm>
 
 #include "config/control_settings.h"
@@ -13,7 +13,7 @@ namespace outrider::config {
 namespace {
 
 constexpr std::string_view kNodeKeys[] = {"data", "api_listen", "peer_listen", "peers", "join"};
-constexpr std::string_view kNodeSections[] = {"control", "admin", "log"};
+constexpr std::string_view kNodeSections[] = {"control", "tls", "admin", "log"};
 
 void read_peers(TableReader& control, ControlSettings& out) {
     control.for_each_key("peers", kPeersMax, [&](TableReader& peers, const std::string& name) {
@@ -65,7 +65,19 @@ void check(TableReader& control, const ControlSettings& out) {
     }
 }
 
-void read_control(TableReader& root, const std::string& host, ControlSettings& out) {
+void read_node_tls(TableReader& control, const std::optional<tls::Files>& files, ControlSettings& out) {
+    control.choice<tls::Mode>("tls", kTlsModes, out.tls);
+    read_callers(control, "operators", out.operators);
+    // Peers show certificates to each other in every mode.
+    if (out.tls != tls::Mode::kOff && (!files || files->ca.empty()))
+        control.error("tls", "needs a [tls] section with certificate, key and ca");
+    if (!out.operators.empty() && (out.tls == tls::Mode::kOff || out.tls == tls::Mode::kPublic))
+        control.error("operators",
+                      "needs tls = \"mutual\" or \"optional\": only a certificate names a caller");
+}
+
+void read_control(TableReader& root, const std::string& host, const std::optional<tls::Files>& files,
+                  ControlSettings& out) {
     out.name = usable_host_name(host).substr(0, 64);
     if (!root.require_key("control", "[control] with data = \"DIRECTORY\"")) return;
     auto control = root.table("control");
@@ -87,6 +99,7 @@ void read_control(TableReader& root, const std::string& host, ControlSettings& o
     control->duration("history", out.history, {1s, 87'600h});
     control->integer<std::uint32_t>("max_connections", out.max_connections, {16, 1'000'000});
     control->integer<std::uint32_t>("max_watchers", out.max_watchers, {1, 10'000'000});
+    read_node_tls(*control, files, out);
     check(*control, out);
     control->finish();
 }
@@ -131,7 +144,8 @@ ControlLoadResult parse_control(std::string_view text, const std::string& file_n
             ReadContext context{diagnostics, env};
             TableReader root(context, document, "");
             ControlNodeSettings settings;
-            read_control(root, host, settings.control);
+            read_tls(root, settings.tls);
+            read_control(root, host, settings.tls, settings.control);
             read_node_admin(root, settings);
             read_node_log(root, settings);
             root.finish();

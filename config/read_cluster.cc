@@ -57,6 +57,7 @@ ClusterSettings read_cluster(TableReader& table) {
     table.duration("connect_timeout", out.connect_timeout, {kTimeoutMin, kTimeoutMax});
     out.read_timeout_given = table.duration("read_timeout", out.read_timeout, {0s, kTimeoutMax});
     table.duration("idle_timeout", out.idle_timeout, {kTimeoutMin, kTimeoutMax});
+    read_client_tls(table, out.tls, out.server_name);
     read_cluster_policies(table, out);
     table.choice<Protocol>("protocol", kProtocols, out.protocol);
     if (out.protocol == Protocol::kHttp2 && out.channel.mode == ChannelMode::kPipelined) {

@@ -82,6 +82,7 @@ void read_quorum(TableReader& root, std::optional<QuorumSettings>& out) {
     if (table->require_key("endpoints", "endpoints = [\"core-0:2379\", \"core-1:2379\", \"core-2:2379\"]"))
         table->list("endpoints", out->endpoints, parse_host_port, {1, kQuorumEndpointsMax});
     table->parsed("prefix", out->prefix, parse_quorum_prefix);
+    read_client_tls(*table, out->tls, out->server_name);
     table->finish();
 }
 

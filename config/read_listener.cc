@@ -33,6 +33,7 @@ ListenerSettings read_listener(TableReader& table) {
     table.boolean("trust_forwarded", out.trust_forwarded);
     table.boolean("normalize_path", out.normalize_path);
     table.boolean("half_close", out.half_close);
+    table.choice<tls::Mode>("tls", kTlsModes, out.tls);
     table.finish();
     if (target_given && out.max_target_bytes > out.max_header_bytes) {
         table.warning("max_target_bytes", "is more than max_header_bytes (" +

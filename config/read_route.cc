@@ -248,6 +248,7 @@ RouteSettings read_route(TableReader& table, std::size_t number) {
     }
     read_mirror(table, out.mirror);
     read_route_policies(table, timeout ? out.timeout : Duration(0), out);
+    read_callers(table, "callers", out.callers);
     table.parsed("leader_guard", out.leader_guard, parse_name);
     table.finish();
     return out;

@@ -61,6 +61,10 @@ inline constexpr Choice<StoreKind> kStoreKinds[] = {
 inline constexpr Choice<LeadershipBackend> kLeadershipBackends[] = {{"members", LeadershipBackend::kMembers},
                                                                     {"control", LeadershipBackend::kControl}};
 inline constexpr Choice<Reads> kReads[] = {{"leader", Reads::kLeader}, {"followers", Reads::kFollowers}};
+inline constexpr Choice<tls::Mode> kTlsModes[] = {{"off", tls::Mode::kOff},
+                                                  {"optional", tls::Mode::kOptional},
+                                                  {"mutual", tls::Mode::kMutual},
+                                                  {"public", tls::Mode::kPublic}};
 inline constexpr Choice<SyncMode> kSyncModes[] = {{"group", SyncMode::kGroup}, {"none", SyncMode::kNone}};
 
 // Reads all sections: routes and clusters from `routing`, the others from `root`. Both are one reader for a plain file.
@@ -72,6 +76,10 @@ void read_log(TableReader& root, LogSettings& out);
 void read_drain(TableReader& root, DrainSettings& out);
 void read_trace(TableReader& root, std::optional<TraceSettings>& out);
 void read_gossip(TableReader& root, std::optional<GossipSettings>& out);
+void read_tls(TableReader& root, std::optional<tls::Files>& out);
+// The keys tls and server_name of a table that describes a server.
+void read_client_tls(TableReader& table, tls::Mode& mode, std::string& server_name);
+void read_callers(TableReader& table, std::string_view key, std::vector<std::string>& out);
 void read_listeners(TableReader& root, std::vector<ListenerSettings>& out);
 void read_routes(TableReader& root, std::vector<RouteSettings>& out);
 void read_clusters(TableReader& root, std::vector<ClusterSettings>& out);

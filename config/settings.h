@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "base/time.h"
+#include "base/tls/options.h"
 #include "base/units.h"
 
 namespace outrider::config {
@@ -94,6 +95,7 @@ struct ListenerSettings {
     // The file has these keys, so their limits hold for gRPC calls, too.
     bool body_idle_timeout_given = false;
     bool min_body_rate_given = false;
+    tls::Mode tls = tls::Mode::kOff;
     friend bool operator==(const ListenerSettings&, const ListenerSettings&) = default;
 };
 
@@ -192,9 +194,9 @@ struct HedgeSettings {
     friend bool operator==(const HedgeSettings&, const HedgeSettings&) = default;
 };
 
-enum class RateKeyKind : std::uint8_t { kNone, kHeader, kSource };
+enum class RateKeyKind : std::uint8_t { kNone, kHeader, kSource, kCaller };
 struct RateKey {
-    RateKeyKind kind = RateKeyKind::kNone;  // one bucket for the route | "header:NAME" | "source"
+    RateKeyKind kind = RateKeyKind::kNone;  // one bucket for the route | "header:NAME" | "source" | "caller"
     std::string name;
     friend bool operator==(const RateKey&, const RateKey&) = default;
 };
@@ -221,7 +223,7 @@ struct FaultSettings {
 };
 
 // The values that tell callers apart: scope = ["credentials", "header:X-User", "query:tenant", "source"]
-enum class ScopeKind : std::uint8_t { kCredentials, kHeader, kQuery, kSource };
+enum class ScopeKind : std::uint8_t { kCredentials, kHeader, kQuery, kSource, kCaller };
 struct ScopeEntry {
     ScopeKind kind = ScopeKind::kHeader;
     std::string name;    // of the header or query parameter
@@ -275,9 +277,9 @@ struct BatchSettings {
     friend bool operator==(const BatchSettings&, const BatchSettings&) = default;
 };
 
-// "header:NAME" | "query:NAME" | "cookie:NAME" | "path" | "path:N" | "source" (the client's address)
+// "header:NAME" | "query:NAME" | "cookie:NAME" | "path" | "path:N" | "source" (the client's address) | "caller"
 struct HashKey {
-    enum class Kind : std::uint8_t { kHeader, kQuery, kCookie, kPath, kSegment, kSource };
+    enum class Kind : std::uint8_t { kHeader, kQuery, kCookie, kPath, kSegment, kSource, kCaller };
     Kind kind = Kind::kSource;
     std::string name;
     std::uint32_t segment = 0;  // path:N; 1 is the first
@@ -316,7 +318,8 @@ struct RouteSettings {
     std::optional<IdempotencySettings> idempotency;
     std::optional<CollapseSettings> collapse;
     std::optional<BatchSettings> batch;
-    std::string leader_guard;  // the group whose leader gets every request; empty: none
+    std::vector<std::string> callers{};  // base/tls/caller.h; empty: everybody
+    std::string leader_guard;            // the group whose leader gets every request; empty: none
     // The group whose requests this route forwards. Such a route is not in the file: add_forwarding() made it.
     std::string forwards;
     friend bool operator==(const RouteSettings&, const RouteSettings&) = default;
@@ -405,6 +408,8 @@ struct ClusterSettings {
     // When less than this share of the endpoints is healthy and not ejected, health is disregarded and all are used:
     // the checks are then more likely wrong than the endpoints. 0 = never; 0 to 100.
     std::uint32_t panic_percent = 0;
+    tls::Mode tls = tls::Mode::kOff;  // never kOptional
+    std::string server_name{};        // empty: each endpoint's host
     friend bool operator==(const ClusterSettings&, const ClusterSettings&) = default;
 };
 
@@ -444,6 +449,8 @@ struct StoreSettings {
 struct QuorumSettings {
     std::vector<HostPort> endpoints;   // 1 to 64
     std::string prefix = "outrider/";  // stands before every key
+    tls::Mode tls = tls::Mode::kOff;   // never kOptional
+    std::string server_name{};         // empty: each endpoint's host
     friend bool operator==(const QuorumSettings&, const QuorumSettings&) = default;
 };
 
@@ -491,6 +498,7 @@ struct Settings {
     LogSettings log;
     DrainSettings drain;
     std::optional<TraceSettings> trace;
+    std::optional<tls::Files> tls;  // paths
     std::vector<ListenerSettings> listeners;
     std::vector<RouteSettings> routes;
     std::vector<ClusterSettings> clusters;

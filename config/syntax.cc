@@ -167,6 +167,7 @@ Result<HashKey> parse_hash_key(std::string_view text) {
     using Kind = HashKey::Kind;
     if (text == "path") return HashKey{Kind::kPath, ""};
     if (text == "source") return HashKey{Kind::kSource, ""};
+    if (text == "caller") return HashKey{Kind::kCaller, ""};
     const std::size_t colon = text.find(':');
     const std::string_view kind = text.substr(0, colon);
     const std::string_view name =
@@ -179,7 +180,7 @@ Result<HashKey> parse_hash_key(std::string_view text) {
         return HashKey{Kind::kSegment, "", static_cast<std::uint32_t>(*segment)};
     return Error{in_quotes(text) +
                  " is not a hash key (header:NAME, query:NAME, cookie:NAME, path, path:N with N from 1 to "
-                 "100, or source)"};
+                 "100, caller, or source)"};
 }
 
 Result<HashKey> parse_ranges_key(std::string_view text) {
@@ -204,6 +205,8 @@ std::string to_string(const HashKey& key) {
             return "path";
         case HashKey::Kind::kSegment:
             return "path:" + std::to_string(key.segment);
+        case HashKey::Kind::kCaller:
+            return "caller";
         case HashKey::Kind::kSource:
             break;
     }
@@ -319,16 +322,19 @@ std::string hedge_after(const HedgeSettings& hedge) {
 Result<RateKey> parse_rate_key(std::string_view text) {
     constexpr std::string_view kHeader = "header:";
     if (text == "source") return RateKey{RateKeyKind::kSource, ""};
+    if (text == "caller") return RateKey{RateKeyKind::kCaller, ""};
     if (text.starts_with(kHeader) && is_token(text.substr(kHeader.size()))) {
         return RateKey{RateKeyKind::kHeader, std::string(text.substr(kHeader.size()))};
     }
-    return Error{in_quotes(text) + " is not a key to limit by (header:NAME or source)"};
+    return Error{in_quotes(text) + " is not a key to limit by (header:NAME, caller or source)"};
 }
 
 std::string to_string(const RateKey& key) {
     switch (key.kind) {
         case RateKeyKind::kHeader:
             return "header:" + key.name;
+        case RateKeyKind::kCaller:
+            return "caller";
         case RateKeyKind::kSource:
             return "source";
         case RateKeyKind::kNone:
@@ -344,6 +350,7 @@ Result<ScopeEntry> parse_scope_entry(std::string_view text) {
         colon == std::string_view::npos ? std::string_view() : text.substr(colon + 1);
     if (text == "credentials") return ScopeEntry{ScopeKind::kCredentials, "", "credentials"};
     if (text == "source") return ScopeEntry{ScopeKind::kSource, "", "source"};
+    if (text == "caller") return ScopeEntry{ScopeKind::kCaller, "", "caller"};
     if (name.size() <= kScopeNameMax) {
         if (kind == "header" && is_framing_field(name)) {
             return Error{std::string(name) +
@@ -357,7 +364,7 @@ Result<ScopeEntry> parse_scope_entry(std::string_view text) {
         }
     }
     return Error{in_quotes(text) +
-                 " does not say who the caller is (credentials, header:NAME, query:NAME or source)"};
+                 " does not say who the caller is (credentials, caller, header:NAME, query:NAME or source)"};
 }
 
 std::string number_text(double value) {

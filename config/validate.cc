@@ -303,12 +303,14 @@ void validate(const Settings& settings, Diagnostics& diagnostics) {
     checks.errors();
     check_stores(settings, diagnostics);
     check_leadership(settings, diagnostics);
+    check_tls(settings, diagnostics);
     check_members(settings, diagnostics);
     // A wrong value keeps its default, about which no warning would be true.
     if (diagnostics.has_errors()) return;
     checks.warnings();
     warn_of_stores(settings, diagnostics);
     warn_of_leadership(settings, diagnostics);
+    warn_of_tls(settings, diagnostics);
 }
 
 }  // namespace outrider::config

@@ -23,4 +23,8 @@ void check_members(const Settings& settings, Diagnostics& diagnostics);
 void check_leadership(const Settings& settings, Diagnostics& diagnostics);
 void warn_of_leadership(const Settings& settings, Diagnostics& diagnostics);
 
+// The part of it that is about TLS and callers.
+void check_tls(const Settings& settings, Diagnostics& diagnostics);
+void warn_of_tls(const Settings& settings, Diagnostics& diagnostics);
+
 }  // namespace outrider::config

@@ -152,6 +152,18 @@ void write_process(const Settings& s, Writer& w) {
     w.line("sample", literal(s.trace->sample));
 }
 
+void write_tls(const tls::Files& s, Writer& w) {
+    w.section("[tls]");
+    w.line("certificate", literal(s.certificate));
+    w.line("key", literal(s.key));
+    if (!s.ca.empty()) w.line("ca", literal(s.ca));
+}
+
+void write_client_tls(tls::Mode mode, const std::string& server_name, Writer& w) {
+    w.line("tls", word(kTlsModes, mode));
+    if (!server_name.empty()) w.line("server_name", literal(server_name));
+}
+
 void write_listener(const ListenerSettings& s, Writer& w) {
     w.section("[[listener]]");
     w.line("name", literal(s.name));
@@ -169,6 +181,7 @@ void write_listener(const ListenerSettings& s, Writer& w) {
     w.line("trust_forwarded", literal(s.trust_forwarded));
     w.line("normalize_path", literal(s.normalize_path));
     w.line("half_close", literal(s.half_close));
+    w.line("tls", word(kTlsModes, s.tls));
 }
 
 std::string match_table(const MatchSettings& s, const Writer& w) {
@@ -349,6 +362,7 @@ void write_route(const RouteSettings& s, Writer& w) {
     write_target(s, w);
     w.limit("timeout", literal(s.timeout), s.timeout_given);
     w.line("safe", literal(s.safe));
+    if (!s.callers.empty()) w.line("callers", literal_list(s.callers));
     if (!s.leader_guard.empty()) w.line("leader_guard", literal(s.leader_guard));
     InlineTable rewrite;
     if (s.rewrite.prefix) rewrite.add("prefix", literal(*s.rewrite.prefix));
@@ -416,6 +430,7 @@ void write_cluster(const ClusterSettings& s, Writer& w) {
     w.limit("read_timeout", literal(s.read_timeout), s.read_timeout_given);
     w.line("idle_timeout", literal(s.idle_timeout));
     w.line("panic_percent", literal(s.panic_percent));
+    write_client_tls(s.tls, s.server_name, w);
     write_cluster_policies(s, w);
 }
 
@@ -442,6 +457,7 @@ void write_quorum(const QuorumSettings& s, Writer& w) {
     w.section("[control]");
     w.line("endpoints", literal_list(s.endpoints));
     w.line("prefix", literal(s.prefix));
+    write_client_tls(s.tls, s.server_name, w);
 }
 
 void write_gossip(const GossipSettings& s, Writer& w) {
@@ -477,6 +493,7 @@ void write_leadership(const LeadershipSettings& s, Writer& w) {
 std::string to_toml(const Settings& settings, Secrets secrets) {
     Writer writer(secrets);
     write_process(settings, writer);
+    if (settings.tls) write_tls(*settings.tls, writer);
     for (const ListenerSettings& listener : settings.listeners)
         write_listener(listener, writer);
     for (const RouteSettings& route : settings.routes) {

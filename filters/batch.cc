@@ -76,6 +76,8 @@ class Batch final : public Filter {
         add(c.request->authority());
         add(c.request->path());
         add(c.ranges_field);
+        add(c.caller);
+        add(client_scheme(c));
         for (const http::FieldRef& f : c.request->all()) {
             if (f.dropped || is_its_own(c, f)) continue;
             add(to_lower(c.request->name(f)));

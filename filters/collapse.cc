@@ -35,7 +35,7 @@ class Collapse final : public Filter {
         request.fields = fields;
         const auto key = policy::collapse_key(request, c.route->collapse->vary, kKeyBytesMax);
         if (!key) return Continue{};
-        c.collapse_key = c.arena->join({*key, "\n", c.ranges_field});
+        c.collapse_key = c.arena->join({*key, "\n", c.ranges_field, "\n", c.caller});
         return Continue{};
     }
 };

@@ -61,6 +61,7 @@ struct Context {
     const config::NodeSettings* node = nullptr;
     const config::TraceSettings* tracing = nullptr;  // null without [trace]
     std::string_view peer_ip;
+    std::string_view caller;  // base/tls/caller.h; empty: nobody
     WallTime received{};
     Instant now{};                        // of the loop's turn
     RateLimiter* rate_limiter = nullptr;  // when the route has one
@@ -72,6 +73,7 @@ struct Context {
     bool grpc = false;  // the request is a gRPC call
     // Streams may be silent for hours, so default time limits do not hold for calls. The claim of a key must end, though.
     bool may_be_silent() const { return grpc && !key; }
+    bool secured = false;  // the request came by TLS
     bool trusted() const { return from_member || listener->trust_forwarded; }
 
     // Down.

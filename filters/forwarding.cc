@@ -1,7 +1,7 @@
 // Writes the fields in which a proxy describes itself and the client: Via (RFC 9110 section 7.6.3), X-Forwarded-*, Host, Date.
 //
 // From an untrusted side X-Forwarded-*, Forwarded, X-Real-IP and Outrider-* are dropped, so that the application can believe what
-// it reads.
+// it reads. Outrider-Caller is dropped from every side: only a certificate names a caller.
 #include <algorithm>
 #include <string>
 
@@ -16,6 +16,10 @@ namespace {
 // this often is a route that leads to itself.
 constexpr unsigned kPassesMax = 8;
 
+std::string_view own_scheme(const Context& c) {
+    return c.secured ? std::string_view("https") : std::string_view("http");
+}
+
 class Forwarding final : public Filter {
     Verdict on_request(Context& c) const override {
         std::size_t forwarded_for = 0;  // bytes of the lines that stay, with separators
@@ -28,7 +32,8 @@ class Forwarding final : public Filter {
                     f.dropped = true;
                     break;
                 case http::FieldId::kOutrider:
-                    f.dropped |= !c.trusted() || is_guards(c, f);
+                    f.dropped |=
+                        !c.trusted() || is_guards(c, f) || iequals(c.request->name(f), "Outrider-Caller");
                     break;
                 case http::FieldId::kXForwardedFor:
                     if (c.from_member) break;  // it ends with the client's address
@@ -57,7 +62,8 @@ class Forwarding final : public Filter {
             c.request_fields.add("X-Forwarded-For",
                                  forwarded_for == 0 ? c.peer_ip : joined_forwarded_for(c, forwarded_for));
         }
-        if (!has_proto) c.request_fields.add("X-Forwarded-Proto", "http");
+        if (!has_proto) c.request_fields.add("X-Forwarded-Proto", own_scheme(c));
+        if (!c.caller.empty()) c.request_fields.add("Outrider-Caller", c.caller);
         if (!has_host && !c.request->authority().empty()) {
             c.request_fields.add("X-Forwarded-Host", c.request->authority());
         }
@@ -153,8 +159,9 @@ class Forwarding final : public Filter {
 
 // The first element of a list is the outermost proxy's.
 std::string_view client_scheme(const Context& c) {
-    if (!c.trusted()) return "http";
+    if (!c.trusted()) return own_scheme(c);
     const std::string_view forwarded = c.request->value_of(http::FieldId::kXForwardedProto);
+    if (forwarded.empty()) return own_scheme(c);
     return iequals(trim_ows(forwarded.substr(0, forwarded.find(','))), "https") ? "https" : "http";
 }
 

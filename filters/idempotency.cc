@@ -57,6 +57,8 @@ std::optional<std::string_view> scope_value(const Context& c, const config::Scop
             return http::query_value(c.request->query(), entry.name);
         case config::ScopeKind::kSource:
             return c.peer_ip;
+        case config::ScopeKind::kCaller:
+            break;  // digest_of() adds it
     }
     return {};
 }
@@ -64,11 +66,14 @@ std::optional<std::string_view> scope_value(const Context& c, const config::Scop
 policy::Digest digest_of(const Context& c, const config::IdempotencySettings& settings,
                          std::string_view key) {
     std::vector<policy::ScopeValue> scope;
-    scope.reserve(settings.scope.size() + 1);
+    scope.reserve(settings.scope.size() + 2);
     // The authority belongs to the target (RFC 9110 section 7.1): one key at two hosts is two keys.
     scope.push_back({policy::kHostScope, client_host(c)});
-    for (const config::ScopeEntry& entry : settings.scope)
-        scope.push_back({entry.as_set, scope_value(c, entry)});
+    for (const config::ScopeEntry& entry : settings.scope) {
+        if (entry.kind != config::ScopeKind::kCaller) scope.push_back({entry.as_set, scope_value(c, entry)});
+    }
+    // Two callers never share a key, whatever `scope` says. Requests without a caller keep the keys that they had before TLS.
+    if (!c.caller.empty()) scope.push_back({"caller", c.caller});
     return policy::key_digest(scope, c.route->name, key);
 }
 

@@ -14,7 +14,7 @@ class Ranges final : public Filter {
     Verdict on_request(Context& c) const override {
         if (!c.route->ranges) return Continue{};
         const config::RangesSettings& ranges = *c.route->ranges;
-        const std::string_view key = request_key(ranges.key, *c.request, c.peer_ip, *c.arena);
+        const std::string_view key = request_key(ranges.key, c);
         if (key.empty()) return Refuse{Refusal::kNoRangesKey, 0, {}, what_lacks(ranges.key, *c.arena)};
         if (ranges.key.kind == config::HashKey::Kind::kHeader) c.ranges_field = c.arena->copy(key);
         c.range = static_cast<std::uint32_t>(policy::range_of(ranges.starts, key));

@@ -22,6 +22,7 @@ class RateLimit final : public Filter {
         std::string_view key;
         if (settings.key.kind == config::RateKeyKind::kHeader) key = c.request->value_of(settings.key.name);
         if (settings.key.kind == config::RateKeyKind::kSource) key = c.peer_ip;
+        if (settings.key.kind == config::RateKeyKind::kCaller) key = c.caller;
         const policy::RateDecision decision = c.rate_limiter->take(key, c.now);
         if (decision.allowed) return Continue{};
         const std::uint32_t burst =

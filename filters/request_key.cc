@@ -45,8 +45,9 @@ std::string_view decoded(std::string_view text, Arena& arena) {
 
 }  // namespace
 
-std::string_view request_key(const config::HashKey& key, const http::RequestHead& request,
-                             std::string_view peer_ip, Arena& arena) {
+std::string_view request_key(const config::HashKey& key, const Context& context) {
+    const http::RequestHead& request = *context.request;
+    Arena& arena = *context.arena;
     switch (key.kind) {
         case config::HashKey::Kind::kHeader:
             return request.value_of(key.name);
@@ -63,10 +64,12 @@ std::string_view request_key(const config::HashKey& key, const http::RequestHead
             return request.path();
         case config::HashKey::Kind::kSegment:
             return decoded(segment(request.path(), key.segment), arena);
+        case config::HashKey::Kind::kCaller:
+            return context.caller;
         case config::HashKey::Kind::kSource:
             break;
     }
-    return peer_ip;
+    return context.peer_ip;
 }
 
 }  // namespace outrider::filters

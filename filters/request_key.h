@@ -3,9 +3,7 @@
 
 #include <string_view>
 
-#include "base/arena.h"
-#include "base/http/message.h"
-#include "config/settings.h"
+#include "filters/filter.h"
 
 namespace outrider::filters {
 
@@ -13,7 +11,6 @@ namespace outrider::filters {
 //
 // Two spellings of one key give the same bytes: escapes (%41) in a query parameter or a path segment are decoded, and in a query
 // a '+' is a space. The result lies in the request's head or in the arena.
-std::string_view request_key(const config::HashKey& key, const http::RequestHead& request,
-                             std::string_view peer_ip, Arena& arena);
+std::string_view request_key(const config::HashKey& key, const Context& context);
 
 }  // namespace outrider::filters

@@ -31,8 +31,10 @@ std::uint64_t open_descriptors() {
     return fd < 0 ? 0 : static_cast<std::uint64_t>(fd);
 }
 
-agent::ClientOptions quorum_options(const config::Settings& settings) {
+agent::ClientOptions quorum_options(const config::Settings& settings,
+                                    std::shared_ptr<const tls::Identity> identity) {
     agent::ClientOptions out;
+    out.tls = {settings.control->tls, std::move(identity), tls::Offer::kHttp1, settings.control->server_name};
     for (const config::HostPort& endpoint : settings.control->endpoints)
         out.endpoints.push_back(config::to_string(endpoint));
     // A node that stands still must not cost a leader its lease.
@@ -64,6 +66,7 @@ std::vector<std::string> Server::start() {
     const config::Settings& settings = *loaded.settings;
     if (auto level = set_log_level(settings.log.level); !level) return {level.error()};
     started_at_ = loop_.now();
+    certificates_.follow(settings.tls);
     open_files_ = uv::raise_open_files(kDescriptorsHeldBack);
     const unsigned workers = settings.runtime.workers != 0 ? settings.runtime.workers : uv::processor_count();
     if (auto opened = open_access_log(settings.log); !opened) return {opened.error()};
@@ -91,7 +94,7 @@ std::vector<std::string> Server::start() {
         [this](const std::string& cluster, const std::string& applied) {
             leader_poll_.on_applied(cluster, applied);
         });
-    discovery_ = std::make_unique<Discovery>(loop_, *health_,
+    discovery_ = std::make_unique<Discovery>(loop_, *health_, certificates_.identity(),
                                              [this](const std::string& cluster, const EndpointSet& set) {
                                                  leader_poll_.on_endpoints(cluster, set);
                                                  const EndpointSet checked = health_->attach(cluster, set);
@@ -170,7 +173,8 @@ std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded
         std::move(*loaded.settings), ++generation_,
         {*metrics_, worker_count(), [this](const std::string& name) { return health_->health(name); },
          [this](const std::string& name) { return stores_->find(name); },
-         [this](const std::string& group) { return leadership_->gates(group); }, seed_, snapshot_.get()});
+         [this](const std::string& group) { return leadership_->gates(group); }, seed_, snapshot_.get(),
+         certificates_.identity()});
     const Snapshot* const snapshot = built.get();
     // Its last user is any worker.
     return {snapshot, [this, built = std::move(built)](const Snapshot*) mutable {
@@ -183,6 +187,7 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     snapshot_ = std::move(snapshot);
     placement_->max.store(connections_max(snapshot_->settings.runtime.max_connections),
                           std::memory_order_relaxed);
+    certificates_.follow(snapshot_->settings.tls);
     traces_->configure(snapshot_->settings);
     leadership_->configure(snapshot_->settings);
     leader_poll_.configure(snapshot_->settings, [this](const std::string& group) {
@@ -205,6 +210,7 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
         loop_,
         Leadership::Hooks{[this](const std::string& group, const std::optional<config::HostPort>& leader) {
                               discovery_->set_endpoint(config::leader_cluster(group), leader);
+                              discovery_->set_endpoint(config::tls_leader_cluster(group), leader);
                           },
                           [this](const std::string& group, Cut which) {
                               for (auto& worker : workers_)
@@ -219,7 +225,8 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
             if (name == route.listener) listeners[route.leader_guard] = {address.ip(), address.port()};
         }
     }
-    if (settings.control) quorum_ = std::make_unique<agent::Client>(loop_, quorum_options(settings));
+    if (settings.control)
+        quorum_ = std::make_unique<agent::Client>(loop_, quorum_options(settings, certificates_.identity()));
     return leadership_->start(settings, listeners, quorum_.get());
 }
 
@@ -326,6 +333,7 @@ bool Server::stores_settled() const {
 std::string Server::not_ready_reason() const {
     if (draining_) return "draining";
     if (health_failing_) return "failed by an operator (POST /health/ok mends it)";
+    if (certificates_.missing()) return "waiting for usable certificates: " + certificates_.problem();
     if (!settled_ && !discovery_->settled()) return "waiting for the first DNS answers";
     if (!settled_ && !stores_settled()) return "waiting for the stores of idempotency keys";
     if (!settled_ && !health_->settled()) return "waiting for the first health checks";

@@ -12,6 +12,7 @@
 #include "base/metrics.h"
 #include "base/result.h"
 #include "base/uv/acceptor.h"
+#include "base/uv/identity_files.h"
 #include "base/uv/loop.h"
 #include "config/load.h"
 #include "proxy/leadership/leader_poll.h"
@@ -75,6 +76,7 @@ class Server {
     Registry& metrics() { return *metrics_; }
     const Discovery& discovery() const { return *discovery_; }
     const HealthChecker& health() const { return *health_; }
+    const uv::IdentityFiles& certificates() const { return certificates_; }
     Stores& stores() { return *stores_; }
     Leadership& leadership() { return *leadership_; }
     const std::string& config_path() const { return config_path_; }
@@ -120,6 +122,7 @@ class Server {
 
     std::string config_path_;
     uv::Loop loop_;
+    uv::IdentityFiles certificates_{loop_};
     std::unique_ptr<Registry> metrics_;
     std::unique_ptr<AccessLogWriter> access_log_;
     std::unique_ptr<TraceExporter> traces_;
@@ -129,7 +132,7 @@ class Server {
     std::unique_ptr<Stores> stores_;
     std::unique_ptr<agent::Client> quorum_;  // null without [control]
     std::unique_ptr<Leadership> leadership_;
-    LeaderPoll leader_poll_{loop_};
+    LeaderPoll leader_poll_{loop_, certificates_.identity()};
     std::unique_ptr<Discovery> discovery_;
     std::unique_ptr<Admin> admin_;
     std::unique_ptr<uv::Signals> signals_;

@@ -19,6 +19,7 @@ double total(const std::vector<Gauge>& workers) {
 
 void Server::register_metrics() {
     metrics_->collect(process_metrics());
+    metrics_->collect([this](Samples& s) { certificates_.collect(s); });
     metrics_->collect([this](Samples& s) {
         s.gauge("config_generation", "Generation of the configuration in use.",
                 static_cast<double>(snapshot_->generation));

@@ -230,7 +230,7 @@ std::shared_ptr<filters::RateLimiter> rate_limiter(const config::RouteSettings& 
     return std::make_shared<filters::RateLimiter>(*route.rate_limit, uv::random_seed());
 }
 
-http::ServerLimits limits_of(const config::ListenerSettings& s) {
+http::ServerLimits limits_of(const config::ListenerSettings& s, const SnapshotParts& parts) {
     http::ServerLimits limits;
     limits.parser.head_bytes_max = s.max_header_bytes.value;
     limits.parser.fields_max = s.max_headers;
@@ -244,7 +244,21 @@ http::ServerLimits limits_of(const config::ListenerSettings& s) {
     limits.pipelined_max = s.max_pipelined;
     limits.pipelined_first = 1;
     limits.half_close = s.half_close;
+    limits.tls = {s.tls, parts.identity, tls::Offer::kBoth};
     return limits;
+}
+
+void add_tls_cells(ListenerEntry& entry, const SnapshotParts& parts) {
+    auto& handshakes = parts.metrics.counter("tls_handshakes_total", "TLS handshakes of clients, by outcome.",
+                                             {"listener", "outcome"});
+    auto& plain = parts.metrics.counter("plaintext_requests_total",
+                                        "Requests in plain text on a listener with TLS.", {"listener"});
+    entry.handshakes.resize(parts.workers);
+    for (unsigned w = 0; w < parts.workers; ++w) {
+        entry.plaintext_requests.push_back(&plain.at({entry.settings->name}, w));
+        for (std::size_t i = 0; i < tls::kOutcomes.size(); ++i)
+            entry.handshakes[w][i] = &handshakes.at({entry.settings->name, tls::kOutcomes[i]}, w);
+    }
 }
 
 std::uint32_t cluster_index(const Snapshot& snapshot, const std::string& name) {
@@ -355,7 +369,8 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     for (const auto& listener : snapshot->settings.listeners) {
         ListenerEntry entry;
         entry.settings = &listener;
-        entry.limits = std::make_shared<const http::ServerLimits>(limits_of(listener));
+        entry.limits = std::make_shared<const http::ServerLimits>(limits_of(listener, parts));
+        if (listener.tls != tls::Mode::kOff) add_tls_cells(entry, parts);
         entry.unrouted = route_cells(metrics, workers, listener.name, "", "");
         for (unsigned w = 0; w < workers; ++w)
             entry.connections.push_back(&connections.at({listener.name}, w));

@@ -152,7 +152,10 @@ struct ListenerEntry {
     std::vector<RouteEntry> routes;            // in file order
     std::vector<std::shared_ptr<Gate>> gates;  // one of each group that its routes have
     std::vector<RouteCells> unrouted;          // per worker: no route matched, or no valid request
-    std::vector<Gauge*> connections;           // per worker
+    // These are per worker, and empty without TLS.
+    std::vector<std::array<Counter*, tls::kOutcomes.size()>> handshakes;
+    std::vector<Counter*> plaintext_requests;
+    std::vector<Gauge*> connections;  // per worker
 };
 
 struct ClusterEntry {
@@ -178,6 +181,7 @@ struct SnapshotParts {
     std::function<std::vector<std::shared_ptr<Gate>>(const std::string& group)> gates;
     std::uint64_t seed;        // the process's
     const Snapshot* previous;  // whose rate limiters go on; may be null
+    std::shared_ptr<const tls::Identity> identity{};
 };
 // The settings must have come out of config::parse() without an error.
 std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::uint64_t generation,
@@ -190,6 +194,8 @@ struct EndpointAddress {
     uv::SocketAddress address;
     std::shared_ptr<EndpointHealth> health;  // null until HealthChecker::attach()
     std::uint16_t priority = 0;              // used while no endpoint with a lower number is usable
+    std::string host{};                      // as the settings name it
+    tls::Options tls{};                      // for every connection to it
 };
 using EndpointSet = std::shared_ptr<const std::vector<EndpointAddress>>;
 

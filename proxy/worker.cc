@@ -127,6 +127,10 @@ class Worker::Listener final : public http::ServerHandler {
         exchange->begin(stream, snapshot_, *entry_);
         return *exchange;
     }
+    void count_tls(tls::Trouble trouble) override {
+        if (!entry_->handshakes.empty())
+            entry_->handshakes[worker_.index()][static_cast<std::size_t>(trouble)]->add();
+    }
     bool connections_scarce() const override {
         const Placement& placement = worker_.placement_;
         return placement.total.load(std::memory_order_relaxed) >

@@ -19,9 +19,12 @@ enum class ClientError : std::uint8_t {
     kConnectRefused,  // or any other failure to connect
     kLocal,           // no descriptor, port or memory for a connection: it says nothing of the upstream
     kConnectTimeout,
-    kReset,       // closed or reset before the first byte of the response
-    kIncomplete,  // closed or reset within the response
-    kProtocol,    // not a response we accept
+    kTlsProtocol,     // the handshake failed
+    kTlsCertificate,  // we refused the upstream's
+    kTlsAlert,        // the upstream refused the handshake
+    kReset,           // closed or reset before the first byte of the response
+    kIncomplete,      // closed or reset within the response
+    kProtocol,        // not a response we accept
     kReadTimeout,
     kWriteTimeout,  // what was written did not leave for so long as read_timeout
 };
@@ -40,9 +43,23 @@ struct ClientFailure {
     // There was no connection, so nothing was sent.
     bool unconnected() const {
         return error == ClientError::kConnectRefused || error == ClientError::kConnectTimeout ||
-               error == ClientError::kLocal;
+               error == ClientError::kLocal || of_tls();
+    }
+    bool of_tls() const {
+        return error == ClientError::kTlsProtocol || error == ClientError::kTlsCertificate ||
+               error == ClientError::kTlsAlert;
     }
 };
+
+// What on_error() means before on_connected(), or with tls_refused().
+inline ClientFailure connect_failure(const uv::TcpStream& stream) {
+    const tls::Failure failure = stream.tls_failure();
+    if (!failure) return {ClientError::kConnectRefused, false, false, "connection refused"};
+    const ClientError error = failure.trouble == tls::Trouble::kCertificate ? ClientError::kTlsCertificate
+                              : failure.trouble == tls::Trouble::kAlert     ? ClientError::kTlsAlert
+                                                                            : ClientError::kTlsProtocol;
+    return {error, false, false, failure.reason};
+}
 
 // Hears one response.
 class ClientHandler {

@@ -57,6 +57,8 @@ class ServerStream {
     std::uint64_t request_bytes() const { return request_bytes_; }  // of the body, framing included
     Instant began() const { return began_; }
     virtual std::string_view peer_ip() const = 0;
+    // The connection, which knows the caller.
+    virtual const uv::TcpStream& transport() const = 0;
     // Moves the head to somebody who outlives this stream. request() is empty afterwards.
     void hand_over(RequestHead& head, HeadStorage& storage) {
         head = std::exchange(request_, {});

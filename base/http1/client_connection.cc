@@ -9,8 +9,9 @@ ClientConnection::ClientConnection(uv::Loop& loop, ClientOwner& owner, const Par
                                    ParserScratch& scratch)
     : TcpStream(loop), owner_(owner), parser_(Http1Parser::Side::kResponse, limits, scratch) {}
 
-void ClientConnection::open(const uv::SocketAddress& to, Duration connect_timeout) {
+void ClientConnection::open(const uv::SocketAddress& to, Duration connect_timeout, const tls::Options& tls) {
     open_error_ = connect(to);
+    secure(tls);
     if (open_error_ != 0) {
         // Reported from the loop, so that nobody is called back from within open().
         loop().schedule(*this, Duration(0));
@@ -79,7 +80,7 @@ void ClientConnection::fail(ClientError error, const char* reason) {
     if (gone_) return;
     ClientHandler* handler = handler_;
     handler_ = nullptr;
-    const ClientFailure failure{error, request_begun_ && connected_, reused(), reason};
+    const ClientFailure failure{error, request_begun_ && connected_ && !tls_refused(), reused(), reason};
     drop();
     if (handler != nullptr) handler->on_failed(failure);
 }
@@ -112,6 +113,12 @@ void ClientConnection::on_connected() {
     } else {
         drop();
     }
+}
+
+void ClientConnection::on_peer_expiring() {
+    last_ = true;
+    keep_alive_ = false;
+    if (handler_ == nullptr) drop();
 }
 
 void ClientConnection::on_read(std::string_view data) {
@@ -232,7 +239,7 @@ void ClientConnection::on_eof() {
         handler_->on_response_end({});
         return;
     }
-    if (response_begun_ && parser_.finish()) {
+    if (response_begun_ && !end_in_doubt() && parser_.finish()) {
         keep_alive_ = false;
         finish_response(false);
         return;
@@ -241,11 +248,12 @@ void ClientConnection::on_eof() {
 }
 
 void ClientConnection::on_error(int) {
-    if (!connected_) {
-        fail(ClientError::kConnectRefused, "connection refused");
+    if (!connected_ || tls_refused()) {
+        const ClientFailure failure = connect_failure(*this);
+        fail(failure.error, failure.reason);
         return;
     }
-    fail(broken_off(), "the upstream reset the connection");
+    fail(broken_off(), tls_failure() ? tls_failure().reason : "the upstream reset the connection");
 }
 
 ClientError ClientConnection::broken_off() const {

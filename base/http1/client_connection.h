@@ -49,8 +49,8 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     ClientConnection(uv::Loop& loop, ClientOwner& owner, const ParserLimits& limits, ParserScratch& scratch);
     ~ClientConnection() override = default;
 
-    // Opens towards an address; the bound handler hears on_connected() or on_failed().
-    void open(const uv::SocketAddress& to, Duration connect_timeout);
+    // Opens towards an address; the bound handler hears on_connected() or on_failed(). The time includes the TLS handshake.
+    void open(const uv::SocketAddress& to, Duration connect_timeout, const tls::Options& tls = {});
 
     struct RequestOptions {
         bool head = false;  // HEAD: the response has no body
@@ -93,6 +93,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
         stable ? write_stable(data) : write_copy(data);
     }
     void on_connected() override;
+    void on_peer_expiring() override;
     void on_read(std::string_view data) override;
     void on_eof() override;
     void on_error(int os_error) override;

@@ -9,13 +9,15 @@ namespace outrider::http {
 PipelinedConnection::PipelinedConnection(uv::Loop& loop, const ParserLimits& limits, ParserScratch& scratch)
     : TcpStream(loop), parser_(Http1Parser::Side::kResponse, limits, scratch) {}
 
-void PipelinedConnection::open(const uv::SocketAddress& to, const Timeouts& timeouts) {
+void PipelinedConnection::open(const uv::SocketAddress& to, const Timeouts& timeouts,
+                               const tls::Options& tls) {
     timeouts_ = timeouts;
     if (connect(to) != 0) {
         refused_ = true;  // reported from the loop, so that nobody is called back from within open()
         loop().schedule(*this, Duration(0));
         return;
     }
+    secure(tls);
     loop().schedule(*this, timeouts_.connect);
 }
 
@@ -73,6 +75,7 @@ void PipelinedConnection::on_turn_end() {
 }
 
 void PipelinedConnection::note_sent() {
+    // With TLS, kept() counts ciphertext, which is longer. A request then counts as sent a little late.
     const std::uint64_t handed_over = written_ - (blocked() ? std::min<std::uint64_t>(kept(), written_) : 0);
     for (; sent_ < begun_ && line_[sent_].end <= handed_over; ++sent_)
         line_sent(line_[sent_].id);
@@ -244,7 +247,7 @@ bool PipelinedConnection::on_end() {
 // ---- ends -------------------------------------------------------------------------------------------------------------
 
 void PipelinedConnection::on_eof() {
-    if (responding_ && parser_.finish()) {  // the body of the last response ends so
+    if (responding_ && !end_in_doubt() && parser_.finish()) {  // the body of the last response ends so
         if (on_end()) finish(Over::kBroke);
     } else {
         broken_off("the upstream closed the connection");
@@ -253,7 +256,7 @@ void PipelinedConnection::on_eof() {
 }
 
 void PipelinedConnection::on_error(int) {
-    broken_off("the upstream reset the connection");
+    broken_off(tls_failure() ? tls_failure().reason : "the upstream reset the connection");
     settle();
 }
 
@@ -340,7 +343,7 @@ void PipelinedConnection::take_out(Id id, const ClientFailure& failure) {
         Ride& ride = line_[i];
         if (ride.id != id) continue;
         leaving_.push_back({id, ride.handler, failure});
-        leaving_.back().failure.request_sent = i < begun_;
+        leaving_.back().failure.request_sent = i < begun_ && !tls_refused();
         // Those that have not begun to leave go all together, so none of them is written any more.
         if (i >= begun_) outgoing_.clear();
         ride.handler = nullptr;  // its place in the line stays until its answer or the end

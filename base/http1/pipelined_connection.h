@@ -46,7 +46,7 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
     ~PipelinedConnection() override = default;
 
     // line_opened() or line_gone() follows.
-    void open(const uv::SocketAddress& to, const Timeouts& timeouts);
+    void open(const uv::SocketAddress& to, const Timeouts& timeouts, const tls::Options& tls = {});
     void set_timeouts(const Timeouts& timeouts) { timeouts_ = timeouts; }
 
     // Joins the line; connected() holds. The caller writes the whole request at once: to the stream, or to outgoing() and then says so.

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/log.h"
 
 namespace outrider::http {
 
@@ -40,6 +41,7 @@ void ServerConnection::renew_limits() {
 
 Result<void> ServerConnection::start(int fd) {
     if (auto adopted = adopt(fd); !adopted) return adopted;
+    secure(limits_->tls);
     peer_ip_ = peer().ip();
     phase_began_ = loop().now();
     start_reading();
@@ -52,6 +54,9 @@ Result<void> ServerConnection::start(int fd) {
 void ServerConnection::on_read(std::string_view data) {
     if (lingering_ || failed_) return;  // discarded: the answer that closes is on its way
     renew_limits();
+    if (!served_ && !head_begun_ && data.front() == tls::kHandshakeRecord && limits_->tls.identity &&
+        !secured())
+        return refuse_tls();
     if (tunnel_) {
         if (front_->response_finished_) phase_began_ = loop().now();
         front_->request_bytes_ += data.size();
@@ -65,6 +70,18 @@ void ServerConnection::on_read(std::string_view data) {
         process(data);
     }
     if (!closing()) arm();
+}
+
+// This port could speak TLS, and does not. The client could not read a response, so only the log tells.
+void ServerConnection::refuse_tls() {
+    thread_local Instant quiet_until{};
+    if (loop().now() >= quiet_until) {
+        quiet_until = loop().now() + 10s;
+        log_warning(
+            "closed the connection from {}: the client speaks TLS, and {} speaks plain text (tls = \"off\")",
+            peer_ip_, local().text());
+    }
+    close();
 }
 
 std::size_t ServerConnection::large_read_limit() {
@@ -123,6 +140,11 @@ bool ServerConnection::handle_step(const Step& step) {
             if (receiving_) back_->request_bytes_ += step.consumed;
             return false;
         case Step::Kind::kHead:
+            if (peer_expired()) [[unlikely]] {
+                failed_ = true;
+                head_begun_ = false;
+                return false;
+            }
             begin_stream();
             return true;
         case Step::Kind::kBody: {
@@ -470,6 +492,8 @@ bool ServerConnection::cut_looks_whole() const {
 }
 
 void ServerConnection::on_error(int) {
+    if (const tls::Failure failure = tls_failure(); failure.trouble == tls::Trouble::kPlainText && !failed_)
+        return refuse(400, failure.reason);
     abort_all(AbortReason::kClientGone);
     close();
 }
@@ -519,6 +543,7 @@ void ServerConnection::on_drained() {
 }
 
 void ServerConnection::on_closed() {
+    if (const tls::Failure failure = tls_failure()) handler_.count_tls(failure.trouble);
     handler_.on_connection_closed(*this);
 }
 

@@ -44,6 +44,7 @@ struct ServerLimits {
     // A client that ended its direction still gets the answers it waits for. Otherwise it counts as gone: few clients
     // half-close, and the others would be worked for in vain.
     bool half_close = true;
+    tls::Options tls{};  // for new connections
 };
 
 class ServerConnection;
@@ -52,6 +53,7 @@ class ServerConnection;
 class Http1ServerStream final : public ServerStream, private BodyWriter {
   public:
     std::string_view peer_ip() const override;
+    const uv::TcpStream& transport() const override;
     void pause_request() override;
     void resume_request() override;
     void let_body_rest() override;
@@ -96,6 +98,8 @@ class ServerHandler {
     virtual void on_connection_closed(ServerConnection& connection) = 0;  // delete it
     // Whether slow clients keep others out: only then are body_rate_min and read_rate_min enforced.
     virtual bool connections_scarce() const { return true; }
+    // A handshake has succeeded (Trouble::kNone), or TLS has ended a connection.
+    virtual void count_tls(tls::Trouble) {}
 
   protected:
     virtual ~ServerHandler() = default;
@@ -131,6 +135,8 @@ class ServerConnection final : public uv::TcpStream, public Linked, private Time
   private:
     friend class Http1ServerStream;
 
+    void on_secured() override { handler_.count_tls(tls::Trouble::kNone); }
+    void on_peer_expiring() override { drain(); }
     void on_read(std::string_view data) override;
     void on_eof() override;
     void on_error(int os_error) override;
@@ -141,6 +147,7 @@ class ServerConnection final : public uv::TcpStream, public Linked, private Time
     std::size_t large_read_limit() override;
 
     // Input.
+    void refuse_tls();
     void process(std::string_view input);
     bool handle_step(const Step& step);
     void process_pending();

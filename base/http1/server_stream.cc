@@ -123,6 +123,9 @@ void Http1ServerStream::start_tunnel() {
 std::string_view Http1ServerStream::peer_ip() const {
     return connection_->peer_ip();
 }
+const uv::TcpStream& Http1ServerStream::transport() const {
+    return *connection_;
+}
 void Http1ServerStream::pause_request() {
     connection_->pause_body(*this);
 }

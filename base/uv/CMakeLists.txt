@@ -1,1 +1,1 @@
-outrider_layer(outrider_uv outrider_base PkgConfig::UV PkgConfig::CARES)
+outrider_layer(outrider_uv outrider_tls PkgConfig::UV PkgConfig::CARES)

@@ -3,6 +3,7 @@
 #include <ctime>
 
 #include "base/check.h"
+#include "base/uv/secure_stream.h"
 #include "base/uv/tcp_stream.h"
 
 namespace outrider::uv {
@@ -93,6 +94,11 @@ Loop::~Loop() {
     }
     uv_run(&loop_, UV_RUN_DEFAULT);
     require(uv_loop_close(&loop_) == 0, "every handle is closed before its loop");
+}
+
+TlsShare& Loop::tls_share() {
+    if (!tls_share_) tls_share_ = std::make_unique<TlsShare>(*this);
+    return *tls_share_;
 }
 
 void Loop::run() {

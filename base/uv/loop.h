@@ -34,6 +34,7 @@ namespace outrider::uv {
 
 class Loop;
 class TcpStream;
+class TlsShare;
 
 // Base of whatever has something to do at the end of a turn: Loop::add_turn_end().
 class TurnEnd {
@@ -118,6 +119,7 @@ class Loop {
     void flush() { flush_batch(); }
 
     std::span<char> read_buffer() { return {read_buffer_.get(), kReadBuffer}; }
+    TlsShare& tls_share();
 
     // Scope of one event: the outermost one flushes at its end.
     class Event {
@@ -181,7 +183,8 @@ class Loop {
     std::vector<TcpStream*> to_notify_;
     std::unordered_map<Timer*, std::unique_ptr<Timer>> one_shots_;
     std::unique_ptr<char[]> read_buffer_;
-    std::vector<TurnEnd*> turn_ends_;  // null: gone meanwhile
+    std::unique_ptr<TlsShare> tls_share_;  // made when first asked for
+    std::vector<TurnEnd*> turn_ends_;      // null: gone meanwhile
 
     std::mutex tasks_mutex_;
     std::vector<std::function<void()>> tasks_;

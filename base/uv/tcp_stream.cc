@@ -6,6 +6,7 @@
 #include <cstring>
 
 #include <arpa/inet.h>
+#include <fcntl.h>
 #include <linux/sock_diag.h>
 #include <linux/sockios.h>
 #include <netinet/in.h>
@@ -17,6 +18,7 @@
 
 #include "base/check.h"
 #include "base/uv/acceptor.h"
+#include "base/uv/secure_stream.h"
 
 namespace outrider::uv {
 
@@ -99,6 +101,9 @@ struct TcpStream::KeptWrite {
     char data[1];
 };
 
+TcpStream::TcpStream(Loop& loop) : loop_(loop) {}
+TcpStream::~TcpStream() = default;
+
 void TcpStream::init_handle() {
     require(uv_tcp_init(loop_.raw(), &tcp_) == 0, "a TCP handle can be made");
     tcp_.data = this;
@@ -116,7 +121,22 @@ Result<void> TcpStream::adopt(int fd) {
     return {};
 }
 
+// A handle of libuv cannot move, and closes its descriptor. So this stream gets a second one.
+Result<void> TcpStream::take_over(TcpStream& from) {
+    loop_.flush_batch();
+    if (from.blocked()) return Error{"cannot take over a connection whose peer does not read"};
+    const int copy = ::fcntl(from.fd(), F_DUPFD_CLOEXEC, 0);
+    if (copy < 0) return Error{"cannot take over a connection: " + error_text(-errno)};
+    if (auto adopted = adopt(copy); !adopted) return adopted;
+    bytes_written_ = from.bytes_written_;
+    tls_ = std::move(from.tls_);
+    if (tls_) tls_->move_to(*this);
+    from.close();
+    return {};
+}
+
 int TcpStream::connect(const SocketAddress& to) {
+    dialled_ = true;
     init_handle();
     const int fd = ::socket(to.raw()->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd < 0) return -errno;
@@ -143,7 +163,7 @@ int TcpStream::connect(const SocketAddress& to) {
             return;
         }
         uv_tcp_nodelay(&stream->tcp_, 1);
-        stream->on_connected();
+        stream->socket_connected();
     });
     if (error != 0) delete request;
     return error;
@@ -160,15 +180,27 @@ int TcpStream::tell_connected() {
                                    delete done;
                                    if (stream->closing_) return;
                                    const Loop::Event event(stream->loop_);
-                                   status < 0 ? stream->on_error(status) : stream->on_connected();
+                                   status < 0 ? stream->on_error(status) : stream->socket_connected();
                                });
     if (error != 0) delete request;
     return error;
 }
 
+void TcpStream::socket_connected() {
+    tls_ ? tls_->on_connected() : on_connected();
+}
+
 void TcpStream::start_reading() {
     if (reading_ || closing_ || !open_) return;
     reading_ = true;
+    if (!tls_ || !tls_->shaking()) poll_input(true);
+}
+
+void TcpStream::poll_input(bool on) {
+    if (!on) {
+        uv_read_stop(reinterpret_cast<uv_stream_t*>(&tcp_));
+        return;
+    }
     uv_read_start(
         reinterpret_cast<uv_stream_t*>(&tcp_),
         [](uv_handle_t* handle, std::size_t, uv_buf_t* buffer) {
@@ -176,6 +208,7 @@ void TcpStream::start_reading() {
             const auto scratch = stream->loop_.read_buffer();
             buffer->base = scratch.data();
             buffer->len = stream->large_ ? stream->large_read_limit() : kRead;
+            if (stream->tls_ && stream->tls_->holds_output()) buffer->len = Secure::kHandshakeRead;
         },
         &TcpStream::read_done);
 }
@@ -183,7 +216,7 @@ void TcpStream::start_reading() {
 void TcpStream::stop_reading() {
     if (!reading_) return;
     reading_ = false;
-    uv_read_stop(reinterpret_cast<uv_stream_t*>(&tcp_));
+    if (!tls_ || !tls_->shaking()) poll_input(false);
 }
 
 void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buffer) {
@@ -193,20 +226,26 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
     if (size > 0) {
         // The rest of a large body is a smaller read: a stream that carries large bodies goes on to be asked for its limit.
         stream->large_ = static_cast<std::size_t>(size) >= (stream->large_ ? kRead / 4 : kRead);
-        stream->on_read({buffer->base, static_cast<std::size_t>(size)});
+        const std::string_view data(buffer->base, static_cast<std::size_t>(size));
+        stream->tls_ ? stream->tls_->on_bytes(data) : stream->on_read(data);
         return;
     }
-    stream->reading_ = false;
     if (size == UV_EOF) {
         // libuv also says EOF when poll reports a hang-up behind a partial read, and a reset is a hang-up: a body that
         // ends with the connection would then look whole. The socket knows.
         int error = 0;
         socklen_t error_size = sizeof error;
         ::getsockopt(stream->fd(), SOL_SOCKET, SO_ERROR, &error, &error_size);
-        error == 0 ? stream->on_eof() : stream->on_error(-error);
+        stream->tell_end(-error);
     } else {
-        stream->on_error(static_cast<int>(size));
+        stream->tell_end(static_cast<int>(size));
     }
+}
+
+void TcpStream::tell_end(int error) {
+    reading_ = false;
+    if (tls_) error = tls_->on_end(error);
+    error == 0 ? on_eof() : on_error(error);
 }
 
 void TcpStream::make_batch_mine() {
@@ -278,6 +317,10 @@ void TcpStream::commit(std::size_t size) {
 
 void TcpStream::send_batch(std::span<uv_buf_t> pieces, std::size_t bytes) {
     if (closing_ || bytes == 0 || write_error_ != 0) return;
+    tls_ ? tls_->send(pieces) : send_to_socket(pieces, bytes);
+}
+
+void TcpStream::send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes) {
     bytes_written_ += bytes;
     std::size_t sent = 0;
     if (queued_ == 0) {
@@ -363,16 +406,18 @@ void TcpStream::shutdown_write() {
     if (closing_ || shutdown_wanted_ || !open_) return;
     if (loop_.batch_.owner == this) loop_.flush_batch();
     shutdown_wanted_ = true;
+    if (tls_) tls_->send_close_notify();
     if (queued_ == 0 && write_error_ == 0) finish_shutdown();
 }
 
 void TcpStream::finish_shutdown() {
-    ::shutdown(fd(), SHUT_WR);
+    if (!tls_ || !tls_->holds_output()) ::shutdown(fd(), SHUT_WR);
 }
 
 void TcpStream::close(bool reset) {
     if (closing_) return;
     if (!reset && loop_.batch_.owner == this) loop_.flush_batch();
+    if (tls_) tls_->on_close(reset);
     loop_.forget(*this);
     closing_ = true;
     reading_ = false;
@@ -408,6 +453,7 @@ bool TcpStream::end_arrived() const {
 }
 
 std::size_t TcpStream::unread() const {
+    if (secured()) return tls_->undelivered();  // the socket may hold session tickets
     int waiting = 0;
     return ::ioctl(fd(), FIONREAD, &waiting) == 0 ? static_cast<std::size_t>(waiting) : 0;
 }

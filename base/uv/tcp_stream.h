@@ -8,10 +8,12 @@
 //   * data handed to on_read() is valid until on_read()'s event ends
 //   * at most one read's worth of output is kept per stream when the producer pauses on on_blocked()
 //   * on_blocked() and on_drained() alternate
+//   * after secure() the owner still reads and writes plain text; the counts of written and kept bytes are of ciphertext
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <span>
 #include <string>
 #include <string_view>
@@ -20,6 +22,7 @@
 #include <uv.h>
 
 #include "base/result.h"
+#include "base/tls/session.h"
 #include "base/uv/loop.h"
 
 namespace outrider::uv {
@@ -45,7 +48,9 @@ struct SocketAddress {
 
 class TcpStream {
   public:
-    explicit TcpStream(Loop& loop) : loop_(loop) {}
+    class Secure;  // secure_stream.h
+
+    explicit TcpStream(Loop& loop);
     TcpStream(const TcpStream&) = delete;
     TcpStream& operator=(const TcpStream&) = delete;
 
@@ -55,6 +60,28 @@ class TcpStream {
     Result<void> adopt(int fd);
     // 0: on_connected() or on_error() follows. Otherwise libuv's number of the error, and neither follows.
     int connect(const SocketAddress& to);
+    // Takes the socket and its TLS from a stream that keeps no output, and closes that stream without a word to the peer. On
+    // failure the caller closes both. Reading has to be started again.
+    Result<void> take_over(TcpStream& from);
+
+    // Follows adopt() or connect() at once; Mode::kOff changes nothing. A client hears on_connected() after the handshake, a server
+    // on_secured(). Output waits until then. A failure is told by on_error(). The owner bounds the handshake's time.
+    void secure(const tls::Options& options);
+    // Null in plain text, and until the handshake has ended.
+    const tls::Session* tls_session() const { return tls_ ? open_session() : nullptr; }
+    bool secured() const { return tls_session() != nullptr; }
+    tls::Protocol protocol() const { return secured() ? tls_session()->protocol() : tls::Protocol::kNone; }
+    // Empty unless the peer's certificate names one (base/tls/caller.h).
+    std::string_view caller() const { return secured() ? tls_session()->caller() : std::string_view(); }
+    bool peer_expired() const {
+        return secured() && loop_.wall().unix_micros >= tls_session()->peer_expiry().unix_micros;
+    }
+    // After Trouble::kPlainText the owner may answer in plain text. It gets no input.
+    tls::Failure tls_failure() const;
+    // The peer refused the handshake and has read nothing. In TLS 1.3 a client learns that after on_connected().
+    bool tls_refused() const { return tls_failure().trouble == tls::Trouble::kAlert; }
+    // For on_eof(): no close_notify came, so anybody on the network may have sent the FIN.
+    bool end_in_doubt() const { return secured() && !tls_session()->peer_closed(); }
 
     void start_reading();
     void stop_reading();
@@ -73,7 +100,7 @@ class TcpStream {
     // How much a source may read for this sink now. A system call: ask only when bodies are known to be large.
     std::size_t read_limit_for_sink() const;
 
-    // Bytes that have arrived and were not read. A system call.
+    // Bytes that have arrived and were not read. A system call. With TLS only the plain text that came with the handshake counts.
     std::size_t unread() const;
     // The connection is broken or, with `fin_counts`, the peer has ended its direction. For a stream that does not read, and so
     // hears of neither. A system call.
@@ -111,9 +138,12 @@ class TcpStream {
     SocketAddress local() const;
 
   protected:
-    virtual ~TcpStream() = default;
+    virtual ~TcpStream();
 
     virtual void on_connected() {}
+    virtual void on_secured() {}
+    // The peer's certificate expires within a second: take no new work, and close after the last.
+    virtual void on_peer_expiring() {}
     virtual void on_read(std::string_view data) = 0;
     virtual void on_eof() = 0;                // the peer sent FIN
     virtual void on_error(int uv_error) = 0;  // reset, refused, broken pipe; call close()
@@ -132,9 +162,14 @@ class TcpStream {
 
     void init_handle();
     int tell_connected();
+    void socket_connected();
+    void poll_input(bool on);
+    void tell_end(int error);
+    const tls::Session* open_session() const;
     void push_piece(const char* data, std::size_t size);
     void make_batch_mine();
     void send_batch(std::span<uv_buf_t> pieces, std::size_t bytes);
+    void send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes);
     void keep(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes);
     void deliver_notices();
     void finish_shutdown();
@@ -142,10 +177,12 @@ class TcpStream {
 
     Loop& loop_;
     uv_tcp_t tcp_{};
+    std::unique_ptr<Secure> tls_;  // null without secure()
     std::size_t queued_ = 0;
     std::uint64_t bytes_written_ = 0;
     int write_error_ = 0;
     bool open_ = false;
+    bool dialled_ = false;
     bool reading_ = false;
     bool closing_ = false;
     bool shutdown_wanted_ = false;

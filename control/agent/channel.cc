@@ -16,6 +16,12 @@ void Channel::orphan() {
     give_up();
 }
 
+// The connection ends when no call is in flight, and at the latest with the first response after the expiry.
+void Channel::on_peer_expiring() {
+    expiring_ = true;
+    if (line_.empty()) give_up();
+}
+
 void Channel::line_opened() {
     if (owner_ != nullptr) owner_->on_channel_open(*this);
 }
@@ -27,7 +33,7 @@ bool Channel::line_answers(std::uint8_t version_minor, bool keep_alive) {
 
 bool Channel::line_answered(bool) {
     if (!line_.empty()) line_.pop_front();
-    return keep_alive_;
+    return keep_alive_ && !(expiring_ && (line_.empty() || peer_expired()));
 }
 
 void Channel::line_over(Over over) {

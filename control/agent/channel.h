@@ -45,6 +45,7 @@ class Channel final : public http::PipelinedConnection {
   private:
     ~Channel() override = default;
 
+    void on_peer_expiring() override;
     void line_opened() override;
     void line_sending(Id) override {}
     void line_sent(Id) override {}
@@ -60,6 +61,7 @@ class Channel final : public http::PipelinedConnection {
     std::deque<Id> line_;
     Id next_ = 1;
     bool keep_alive_ = true;
+    bool expiring_ = false;
     bool at_fault_ = false;
 };
 

@@ -147,10 +147,18 @@ void Client::open(std::size_t endpoint, std::size_t lane) {
         channel->lane = lane;
         line.channel = channel;
         // A call that waits longer than this has a deadline of its own; what is silent for so long is not coming back.
-        channel->open(*found, {.connect = options_.connect_timeout,
-                               .read = 10 * options_.attempt_timeout,
-                               .idle = options_.idle_timeout});
+        channel->open(*found,
+                      {.connect = options_.connect_timeout,
+                       .read = 10 * options_.attempt_timeout,
+                       .idle = options_.idle_timeout},
+                      tls_for(endpoint));
     });
+}
+
+tls::Options Client::tls_for(std::size_t endpoint) const {
+    tls::Options out = options_.tls;
+    if (out.server_name.empty()) out.server_name = endpoints_[endpoint].host;
+    return out;
 }
 
 void Client::find_address(std::size_t endpoint, std::function<void(Result<uv::SocketAddress>)> found) {

@@ -75,6 +75,7 @@ struct ClientOptions {
     std::size_t answer_bytes_max = std::size_t{96} << 20;  // the servers' 64 MiB in base64, and room
     std::size_t sessions_max = 16;                         // writes with `once` under way
     std::uint64_t seed = 0;                                // 0: from the kernel
+    tls::Options tls{};                                    // an empty server_name means each endpoint's host
 };
 // Each "host:port" or "[ip6]:port".
 Result<void> check_endpoints(const std::vector<std::string>& endpoints);
@@ -129,6 +130,7 @@ class Client final : private ChannelOwner {
     EndpointChoice& choice() { return choice_; }
     // One address of the endpoint; resolves names anew each time. Later, unless the client is destroyed.
     void find_address(std::size_t endpoint, std::function<void(Result<uv::SocketAddress>)> found);
+    tls::Options tls_for(std::size_t endpoint) const;
 
   private:
     struct RawReply {

@@ -244,6 +244,7 @@ const std::vector<Admin::Route>& Admin::routes() {
          false},
         {"/idempotency/{store}/{key}/forget", "POST", "forget a key: the next request with it is a first one",
          false},
+        {"/certificates", "GET", "the certificates in use, and why newer files are not", false},
         {"/server_info", "GET", "version, node, uptime, generation", false},
         {"/reload", "POST", "read the configuration again; ?dry_run only checks it", false},
         {"/drain", "POST", "become unready, stop accepting, end when idle", false},
@@ -318,6 +319,8 @@ void Admin::reply_page(const AdminRequest& request, const Done& done) {
     if (path == "/listeners") return done(as_html(request, listeners()));
     if (path == "/routes")
         return done(as_html(request, json_reply({{"routes", routes_json(server_.snapshot())}})));
+    if (path == "/certificates")
+        return done(as_html(request, json_reply(Json::parse(server_.certificates().json(), nullptr, false))));
     if (path == "/server_info") return done(as_html(request, json_reply(server_json(server_))));
     if (path == "/clusters") {
         return server_.collect_reports([this, request, done](const WorkerReport& report) {

@@ -54,6 +54,7 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
         }
     }
     if (statuses.empty() && config::is_leader_cluster(name)) {
+        if (cluster.settings->tls != tls::Mode::kOff) return;  // the plain one tells
         endpoints.failing = true;
         endpoints.what = "This sidecar knows no leader (" + name + ")";
         endpoints.action =
@@ -150,6 +151,10 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
         check_cluster(out, server, cluster);
     for (const Json& store : stores)
         check_store(out, store);
+    if (const std::string& problem = server.certificates().problem(); !problem.empty()) {
+        out.push_back({"certificates", false, "The files of [tls] cannot be used: " + problem,
+                       "Look at the program that renews them. /certificates shows the certificates in use."});
+    }
     if (const auto& rejection = server.rejection()) {
         std::vector<std::string> why = rejection->messages;
         if (why.size() > kDetailsMax) why.resize(kDetailsMax);

@@ -22,6 +22,11 @@ class LeaderPoll::Group final : private Timer {
         gate_->reads.configure(on ? settings.max_staleness : Duration(0));
         on ? owner_.loop_.schedule(*this, Duration(0)) : forget();
     }
+    // `listener` is the mode of the guarded listener, which the other members have as well, or will soon.
+    void use_tls(tls::Mode listener, tls::Mode member) {
+        tls_ = {listener == tls::Mode::kOff ? listener : member, owner_.identity_};
+        may_fall_back_ = listener == tls::Mode::kOptional;
+    }
     void on_applied(const std::string& cluster, const std::string& applied) {
         if (gate_->reads.by_followers() && clusters_.contains(cluster))
             gate_->reads.on_applied(applied, gate_->group());
@@ -62,15 +67,18 @@ class LeaderPoll::Group final : private Timer {
             if (leads && last) gate_->reads.on_leader(*last, asked);
         });
     }
-    void ask(const EndpointAddress& sidecar, Answered answered) {
+    void ask(EndpointAddress sidecar, Answered answered, bool plain = false) {
+        sidecar.tls = plain ? tls::Options{} : tls_;
         config::HealthSettings question;
         question.path = "/leader/" + gate_->group();
         question.timeout = 2 * every_;  // a second question may follow in time
         probe_ =
             new Probe(owner_.loop_, owner_.scratch_, question, sidecar, gate_->password(),
-                      [this, answered = std::move(answered)](Probe::Result result, const std::string&,
-                                                             const std::string& applied) {
+                      [this, sidecar, answered = std::move(answered)](
+                          Probe::Result result, const std::string&, const std::string& applied) {
                           probe_ = nullptr;
+                          if (result == Probe::Result::kNoTls && may_fall_back_)
+                              return ask(sidecar, answered, true);
                           answered(result == Probe::Result::kPassed, leadership::parse_position(applied));
                       });
     }
@@ -83,13 +91,16 @@ class LeaderPoll::Group final : private Timer {
     const std::shared_ptr<Gate> gate_;
     std::set<std::string> clusters_;
     Duration every_{};
+    tls::Options tls_;
+    bool may_fall_back_ = false;
     EndpointSet leader_;
     EndpointSet former_;          // the latest one; null: none since the start
     Last last_ = Last::kUnknown;  // its last position
     Probe* probe_ = nullptr;
 };
 
-LeaderPoll::LeaderPoll(uv::Loop& loop) : loop_(loop) {}
+LeaderPoll::LeaderPoll(uv::Loop& loop, std::shared_ptr<const tls::Identity> identity)
+    : loop_(loop), identity_(std::move(identity)) {}
 LeaderPoll::~LeaderPoll() = default;
 
 void LeaderPoll::close() {
@@ -102,13 +113,16 @@ void LeaderPoll::configure(const config::Settings& settings,
         std::shared_ptr<Gate> its = gate(group.name);
         if (!its) continue;  // it guards no route
         std::set<std::string> clusters;
+        tls::Mode listener = tls::Mode::kOff;
         for (const config::RouteSettings& route : settings.routes) {
             if (route.leader_guard != group.name) continue;
+            listener = config::listener_tls(settings, route);
             for (const config::WeightedCluster& choice : route.clusters)
                 clusters.insert(choice.name);
         }
         std::unique_ptr<Group>& known = groups_[config::leader_cluster(group.name)];
         if (!known) known = std::make_unique<Group>(*this, std::move(its));
+        known->use_tls(listener, config::member_tls(settings));
         known->configure(group, std::move(clusters));
     }
 }

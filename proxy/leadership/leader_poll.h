@@ -19,7 +19,7 @@ namespace outrider::proxy {
 
 class LeaderPoll {
   public:
-    explicit LeaderPoll(uv::Loop& loop);
+    LeaderPoll(uv::Loop& loop, std::shared_ptr<const tls::Identity> identity);
     ~LeaderPoll();
 
     // `gate`: Leadership::gate().
@@ -38,6 +38,7 @@ class LeaderPoll {
   private:
     class Group;
     uv::Loop& loop_;
+    const std::shared_ptr<const tls::Identity> identity_;
     http::ParserScratch scratch_;
     std::map<std::string, std::unique_ptr<Group>> groups_;  // by leader_cluster()
 };

@@ -13,6 +13,9 @@ Counter* outcome_for(const ClusterCells& cells, http::ClientError error) {
     switch (error) {
         case http::ClientError::kConnectRefused:
         case http::ClientError::kLocal:
+        case http::ClientError::kTlsProtocol:
+        case http::ClientError::kTlsCertificate:
+        case http::ClientError::kTlsAlert:
             return cells.connect_failed;
         case http::ClientError::kConnectTimeout:
             return cells.connect_timeout;
@@ -51,6 +54,10 @@ std::string_view words_for(http::ClientError error) {
             return "no resources for a connection";
         case http::ClientError::kConnectTimeout:
             return "no connection in time";
+        case http::ClientError::kTlsProtocol:
+        case http::ClientError::kTlsCertificate:
+        case http::ClientError::kTlsAlert:
+            return "TLS handshake failed";
         case http::ClientError::kReset:
             return "connection closed before the response";
         case http::ClientError::kIncomplete:
@@ -185,7 +192,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
     const bool reused_and_reset = failure.reused && failure.error == http::ClientError::kReset;
     const bool local = failure.error == http::ClientError::kLocal;  // no endpoint's fault
     const WallTime wall = call_.worker().loop().wall();
-    if (failure.unconnected()) {
+    if (failure.unconnected() && !failure.of_tls()) {
         if (!local) cluster_->judge_refusal(*endpoint_, words_for(failure.error), wall);
     } else if (!reused_and_reset) {
         // A kept connection that the upstream closed says nothing about its health.

@@ -45,6 +45,12 @@ Failure failure_for(http::ClientError error) {
             return Failure::kNoResources;
         case http::ClientError::kConnectTimeout:
             return Failure::kConnectTimeout;
+        case http::ClientError::kTlsProtocol:
+            return Failure::kTlsProtocol;
+        case http::ClientError::kTlsCertificate:
+            return Failure::kTlsCertificate;
+        case http::ClientError::kTlsAlert:
+            return Failure::kTlsAlert;
         case http::ClientError::kReset:
             return Failure::kUpstreamReset;
         case http::ClientError::kIncomplete:
@@ -67,6 +73,9 @@ policy::AttemptEnd end_for(http::ClientError error) {
         case http::ClientError::kWriteTimeout:
             return policy::AttemptEnd::kTimeout;
         case http::ClientError::kConnectRefused:  // connect_again() has said no
+        case http::ClientError::kTlsProtocol:
+        case http::ClientError::kTlsCertificate:
+        case http::ClientError::kTlsAlert:
         case http::ClientError::kLocal:
         case http::ClientError::kConnectTimeout:
         case http::ClientError::kIncomplete:
@@ -105,14 +114,15 @@ void Call::start() {
     if (guarded()) worker_.guarded().insert(this);
     filters::Context& context = request_->context;
     if (forwards()) {
-        context.choice = request_->part;
+        // See config::tls_leader_cluster().
+        const auto parts = static_cast<std::uint32_t>(request_->route->gates.size());
+        context.choice = request_->part + (context.secured ? parts : 0);
     } else if (request_->route->pick) {
         context.choice = static_cast<std::uint32_t>(request_->route->pick->draw(worker_.random()));
     }
     cluster_ = request_->configuration->clusters[request_->route->clusters[context.choice]];
     if (const auto& key = request_->cluster().hash_key) {
-        const std::string_view value =
-            filters::request_key(*key, request_->head(), context.peer_ip, request_->arena);
+        const std::string_view value = filters::request_key(*key, context);
         hash_ = value.empty() ? 0 : policy::key_hash(value);
     }
     if (!take_place()) return;
@@ -362,6 +372,8 @@ void Call::attempt_failed(Attempt& attempt, const http::ClientFailure& failure) 
     if (winner_ != &attempt) {
         if (attempt.head_sent()) request_->upstream_time = worker_.loop().now() - attempt.began();
         if (failure.unconnected()) ++unconnected_;
+        // TLS 1.3 refuses our certificate after the request has left, and reads nothing of the request.
+        if (failure.of_tls() && sent_attempts() == 0) request_->sent = false;
         if (running() != nullptr) return;  // the other attempt of a hedge goes on
         leave_phase();
         if (connect_again(failure)) return;
@@ -385,17 +397,25 @@ void Call::attempt_failed(Attempt& attempt, const http::ClientFailure& failure) 
             }
         }
     }
-    fail(failure_for(failure.error), failure.error == http::ClientError::kProtocol ? failure.reason : "");
+    fail(failure_for(failure.error),
+         failure.error == http::ClientError::kProtocol || failure.of_tls() ? failure.reason : "");
 }
 
 // Without a connection nothing was sent, so that any request may be tried again. The endpoint is out until it accepts connections
 // (ClusterHealth::on_refused): another one is next, or the request waits for one until `hold` is over.
 bool Call::connect_again(const http::ClientFailure& failure) {
-    if (!failure.unconnected()) return false;
+    if (!failure.unconnected() || request_->body.gone()) return false;
     no_connection_ = failure_for(failure.error);
     const Instant now = worker_.loop().now();
     if (held_until_ == Instant{}) held_until_ = now + hold();
     const bool another = unconnected_ < cluster_->all().size() && cluster_->has_other(*request_->endpoint);
+    if (failure.of_tls() && !another) {
+        // To wait mends no certificate. But an upstream may have died in the handshake, which one more connection shows.
+        if (failure.error != http::ClientError::kTlsProtocol || std::exchange(shook_again_, true))
+            return false;
+        enter(Phase::kBackoff, kDyingPause);
+        return true;
+    }
     if (now >= held_until_ && !another) return false;
     if (cluster_->panic() || failure.error == http::ClientError::kLocal) {
         enter(Phase::kBackoff, kConnectPause);
@@ -551,7 +571,7 @@ void Call::expire() {
 void Call::fail(Failure failure, std::string_view detail, Duration retry_after) {
     worker_.guarded().erase(this);
     give_up(false);
-    if (forwards() && failure != Failure::kRouteTimeout) {
+    if (forwards() && failure != Failure::kRouteTimeout && (request_->sent || !is_of_tls(failure))) {
         failure = request_->sent ? Failure::kLeaderLost : Failure::kNoLeader;
         detail = {};
     }

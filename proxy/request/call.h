@@ -121,8 +121,9 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     std::uint32_t unconnected_ = 0;         // attempts that got no connection
     std::optional<Failure> no_connection_;  // why the last of them got none
     Phase phase_ = Phase::kNone;
-    bool was_held_ = false;  // waited for an endpoint or a connection
-    bool fresh_ = false;     // the next attempt takes a new connection
+    bool was_held_ = false;     // waited for an endpoint or a connection
+    bool shook_again_ = false;  // after a failed TLS handshake
+    bool fresh_ = false;        // the next attempt takes a new connection
     bool tunnel_ = false;
     bool timed_out_ = false;  // no response, or no whole one, for want of time
 };

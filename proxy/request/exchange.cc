@@ -4,6 +4,7 @@
 #include <cmath>
 
 #include "base/bytes.h"
+#include "base/tls/caller.h"
 #include "base/url_path.h"
 #include "proxy/worker.h"
 
@@ -79,12 +80,37 @@ void Exchange::prepare_context() {
     // A copy: it may outlive the connection.
     context.peer_ip =
         request_->arena.copy(context.from_member ? forwarded_client(request_->head()) : client_->peer_ip());
+    if (context.listener->tls != tls::Mode::kOff) name_caller();
     context.received = worker_.loop().wall();
     context.random = &worker_.random();
     context.arena = &request_->arena;
     context.target = request_->head().path_and_query();
     context.authority = request_->head().authority();
     worker_.chain().identify(context);
+}
+
+void Exchange::name_caller() {
+    const tls::Session* const session = client_->transport().tls_session();
+    context().secured = session != nullptr;
+    if (session == nullptr || context().listener->tls == tls::Mode::kPublic) return;
+    // A member speaks for its client. The password alone is not enough for that, since it may have travelled in plain text.
+    const bool forwarded = context().from_member && session->peer_is_twin();
+    context().caller = request_->arena.copy(forwarded ? request_->head().value_of("Outrider-Caller")
+                                                      : std::string_view(session->caller()));
+}
+
+// The connection may be older than the listener's `tls`. False: the request was refused, and this exchange may be gone.
+bool Exchange::check_transport() {
+    const tls::Mode mode = context().listener->tls;
+    const tls::Session* const session = client_->transport().tls_session();
+    if (session == nullptr) request_->listener->plaintext_requests[worker_.index()]->add();
+    if (mode == tls::Mode::kOptional ||
+        (session != nullptr && (mode == tls::Mode::kPublic || session->peer_verified())))
+        return true;
+    client_->close_after();
+    fail(Failure::kBadRequest, session == nullptr ? "this port speaks TLS, and the client sent plain text"
+                                                  : "this port requires a client certificate; connect again");
+    return false;
 }
 
 void Exchange::on_request() {
@@ -95,6 +121,7 @@ void Exchange::on_request() {
             f.came_dropped = f.dropped;
     }
     prepare_context();
+    if (context().listener->tls != tls::Mode::kOff && !check_transport()) return;
     if (request_->head().method == http::Method::kConnect) {
         client_->close_after();  // what follows is meant for a tunnel
         fail(Failure::kConnectMethod);
@@ -108,6 +135,11 @@ void Exchange::on_request() {
         return;
     }
     take_route(*route);
+    if (const auto& callers = route->settings->callers;
+        !callers.empty() && !tls::is_listed(callers, context().caller)) {
+        fail(Failure::kCallerNotAllowed);
+        return;
+    }
     route->to_leader != nullptr ? guard() : run_filters();
 }
 
@@ -241,7 +273,7 @@ void Exchange::on_failed(const Failed& failed) {
         failed.failure == Failure::kNotLeading && !failed.may_have_executed && !client_->response_started();
     const bool no_upstream = failed.failure == Failure::kNoEndpoint ||
                              failed.failure == Failure::kConnectRefused ||
-                             failed.failure == Failure::kConnectTimeout;
+                             failed.failure == Failure::kConnectTimeout || is_of_tls(failed.failure);
     if (request_->needed && no_upstream && !client_->response_started()) {
         send_to_leader();
     } else if (not_begun && context().from_member) {

@@ -57,6 +57,8 @@ class Exchange final : public http::RequestHandler, private ResponseSink, privat
 
     filters::Context& context() { return request_->context; }
     void prepare_context();
+    void name_caller();
+    bool check_transport();
     bool normalize_path();
     void take_route(const RouteEntry& route);
     void guard();

@@ -30,8 +30,7 @@ std::string_view forwarded_client(const http::RequestHead& head) {
 void Exchange::guard() {
     const RouteEntry& route = *request_->route;
     if (route.partition_by != nullptr) {
-        const std::string_view key =
-            filters::request_key(*route.partition_by, request_->head(), context().peer_ip, request_->arena);
+        const std::string_view key = filters::request_key(*route.partition_by, context());
         request_->part = static_cast<std::uint32_t>(policy::key_hash(key) % route.gates.size());
     }
     request_->pass = LeadPass(request_->gate());

@@ -33,6 +33,14 @@ Problem problem_for(Failure failure) {
         case Failure::kConnectTimeout:
             return {504, "connection_timeout", "The upstream did not accept the connection in time.",
                     Flag::kUF};
+        case Failure::kTlsProtocol:
+            return {502, "tls_protocol_error", "The TLS handshake with the upstream failed.", Flag::kUF};
+        case Failure::kTlsCertificate:
+            return {502, "tls_certificate_error", "The upstream's certificate was refused.", Flag::kUF};
+        case Failure::kTlsAlert:
+            return {502, "tls_alert_received", "The upstream refused the TLS handshake.", Flag::kUF};
+        case Failure::kCallerNotAllowed:
+            return {403, "http_request_denied", "This route does not allow the caller.", {}};
         case Failure::kUpstreamReset:
             return {502, "connection_terminated", "The upstream closed the connection before answering.",
                     Flag::kUC};

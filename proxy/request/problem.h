@@ -18,6 +18,10 @@ enum class Failure : std::uint8_t {
     kConnectRefused,
     kNoResources,  // for a connection to the upstream: descriptors, ports, memory
     kConnectTimeout,
+    kTlsProtocol,
+    kTlsCertificate,
+    kTlsAlert,
+    kCallerNotAllowed,
     kUpstreamReset,  // closed before a response
     kUpstreamIncomplete,
     kUpstreamProtocol,
@@ -57,6 +61,11 @@ enum class Failure : std::uint8_t {
     kKeyStoreFull,
     kKeyStoreFailed,
 };
+
+inline bool is_of_tls(Failure failure) {
+    return failure == Failure::kTlsProtocol || failure == Failure::kTlsCertificate ||
+           failure == Failure::kTlsAlert;
+}
 
 struct Problem {
     int status = 500;

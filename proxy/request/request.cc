@@ -77,6 +77,7 @@ void Request::copy_head(const Request& other) {
     context.route = from.route;
     context.node = from.node;
     context.peer_ip = from.peer_ip;
+    context.caller = from.caller;
     context.received = from.received;
     context.policies = from.policies;
     context.random = from.random;
@@ -180,6 +181,7 @@ void Request::log_line() const {
     entry.request_id = context.request_id;
     entry.idempotency = filters::key_outcome_name(context.key_outcome);
     entry.client = context.peer_ip;
+    entry.caller = context.caller;
     if (worker_.access_log() != nullptr) worker_.access_log()->append(entry, worker_.loop().now());
     if (context.trace == nullptr) return;
     entry.path = head().path();

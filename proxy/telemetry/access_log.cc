@@ -16,9 +16,9 @@ namespace {
 constexpr char kHex[] = "0123456789abcdef";
 constexpr std::string_view kCut = "\xE2\x80\xA6";  // …
 
-// The longest line: eight short strings and the path with quotes and marks, six numbers of 20
+// The longest line: nine short strings and the path with quotes and marks, six numbers of 20
 // digits, every flag, keys.
-static_assert(8 * (kAccessFieldMax + 5) + kAccessPathMax + 5 + 6 * 21 + 22 * 4 + 320 <= kAccessLineMax);
+static_assert(9 * (kAccessFieldMax + 5) + kAccessPathMax + 5 + 6 * 21 + 22 * 4 + 320 <= kAccessLineMax);
 
 enum class Style : std::uint8_t {
     kBare,    // text, not quoted
@@ -336,6 +336,10 @@ std::size_t format(const AccessEntry& e, char* out, std::size_t cap) {
     line.word(e.idempotency);
     line.key(" client=", ",\"client\":");
     line.word(e.client);
+    if (!e.caller.empty()) {
+        line.key(" caller=", ",\"caller\":");
+        line.word(e.caller);
+    }
     if (e.grpc_status >= 0) {
         line.key(" grpc_status=", ",\"grpc_status\":");
         line.number(static_cast<std::uint64_t>(e.grpc_status));

@@ -5,6 +5,7 @@
 #include <unordered_set>
 
 #include "base/log.h"
+#include "base/tls/context.h"
 #include "base/uv/acceptor.h"
 #include "config/syntax.h"
 #include "policy/dns_refresh.h"
@@ -72,7 +73,8 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
             // As for listeners: an application on 127.0.0.1 alone must not be missed half the time by way of ::1.
             const std::string host = endpoint.host == "localhost" ? "127.0.0.1" : endpoint.host;
             if (auto address = uv::SocketAddress::parse(host, endpoint.port)) {
-                literals_.push_back({endpoint_id(host, endpoint.port), 1, *address, nullptr});
+                literals_.push_back(
+                    {endpoint_id(host, endpoint.port), 1, *address, nullptr, 0, endpoint.host});
             } else {
                 sources_.push_back({endpoint.host, endpoint.port, false});
             }
@@ -82,6 +84,8 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
             sources_.push_back({settings_.discover->name, settings_.discover->port,
                                 settings_.discover->kind == config::DiscoverKind::kDnsSrv});
         }
+        if (const auto it = owner_->given_.find(settings_.name); it != owner_->given_.end())
+            take_given(it->second);
         take_instances();
         rebuild();
         for (std::size_t i = 0; i < sources_.size(); ++i)
@@ -90,13 +94,14 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
 
     // Until its own sources have answered it goes on with what the cluster had under the configuration before.
     void inherit(EndpointSet endpoints) { inherited_ = std::move(endpoints); }
+    void use_tls(const config::ClusterSettings& next) {
+        if (settings_.tls == next.tls && settings_.server_name == next.server_name) return;
+        settings_ = next;
+        rebuild();
+    }
     void stop() { owner_ = nullptr; }
     void set_endpoint(const std::optional<config::HostPort>& endpoint) {
-        literals_.clear();
-        if (endpoint) {
-            if (const auto address = uv::SocketAddress::parse(endpoint->host, endpoint->port))
-                literals_.push_back({endpoint_id(endpoint->host, endpoint->port), 1, *address, nullptr});
-        }
+        take_given(endpoint);
         rebuild();
         owner_->on_change_(settings_.name, set_);
     }
@@ -132,6 +137,13 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         bool asked = false;
         std::string failure{};
     };
+
+    void take_given(const std::optional<config::HostPort>& endpoint) {
+        literals_.clear();
+        if (!endpoint) return;
+        if (const auto address = uv::SocketAddress::parse(endpoint->host, endpoint->port))
+            literals_.push_back({endpoint_id(endpoint->host, endpoint->port), 1, *address, nullptr});
+    }
 
     // Returns whether the endpoints have changed.
     bool take_instances() {
@@ -227,7 +239,26 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         cut_ = joined.left_out > 0;
         auto set = std::make_shared<std::vector<EndpointAddress>>(std::move(joined.endpoints));
         if (!set->empty()) inherited_.reset();
-        set_ = inherited_ ? inherited_ : std::move(set);
+        if (inherited_) *set = *inherited_;
+        add_tls(*set);
+        set_ = std::move(set);
+    }
+
+    // Whoever connects to an endpoint finds the cluster's demands there: requests, health checks and pipelined connections.
+    void add_tls(std::vector<EndpointAddress>& endpoints) const {
+        std::unordered_map<std::string_view, std::string_view> hosts;  // by id
+        for (const Source& source : sources_) {
+            for (const policy::BalancerEndpoint& e : source.refresh.endpoints())
+                hosts.emplace(e.id, source.name);
+        }
+        if (settings_.tls == tls::Mode::kPublic) tls::Context::system();  // no worker waits for the disk
+        for (EndpointAddress& e : endpoints) {
+            if (const auto it = hosts.find(e.id); it != hosts.end() && e.host.empty()) e.host = it->second;
+            const std::string& name = settings_.server_name.empty() ? e.host : settings_.server_name;
+            e.tls = settings_.tls == tls::Mode::kOff
+                        ? tls::Options{}
+                        : tls::Options{settings_.tls, owner_->identity_, tls::Offer::kHttp1, name};
+        }
     }
 
     Discovery* owner_;  // null once this cluster is no longer configured
@@ -240,9 +271,11 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
     bool cut_ = false;  // there were too many, and the log says so
 };
 
-Discovery::Discovery(uv::Loop& loop, const HealthChecker& health, OnChange on_change)
+Discovery::Discovery(uv::Loop& loop, const HealthChecker& health,
+                     std::shared_ptr<const tls::Identity> identity, OnChange on_change)
     : loop_(loop),
       health_(health),
+      identity_(std::move(identity)),
       on_change_(std::move(on_change)),
       random_(uv::random_seed()),
       resolver_(std::make_unique<uv::Resolver>(loop.raw())) {}
@@ -266,6 +299,7 @@ void Discovery::configure(const std::vector<config::ClusterSettings>& clusters) 
     for (const auto& settings : clusters) {
         const auto known = clusters_.find(settings.name);
         if (known != clusters_.end() && known->second->same_sources(settings)) {
+            known->second->use_tls(settings);
             next[settings.name] = known->second;
             continue;
         }
@@ -326,6 +360,7 @@ void Discovery::health_changed(const std::string& cluster) {
 }
 
 void Discovery::set_endpoint(const std::string& cluster, const std::optional<config::HostPort>& endpoint) {
+    given_[cluster] = endpoint;
     if (const auto it = clusters_.find(cluster); it != clusters_.end()) it->second->set_endpoint(endpoint);
 }
 

@@ -43,7 +43,8 @@ std::string advertised_address(const config::Settings& settings,
 class Discovery {
   public:
     using OnChange = std::function<void(const std::string& cluster, const EndpointSet& endpoints)>;
-    Discovery(uv::Loop& loop, const HealthChecker& health, OnChange on_change);
+    Discovery(uv::Loop& loop, const HealthChecker& health, std::shared_ptr<const tls::Identity> identity,
+              OnChange on_change);
     ~Discovery();
 
     void configure(const std::vector<config::ClusterSettings>& clusters);
@@ -54,7 +55,7 @@ class Discovery {
     // The last failure of a cluster's names; empty when there is none.
     std::string failure(const std::string& cluster) const;
 
-    // For a cluster without sources: its only endpoint, or none. `endpoint` has a literal address.
+    // For a cluster without sources: its only endpoint, or none. `endpoint` has a literal address. A reload may add the cluster later.
     void set_endpoint(const std::string& cluster, const std::optional<config::HostPort>& endpoint);
 
     // --- for the registry and for gossip
@@ -88,6 +89,8 @@ class Discovery {
 
     uv::Loop& loop_;
     const HealthChecker& health_;
+    const std::shared_ptr<const tls::Identity> identity_;
+    std::map<std::string, std::optional<config::HostPort>> given_;  // by set_endpoint()
     std::map<config::DiscoverKind, Provider> providers_;
     OnChange on_change_;
     Random random_;

@@ -44,6 +44,7 @@ class HealthChecker::Check final : private Timer {
     void configure();
     // A request may have found that it cannot connect.
     void look();
+    void use_tls(const tls::Options& options) { endpoint_.tls = options; }
     void hear(const std::map<std::uint64_t, bool>& verdicts);
 
   private:
@@ -153,6 +154,7 @@ class HealthChecker::Cluster final : private Timer {
             if (const auto known = checks_.find(e.id); known != checks_.end())
                 check = std::move(known->second);
             if (!check) check = std::make_unique<Check>(checker_, *this, e, e.health);
+            check->use_tls(e.tls);
         }
         checks_ = std::move(next);
     }

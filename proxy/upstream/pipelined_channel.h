@@ -52,6 +52,7 @@ class PipelinedChannel : public http::PipelinedConnection {
     bool proved = false;  // the owner's note
 
   private:
+    void on_peer_expiring() override { retire(); }
     void line_opened() override { owner_.on_channel_open(*this); }
     void line_sending(Id id) override { line_.sending(policy::RideId{id}); }
     void line_sent(Id id) override { line_.sent(policy::RideId{id}); }

@@ -25,6 +25,10 @@ const char* probe_words_for(http::ClientError error) {
         case http::ClientError::kReadTimeout:
         case http::ClientError::kWriteTimeout:
             return "no response in time";
+        case http::ClientError::kTlsProtocol:
+        case http::ClientError::kTlsCertificate:
+        case http::ClientError::kTlsAlert:
+            return "TLS handshake failed";
         case http::ClientError::kReset:
             return "closed before the response";
         case http::ClientError::kIncomplete:
@@ -47,7 +51,7 @@ Probe::Probe(uv::Loop& loop, http::ParserScratch& scratch, const config::HealthS
       limits_(probe_limits()),
       done_(std::move(done)) {
     connection_ = new http::ClientConnection(loop, *this, limits_, scratch);
-    connection_->open(endpoint.address, settings.timeout + std::chrono::seconds(1));
+    connection_->open(endpoint.address, settings.timeout + std::chrono::seconds(1), endpoint.tls);
     connection_->bind(*this, {});
     loop.schedule(*this, settings.timeout);
 }
@@ -94,9 +98,11 @@ void Probe::on_response_body(std::span<const std::string_view> slices) {
 
 void Probe::on_failed(const http::ClientFailure& failure) {
     std::string reason = probe_words_for(failure.error);
-    if (failure.error == http::ClientError::kProtocol) reason += std::string(": ") + failure.reason;
+    if (failure.error == http::ClientError::kProtocol || failure.of_tls())
+        reason += std::string(": ") + failure.reason;
     finish(std::move(reason), failure.error == http::ClientError::kConnectRefused ? Result::kRefused
                               : failure.error == http::ClientError::kLocal        ? Result::kUnknown
+                              : failure.of_tls()                                  ? Result::kNoTls
                                                                                   : Result::kFailed);
 }
 

@@ -24,6 +24,7 @@ class Probe final : private http::ClientOwner, private http::ClientHandler, priv
         kPassed,
         kFailed,
         kRefused,  // nobody listens
+        kNoTls,    // the handshake failed
         kUnknown,  // this process had no descriptor for the question
     };
     // `reason`: why it did not pass. `applied`: the response's Outrider-Applied, whatever its status.

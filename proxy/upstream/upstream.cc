@@ -94,7 +94,9 @@ void WorkerCluster::set_endpoints(const EndpointSet& set) {
         known.emplace(old[i]->address.id, i);
     for (const EndpointAddress& address : *set) {
         Ref<Endpoint> endpoint;
-        if (const auto it = known.find(address.id); it != known.end()) {
+        // Connections that were made with other demands on TLS end with their endpoint.
+        if (const auto it = known.find(address.id);
+            it != known.end() && old[it->second]->address.tls == address.tls) {
             endpoint = std::move(old[it->second]);
             old[it->second].reset();
             known.erase(it);  // before its key goes with the old address
@@ -304,7 +306,7 @@ PooledConnection& WorkerCluster::connection(const Ref<Endpoint>& endpoint, const
     ++open_;
     ++unanswered_;
     cells_.connections->add(1);
-    connection->open(endpoint->address.address, options.connect_timeout);
+    connection->open(endpoint->address.address, options.connect_timeout, endpoint->address.tls);
     return *connection;
 }
 

@@ -72,10 +72,12 @@ void WorkerCluster::open_channel(const Ref<Endpoint>& endpoint) {
     pipeline.channels.push_back(channel);
     pipeline.depth.open(channel->number());
     pipeline.depth.set_accepting(channel->number(), false);  // until it stands
-    channel->open(endpoint->address.address, {.connect = settings_.connect_timeout,
-                                              .read = settings_.read_timeout,
-                                              .idle = settings_.idle_timeout,
-                                              .stall = settings_.channel.stall_timeout});
+    channel->open(endpoint->address.address,
+                  {.connect = settings_.connect_timeout,
+                   .read = settings_.read_timeout,
+                   .idle = settings_.idle_timeout,
+                   .stall = settings_.channel.stall_timeout},
+                  endpoint->address.tls);
 }
 
 void WorkerCluster::on_channel_open(PipelinedChannel&) {}  // the next request finds it

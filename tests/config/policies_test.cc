@@ -218,7 +218,7 @@ TEST(ConfigPolicies, ValuesOfRateLimit) {
            {"rate = 1, burst = 0", "0 is out of range (1 to 1000000)"},
            {"rate = 1, key = \"source\", max_keys = 1", ""},
            {"rate = 1, key = \"header:\"", "'header:' is not a key to limit by"},
-           {"rate = 1, key = \"path\"", "(header:NAME or source)"},
+           {"rate = 1, key = \"path\"", "(header:NAME, caller or source)"},
            {"rate = 1, key = \"source\", max_keys = 0", "out of range (1 to 1000000)"},
            {"rate = 1, max_keys = 5", "warning: route[1].rate_limit.max_keys: has no effect"}});
     EXPECT_EQ(route_of(rate_limiting("rate = 0.001")).rate_limit->burst, 1u);

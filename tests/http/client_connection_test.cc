@@ -50,6 +50,11 @@ class Caller final : public ClientHandler {
             case ClientError::kConnectRefused:
                 heard += "refused;";
                 break;
+            case ClientError::kTlsProtocol:
+            case ClientError::kTlsCertificate:
+            case ClientError::kTlsAlert:
+                heard += "tls;";
+                break;
             case ClientError::kLocal:
                 heard += "local;";
                 break;

@@ -17,19 +17,20 @@ import re
 import sys
 from typing import Dict, Iterator, List, NamedTuple, Sequence, Set, Tuple
 
-BASE = ("base", "base/uv", "base/http", "base/http1", "base/http2")
+BASE = ("base", "base/tls", "base/uv", "base/http", "base/http1", "base/http2")
 ALL = ("*",)
 
 # Layer -> the layers it may include besides itself. The longest prefix of a file's path decides, so that
 # base/uv/loop.cc is of base/uv, and base/units.h of base (which is pure: it knows nothing below it).
 LAYERS: Dict[str, Sequence[str]] = {
     "base": (),
-    "base/uv": ("base",),
+    "base/tls": ("base",),
+    "base/uv": ("base", "base/tls"),
     "base/http": ("base", "base/uv"),
     "base/http1": ("base", "base/uv", "base/http"),
     "base/http2": BASE,
     "base/wal": ("base",),
-    "config": ("base",),
+    "config": ("base", "base/tls"),
     "control/raft": ("base",),
     "policy": ("base",),
     "idempotency/rules": ("base",),

@@ -1,0 +1,177 @@
+#include "base/tls/context.h"
+
+#include <ctime>
+
+#include <openssl/err.h>
+#include <openssl/pem.h>
+#include <openssl/ssl.h>
+#include <openssl/x509v3.h>
+
+#include "base/tls/caller.h"
+#include "base/tls/session.h"
+
+namespace outrider::tls {
+namespace {
+
+template <auto kFree>
+struct Freed {
+    void operator()(auto* object) const { kFree(object); }
+};
+using OwnedBio = std::unique_ptr<BIO, Freed<BIO_free>>;
+using OwnedX509 = std::unique_ptr<X509, Freed<X509_free>>;
+
+OwnedBio reader_of(const std::string& text) {
+    return OwnedBio(BIO_new_mem_buf(text.data(), static_cast<int>(text.size())));
+}
+
+// Without this callback OpenSSL would ask for a password at the terminal.
+int no_password(char*, int, int, void*) {
+    return -1;
+}
+
+// Empty if one is damaged: the file may be half written.
+std::vector<OwnedX509> read_certificates(const std::string& text) {
+    std::vector<OwnedX509> out;
+    const OwnedBio in = reader_of(text);
+    while (X509* const next = PEM_read_bio_X509(in.get(), nullptr, no_password, nullptr))
+        out.emplace_back(next);
+    if (ERR_GET_REASON(ERR_peek_last_error()) != PEM_R_NO_START_LINE) out.clear();
+    ERR_clear_error();
+    return out;
+}
+
+WallTime wall_time_of(const ASN1_TIME* time) {
+    std::tm parts{};
+    if (ASN1_TIME_to_tm(time, &parts) != 1) return {};
+    return {static_cast<std::int64_t>(::timegm(&parts)) * 1'000'000};
+}
+
+template <typename Print>
+std::string printed(Print print) {
+    const OwnedBio out(BIO_new(BIO_s_mem()));
+    print(out.get());
+    std::string text(BIO_ctrl_pending(out.get()), '\0');
+    BIO_read(out.get(), text.data(), static_cast<int>(text.size()));
+    return text;
+}
+
+Certificate describe(const X509* certificate) {
+    const auto text_of = [](const X509_NAME* name) {
+        return printed([&](BIO* out) { X509_NAME_print_ex(out, name, 0, XN_FLAG_RFC2253); });
+    };
+    return {text_of(X509_get_subject_name(certificate)),
+            text_of(X509_get_issuer_name(certificate)),
+            printed([&](BIO* out) { i2a_ASN1_INTEGER(out, X509_get0_serialNumber(certificate)); }),
+            names_of(certificate),
+            wall_time_of(X509_get0_notBefore(certificate)),
+            expiry_of(certificate)};
+}
+
+Error unusable_certificate() {
+    const char* const reason = ERR_reason_error_string(ERR_peek_error());
+    return {std::string("the certificate cannot be used: ") +
+            (reason != nullptr ? reason : "unknown reason")};
+}
+
+}  // namespace
+
+Names names_of(const X509* certificate) {
+    Names out;
+    const std::unique_ptr<GENERAL_NAMES, Freed<GENERAL_NAMES_free>> all(
+        static_cast<GENERAL_NAMES*>(X509_get_ext_d2i(certificate, NID_subject_alt_name, nullptr, nullptr)));
+    for (int i = 0; i < sk_GENERAL_NAME_num(all.get()); ++i) {
+        const GENERAL_NAME* const name = sk_GENERAL_NAME_value(all.get(), i);
+        if (name->type != GEN_URI && name->type != GEN_DNS) continue;
+        const unsigned char* const bytes = ASN1_STRING_get0_data(name->d.ia5);
+        (name->type == GEN_URI ? out.uris : out.dns)
+            .emplace_back(bytes, bytes + ASN1_STRING_length(name->d.ia5));
+    }
+    return out;
+}
+
+WallTime expiry_of(const X509* certificate) {
+    return wall_time_of(X509_get0_notAfter(certificate));
+}
+
+Context::Context() : raw_(SSL_CTX_new(TLS_method())) {
+    require(raw_ != nullptr, "OpenSSL must make a context");
+    SSL_CTX_set_min_proto_version(raw_, TLS1_2_VERSION);
+    SSL_CTX_set_security_level(raw_, 2);
+    require(SSL_CTX_set_cipher_list(raw_, "ECDHE+AESGCM+AES128:ECDHE+AESGCM:ECDHE+CHACHA20") == 1,
+            "OpenSSL must have ciphers for TLS 1.2");
+    SSL_CTX_set_ciphersuites(raw_,
+                             "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256");
+    // The default has finite-field groups, with which a client makes one handshake cost a hundred (CVE-2002-20001).
+    SSL_CTX_set1_groups_list(raw_, OPENSSL_VERSION_NUMBER >= 0x30500000
+                                       ? "?*X25519MLKEM768/*X25519:P-256:P-384"
+                                       : "X25519:P-256:P-384");
+    SSL_CTX_set_options(raw_, SSL_OP_NO_TICKET | SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION |
+                                  SSL_OP_CIPHER_SERVER_PREFERENCE | SSL_OP_PRIORITIZE_CHACHA);
+    SSL_CTX_set_num_tickets(raw_, 0);
+    SSL_CTX_set_session_cache_mode(raw_, SSL_SESS_CACHE_OFF);
+    // The chain is sent as the file has it. OpenSSL would otherwise build one in every handshake.
+    SSL_CTX_set_mode(raw_, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
+    // An intermediate certificate in `ca` is trusted like a root.
+    X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(raw_), X509_V_FLAG_PARTIAL_CHAIN);
+    Session::install_callbacks(raw_);
+}
+
+Context::~Context() {
+    SSL_CTX_free(raw_);
+}
+
+Result<std::shared_ptr<const Context>> Context::make(const Files& texts, WallTime now) {
+    std::shared_ptr<Context> context(new Context);
+    Result<void> used;
+    if (!texts.certificate.empty()) used = context->use_certificate(texts, now);
+    if (used && !texts.ca.empty()) used = context->use_roots(texts.ca);
+    ERR_clear_error();
+    if (!used) return Error{used.error()};
+    return std::shared_ptr<const Context>(std::move(context));
+}
+
+const Context& Context::system() {
+    // It is never destroyed, because OpenSSL may have cleaned up before a static destructor runs.
+    static const Context* const context = [] {
+        auto* const made = new Context;
+        SSL_CTX_set_default_verify_paths(made->raw_);
+        return made;
+    }();
+    return *context;
+}
+
+Result<void> Context::use_certificate(const Files& texts, WallTime now) {
+    const std::vector<OwnedX509> all = read_certificates(texts.certificate);
+    if (all.empty()) return Error{"the certificate file has no certificate in PEM form, or a damaged one"};
+    const std::unique_ptr<EVP_PKEY, Freed<EVP_PKEY_free>> key(
+        PEM_read_bio_PrivateKey(reader_of(texts.key).get(), nullptr, no_password, nullptr));
+    if (!key) return Error{"the key file has no private key in PEM form without a password"};
+    if (X509_check_private_key(all[0].get(), key.get()) != 1)
+        return Error{"the key does not fit the certificate"};
+    for (const OwnedX509& certificate : all)
+        chain_.push_back(describe(certificate.get()));
+    const Certificate& leaf = chain_.front();
+    if (now.unix_micros < leaf.not_before.unix_micros) return Error{"the certificate is not valid yet"};
+    if (now.unix_micros >= leaf.not_after.unix_micros) return Error{"the certificate has expired"};
+    Named named = caller_of(leaf.names.uris, leaf.names.dns, {});
+    if (named.refusal != nullptr) return Error{named.refusal};
+    caller_ = std::move(named.caller);
+    if (SSL_CTX_use_certificate(raw_, all[0].get()) != 1 || SSL_CTX_use_PrivateKey(raw_, key.get()) != 1)
+        return unusable_certificate();
+    for (std::size_t i = 1; i < all.size(); ++i) {
+        if (SSL_CTX_add1_chain_cert(raw_, all[i].get()) != 1) return unusable_certificate();
+    }
+    return {};
+}
+
+Result<void> Context::use_roots(const std::string& text) {
+    const std::vector<OwnedX509> all = read_certificates(text);
+    if (all.empty()) return Error{"the ca file has no certificate in PEM form, or a damaged one"};
+    for (const OwnedX509& root : all) {
+        roots_.push_back(describe(root.get()));
+        if (X509_STORE_add_cert(SSL_CTX_get_cert_store(raw_), root.get()) != 1) return unusable_certificate();
+    }
+    return {};
+}
+
+}  // namespace outrider::tls

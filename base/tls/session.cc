@@ -1,0 +1,299 @@
+#include "base/tls/session.h"
+
+#include <algorithm>
+#include <utility>
+
+#include <arpa/inet.h>
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <openssl/x509v3.h>
+
+#include "base/tls/caller.h"
+#include "base/tls/context.h"
+
+namespace outrider::tls {
+namespace {
+
+// Each name follows its length (RFC 7301 section 3.1). The first is preferred.
+std::string_view alpn_list(Offer offer) {
+    switch (offer) {
+        case Offer::kHttp1:
+            return "\x08http/1.1";
+        case Offer::kHttp2:
+            return "\x02h2";
+        case Offer::kBoth:
+            return "\x02h2\x08http/1.1\x08http/1.0";
+        case Offer::kNone:
+            break;
+    }
+    return "";
+}
+
+const unsigned char* unsigned_bytes(std::string_view text) {
+    return reinterpret_cast<const unsigned char*>(text.data());
+}
+
+bool is_ip_address(const std::string& host) {
+    in6_addr ignored{};
+    return ::inet_pton(AF_INET, host.c_str(), &ignored) == 1 ||
+           ::inet_pton(AF_INET6, host.c_str(), &ignored) == 1;
+}
+
+// Certificates and SNI write a fully qualified name without its last dot.
+std::string without_root(const std::string& host) {
+    return host.ends_with('.') ? host.substr(0, host.size() - 1) : host;
+}
+
+bool has_host(X509* certificate, const std::string& host) {
+    if (is_ip_address(host)) return X509_check_ip_asc(certificate, host.c_str(), 0) == 1;
+    const std::string name = without_root(host);
+    // To OpenSSL a leading dot means every name below.
+    if (name.empty() || name.front() == '.') return false;
+    return X509_check_host(certificate, name.data(), name.size(),
+                           X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS | X509_CHECK_FLAG_NEVER_CHECK_SUBJECT,
+                           nullptr) == 1;
+}
+
+// These alerts are sent only in a handshake (RFC 8446 section 6.2).
+bool refuses_handshake(int alert) {
+    return (alert >= SSL_AD_HANDSHAKE_FAILURE && alert <= SSL_AD_CERTIFICATE_UNKNOWN) ||
+           alert == SSL_AD_UNKNOWN_CA || alert == SSL_AD_DECRYPT_ERROR ||
+           alert == SSL_AD_CERTIFICATE_REQUIRED;
+}
+
+}  // namespace
+
+struct Session::Callbacks {
+    static Session& of(const SSL* ssl) { return *static_cast<Session*>(SSL_get_ex_data(ssl, 0)); }
+    static Session& of(BIO* bio) { return *static_cast<Session*>(BIO_get_data(bio)); }
+
+    // This BIO works on the caller's buffers. A pair of memory BIOs would copy everything once more.
+    static const BIO_METHOD* method() {
+        static const BIO_METHOD* const kept = [] {
+            BIO_METHOD* const made = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "outrider");
+            BIO_meth_set_read_ex(made, take);
+            BIO_meth_set_write_ex(made, give);
+            BIO_meth_set_ctrl(
+                made, [](BIO*, int command, long, void*) { return command == BIO_CTRL_FLUSH ? 1L : 0L; });
+            return made;
+        }();
+        return kept;
+    }
+    static int take(BIO* bio, char* to, std::size_t room, std::size_t* taken) {
+        Session& session = of(bio);
+        *taken = session.in_.copy(to, room);
+        session.in_.remove_prefix(*taken);
+        BIO_clear_retry_flags(bio);
+        if (*taken == 0) BIO_set_retry_read(bio);
+        return *taken != 0 ? 1 : 0;
+    }
+    static int give(BIO* bio, const char* data, std::size_t size, std::size_t* given) {
+        of(bio).out_->append(data, size);
+        *given = size;
+        return 1;
+    }
+
+    static int choose_protocol(SSL* ssl, const unsigned char** chosen, unsigned char* size,
+                               const unsigned char* theirs, unsigned their_size, void*) {
+        const std::string_view ours = alpn_list(of(ssl).options_.offer);
+        if (ours.empty()) return SSL_TLSEXT_ERR_NOACK;
+        const int found =
+            SSL_select_next_proto(const_cast<unsigned char**>(chosen), size, unsigned_bytes(ours),
+                                  static_cast<unsigned>(ours.size()), theirs, their_size);
+        return found == OPENSSL_NPN_NEGOTIATED ? SSL_TLSEXT_ERR_OK : SSL_TLSEXT_ERR_ALERT_FATAL;
+    }
+
+    static int verify(X509_STORE_CTX* store, void*) {
+        Session& session =
+            of(static_cast<SSL*>(X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx())));
+        if (X509_verify_cert(store) != 1) {
+            session.fail(Trouble::kCertificate,
+                         X509_verify_cert_error_string(X509_STORE_CTX_get_error(store)));
+            return 0;
+        }
+        if (const char* const refusal = check_names(session, X509_STORE_CTX_get0_cert(store))) {
+            X509_STORE_CTX_set_error(store, X509_V_ERR_CERT_REJECTED);
+            session.fail(Trouble::kCertificate, refusal);
+            return 0;
+        }
+        const auto* const chain = X509_STORE_CTX_get0_chain(store);
+        for (int i = 0; i < sk_X509_num(chain); ++i)
+            session.expiry_ = {
+                std::min(session.expiry_.unix_micros, expiry_of(sk_X509_value(chain, i)).unix_micros)};
+        session.verified_ = true;
+        return 1;
+    }
+    static const char* check_names(Session& session, X509* leaf) {
+        const Names names = names_of(leaf);
+        Named named = caller_of(names.uris, names.dns, trust_domain(session.own_caller_));
+        if (named.refusal != nullptr && session.options_.mode != Mode::kPublic) return named.refusal;
+        session.caller_ = std::move(named.caller);
+        if (session.end_ == End::kServer || (session.options_.or_own_id && session.peer_has_own_id()))
+            return nullptr;
+        const std::string& wanted = session.options_.server_name;
+        if (wanted.empty())
+            return session.peer_is_twin() ? nullptr
+                                          : "the certificate names another caller than this process's does";
+        const bool fits = wanted.starts_with(kSpiffe) ? session.caller_ == wanted : has_host(leaf, wanted);
+        return fits ? nullptr : "the certificate is not valid for the server's name";
+    }
+
+    // Sees each message after the handshake. OpenSSL alone would go on answering both kinds for ever.
+    static void watch(int sent, int, int type, const void* data, std::size_t size, SSL* ssl, void*) {
+        if (sent != 0 || size == 0) return;
+        const char first = *static_cast<const char*>(data);
+        if (type == SSL3_RT_HEADER && first == kHandshakeRecord)
+            of(ssl).fail(Trouble::kRenegotiation, "the peer tried to renegotiate");
+        if (type == SSL3_RT_HANDSHAKE && first == SSL3_MT_KEY_UPDATE &&
+            ++of(ssl).key_updates_ > kKeyUpdatesMax)
+            of(ssl).fail(Trouble::kKeyUpdates, "the peer changed its keys more than 32 times in a minute");
+    }
+};
+
+void Session::install_callbacks(SSL_CTX* context) {
+    SSL_CTX_set_alpn_select_cb(context, Callbacks::choose_protocol, nullptr);
+    SSL_CTX_set_cert_verify_callback(context, Callbacks::verify, nullptr);
+}
+
+Session::Session(Options options, End end, WallTime now) : options_(std::move(options)), end_(end) {
+    const std::shared_ptr<const Context> own = options_.identity ? options_.identity->context() : nullptr;
+    if (own) own_caller_ = own->caller();
+    const bool is_public = options_.mode == Mode::kPublic;
+    const Context* const context = is_public && end == End::kClient ? &Context::system() : own.get();
+    if (context == nullptr) {
+        fail(Trouble::kNoIdentity, "this process has no usable certificate");
+        return;
+    }
+    ssl_ = SSL_new(context->raw());
+    BIO* const bio = BIO_new(Callbacks::method());
+    require(ssl_ != nullptr && bio != nullptr, "memory for a TLS session");
+    BIO_set_data(bio, this);
+    BIO_set_init(bio, 1);
+    SSL_set_bio(ssl_, bio, bio);
+    SSL_set_ex_data(ssl_, 0, this);
+    X509_VERIFY_PARAM_set_time(SSL_get0_param(ssl_), now.unix_seconds());
+    if (end == End::kServer) {
+        SSL_set_accept_state(ssl_);
+        if (!is_public) SSL_set_verify(ssl_, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
+        return;
+    }
+    SSL_set_connect_state(ssl_);
+    SSL_set_verify(ssl_, SSL_VERIFY_PEER, nullptr);
+    const std::string_view offer = alpn_list(options_.offer);
+    SSL_set_alpn_protos(ssl_, unsigned_bytes(offer), static_cast<unsigned>(offer.size()));
+    // SNI carries only DNS names (RFC 6066 section 3).
+    std::string name = without_root(options_.server_name);
+    if (!name.empty() && !name.starts_with(kSpiffe) && !is_ip_address(name))
+        SSL_ctrl(ssl_, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name.data());
+}
+
+Session::~Session() {
+    SSL_free(ssl_);
+}
+
+void Session::begin(std::string_view in, std::string& out) {
+    in_ = in;
+    out_ = &out;
+    // The thread has one queue of errors, and an old entry would count against this session.
+    if (ERR_peek_error() != 0) ERR_clear_error();
+}
+
+std::string_view Session::shake(std::string_view in, std::string& out) {
+    if (failure_) return {};
+    begin(in, out);
+    if (const int result = SSL_do_handshake(ssl_); result != 1) {
+        note_stop(result);
+        return {};
+    }
+    const unsigned char* name = nullptr;
+    unsigned size = 0;
+    SSL_get0_alpn_selected(ssl_, &name, &size);
+    if (size != 0)
+        protocol_ = size == 2 && name[0] == 'h' && name[1] == '2' ? Protocol::kHttp2 : Protocol::kHttp1;
+    if (options_.offer == Offer::kHttp2 && protocol_ != Protocol::kHttp2) {
+        fail(Trouble::kProtocol, "the peer did not agree to HTTP/2 (ALPN h2)");
+        return {};
+    }
+    established_ = true;
+    SSL_set_msg_callback(ssl_, Callbacks::watch);
+    return in_;
+}
+
+std::size_t Session::read(std::string_view in, std::span<char> plain, std::string& out, Instant now) {
+    require(established_, "a session is read after its handshake");
+    require(plain.size() >= in.size() + kRecordMax, "the plain text of a read has room");
+    if (key_updates_ == 0 || now - minute_began_ >= std::chrono::minutes(1)) {
+        minute_began_ = now;
+        key_updates_ = 0;
+    }
+    begin(in, out);
+    std::size_t size = 0;
+    // OpenSSL does not read ahead, and each record fits. So nothing is left inside when the input is used up.
+    while (!in_.empty() && !failure_ && !peer_closed_) {
+        const int result = SSL_read(ssl_, plain.data() + size, static_cast<int>(plain.size() - size));
+        if (result > 0) {
+            size += static_cast<std::size_t>(result);
+            heard_ = true;
+        } else {
+            note_stop(result);
+        }
+    }
+    return size;
+}
+
+bool Session::write(std::string_view plain, std::string& out) {
+    require(established_, "a session is written after its handshake");
+    if (failure_ || closed_) return false;
+    out_ = &out;
+    std::size_t written = 0;
+    if (!plain.empty() && SSL_write_ex(ssl_, plain.data(), plain.size(), &written) != 1)
+        fail(Trouble::kProtocol, "the peer left a handshake message unfinished");
+    return !failure_;
+}
+
+void Session::close(std::string& out) {
+    if (!established_ || failure_ || std::exchange(closed_, true)) return;
+    begin({}, out);
+    SSL_shutdown(ssl_);
+}
+
+// Finds out why OpenSSL did not go on.
+void Session::note_stop(int result) {
+    const int kind = SSL_get_error(ssl_, result);
+    if (kind == SSL_ERROR_WANT_READ) return;
+    if (kind == SSL_ERROR_ZERO_RETURN && established_) {
+        peer_closed_ = true;
+        return;
+    }
+    const unsigned long error = ERR_peek_error();
+    const int code = ERR_GET_LIB(error) == ERR_LIB_SSL ? ERR_GET_REASON(error) : 0;
+    const char* reason = error != 0 ? ERR_reason_error_string(error) : nullptr;
+    if (reason == nullptr) reason = "the peer broke the TLS protocol";
+    ERR_clear_error();
+    const int alert = code - SSL_AD_REASON_OFFSET;
+    const bool refused_late = SSL_version(ssl_) == TLS1_3_VERSION && !heard_ && refuses_handshake(alert);
+    if (established_ ? refused_late : alert >= 0 && alert <= 255) {
+        fail(Trouble::kAlert, reason);
+    } else if (code == SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE) {
+        fail(Trouble::kCertificate, "the peer showed no certificate");
+    } else if (code == SSL_R_WRONG_VERSION_NUMBER && !established_) {
+        fail(Trouble::kProtocol, "the peer does not speak TLS; it may expect plain text");
+    } else {
+        fail(Trouble::kProtocol, reason);
+    }
+}
+
+void Session::fail(Trouble trouble, const char* reason) {
+    if (!failure_) failure_ = {trouble, reason};
+    in_ = {};
+}
+
+bool Session::peer_has_own_id() const {
+    return peer_is_twin() && caller_.starts_with(kSpiffe);
+}
+
+bool Session::peer_has_host(const std::string& host) const {
+    return verified_ && has_host(SSL_get0_peer_certificate(ssl_), host);
+}
+
+}  // namespace outrider::tls

@@ -1,0 +1,152 @@
+#include "base/uv/identity_files.h"
+
+#include <algorithm>
+#include <array>
+#include <ctime>
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include "base/bytes.h"
+#include "base/log.h"
+
+namespace outrider::uv {
+namespace {
+
+constexpr std::size_t kPemBytesMax = 1 << 20;
+
+// The message names the key and not the path, in whose place a user may have put the secret itself.
+Result<void> read_pem(const std::string& key, const std::string& path, std::string& text) {
+    if (path.empty()) return {};
+    const std::string file = "the " + key + " file ";
+    // A named pipe must not stop the loop.
+    const int fd = ::open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK);
+    if (fd < 0) return Error{file + "cannot be read: " + error_text(-errno)};
+    std::array<char, 8192> block;
+    ssize_t got = 0;
+    while (text.size() <= kPemBytesMax && (got = ::read(fd, block.data(), block.size())) > 0)
+        text.append(block.data(), static_cast<std::size_t>(got));
+    const int error = errno;
+    ::close(fd);
+    if (got < 0) return Error{file + "cannot be read: " + error_text(-error)};
+    if (text.size() > kPemBytesMax) return Error{file + "is larger than 1 MiB"};
+    if (text.empty()) return Error{file + "is empty"};
+    return {};
+}
+
+Result<tls::Files> read_pems(const tls::Files& paths) {
+    tls::Files texts;
+    Result<void> read = read_pem("certificate", paths.certificate, texts.certificate);
+    if (read) read = read_pem("key", paths.key, texts.key);
+    if (read) read = read_pem("ca", paths.ca, texts.ca);
+    if (!read) return Error{read.error()};
+    return texts;
+}
+
+std::string utc_text(WallTime time) {
+    const std::time_t seconds = time.unix_seconds();
+    std::tm parts{};
+    std::array<char, 32> text{};
+    std::strftime(text.data(), text.size(), "%FT%TZ", ::gmtime_r(&seconds, &parts));
+    return text.data();
+}
+
+std::string json_of(const std::string& text) {
+    if (text.empty()) return "null";
+    std::string out = "\"";
+    append_json_escaped(out, text);
+    return out + '"';
+}
+std::string json_of(const tls::Certificate& certificate);
+
+template <typename T>
+std::string json_of(const std::vector<T>& all) {
+    std::string out = "[";
+    for (const T& one : all)
+        out.append(out.size() == 1 ? "" : ",").append(json_of(one));
+    return out + ']';
+}
+
+std::string json_of(const tls::Certificate& c) {
+    return fmt::format(
+        R"({{"subject":{},"issuer":{},"serial":{},"uris":{},"dns_names":{},"not_before":"{}","not_after":"{}"}})",
+        json_of(c.subject), json_of(c.issuer), json_of(c.serial), json_of(c.names.uris), json_of(c.names.dns),
+        utc_text(c.not_before), utc_text(c.not_after));
+}
+
+// A chain is as valid as its shortest-lived certificate.
+WallTime chain_expiry(const tls::Context& context) {
+    WallTime first{INT64_MAX};
+    for (const tls::Certificate& certificate : context.chain())
+        first.unix_micros = std::min(first.unix_micros, certificate.not_after.unix_micros);
+    return first;
+}
+
+}  // namespace
+
+Result<std::shared_ptr<const tls::Identity>> read_identity(const tls::Files& paths) {
+    const Result<tls::Files> texts = read_pems(paths);
+    if (!texts) return Error{texts.error()};
+    const auto context = tls::Context::make(*texts, read_wall_clock());
+    if (!context) return Error{context.error()};
+    const auto identity = std::make_shared<tls::Identity>();
+    identity->renew(*context);
+    return std::shared_ptr<const tls::Identity>(identity);
+}
+
+void IdentityFiles::follow(const std::optional<tls::Files>& paths) {
+    paths_ = paths;
+    if (paths_) return on_timeout(loop_.now());
+    // The identity stays for requests that began under earlier settings.
+    loop_.cancel(*this);
+    problem_.clear();
+}
+
+void IdentityFiles::on_timeout(Instant) {
+    loop_.schedule(*this, kEvery);
+    const Result<void> renewed = renew();
+    if (!renewed && renewed.error() != problem_) {
+        log_warning("[tls]: {}; {}", renewed.error(),
+                    missing() ? "TLS connections are closed until the files are usable"
+                              : "the old certificates stay in use");
+    }
+    problem_ = renewed ? "" : renewed.error();
+}
+
+Result<void> IdentityFiles::renew() {
+    Result<tls::Files> texts = read_pems(*paths_);
+    if (!texts) return Error{texts.error()};
+    if (*texts != texts_) {
+        const auto context = tls::Context::make(*texts, loop_.wall());
+        if (!context) return Error{context.error()};
+        texts_ = std::move(*texts);
+        identity_->renew(*context);
+        log_info("[tls]: using the certificate {} of \"{}\", which is valid until {}",
+                 (*context)->chain().front().serial, (*context)->caller(), utc_text(chain_expiry(**context)));
+    }
+    if (loop_.wall().unix_micros >= chain_expiry(*identity_->context()).unix_micros)
+        return Error{"the certificate has expired"};
+    return {};
+}
+
+std::string IdentityFiles::json() const {
+    const auto context = paths_ ? identity_->context() : nullptr;
+    return fmt::format(R"({{"caller":{},"problem":{},"certificates":{},"ca":{}}})",
+                       context ? json_of(context->caller()) : "null", json_of(problem_),
+                       context ? json_of(context->chain()) : "[]",
+                       context ? json_of(context->roots()) : "[]");
+}
+
+void IdentityFiles::collect(Samples& samples) const {
+    if (!paths_) return;
+    samples.gauge("tls_files_refused", "1 while the files of [tls] cannot be used as they are.",
+                  problem_.empty() ? 0 : 1, {{"reason", problem_}});
+    if (const auto context = identity_->context()) {
+        samples.gauge(
+            "tls_certificate_expiry_seconds",
+            "Time until the certificate in use expires; below zero afterwards.",
+            static_cast<double>(chain_expiry(*context).unix_seconds() - loop_.wall().unix_seconds()));
+    }
+}
+
+}  // namespace outrider::uv

@@ -1,0 +1,52 @@
+// Keeps a tls::Identity up to date with three PEM files. Main thread.
+//
+// The files are read every kEvery, and their texts are compared. Unlike a watch, that also works for mounted volumes, which swap
+// a directory behind a symlink.
+//
+// Invariant: new files are used together or not at all. Until usable ones come, the old certificates stay, even expired.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "base/metrics.h"
+#include "base/tls/context.h"
+#include "base/uv/loop.h"
+
+namespace outrider::uv {
+
+// Reads the files once, for a command that does not run long.
+Result<std::shared_ptr<const tls::Identity>> read_identity(const tls::Files& paths);
+
+class IdentityFiles final : private Timer {
+  public:
+    static constexpr Duration kEvery = std::chrono::seconds(5);
+
+    explicit IdentityFiles(Loop& loop) : loop_(loop) {}
+
+    // Reads the files now, and from now on. No value: the process has no [tls].
+    void follow(const std::optional<tls::Files>& paths);
+
+    // The same object for the life of the process.
+    std::shared_ptr<const tls::Identity> identity() const { return identity_; }
+    // There are files to follow, and they have never been usable.
+    bool missing() const { return paths_ && !identity_->context(); }
+    // Why the files are not used as they are now. Empty when they are.
+    const std::string& problem() const { return problem_; }
+    // The page /certificates.
+    std::string json() const;
+    void collect(Samples& samples) const;
+
+  private:
+    void on_timeout(Instant now) override;
+    Result<void> renew();
+
+    Loop& loop_;
+    const std::shared_ptr<tls::Identity> identity_ = std::make_shared<tls::Identity>();
+    std::optional<tls::Files> paths_;
+    tls::Files texts_;  // of the context in force
+    std::string problem_;
+};
+
+}  // namespace outrider::uv

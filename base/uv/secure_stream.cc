@@ -1,0 +1,275 @@
+#include "base/uv/secure_stream.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/log.h"
+
+namespace outrider::uv {
+
+namespace {
+// A busy connection ends in order during this time, so that no request meets the expiry itself.
+constexpr std::chrono::microseconds kExpiryNotice = std::chrono::seconds(1);
+// The wall clock may be set meanwhile.
+constexpr std::chrono::microseconds kExpiryLook = std::chrono::minutes(1);
+}  // namespace
+
+void TlsShare::wake() {
+    const std::optional<Instant> due = admission.due();
+    if (!due || posted_) return;
+    if (*due > loop_.now()) {
+        loop_.timers().schedule(*this, *due);
+        return;
+    }
+    // A task runs after the next poll. A timer would let the loop sleep for a millisecond.
+    posted_ = true;
+    loop_.post([this] { run(); });
+}
+
+void TlsShare::log(tls::Failure failure, const std::string& peer) {
+    Instant& quiet = quiet_until_[static_cast<std::size_t>(failure.trouble)];
+    if (loop_.now() < quiet) return;
+    quiet = loop_.now() + std::chrono::seconds(10);
+    log_warning("TLS with {} failed: {}", peer, failure.reason);
+}
+
+void TlsShare::run() {
+    for (;;) {
+        const auto next = admission.next(loop_.turn(), loop_.now());
+        if (next.handshake == nullptr) break;
+        next.evicted ? next.handshake->evict() : next.handshake->resume();
+        loop_.flush();  // the next one overwrites `plain`
+    }
+    posted_ = false;
+    wake();
+}
+
+TcpStream::Secure::Secure(TcpStream& stream, const tls::Options& options, tls::End end)
+    : stream_(&stream),
+      share_(stream.loop_.tls_share()),
+      options_(options),
+      end_(end),
+      state_(end == tls::End::kServer ? State::kFirstByte : State::kShaking),
+      ticket_(*this, end == tls::End::kServer),
+      peer_(end == tls::End::kServer ? stream.peer().text() : "") {}
+
+void TcpStream::Secure::move_to(TcpStream& stream) {
+    stream_ = &stream;
+    if (session() != nullptr && session_->peer_verified()) stream_->loop_.schedule(*this, until_notice());
+}
+
+// ---- input --------------------------------------------------------------------------------------------------------------
+
+void TcpStream::Secure::on_connected() {
+    peer_ = stream_->peer().text();
+    stream_->poll_input(true);
+    ask_to_shake({});
+}
+
+void TcpStream::Secure::on_bytes(std::string_view data) {
+    switch (state_) {
+        case State::kFirstByte:
+            if (data.front() != tls::kHandshakeRecord) return take_plain_text(data);
+            state_ = State::kShaking;
+            [[fallthrough]];
+        case State::kShaking:
+            return ask_to_shake(data);
+        case State::kOpen:
+            if (session_->peer_closed() || session_->failure()) {
+                stream_->poll_input(false);
+                return stream_->tell_end(0);
+            }
+            if (const std::string_view plain = decrypt(data); !plain.empty()) stream_->on_read(plain);
+            return;
+        case State::kPlain:
+            if (!failure_) stream_->on_read(data);
+            return;
+        case State::kFailed:
+            return;
+    }
+}
+
+void TcpStream::Secure::take_plain_text(std::string_view data) {
+    state_ = State::kPlain;
+    send_early_output();
+    if (options_.mode == tls::Mode::kOptional) return stream_->on_read(data);
+    failure_ = {tls::Trouble::kPlainText, "this port speaks TLS, and the client sent plain text"};
+    stream_->on_error(UV_EPROTO);
+}
+
+std::string_view TcpStream::Secure::decrypt(std::string_view data) {
+    const std::size_t size = session_->read(data, share_.plain, share_.ciphertext, stream_->loop_.now());
+    send_ciphertext();
+    // The socket reports an end from now on. So the owner hears of it like a FIN: behind the data, and only while it reads.
+    if (session_->peer_closed() || session_->failure()) ::shutdown(stream_->fd(), SHUT_RD);
+    return {share_.plain.data(), size};
+}
+
+int TcpStream::Secure::on_end(int error) {
+    // A check of the port, which sends no byte, is no failed handshake.
+    if (state_ == State::kFirstByte) state_ = State::kFailed;
+    if (shaking()) {
+        give_up({tls::Trouble::kClosed,
+                 end_ == tls::End::kServer
+                     ? "the client closed the connection during the handshake"
+                     : "the server closed the connection during the handshake; it may expect plain text"});
+    }
+    return state_ != State::kPlain && failure() ? UV_EPROTO : error;
+}
+
+// ---- the handshake ------------------------------------------------------------------------------------------------------
+
+void TcpStream::Secure::ask_to_shake(std::string_view data) {
+    if (share_.admission.enter(ticket_, stream_->loop_.turn(), stream_->loop_.now())) return shake(data);
+    waiting_input_ = data;
+    stream_->poll_input(false);
+    share_.wake();
+}
+
+void TcpStream::Secure::resume() {
+    stream_->poll_input(true);
+    shake(std::exchange(waiting_input_, {}));
+}
+
+void TcpStream::Secure::shake(std::string_view data) {
+    const Instant began = read_clock();
+    if (!session_)
+        session_ = std::make_unique<tls::Session>(std::move(options_), end_, stream_->loop_.wall());
+    const std::string_view rest = session_->shake(data, share_.ciphertext);
+    send_ciphertext();
+    share_.admission.spent(read_clock() - began);
+    if (session_->failure()) return fail(session_->failure());
+    if (session_->established()) open(rest);
+}
+
+void TcpStream::Secure::open(std::string_view rest) {
+    state_ = State::kOpen;
+    share_.admission.leave(ticket_, true);
+    share_.wake();
+    if (session_->peer_verified()) stream_->loop_.schedule(*this, until_notice());
+    send_early_output();
+    const std::string_view plain = decrypt(rest);
+    undelivered_ = plain.size();
+    end_ == tls::End::kClient ? stream_->on_connected() : stream_->on_secured();
+    undelivered_ = 0;
+    if (stream_->closing_) return;
+    if (!stream_->reading_) stream_->poll_input(false);
+    if (!plain.empty()) stream_->on_read(plain);
+}
+
+void TcpStream::Secure::give_up(tls::Failure failure) {
+    failure_ = failure;
+    state_ = State::kFailed;
+    share_.admission.leave(ticket_, false);
+    share_.wake();
+}
+
+void TcpStream::Secure::fail(tls::Failure failure) {
+    give_up(failure);
+    stream_->on_error(UV_EPROTO);
+}
+
+// ---- output -------------------------------------------------------------------------------------------------------------
+
+void TcpStream::Secure::send(std::span<uv_buf_t> pieces) {
+    if (state_ == State::kOpen) return encrypt(pieces);
+    std::size_t bytes = 0;
+    for (const uv_buf_t& piece : pieces)
+        bytes += piece.len;
+    if (state_ == State::kPlain) return stream_->send_to_socket(pieces, bytes);
+    if (!holds_output()) return;
+    for (const uv_buf_t& piece : pieces)
+        early_output_.append(piece.base, piece.len);
+    // A client's producer must pause. A server has read no request yet, so it writes no more than a refusal.
+    if (end_ == tls::End::kServer) return;
+    stream_->queued_ += bytes;
+    stream_->loop_.notify_later(*stream_);
+}
+
+void TcpStream::Secure::send_early_output() {
+    if (std::string early = std::exchange(early_output_, {}); !early.empty()) {
+        if (end_ == tls::End::kClient) stream_->queued_ -= early.size();
+        uv_buf_t piece = uv_buf_init(early.data(), static_cast<unsigned>(early.size()));
+        send({&piece, 1});
+        stream_->loop_.notify_later(*stream_);
+    }
+    if (std::exchange(stream_->shutdown_wanted_, false)) stream_->shutdown_write();
+}
+
+// Each record costs a fixed time, so small pieces share one. A piece that fills a record, or is the last, is not copied.
+void TcpStream::Secure::encrypt(std::span<uv_buf_t> pieces) {
+    constexpr std::size_t kFull = tls::Session::kRecordMax;
+    std::string& record = share_.record;
+    bool written = true;
+    for (const uv_buf_t& piece : pieces) {
+        std::string_view rest(piece.base, piece.len);
+        while (!rest.empty() && written) {
+            std::string_view part = rest.substr(0, kFull - record.size());
+            rest.remove_prefix(part.size());
+            const bool complete = record.size() + part.size() == kFull || &piece == &pieces.back();
+            if (!complete || !record.empty()) part = record.append(part);
+            if (!complete) break;
+            written = session_->write(part, share_.ciphertext);
+            record.clear();
+            if (share_.ciphertext.size() >= 2 * Loop::kReadBuffer) send_ciphertext();
+        }
+    }
+    require(record.empty(), "no plain text is left for another connection's record");
+    send_ciphertext();
+    if (written) return;
+    stream_->write_error_ = UV_EPIPE;
+    stream_->loop_.notify_later(*stream_);
+}
+
+void TcpStream::Secure::send_ciphertext() {
+    std::string& bytes = share_.ciphertext;
+    uv_buf_t piece = uv_buf_init(bytes.data(), static_cast<unsigned>(bytes.size()));
+    if (!bytes.empty() && stream_->write_error_ == 0) stream_->send_to_socket({&piece, 1}, bytes.size());
+    bytes.clear();
+}
+
+// ---- ends ---------------------------------------------------------------------------------------------------------------
+
+void TcpStream::Secure::send_close_notify() {
+    if (state_ != State::kOpen) return;
+    session_->close(share_.ciphertext);
+    send_ciphertext();
+}
+
+void TcpStream::Secure::on_close(bool reset) {
+    stream_->loop_.cancel(*this);
+    const bool owed = shaking() || (state_ == State::kFirstByte && options_.mode != tls::Mode::kOptional);
+    // Only a server closes for nothing but time. A client's owner knows why it gave up.
+    constexpr tls::Failure kLate{tls::Trouble::kTimeout, "the handshake did not end in time"};
+    if (owed) give_up(end_ == tls::End::kServer && stream_->write_error_ == 0 ? kLate : tls::Failure{});
+    if (failure()) share_.log(failure(), peer_);
+    if (!reset && !stream_->blocked()) send_close_notify();
+}
+
+Duration TcpStream::Secure::until_notice() const {
+    const std::chrono::microseconds left(session_->peer_expiry().unix_micros -
+                                         stream_->loop_.wall().unix_micros);
+    return std::clamp(left - kExpiryNotice, std::chrono::microseconds(0), kExpiryLook);
+}
+
+void TcpStream::Secure::on_timeout(Instant) {
+    const Duration wait = until_notice();
+    wait == Duration(0) ? stream_->on_peer_expiring() : stream_->loop_.schedule(*this, wait);
+}
+
+// ---- what the stream's owner asks -----------------------------------------------------------------------------------------
+
+void TcpStream::secure(const tls::Options& options) {
+    if (options.mode == tls::Mode::kOff) return;
+    tls_ = std::make_unique<Secure>(*this, options, dialled_ ? tls::End::kClient : tls::End::kServer);
+}
+
+const tls::Session* TcpStream::open_session() const {
+    return tls_->session();
+}
+
+tls::Failure TcpStream::tls_failure() const {
+    return tls_ ? tls_->failure() : tls::Failure{};
+}
+
+}  // namespace outrider::uv
