@@ -153,7 +153,9 @@ Answer LedgerExchange::echo(std::span<const http::Field> trailers) {
     }
     Json out = {{"method", head.method_text()},
                 {"target", head.target()},
-                {"version", head.version_minor == 0 ? "1.0" : "1.1"},
+                {"version", head.http2                ? "2"
+                            : head.version_minor == 0 ? "1.0"
+                                                      : "1.1"},
                 {"peer", client_->peer_ip()},
                 {"headers", fields},
                 {"body_bytes", body_.size()},

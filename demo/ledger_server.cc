@@ -20,13 +20,13 @@ http::ServerLimits limits_of(const ServerOptions& options) {
 
 LedgerServer::LedgerServer(uv::Loop& loop, LedgerApi& api, const ServerOptions& options,
                            std::uint64_t random_seed)
-    : Http1Server(loop, limits_of(options)), api_(api), options_(options), random_(random_seed) {}
+    : http2::Server(loop, limits_of(options)), api_(api), options_(options), random_(random_seed) {}
 
 LedgerServer::~LedgerServer() {
     require(connections() == 0, "a ledger's server is drained before it dies");
 }
 
-http::RequestHandler& LedgerServer::new_handler(http::ServerConnection&, http::ServerStream& stream) {
+http::RequestHandler& LedgerServer::new_handler(http::AcceptedConnection&, http::ServerStream& stream) {
     LedgerExchange* const exchange = exchanges_.take([this] { return new LedgerExchange(*this); });
     exchange->begin(stream);
     return *exchange;

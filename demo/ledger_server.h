@@ -15,7 +15,7 @@
 #include <unordered_set>
 
 #include "base/http/date.h"
-#include "base/http1/http1_server.h"
+#include "base/http2/server.h"
 #include "base/pool.h"
 #include "base/random.h"
 #include "base/uv/loop.h"
@@ -35,7 +35,7 @@ struct ServerOptions {
 };
 
 // Lives on its loop's thread, and dies after the loop has stopped and before it is destroyed.
-class LedgerServer final : public http::Http1Server {
+class LedgerServer final : public http2::Server {
   public:
     LedgerServer(uv::Loop& loop, LedgerApi& api, const ServerOptions& options, std::uint64_t random_seed);
     ~LedgerServer();
@@ -43,7 +43,7 @@ class LedgerServer final : public http::Http1Server {
   private:
     friend class LedgerExchange;
 
-    http::RequestHandler& new_handler(http::ServerConnection& connection,
+    http::RequestHandler& new_handler(http::AcceptedConnection& connection,
                                       http::ServerStream& stream) override;
 
     // For the exchanges.

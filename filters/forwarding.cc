@@ -67,7 +67,7 @@ class Forwarding final : public Filter {
         if (!has_host && !c.request->authority().empty()) {
             c.request_fields.add("X-Forwarded-Host", c.request->authority());
         }
-        c.request_fields.add("Via", via(c, c.request->version_minor));
+        c.request_fields.add("Via", via(c, *c.request));
         c.authority = c.request->authority();
         c.target = c.request->path_and_query();
         const http::Method method = c.request->method;
@@ -142,13 +142,13 @@ class Forwarding final : public Filter {
     }
 
     // "1.1 name": the protocol in which the message came, and who received it.
-    static std::string_view via(const Context& c, std::uint8_t version_minor) {
-        return c.arena->join({version_minor == 0 ? "1.0 " : "1.1 ", c.node->name});
+    static std::string_view via(const Context& c, const http::Head& head) {
+        return c.arena->join({head.http2 ? "2 " : head.version_minor == 0 ? "1.0 " : "1.1 ", c.node->name});
     }
 
     void on_response(Context& c) const override {
         if (c.response != nullptr) {
-            c.response_fields.add("Via", via(c, c.response->version_minor));
+            c.response_fields.add("Via", via(c, *c.response));
             if (c.response->find(http::FieldId::kDate) != nullptr) return;
         }
         c.response_fields.add("Date", http::http_date(c.received.unix_seconds()));

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/http2/session.h"
 #include "base/random.h"
 #include "base/uv/acceptor.h"
 #include "idempotency/open_store.h"
@@ -27,6 +28,20 @@ std::vector<RouteCells> route_cells(Registry& metrics, unsigned workers, const s
     for (unsigned w = 0; w < workers; ++w) {
         cells.push_back({&requests.at({listener, route, cluster}, w),
                          &duration.at({listener, route, cluster}, w), &calls.at({route}, w)});
+    }
+    return cells;
+}
+
+std::vector<Http2Cells> http2_cells(Registry& metrics, unsigned workers) {
+    auto& streams = metrics.gauge("http2_streams", "Open HTTP/2 streams of clients.", {});
+    auto& trouble = metrics.counter(
+        "http2_trouble_total", "Times that an HTTP/2 client broke a rule or met a bound, by kind.", {"kind"});
+    std::vector<Http2Cells> cells(workers);
+    for (unsigned w = 0; w < workers; ++w) {
+        cells[w].streams = &streams.at({}, w);
+        for (std::size_t kind = 0; kind < http2::kTroubles; ++kind)
+            cells[w].trouble.push_back(
+                &trouble.at({http2::trouble_name(static_cast<http2::Trouble>(kind))}, w));
     }
     return cells;
 }
@@ -364,6 +379,7 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
                                                     cluster.channel.mode == config::ChannelMode::kPipelined),
                                       parts.health(cluster.name)});
     }
+    snapshot->http2 = http2_cells(metrics, workers);
     auto& connections =
         metrics.gauge("http_downstream_connections", "Open client connections.", {"listener"});
     for (const auto& listener : snapshot->settings.listeners) {

@@ -164,11 +164,17 @@ struct ClusterEntry {
     std::shared_ptr<ClusterHealth> health;
 };
 
+struct Http2Cells {
+    Gauge* streams = nullptr;
+    std::vector<Counter*> trouble;  // by http2::Trouble
+};
+
 struct Snapshot {
     std::uint64_t generation = 0;
     config::Settings settings;
     std::vector<ListenerEntry> listeners;
     std::vector<ClusterEntry> clusters;
+    std::vector<Http2Cells> http2;  // per worker
 
     const ListenerEntry* listener(const std::string& name) const;
 };

@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include "base/check.h"
+#include "base/http2/server_connection.h"
 #include "base/log.h"
 #include "policy/placement.h"
 #include "proxy/request/batched.h"
@@ -29,7 +30,7 @@ constexpr Duration kLogTick = std::chrono::milliseconds(250);
 }  // namespace
 
 // One listener's share of this worker: its socket and its connections.
-class Worker::Listener final : public http::ServerHandler {
+class Worker::Listener final : public http2::ServerHandler {
   public:
     Listener(Worker& worker, std::string name) : worker_(worker), name_(std::move(name)) {}
 
@@ -61,10 +62,10 @@ class Worker::Listener final : public http::ServerHandler {
     bool has_routes() const { return entry_ != nullptr; }
 
     // The connection that has been idle longest, of the next kCandidates.
-    http::ServerConnection* longest_idle() {
-        http::ServerConnection* longest = nullptr;
+    http::AcceptedConnection* longest_idle() {
+        http::AcceptedConnection* longest = nullptr;
         for (unsigned i = 0; i < kCandidates; ++i) {
-            http::ServerConnection* const c = connections_.front();
+            http::AcceptedConnection* const c = connections_.front();
             if (c == nullptr) break;
             connections_.push_back(*c);  // the next search begins behind it
             const std::optional<Instant> since = c->idle_since();
@@ -98,13 +99,13 @@ class Worker::Listener final : public http::ServerHandler {
                 if (acceptor_ == leaving) close();
             });
         }
-        for (http::ServerConnection& c : connections_)
+        for (http::AcceptedConnection& c : connections_)
             c.drain();
     }
     std::size_t kill() {
         close();
         std::size_t aborted = 0;
-        for (http::ServerConnection& c : connections_) {
+        for (http::AcceptedConnection& c : connections_) {
             aborted += c.in_flight();
             c.kill(http::AbortReason::kShutdown);
         }
@@ -121,7 +122,7 @@ class Worker::Listener final : public http::ServerHandler {
         snapshot_.reset();
     }
 
-    http::RequestHandler& new_handler(http::ServerConnection&, http::ServerStream& stream) override {
+    http::RequestHandler& new_handler(http::AcceptedConnection&, http::ServerStream& stream) override {
         Exchange* exchange = worker_.exchanges_.take([this] { return new Exchange(worker_); });
         // Not the worker's own snapshot: what is left of a listener that is gone goes on with the routes it had.
         exchange->begin(stream, snapshot_, *entry_);
@@ -136,7 +137,22 @@ class Worker::Listener final : public http::ServerHandler {
         return placement.total.load(std::memory_order_relaxed) >
                placement.max.load(std::memory_order_relaxed) / 2;
     }
-    void on_connection_closed(http::ServerConnection& connection) override {
+    // Clients that stall their streams must leave room for requests with keys.
+    bool reserve_bytes(std::size_t bytes) override {
+        return worker_.reserved_bytes_ + bytes <= kReservedBytesMax / 4 * 3 && worker_.reserve_bytes(bytes);
+    }
+    void release_bytes(std::size_t bytes) override { worker_.release_bytes(bytes); }
+    bool memory_scarce() const override { return worker_.reserved_bytes_ > kReservedBytesMax / 4; }
+    void on_trouble(http2::Trouble trouble) override {
+        snapshot_->shared->http2[worker_.index()].trouble[static_cast<std::size_t>(trouble)]->add();
+    }
+    void on_streams_changed(int change) override {
+        snapshot_->shared->http2[worker_.index()].streams->add(change);
+    }
+    void on_connection_replaced(http::AcceptedConnection& connection) override {
+        connections_.push_back(connection);
+    }
+    void on_connection_closed(http::AcceptedConnection& connection) override {
         entry_->connections[worker_.index()]->add(-1);
         worker_.placement_.open[worker_.index()].value.fetch_sub(1, std::memory_order_relaxed);
         worker_.placement_.total.fetch_sub(1, std::memory_order_relaxed);
@@ -150,7 +166,7 @@ class Worker::Listener final : public http::ServerHandler {
     const ListenerEntry* entry_ = nullptr;
     std::shared_ptr<const http::ServerLimits> limits_;
     uv::Acceptor* acceptor_ = nullptr;
-    List<http::ServerConnection> connections_;
+    List<http::AcceptedConnection> connections_;
     bool retired_ = false;
     bool configured_ = false;
 };
@@ -350,9 +366,9 @@ void Worker::unlisten(const std::string& name) {
 
 // Closes the connection that has been idle longest. False when all of this worker's are busy.
 bool Worker::make_room() {
-    http::ServerConnection* longest = nullptr;
+    http::AcceptedConnection* longest = nullptr;
     for (auto& [name, listener] : listeners_) {
-        http::ServerConnection* const c = listener->longest_idle();
+        http::AcceptedConnection* const c = listener->longest_idle();
         if (c != nullptr && (longest == nullptr || *c->idle_since() < *longest->idle_since())) longest = c;
     }
     if (longest == nullptr) return false;

@@ -21,6 +21,12 @@ namespace outrider::http {
 // Why a response cannot be delivered any more.
 enum class AbortReason : std::uint8_t { kClientGone, kBodyTimeout, kReadTimeout, kShutdown };
 
+// Which bounds do not hold for a request's body.
+struct BodyRest {
+    bool silent = true;  // body_idle_timeout
+    bool slow = true;    // body_rate_min
+};
+
 // Hears one request.
 class RequestHandler {
   public:
@@ -70,7 +76,9 @@ class ServerStream {
     virtual void pause_request() = 0;
     virtual void resume_request() = 0;
     // The body is a stream of messages that may come when they like: no deadline and no rate is held against it.
-    virtual void let_body_rest() = 0;
+    // HTTP/1.1 lifts both or neither.
+    virtual void let_body_rest(BodyRest rest) = 0;
+    void let_body_rest() { let_body_rest({}); }
     // Sends "100 Continue" to a client that waits for it before it sends the body.
     void ask_for_body() {
         if (!request_.expects_continue) return;
@@ -104,7 +112,7 @@ class ServerStream {
     }
     // The response cannot be completed: the client must see that it is cut.
     virtual void cut() = 0;
-    // The client's next request takes another connection.
+    // The client's next request takes another connection, if this one could spoil its framing.
     virtual void close_after() = 0;
     // After a 101: bytes pass both ways as bodies without framing; finish() ends our direction, on_request_end() theirs.
     // What the client sent already is handed on from within.

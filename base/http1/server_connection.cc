@@ -57,6 +57,8 @@ void ServerConnection::on_read(std::string_view data) {
     if (!served_ && !head_begun_ && data.front() == tls::kHandshakeRecord && limits_->tls.identity &&
         !secured())
         return refuse_tls();
+    if (!is_http1_ && hand_over(data)) [[unlikely]]
+        return;
     if (tunnel_) {
         if (front_->response_finished_) phase_began_ = loop().now();
         front_->request_bytes_ += data.size();
@@ -82,6 +84,26 @@ void ServerConnection::refuse_tls() {
             peer_ip_, local().text());
     }
     close();
+}
+
+// ALPN decides, and without it the first bytes (RFC 9113 sections 3.2 and 3.3). Until they do, the parser reads them as well.
+bool ServerConnection::hand_over(std::string_view data) {
+    constexpr std::string_view kPreface = "PRI * HTTP/2.0";
+    const std::string_view missing = kPreface.substr(preface_seen_);
+    const bool undecided = protocol() == tls::Protocol::kNone;
+    if (undecided && data.size() < missing.size() && missing.starts_with(data)) {
+        preface_seen_ = static_cast<std::uint8_t>(preface_seen_ + data.size());
+        return false;
+    }
+    is_http1_ = true;
+    const bool http2 = undecided ? data.starts_with(missing) : protocol() == tls::Protocol::kHttp2;
+    if (!http2 || !limits_->http2) return false;
+    AcceptedConnection* const next = handler_.switch_to_http2(*this, kPreface.substr(0, preface_seen_), data);
+    if (next == nullptr) return false;
+    replaced_ = true;
+    close();
+    if (drain_) next->drain();
+    return true;
 }
 
 std::size_t ServerConnection::large_read_limit() {
@@ -544,7 +566,7 @@ void ServerConnection::on_drained() {
 
 void ServerConnection::on_closed() {
     if (const tls::Failure failure = tls_failure()) handler_.count_tls(failure.trouble);
-    handler_.on_connection_closed(*this);
+    replaced_ ? delete this : handler_.on_connection_closed(*this);
 }
 
 // ---- deadlines ----------------------------------------------------------------------------------------------------

@@ -18,6 +18,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/http/accepted_connection.h"
 #include "base/http/server_stream.h"
 #include "base/http1/body_writer.h"
 #include "base/http1/parser.h"
@@ -41,6 +42,7 @@ struct ServerLimits {
     unsigned pipelined_max = 16;
     // The same for a new connection. Each answer that the client takes without delay allows one more, up to pipelined_max.
     unsigned pipelined_first = 16;
+    bool http2 = true;  // if the owner speaks it
     // A client that ended its direction still gets the answers it waits for. Otherwise it counts as gone: few clients
     // half-close, and the others would be worked for in vain.
     bool half_close = true;
@@ -56,7 +58,7 @@ class Http1ServerStream final : public ServerStream, private BodyWriter {
     const uv::TcpStream& transport() const override;
     void pause_request() override;
     void resume_request() override;
-    void let_body_rest() override;
+    void let_body_rest(BodyRest rest) override;
     void send_informational(const ResponseHead& head) override;
     void write_body(std::span<const std::string_view> slices, bool stable) override;
     void finish(std::span<const Field> trailers) override;
@@ -94,8 +96,12 @@ class ServerHandler {
   public:
     // In force now. A connection takes them over between two requests, so that a request keeps those that it began with.
     virtual const std::shared_ptr<const ServerLimits>& limits() const = 0;
-    virtual RequestHandler& new_handler(ServerConnection& connection, ServerStream& stream) = 0;
-    virtual void on_connection_closed(ServerConnection& connection) = 0;  // delete it
+    virtual RequestHandler& new_handler(AcceptedConnection& connection, ServerStream& stream) = 0;
+    virtual void on_connection_closed(AcceptedConnection& connection) = 0;  // delete it
+    // The client speaks HTTP/2, and has sent these two pieces so far. Returns the connection that takes the socket, or null.
+    virtual AcceptedConnection* switch_to_http2(ServerConnection&, std::string_view, std::string_view) {
+        return nullptr;
+    }
     // Whether slow clients keep others out: only then are body_rate_min and read_rate_min enforced.
     virtual bool connections_scarce() const { return true; }
     // A handshake has succeeded (Trouble::kNone), or TLS has ended a connection.
@@ -109,8 +115,7 @@ class ServerHandler {
     Pool<Http1ServerStream> streams_;
 };
 
-// Linked for its owner.
-class ServerConnection final : public uv::TcpStream, public Linked, private Timer {
+class ServerConnection final : public uv::TcpStream, public AcceptedConnection, private Timer {
   public:
     ServerConnection(uv::Loop& loop, ServerHandler& handler, ParserScratch& scratch);
     ~ServerConnection() override = default;
@@ -119,17 +124,15 @@ class ServerConnection final : public uv::TcpStream, public Linked, private Time
     Result<void> start(int fd);
 
     bool idle() const { return front_ == nullptr; }
-    // Since when nothing is under way; nothing while something is, its last bytes included.
-    std::optional<Instant> idle_since() const {
+    const uv::TcpStream& transport() const override { return *this; }
+    std::optional<Instant> idle_since() const override {
         return idle() && !closing() && !lingering_ && !blocked() ? std::optional(phase_began_) : std::nullopt;
     }
-    unsigned in_flight() const { return stream_count_; }
-    // While draining: idle connections close, busy ones after their answer.
-    void drain();
+    unsigned in_flight() const override { return stream_count_; }
+    void drain() override;
     // Answers with this status, whatever comes, and closes.
     void refuse(int status, const char* reason);
-    // Everything ends now.
-    void kill(AbortReason reason);
+    void kill(AbortReason reason) override;
     const std::string& peer_ip() const { return peer_ip_; }
 
   private:
@@ -148,6 +151,7 @@ class ServerConnection final : public uv::TcpStream, public Linked, private Time
 
     // Input.
     void refuse_tls();
+    bool hand_over(std::string_view data);
     void process(std::string_view input);
     bool handle_step(const Step& step);
     void process_pending();
@@ -212,7 +216,10 @@ class ServerConnection final : public uv::TcpStream, public Linked, private Time
     std::uint64_t body_received_ = 0;
     std::uint64_t idle_written_ = 0;  // bytes_written() when the unsent rest was last known to be gone
     std::uint16_t stream_count_ = 0;
-    std::uint16_t answered_ = 0;  // responses in a row that the client took without delay
+    std::uint16_t answered_ = 0;     // responses in a row that the client took without delay
+    std::uint8_t preface_seen_ = 0;  // bytes that may begin HTTP/2
+    bool is_http1_ : 1 = false;
+    bool replaced_ : 1 = false;  // by a connection of HTTP/2
     bool eof_ : 1 = false;
     bool failed_ : 1 = false;  // the parser gave up, or an answer overtook its request: nothing more is read
     bool lingering_ : 1 = false;

@@ -129,8 +129,8 @@ const uv::TcpStream& Http1ServerStream::transport() const {
 void Http1ServerStream::pause_request() {
     connection_->pause_body(*this);
 }
-void Http1ServerStream::let_body_rest() {
-    connection_->let_body_rest(*this);
+void Http1ServerStream::let_body_rest(BodyRest rest) {
+    if (rest.silent && rest.slow) connection_->let_body_rest(*this);
 }
 void Http1ServerStream::resume_request() {
     connection_->resume_body(*this);

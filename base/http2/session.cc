@@ -107,6 +107,11 @@ void Session::open_window(Stream& stream, std::size_t bytes) {
     send_later();
 }
 
+bool Session::window_is_open(Stream& stream) const {
+    return nghttp2_session_get_remote_window_size(session_.get()) > 0 &&
+           nghttp2_session_get_stream_remote_window_size(session_.get(), stream.wire().is.id) > 0;
+}
+
 void Session::submit(Stream& stream) {
     Stream::Wire::State& is = stream.wire().is;
     if (is.blocked && side_ == Side::kServer) {
@@ -165,7 +170,11 @@ void Session::flush() {
     settle();
     send();
     settle();  // what this submits leaves in another round of this turn's end
-    if (!ended_) on_settled();
+    if (ended_) return;
+    settling_ = true;
+    on_flushed();
+    settling_ = false;
+    ended_ ? settle() : on_settled();
 }
 
 void Session::send() {

@@ -42,11 +42,13 @@ const char* trouble_name(Trouble trouble);
 
 class Session : public uv::TcpStream, private uv::TurnEnd {
   public:
-    // These four are for Stream.
+    // These are for Stream.
     void note(Stream& stream);
     void submit_interim(Stream& stream, std::string_view lines);
     void submit_reset(Stream& stream, ErrorCode code);
     void open_window(Stream& stream, std::size_t bytes);
+    // The peer's windows allow the stream to send.
+    bool window_is_open(Stream& stream) const;
 
     // Streams that are not closed.
     std::uint32_t open_streams() const { return open_streams_; }
@@ -74,6 +76,7 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void send_goaway();
     // Sends now what would leave at the turn's end. Within a stream's event it does nothing.
     void flush();
+    void send_later() { loop().add_turn_end(*this); }
 
     bool settings_came() const { return settings_came_; }
     bool ping_answered() const { return ping_answered_; }
@@ -89,6 +92,8 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     virtual void on_parsed() {}
     // The streams have heard all events of a read or of a turn's end, and the session goes on.
     virtual void on_settled() {}
+    // All output has left that can. No stream hears of its close during this call.
+    virtual void on_flushed() {}
     virtual void on_ended() = 0;
     // The next two are a server's. They run within nghttp2, so they only note.
     // Returns the object for a client's new stream. Null refuses the stream.
@@ -108,7 +113,6 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     };
 
     void on_turn_end() override { flush(); }
-    void send_later() { loop().add_turn_end(*this); }
     void settle();
     void submit(Stream& stream);
     void send();

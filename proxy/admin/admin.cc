@@ -28,6 +28,7 @@ http::ServerLimits port_limits(bool status_only) {
     limits.header_timeout = 10s;
     limits.idle_timeout = status_only ? kStatusIdle : kIdle;
     limits.body_idle_timeout = 10s;
+    limits.http2 = false;  // the bound on connections also bounds the pages being made
     return limits;
 }
 
@@ -127,10 +128,10 @@ class Admin::AdminExchange final : public http::RequestHandler {
     const std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
-class Admin::Port final : public http::Http1Server {
+class Admin::Port final : public http2::Server {
   public:
     Port(Admin& admin, bool status_only)
-        : Http1Server(admin.server_.loop(), port_limits(status_only)),
+        : http2::Server(admin.server_.loop(), port_limits(status_only)),
           admin_(admin),
           status_only_(status_only) {}
     ~Port() override { kill(); }
@@ -141,8 +142,8 @@ class Admin::Port final : public http::Http1Server {
         // Only one of them is worth closing a connection for; a lower one would be anybody's.
         const uv::OpenFiles& files = admin_.server_.open_files();
         std::uint64_t scarce = 0;
-        for (const http::ServerConnection& c : connections_)
-            scarce += std::cmp_greater_equal(c.fd(), files.shared) ? 1 : 0;
+        for (const http::AcceptedConnection& c : connections_)
+            scarce += std::cmp_greater_equal(c.transport().fd(), files.shared) ? 1 : 0;
         if (std::cmp_greater_equal(fd, files.shared) && scarce >= (files.all - files.shared) / 3)
             close_one(files.shared);
         if (connections() >= kConnectionsMax) close_one(0);
@@ -151,15 +152,15 @@ class Admin::Port final : public http::Http1Server {
     // Closes a connection whose descriptor is `from` or above: the one idle longest. None idle: peers keep all of them
     // busy, which no honest ones do, so the one whose last request began first goes.
     void close_one(std::uint64_t from) {
-        http::ServerConnection* leaving = nullptr;
-        for (http::ServerConnection& c : connections_) {
-            if (c.closing() || std::cmp_less(c.fd(), from)) continue;
-            if (leaving == nullptr || (c.idle() && !leaving->idle())) leaving = &c;
+        http::AcceptedConnection* leaving = nullptr;
+        for (http::AcceptedConnection& c : connections_) {
+            if (c.transport().closing() || std::cmp_less(c.transport().fd(), from)) continue;
+            if (leaving == nullptr || (c.in_flight() == 0 && leaving->in_flight() != 0)) leaving = &c;
         }
         if (leaving != nullptr) leaving->kill(http::AbortReason::kShutdown);
     }
 
-    http::RequestHandler& new_handler(http::ServerConnection& connection,
+    http::RequestHandler& new_handler(http::AcceptedConnection& connection,
                                       http::ServerStream& stream) override {
         connections_.push_back(connection);  // the one whose last request began first is in front
         return *new AdminExchange(admin_, stream, status_only_);

@@ -14,7 +14,7 @@
 #include <string_view>
 #include <vector>
 
-#include "base/http1/http1_server.h"
+#include "base/http2/server.h"
 #include "base/result.h"
 #include "config/settings.h"
 

@@ -388,6 +388,7 @@ void Exchange::on_over() {
     request_->body.close();
     pending_.reset();
     if (!request_.alone()) {  // somebody goes on without its client
+        request_->stream_place = client_->keep_place();
         client_->hand_over(request_->own_head(), request_->own_storage());
         context().request = &request_->own_head();
     }

@@ -107,6 +107,7 @@ void Request::on_unused() {
     part = 0;
     pass.reset();
     needed.reset();
+    stream_place.reset();
     repeatable.reset();
     lease_end = Instant::max();
     endpoint.reset();
@@ -169,7 +170,7 @@ void Request::log_line() const {
     if (route != nullptr) entry.route = route->settings->name;
     entry.method = head().method_text();
     entry.path = head().target();
-    entry.protocol = head().version_minor == 0 ? "HTTP/1.0" : "HTTP/1.1";
+    entry.protocol = head().http2 ? "HTTP/2" : head().version_minor == 0 ? "HTTP/1.0" : "HTTP/1.1";
     entry.status = client->head_status;
     entry.flags = context.flags;
     entry.bytes_in = client->bytes_in;

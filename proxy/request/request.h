@@ -161,7 +161,8 @@ class Request final : public RefCounted {
     LeadPass pass;           // of a guarded route: this process leads
     // Of a guarded route: this process does not lead, and its application answers this read if it has this position.
     std::optional<leadership::Position> needed;
-    bool of_member = false;  // a question of another member, which is neither counted nor logged
+    bool of_member = false;        // a question of another member, which is neither counted nor logged
+    Ref<RefCounted> stream_place;  // see ServerStream::keep_place()
 
     // For the access log.
     Ref<Endpoint> endpoint;  // the last tried, or answering

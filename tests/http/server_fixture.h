@@ -165,7 +165,7 @@ class ServerFixture : public testing::Test, protected ServerHandler {
                            [&](const Story& s) { return s.target == target; });
     }
 
-    RequestHandler& new_handler(ServerConnection&, ServerStream& stream) override {
+    RequestHandler& new_handler(AcceptedConnection&, ServerStream& stream) override {
         stories_.emplace_back();
         exchanges_.push_back(std::make_unique<ScriptedExchange>(*this, stream, stories_.back()));
         return *exchanges_.back();
@@ -179,7 +179,7 @@ class ServerFixture : public testing::Test, protected ServerHandler {
         if (exchange.story.target.empty()) exchange.story.target = exchange.client.request().target();
         exchanges_.erase(it);
     }
-    void on_connection_closed(ServerConnection& connection) override {
+    void on_connection_closed(AcceptedConnection& connection) override {
         EXPECT_EQ(&connection, connection_);
         EXPECT_TRUE(exchanges_.empty()) << "exchanges are released before their connection goes";
         delete connection_;

@@ -27,16 +27,16 @@ http::ServerLimits port_limits(bool pages_only) {
 
 }  // namespace
 
-class ApiServer::Port final : public http::Http1Server {
+class ApiServer::Port final : public http2::Server {
   public:
     Port(ApiServer& server, bool pages_only)
-        : Http1Server(server.loop_, port_limits(pages_only),
-                      pages_only ? kPagesConnectionsMax : server.connections_max_),
+        : http2::Server(server.loop_, port_limits(pages_only),
+                        pages_only ? kPagesConnectionsMax : server.connections_max_),
           server_(server),
           pages_only_(pages_only) {}
 
   private:
-    http::RequestHandler& new_handler(http::ServerConnection&, http::ServerStream& stream) override {
+    http::RequestHandler& new_handler(http::AcceptedConnection&, http::ServerStream& stream) override {
         return *new ApiCall(server_, stream, pages_only_);
     }
 

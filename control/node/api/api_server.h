@@ -17,7 +17,7 @@
 #include <vector>
 
 #include "base/http/date.h"
-#include "base/http1/http1_server.h"
+#include "base/http2/server.h"
 #include "base/metrics.h"
 #include "base/result.h"
 #include "config/settings.h"

@@ -1,10 +1,10 @@
-#include "base/http1/http1_server.h"
+#include "base/http2/server.h"
 
 #include <utility>
 
-namespace outrider::http {
+namespace outrider::http2 {
 
-Result<void> Http1Server::listen(const uv::SocketAddress& address, uv::Descriptors from) {
+Result<void> Server::listen(const uv::SocketAddress& address, uv::Descriptors from) {
     const auto fd = uv::open_listening_socket(address, false);
     if (!fd) return Error{fd.error()};
     acceptor_ = new uv::Acceptor(
@@ -12,10 +12,10 @@ Result<void> Http1Server::listen(const uv::SocketAddress& address, uv::Descripto
     return {};
 }
 
-void Http1Server::serve(int fd) {
+void Server::serve(int fd) {
     const uv::Loop::Event event(loop_);
     make_room(fd);
-    auto* connection = new ServerConnection(loop_, *this, scratch_);
+    auto* connection = new http::ServerConnection(loop_, *this, scratch());
     connections_.push_back(*connection);
     ++connection_count_;
     if (!connection->start(fd)) {
@@ -26,33 +26,39 @@ void Http1Server::serve(int fd) {
     if (draining_) connection->drain();
 }
 
-void Http1Server::stop_listening() {
+void Server::stop_listening() {
     if (acceptor_ != nullptr) uv::Acceptor::close(std::exchange(acceptor_, nullptr));
 }
 
-void Http1Server::drain(std::function<void()> done) {
+void Server::drain(std::function<void()> done) {
     draining_ = true;
     stop_listening();
-    for (ServerConnection& connection : connections_)
+    for (http::AcceptedConnection& connection : connections_)
         connection.drain();
     done_ = std::move(done);
     tell_when_empty();
 }
 
-void Http1Server::kill() {
+void Server::kill() {
     stop_listening();
-    for (ServerConnection& connection : connections_)
-        connection.kill(AbortReason::kShutdown);
+    for (http::AcceptedConnection& connection : connections_)
+        connection.kill(http::AbortReason::kShutdown);
 }
 
-void Http1Server::on_connection_closed(ServerConnection& connection) {
+void Server::on_connection_closed(http::AcceptedConnection& connection) {
     delete &connection;
     --connection_count_;
     tell_when_empty();
 }
 
-void Http1Server::tell_when_empty() {
+bool Server::reserve_bytes(std::size_t bytes) {
+    if (reserved_bytes_ + bytes > kWaitingBytesMax) return false;
+    reserved_bytes_ += bytes;
+    return true;
+}
+
+void Server::tell_when_empty() {
     if (connection_count_ == 0 && done_) std::exchange(done_, nullptr)();
 }
 
-}  // namespace outrider::http
+}  // namespace outrider::http2

@@ -1,0 +1,86 @@
+#include "base/http2/bounds.h"
+
+#include <algorithm>
+
+#include <nghttp2/nghttp2.h>
+
+namespace outrider::http2 {
+
+namespace {
+constexpr Duration kOneFrameEvery = Duration(std::chrono::seconds(1)) / 33;
+constexpr std::int64_t kForUsefulFrame = 10;
+// A client may answer a long run of DATA frames late. But a day of traffic must not pay for a flood.
+constexpr std::int64_t kSavedMax = 100'000;
+constexpr std::uint32_t kPaddingMax = 256;
+
+std::uint32_t big_endian(const std::uint8_t* at) {
+    return std::uint32_t{at[0]} << 24 | std::uint32_t{at[1]} << 16 | std::uint32_t{at[2]} << 8 | at[3];
+}
+}  // namespace
+
+std::optional<ErrorCode> FrameWatch::read(std::string_view bytes, Instant now) {
+    const std::int64_t earned = (now - refilled_) / kOneFrameEvery;
+    refilled_ += earned * kOneFrameEvery;
+    if (budget_ < kBurst) budget_ = std::min(kBurst, budget_ + earned);
+    for (;;) {
+        const std::size_t skipped = std::min<std::size_t>(skip_, bytes.size());
+        skip_ -= static_cast<std::uint32_t>(skipped);
+        bytes.remove_prefix(skipped);
+        if (skip_ == 0 && head_ends_) head_began_.reset();
+        const std::size_t taken = std::min(front_.size() - front_size_, bytes.size());
+        std::copy_n(bytes.begin(), taken, front_.begin() + front_size_);
+        front_size_ = static_cast<std::uint8_t>(front_size_ + taken);
+        bytes.remove_prefix(taken);
+        if (front_size_ < front_.size()) return std::nullopt;
+        front_size_ = 0;
+        if (const auto error = begin_frame(now)) return error;
+    }
+}
+
+// RFC 9113 section 4.1.
+std::optional<ErrorCode> FrameWatch::begin_frame(Instant now) {
+    skip_ = big_endian(front_.data()) >> 8;
+    const std::uint8_t type = front_[3];
+    const auto has = [&](std::uint8_t flag) { return (front_[4] & flag) != 0; };
+    const std::uint32_t id = big_endian(front_.data() + 5) & INT32_MAX;
+    // Payload is free even on a stream that we have reset: the client may not know yet.
+    if (type != NGHTTP2_DATA || skip_ <= (has(NGHTTP2_FLAG_PADDED) ? kPaddingMax : 0)) --budget_;
+    head_ends_ = (type == NGHTTP2_HEADERS || type == NGHTTP2_CONTINUATION) && has(NGHTTP2_FLAG_END_HEADERS);
+    if (head_began_ || id % 2 == 0) return std::nullopt;  // nghttp2 judges these
+    if (type == NGHTTP2_RST_STREAM) ended_id_ = id;
+    if (type != NGHTTP2_HEADERS && type != NGHTTP2_DATA) return std::nullopt;
+    if (id == ended_id_) return ErrorCode::kStreamClosed;
+    if (has(NGHTTP2_FLAG_END_STREAM)) ended_id_ = id;
+    if (type == NGHTTP2_DATA) return std::nullopt;
+    head_began_ = now;
+    if (id > gap_above_ && id < gap_below_) return ErrorCode::kProtocol;
+    if (id > highest_id_ + 2) {
+        gap_above_ = highest_id_;
+        gap_below_ = id;
+    }
+    highest_id_ = std::max(highest_id_, id);
+    return std::nullopt;
+}
+
+bool FrameWatch::within_budget(std::uint32_t useful_frames) {
+    budget_ = std::min(kSavedMax, budget_ + useful_frames * kForUsefulFrame);
+    return budget_ >= 0;
+}
+
+std::optional<Instant> Pace::judge(Instant now, std::uint64_t bytes, const Rule& rule) {
+    if (!running_ || bytes != bytes_) progress_at_ = now;
+    bytes_ = bytes;
+    if (!running_ || now >= window_began_ + window_) {
+        const std::uint64_t least = rule.rate_min * static_cast<std::uint64_t>(millis_of(window_)) / 1000;
+        if (running_ && bytes - window_base_ < least) return std::nullopt;
+        window_ = running_ ? rule.grace * 3 / 5 : rule.grace;
+        window_began_ = now;
+        window_base_ = bytes;
+        running_ = true;
+    }
+    const Instant silent_at = rule.idle_max ? progress_at_ + *rule.idle_max : Instant::max();
+    if (now >= silent_at) return std::nullopt;
+    return std::min(silent_at, window_began_ + window_);
+}
+
+}  // namespace outrider::http2

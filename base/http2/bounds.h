@@ -1,0 +1,89 @@
+// The bounds on one client's HTTP/2 connection that nghttp2 does not have. Pure: time is an argument. docs/http2.md has the table.
+#pragma once
+
+#include <array>
+#include <bitset>
+#include <cstdint>
+#include <optional>
+#include <string_view>
+
+#include "base/http2/stream.h"
+#include "base/time.h"
+
+namespace outrider::http2 {
+
+// Reads the nine bytes in front of each of a client's frames, because nghttp2 does not report the frames that it ignores.
+//
+// Frames that bring no request further have a budget: 1,000, then 33 a second. Each useful frame allows 10 more, since Go's gRPC
+// clients send a PING for each response.
+class FrameWatch {
+  public:
+    // Takes the connection's next bytes, from its preface on. Returns the code of a connection error that nghttp2 overlooks, since it
+    // forgets closed streams (RFC 9113 sections 5.1 and 5.1.1).
+    std::optional<ErrorCode> read(std::string_view bytes, Instant now);
+    // `useful_frames`: HEADERS, and DATA with payload, of both sides since the last call.
+    bool within_budget(std::uint32_t useful_frames);
+    // When the head began that is unfinished.
+    std::optional<Instant> head_began() const { return head_began_; }
+
+  private:
+    static constexpr std::int64_t kBurst = 1000;
+    std::optional<ErrorCode> begin_frame(Instant now);
+
+    std::optional<Instant> head_began_;
+    Instant refilled_{};
+    std::int64_t budget_ = kBurst;
+    std::uint32_t skip_ = 24;  // the preface, then each payload
+    std::uint32_t highest_id_ = 0;
+    std::uint32_t ended_id_ = 0;  // the client ended it last
+    // The ids between these two are the last that the client skipped.
+    std::uint32_t gap_above_ = 0;
+    std::uint32_t gap_below_ = 0;
+    std::array<std::uint8_t, 9> front_{};
+    std::uint8_t front_size_ = 0;
+    bool head_ends_ = false;  // with this frame
+};
+
+// Counts how many of the last 1,000 streams were reset early (CVE-2023-44487, CVE-2025-8671).
+class EarlyResets {
+  public:
+    // Returns the new stream's number.
+    std::uint32_t opened() {
+        reset_[opened_ % kStreams] = false;
+        return opened_++;
+    }
+    // False: half of them were.
+    bool tolerates(std::uint32_t number) {
+        if (opened_ - number <= kStreams) reset_[number % kStreams] = true;
+        return reset_.count() < kStreams / 2;
+    }
+
+  private:
+    static constexpr std::uint32_t kStreams = 1000;
+    std::bitset<kStreams> reset_;
+    std::uint32_t opened_ = 0;
+};
+
+// Judges the speed at which a client sends or takes what it owes, as HTTP/1.1 does (http::ServerLimits).
+class Pace {
+  public:
+    struct Rule {
+        std::optional<Duration> idle_max;
+        Duration grace{};            // later windows are 3/5 of it
+        std::uint64_t rate_min = 0;  // bytes a second
+    };
+    // `bytes` counts all progress so far. Returns when to ask again at the latest, or nothing when the client is too slow.
+    std::optional<Instant> judge(Instant now, std::uint64_t bytes, const Rule& rule);
+    // The client owes nothing. It gets its grace again.
+    void rest() { running_ = false; }
+
+  private:
+    Instant window_began_{};
+    Instant progress_at_{};
+    std::uint64_t window_base_ = 0;
+    std::uint64_t bytes_ = 0;
+    Duration window_{};
+    bool running_ = false;
+};
+
+}  // namespace outrider::http2

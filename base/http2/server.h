@@ -1,0 +1,65 @@
+// A listening socket and the connections that come over it, in HTTP/1.1 or HTTP/2. The admin interface, the API and the demo derive from it,
+// and name who answers. A worker of the proxy keeps its own connections, since workers hand them to each other.
+#pragma once
+
+#include <functional>
+#include <limits>
+#include <memory>
+
+#include "base/http2/server_connection.h"
+#include "base/list.h"
+#include "base/result.h"
+#include "base/uv/acceptor.h"
+
+namespace outrider::http2 {
+
+class Server : public ServerHandler {
+  public:
+    // Connections above `connections_max` get 503.
+    Server(uv::Loop& loop, const http::ServerLimits& limits,
+           std::size_t connections_max = std::numeric_limits<std::size_t>::max())
+        : loop_(loop),
+          limits_(std::make_shared<http::ServerLimits>(limits)),
+          connections_max_(connections_max) {}
+    ~Server() override { stop_listening(); }
+
+    Result<void> listen(const uv::SocketAddress& address, uv::Descriptors from = uv::Descriptors::kShared);
+    uv::SocketAddress address() const { return acceptor_->address(); }  // while it listens
+    std::size_t connections() const { return connection_count_; }
+
+    // Stops listening. Each connection ends after its responses. Calls `done` once when none is left.
+    void drain(std::function<void()> done);
+    // Stops listening, and cuts every connection.
+    void kill();
+
+  protected:
+    // Before the connection with this descriptor is served.
+    virtual void make_room(int) {}
+
+    uv::Loop& loop_;
+    List<http::AcceptedConnection> connections_;  // oldest first
+
+  private:
+    static constexpr std::size_t kWaitingBytesMax = std::size_t{512} << 20;  // in all streams of HTTP/2
+
+    const std::shared_ptr<const http::ServerLimits>& limits() const override { return limits_; }
+    void on_connection_closed(http::AcceptedConnection& connection) override;
+    void on_connection_replaced(http::AcceptedConnection& connection) override {
+        connections_.push_back(connection);
+    }
+    bool reserve_bytes(std::size_t bytes) override;
+    void release_bytes(std::size_t bytes) override { reserved_bytes_ -= bytes; }
+    void serve(int fd);
+    void stop_listening();
+    void tell_when_empty();
+
+    const std::shared_ptr<const http::ServerLimits> limits_;
+    const std::size_t connections_max_;
+    std::size_t reserved_bytes_ = 0;
+    uv::Acceptor* acceptor_ = nullptr;
+    std::size_t connection_count_ = 0;
+    bool draining_ = false;
+    std::function<void()> done_;
+};
+
+}  // namespace outrider::http2

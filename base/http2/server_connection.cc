@@ -1,0 +1,215 @@
+#include "base/http2/server_connection.h"
+
+#include <algorithm>
+
+namespace outrider::http2 {
+
+namespace {
+constexpr Duration kPingWait = std::chrono::seconds(1);  // between the two GOAWAYs
+// A close with unread input is a reset, which may destroy our last bytes. So we wait for the client's FIN.
+constexpr Duration kLingerLeast = std::chrono::milliseconds(250);
+constexpr Duration kLingerBehindStream = std::chrono::seconds(2);
+// A connection of HTTP/1.1 may hold as much. So others cannot take all memory from a client with one stream.
+constexpr std::size_t kUncountedBytes = 192 * 1024;
+
+std::size_t counted_part(std::size_t waiting) {
+    return waiting - std::min(waiting, kUncountedBytes);
+}
+}  // namespace
+
+http::AcceptedConnection* ServerHandler::switch_to_http2(http::ServerConnection& from,
+                                                         std::string_view earlier, std::string_view data) {
+    auto* const connection = new ServerConnection(from.loop(), *this);
+    from.leave_list();
+    on_connection_replaced(*connection);
+    connection->start(from, earlier, data);
+    return connection;
+}
+
+void ServerConnection::start(http::ServerConnection& from, std::string_view earlier, std::string_view data) {
+    peer_ip_ = from.peer_ip();
+    idle_since_ = loop().now();
+    if (!take_over(from)) return drop(http::AbortReason::kShutdown);
+    keep_alive();  // streams may be silent for hours
+    begin();
+    flush();  // SETTINGS precede any GOAWAY
+    if (!earlier.empty()) on_read(earlier);
+    on_read(data);
+}
+
+void ServerConnection::on_read(std::string_view data) {
+    if (ended()) return;
+    if (const auto error = frames_.read(data, loop().now())) return end_with(*error, Trouble::kProtocol);
+    Session::on_read(data);
+}
+
+void ServerConnection::on_parsed() {
+    if (!frames_.within_budget(take_useful_frames()))
+        end_with(ErrorCode::kEnhanceYourCalm, Trouble::kFrameFlood);
+}
+
+// ---- streams ----------------------------------------------------------------------------------------------------------
+
+class ServerConnection::Place final : public RefCounted {
+  public:
+    explicit Place(Ref<Places> places) : places_(std::move(places)) { ++places_->kept; }
+    ~Place() override { --places_->kept; }
+
+  private:
+    const Ref<Places> places_;
+};
+
+Ref<RefCounted> ServerConnection::keep_place() {
+    if (!places_) places_ = Ref<Places>(new Places);
+    return Ref<RefCounted>(new Place(places_));
+}
+
+Stream* ServerConnection::accept_stream() {
+    if (peer_expired()) {
+        drain();
+        return nullptr;
+    }
+    if (open_streams() + (places_ ? places_->kept : 0) >= kStreamsMax) return nullptr;
+    ServerStream* const stream = owner_.stream_pool().take([] { return new ServerStream; });
+    stream->open(*this, resets_.opened());
+    owner_.on_streams_changed(1);
+    return stream;
+}
+
+bool ServerConnection::tolerates_reset(Stream* stream) {
+    if (stream == nullptr) {
+        owner_.on_trouble(Trouble::kRefusedStream);
+        return resets_.tolerates(resets_.opened());
+    }
+    const auto& ours = static_cast<const ServerStream&>(*stream);
+    return !ours.early(loop().now()) || resets_.tolerates(ours.number());
+}
+
+void ServerConnection::release(ServerStream& stream) {
+    idle_since_ = loop().now();
+    owner_.on_streams_changed(-1);
+    owner_.stream_pool().give(&stream);
+}
+
+void ServerConnection::watch(ServerStream::Watched& stream) {
+    if (!stream.in_list()) watched_.push_back(stream);
+    send_later();
+}
+
+bool ServerConnection::count_waiting(std::size_t before, std::size_t after) {
+    const std::size_t total = waiting_bytes_ - before + after;
+    const std::size_t had = counted_part(waiting_bytes_);
+    const std::size_t needed = counted_part(total);
+    if (needed > had && !owner_.reserve_bytes(needed - had)) return false;
+    if (needed < had) owner_.release_bytes(had - needed);
+    waiting_bytes_ = total;
+    return true;
+}
+
+// ---- deadlines --------------------------------------------------------------------------------------------------------
+
+Pace::Rule ServerConnection::pace_rule(std::uint64_t http::ServerLimits::*rate_min) const {
+    const http::ServerLimits& limits = *owner_.limits();
+    const bool scarce = owner_.connections_scarce() || owner_.memory_scarce();
+    return {limits.body_idle_timeout, limits.rate_window, scarce ? limits.*rate_min : 0};
+}
+
+void ServerConnection::on_flushed() {
+    const Instant now = loop().now();
+    Instant next = check_streams(now);
+    if (!ended()) next = std::min(next, check_connection(now));
+    if (!ended() && blocked()) next = std::min(next, check_socket(now));
+    if (!ended()) loop().timers().schedule(*this, next);
+}
+
+Instant ServerConnection::check_streams(Instant now) {
+    // A handler that hears of a bound may make any stream watched again.
+    List<ServerStream::Watched> due;
+    while (ServerStream::Watched* const each = watched_.front())
+        due.push_back(*each);
+    Instant next = Instant::max();
+    while (ServerStream::Watched* const each = due.front()) {
+        const Instant again = each->stream.check(now);
+        if (again != Instant::max()) watched_.push_back(*each);
+        next = std::min(next, again);
+    }
+    return next;
+}
+
+Instant ServerConnection::check_connection(Instant now) {
+    const http::ServerLimits& limits = *owner_.limits();
+    Instant next = Instant::max();
+    if (const auto began = settings_came() ? frames_.head_began() : idle_since_) {
+        next = *began + limits.header_timeout;
+        if (now >= next) end_with(ErrorCode::kEnhanceYourCalm, Trouble::kSlowHead);
+    } else if (open_streams() == 0 && !draining_) {
+        next = idle_since_ + limits.idle_timeout;
+        if (now >= next) drain();
+    }
+    if (goaway_at_ != Instant::max() && (ping_answered() || now >= goaway_at_)) {
+        goaway_at_ = Instant::max();
+        send_goaway();
+    }
+    return std::min(next, goaway_at_);
+}
+
+// The client has not taken all that the socket was given.
+Instant ServerConnection::check_socket(Instant now) {
+    const Pace::Rule rule = pace_rule(&http::ServerLimits::read_rate_min);
+    if (const auto next = socket_pace_.judge(now, bytes_written() - unsent(), rule)) return *next;
+    owner_.on_trouble(Trouble::kSlowReader);
+    drop(http::AbortReason::kReadTimeout);
+    return Instant::max();
+}
+
+void ServerConnection::on_drained() {
+    socket_pace_.rest();
+    Session::on_drained();
+}
+
+void ServerConnection::on_timeout(Instant now) {
+    if (closing()) return;
+    if (!ended()) return send_later();
+    if (trouble() || unsent() == 0) return close(blocked());
+    loop().timers().schedule(*this, std::min(check_socket(now), now + kLingerBehindStream));
+}
+
+// ---- ends -------------------------------------------------------------------------------------------------------------
+
+std::optional<Instant> ServerConnection::idle_since() const {
+    return open_streams() == 0 && !ended() && !blocked() ? std::optional(idle_since_) : std::nullopt;
+}
+
+void ServerConnection::drain() {
+    if (ended() || std::exchange(draining_, true)) return;
+    goaway_at_ = loop().now() + kPingWait;
+    announce_goaway();
+}
+
+void ServerConnection::kill(http::AbortReason reason) {
+    if (closing()) return;
+    flush();  // responses that were finished in this turn
+    if (ended()) return drop(reason);
+    killed_ = reason;
+    end_with(ErrorCode::kNoError);
+}
+
+void ServerConnection::on_error(int) {
+    if (tls_failure().trouble != tls::Trouble::kNone) owner_.count_tls(tls_failure().trouble);
+    drop(http::AbortReason::kClientGone);
+}
+
+// Closes without another byte.
+void ServerConnection::drop(http::AbortReason reason) {
+    killed_ = reason;
+    ended() ? close(blocked() || reason == http::AbortReason::kReadTimeout) : end();
+}
+
+void ServerConnection::on_ended() {
+    if (trouble()) owner_.on_trouble(*trouble());
+    if (killed_ || (trouble() && blocked())) return close(blocked());
+    shutdown_write();
+    loop().timers().schedule(*this, std::max(loop().now() + kLingerLeast, idle_since_ + kLingerBehindStream));
+}
+
+}  // namespace outrider::http2

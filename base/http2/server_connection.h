@@ -1,0 +1,110 @@
+// The server's end of an HTTP/2 connection. Every connection begins as one of HTTP/1.1, which hands its socket over when ALPN or the
+// first bytes say HTTP/2. docs/http2.md has the bounds.
+//
+// Invariants:
+//   * REFUSED_STREAM, and an id above GOAWAY's last one, mean that no handler has heard of the request (RFC 9113 section 8.7)
+//   * a request that is reset in the read that brought it never starts
+//   * the owner's newest limits hold, since such a connection may never be between two requests
+#pragma once
+
+#include "base/http/accepted_connection.h"
+#include "base/http1/server_connection.h"
+#include "base/http2/bounds.h"
+#include "base/http2/server_stream.h"
+#include "base/http2/session.h"
+#include "base/pool.h"
+
+namespace outrider::http2 {
+
+// An owner of connections that also takes HTTP/2.
+class ServerHandler : public http::ServerHandler {
+  public:
+    // Counts bytes that wait in streams. False: the bound is reached, and nothing was counted.
+    virtual bool reserve_bytes(std::size_t bytes) = 0;
+    virtual void release_bytes(std::size_t bytes) = 0;
+    // Whether slow streams keep others out, as connections_scarce() does.
+    virtual bool memory_scarce() const { return false; }
+    virtual void on_trouble(Trouble) {}
+    virtual void on_streams_changed(int) {}
+
+    http::ParserScratch& scratch() { return scratch_; }
+    Pool<ServerStream>& stream_pool() { return stream_pool_; }
+
+  protected:
+    // `connection` takes the place of one that has left its list. The owner hears no more of that one.
+    virtual void on_connection_replaced(http::AcceptedConnection& connection) = 0;
+
+  private:
+    http::AcceptedConnection* switch_to_http2(http::ServerConnection& from, std::string_view earlier,
+                                              std::string_view data) override;
+
+    http::ParserScratch scratch_;
+    Pool<ServerStream> stream_pool_;
+};
+
+class ServerConnection final : public Session, public http::AcceptedConnection, private Timer {
+  public:
+    ServerConnection(uv::Loop& loop, ServerHandler& owner) : Session(loop, Side::kServer), owner_(owner) {}
+    ~ServerConnection() override = default;
+
+    // Takes the socket of `from`, which has read `earlier` and then `data`.
+    void start(http::ServerConnection& from, std::string_view earlier, std::string_view data);
+
+    const uv::TcpStream& transport() const override { return *this; }
+    std::optional<Instant> idle_since() const override;
+    unsigned in_flight() const override { return open_streams(); }
+    void drain() override;
+    void kill(http::AbortReason reason) override;
+
+    // The rest is for ServerStream.
+    ServerHandler& owner() { return owner_; }
+    const std::string& peer_ip() const { return peer_ip_; }
+    http::AbortReason abort_reason() const { return killed_.value_or(http::AbortReason::kClientGone); }
+    Pace::Rule pace_rule(std::uint64_t http::ServerLimits::*rate_min) const;
+    // The stream is checked at the turn's end, when its output has left.
+    void watch(ServerStream::Watched& stream);
+    // A stream's waiting bytes change. False: there is no memory for more, and nothing was counted.
+    bool count_waiting(std::size_t before, std::size_t after);
+    Ref<RefCounted> keep_place();
+    void release(ServerStream& stream);
+
+  private:
+    struct Places final : RefCounted {
+        std::uint32_t kept = 0;
+    };
+    class Place;
+
+    const http::ParserLimits& head_limits() const override { return owner_.limits()->parser; }
+    Stream* accept_stream() override;
+    bool tolerates_reset(Stream* stream) override;
+    void on_read(std::string_view data) override;
+    void on_peer_expiring() override { drain(); }
+    void on_parsed() override;
+    void on_flushed() override;
+    void on_ended() override;
+    void on_eof() override { drop(http::AbortReason::kClientGone); }
+    void on_error(int) override;
+    void on_drained() override;
+    void on_closed() override { owner_.on_connection_closed(*this); }
+    void on_timeout(Instant now) override;
+
+    void drop(http::AbortReason reason);
+    Instant check_streams(Instant now);
+    Instant check_connection(Instant now);
+    Instant check_socket(Instant now);
+
+    ServerHandler& owner_;
+    std::string peer_ip_;
+    FrameWatch frames_;
+    EarlyResets resets_;
+    Pace socket_pace_;
+    List<ServerStream::Watched> watched_;
+    Ref<Places> places_;  // null until one is kept
+    std::size_t waiting_bytes_ = 0;
+    Instant idle_since_{};                // the last stream's end
+    Instant goaway_at_ = Instant::max();  // of the second GOAWAY
+    std::optional<http::AbortReason> killed_;
+    bool draining_ = false;
+};
+
+}  // namespace outrider::http2

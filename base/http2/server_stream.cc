@@ -1,0 +1,243 @@
+#include "base/http2/server_stream.h"
+
+#include "base/check.h"
+#include "base/http2/server_connection.h"
+
+namespace outrider::http2 {
+
+namespace {
+constexpr std::size_t kHeadKept = 4096;  // in the pool
+}
+
+void ServerStream::open(ServerConnection& connection, std::uint32_t number) {
+    connection_ = &connection;
+    state_ = {};
+    state_.number = number;
+    body_pace_.rest();
+    reader_pace_.rest();
+    began_ = connection.loop().now();
+    response_bytes_ = request_bytes_ = 0;
+    status_ = 0;
+    response_started_ = response_finished_ = false;
+}
+
+std::string_view ServerStream::peer_ip() const {
+    return connection_->peer_ip();
+}
+
+const uv::TcpStream& ServerStream::transport() const {
+    return *connection_;
+}
+
+// A client that has its response may open the next stream at once, and must not be refused.
+Ref<RefCounted> ServerStream::keep_place() {
+    return response_finished_ ? Ref<RefCounted>() : connection_->keep_place();
+}
+
+// A handler that ends its response within its own event lives until that event returns.
+template <typename F>
+void ServerStream::tell_handler(F&& f) {
+    if (handler_ == nullptr) return;
+    const bool nested = std::exchange(state_.telling, true);
+    f(*handler_);
+    state_.telling = nested;
+    if (response_finished_ && !nested) std::exchange(handler_, nullptr)->on_over();
+}
+
+// ---- the request ------------------------------------------------------------------------------------------------------
+
+void ServerStream::on_stream_head(FieldBlock& head, bool more) {
+    ServerHandler& owner = connection_->owner();
+    const http::ParserLimits& limits = owner.limits()->parser;
+    const std::optional<BadHead> bad = head.to_request(more, limits, owner.scratch());
+    request_ = bad ? http::RequestHead() : owner.scratch().request;
+    request_.http2 = true;
+    storage_.keep(request_);
+    head.clear();
+    request_complete_ = request_.framing == http::Framing::kNone;
+    state_.receiving = !request_complete_;
+    state_.awaits_continue = request_.expects_continue;
+    state_.body_bytes_max = limits.body_bytes_max;
+    if (state_.receiving) connection_->watch(watched_);
+    handler_ = &owner.new_handler(*connection_, *this);
+    if (!bad) return tell_handler([](http::RequestHandler& handler) { handler.on_request(); });
+    if (bad->status == 431) owner.on_trouble(Trouble::kLargeHead);
+    reject(bad->status, bad->reason);
+}
+
+void ServerStream::on_stream_body(std::span<const std::string_view> slices, std::size_t bytes) {
+    if (!state_.receiving) return;
+    state_.awaits_continue = false;
+    request_bytes_ += bytes;
+    if (state_.body_bytes_max != 0 && request_bytes_ > state_.body_bytes_max)
+        return reject(413, "body larger than the limit");
+    connection_->watch(watched_);
+    tell_handler([&](http::RequestHandler& handler) { handler.on_request_body(slices); });
+}
+
+void ServerStream::on_stream_end(std::span<const http::Field> trailers) {
+    if (!std::exchange(state_.receiving, false)) return;
+    request_complete_ = true;
+    tell_handler([&](http::RequestHandler& handler) { handler.on_request_end(trailers); });
+}
+
+void ServerStream::pause_request() {
+    if (!state_.receiving) return;
+    hold_window();
+    body_pace_.rest();
+}
+
+void ServerStream::resume_request() {
+    if (!window_held()) return;
+    release_window();
+    connection_->watch(watched_);
+}
+
+void ServerStream::let_body_rest(http::BodyRest rest) {
+    state_.rest = rest;
+}
+
+void ServerStream::reject(int status, const char* reason) {
+    state_.receiving = false;
+    tell_handler([&](http::RequestHandler& handler) { handler.on_bad_request(status, reason); });
+}
+
+// ---- the response -----------------------------------------------------------------------------------------------------
+
+http::HeadWriter ServerStream::begin_status(int status, std::size_t fields_bound) {
+    http::HeadWriter head = begin_fields(fields_bound + 96);
+    head.text(":status: ");
+    head.number(static_cast<std::uint64_t>(status));
+    head.text("\r\n");
+    return head;
+}
+
+void ServerStream::send_informational(const http::ResponseHead& head) {
+    if (response_started_) return;
+    if (head.status == 100 && std::exchange(state_.awaits_continue, false)) connection_->watch(watched_);
+    http::HeadWriter out = begin_status(head.status, http::HeadWriter::bound(head));
+    out.fields(head);
+    send_interim(out);
+}
+
+http::HeadWriter ServerStream::begin_head(int status, std::string_view, http::Framing body,
+                                          std::size_t fields_bound) {
+    require(!response_started_, "a response starts once");
+    response_started_ = true;
+    status_ = status;
+    state_.bodiless = body == http::Framing::kNone || request_.method == http::Method::kHead ||
+                      status == 204 || status == 304;
+    // Nobody resumes a body that is whole. It waits no longer, since somebody has answered it.
+    if (request_complete_) resume_request();
+    return begin_status(status, fields_bound);
+}
+
+void ServerStream::end_head(http::HeadWriter& head, http::Framing body, std::uint64_t length) {
+    if (body == http::Framing::kLength && status_ != 204 && status_ != 304) {
+        head.text("content-length: ");
+        head.number(length);
+        head.text("\r\n");
+    }
+    send_head(head, state_.bodiless);
+}
+
+void ServerStream::write_body(std::span<const std::string_view> slices, bool) {
+    if (state_.bodiless || response_finished_) return;
+    if (unsent_bytes() == 0) reader_pace_.rest();
+    response_bytes_ += send_body(slices);
+    connection_->watch(watched_);
+}
+
+void ServerStream::on_stream_drained() {
+    state_.told_blocked = false;
+    tell_handler([](http::RequestHandler& handler) { handler.on_response_drained(); });
+}
+
+void ServerStream::finish(std::span<const http::Field> trailers) {
+    require(response_started_ && !response_finished_, "a response ends once, after it began");
+    send_end(trailers);
+    end_response();
+}
+
+void ServerStream::cut() {
+    send_cut();
+    end_response();
+}
+
+void ServerStream::end_response() {
+    response_finished_ = true;
+    // The rest of the request is dropped. A client that reads only after it has written must be able to write.
+    state_.receiving = false;
+    release_window();
+    connection_->watch(watched_);
+    tell_handler([](http::RequestHandler&) {});
+}
+
+// ---- ends -------------------------------------------------------------------------------------------------------------
+
+void ServerStream::abort(http::AbortReason reason) {
+    state_.aborted = reason;
+    reset(ErrorCode::kCancel);
+}
+
+void ServerStream::on_stream_closed(ErrorCode) {
+    if (http::RequestHandler* const handler = std::exchange(handler_, nullptr)) {
+        handler->on_aborted(state_.aborted.value_or(connection_->abort_reason()));
+        handler->on_over();
+    }
+    watched_.leave_list();
+    if (state_.counted != 0) connection_->count_waiting(state_.counted, 0);
+    storage_.clear_if_larger_than(kHeadKept);
+    connection_->release(*this);
+}
+
+// ---- bounds -----------------------------------------------------------------------------------------------------------
+
+Instant ServerStream::check(Instant now) {
+    watched_.leave_list();
+    if (stream_closed()) return Instant::max();
+    check_memory();
+    if (send_blocked() && !std::exchange(state_.told_blocked, true))
+        tell_handler([](http::RequestHandler& handler) { handler.on_response_blocked(); });
+    const Instant body = check_body(now);
+    return std::min(body, check_reader(now));
+}
+
+void ServerStream::check_memory() {
+    const std::size_t waiting = withheld_bytes() + unsent_bytes();
+    if (connection_->count_waiting(state_.counted, waiting)) {
+        state_.counted = waiting;
+        return;
+    }
+    connection_->owner().on_trouble(Trouble::kNoMemory);
+    if (response_started_) return abort(http::AbortReason::kReadTimeout);
+    reject(503, "too many bytes of requests wait for their upstreams");
+}
+
+Instant ServerStream::check_body(Instant now) {
+    const http::BodyRest rest = state_.rest;
+    if (!state_.receiving || window_held() || state_.awaits_continue || (rest.silent && rest.slow))
+        return Instant::max();
+    Pace::Rule rule = connection_->pace_rule(&http::ServerLimits::body_rate_min);
+    if (rest.silent) rule.idle_max.reset();
+    if (rest.slow) rule.rate_min = 0;
+    if (const auto next = body_pace_.judge(now, request_bytes_, rule)) return *next;
+    response_started_ ? abort(http::AbortReason::kBodyTimeout)
+                      : reject(408, "the request body came too slowly");
+    return Instant::max();
+}
+
+Instant ServerStream::check_reader(Instant now) {
+    // Even the end of a body waits for the window.
+    const bool waits = !stream_closed() && (unsent_bytes() != 0 || response_finished_);
+    // While only the socket holds a stream back, the connection is judged as a whole.
+    if (!waits || connection_->window_is_open(*this)) reader_pace_.rest();
+    if (!waits) return Instant::max();
+    const Pace::Rule rule = connection_->pace_rule(&http::ServerLimits::read_rate_min);
+    if (const auto next = reader_pace_.judge(now, payload_sent(), rule)) return *next;
+    connection_->owner().on_trouble(Trouble::kSlowReader);
+    abort(http::AbortReason::kReadTimeout);
+    return Instant::max();
+}
+
+}  // namespace outrider::http2

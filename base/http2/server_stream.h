@@ -1,0 +1,87 @@
+// One request of an HTTP/2 client and its response (RFC 9113 section 8). Both bodies may flow at once, and end with trailers.
+//
+// Invariant: the handler is over when its response is finished or cut. The stream goes on until the client has taken the rest.
+#pragma once
+
+#include "base/http/server_stream.h"
+#include "base/http2/bounds.h"
+#include "base/http2/stream.h"
+
+namespace outrider::http2 {
+
+class ServerConnection;
+
+class ServerStream final : public http::ServerStream, public Stream {
+  public:
+    // The stream's place among those of its connection that wait for the client, or hold memory.
+    struct Watched final : Linked {
+        explicit Watched(ServerStream& of) : stream(of) {}
+        ServerStream& stream;
+    };
+
+    // `number` is that of EarlyResets.
+    void open(ServerConnection& connection, std::uint32_t number);
+    std::uint32_t number() const { return state_.number; }
+    // A reset now would come within a second, and before the response.
+    bool early(Instant now) const { return !head_sent() && now - began_ <= std::chrono::seconds(1); }
+    // Applies the bounds on time and memory. Returns when to call it again at the latest.
+    Instant check(Instant now);
+
+    std::string_view peer_ip() const override;
+    const uv::TcpStream& transport() const override;
+    Ref<RefCounted> keep_place() override;
+    void pause_request() override;
+    void resume_request() override;
+    void let_body_rest(http::BodyRest rest) override;
+    void send_informational(const http::ResponseHead& head) override;
+    void write_body(std::span<const std::string_view> slices, bool stable) override;
+    void finish(std::span<const http::Field> trailers) override;
+    void cut() override;
+    // No request can spoil the framing of the next one.
+    void close_after() override {}
+    // A request of HTTP/2 cannot ask for an upgrade.
+    void start_tunnel() override { cut(); }
+    bool blocked() const override { return send_blocked() || stream_closed(); }
+    std::size_t response_room() const override { return uv::TcpStream::kRead; }
+
+  private:
+    http::HeadWriter begin_head(int status, std::string_view reason, http::Framing body,
+                                std::size_t fields_bound) override;
+    void end_head(http::HeadWriter& head, http::Framing body, std::uint64_t length) override;
+    http::HeadWriter begin_status(int status, std::size_t fields_bound);
+
+    void on_stream_head(FieldBlock& head, bool more) override;
+    void on_stream_body(std::span<const std::string_view> slices, std::size_t bytes) override;
+    void on_stream_end(std::span<const http::Field> trailers) override;
+    void on_stream_drained() override;
+    void on_stream_closed(ErrorCode code) override;
+
+    template <typename F>
+    void tell_handler(F&& f);
+    void end_response();
+    void reject(int status, const char* reason);
+    void abort(http::AbortReason reason);
+    void check_memory();
+    Instant check_body(Instant now);
+    Instant check_reader(Instant now);
+
+    struct State {
+        std::uint64_t body_bytes_max = 0;  // 0 = none
+        std::size_t counted = 0;           // waiting bytes
+        std::uint32_t number = 0;
+        std::optional<http::AbortReason> aborted;
+        http::BodyRest rest{false, false};
+        bool receiving = false;  // the handler wants more of the body
+        bool awaits_continue = false;
+        bool bodiless = false;
+        bool telling = false;
+        bool told_blocked = false;
+    };
+    ServerConnection* connection_ = nullptr;
+    State state_;
+    Watched watched_{*this};
+    Pace body_pace_;
+    Pace reader_pace_;
+};
+
+}  // namespace outrider::http2
