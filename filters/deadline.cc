@@ -5,6 +5,7 @@
 #include <algorithm>
 
 #include "base/bytes.h"
+#include "base/http/grpc.h"
 #include "filters/filter.h"
 
 namespace outrider::filters {
@@ -14,9 +15,21 @@ bool says_deadline(const Context& c, const http::FieldRef& field) {
     return field.id == http::FieldId::kOutrider && iequals(c.request->name(field), "Outrider-Deadline-Ms");
 }
 
+// Takes grpc-timeout out of a call. Every client is believed, since gRPC promises that the server learns the deadline.
+std::optional<Duration> take_grpc_timeout(const Context& c) {
+    std::optional<Duration> least;
+    while (http::FieldRef* const field = c.request->find("grpc-timeout")) {
+        field->dropped = true;
+        const auto said = grpc::parse_timeout(c.request->value(*field));
+        if (said) least = std::min(*said, least.value_or(policy::kDeadlineMax));
+    }
+    return least;
+}
+
 // Nothing = no limit.
 std::optional<Duration> time_allowed(const Context& c) {
     std::optional<Duration> incoming;
+    if (c.grpc) incoming = take_grpc_timeout(c);
     if (c.trusted()) {
         for (const http::FieldRef& field : c.request->all()) {
             if (!says_deadline(c, field)) continue;
@@ -24,6 +37,7 @@ std::optional<Duration> time_allowed(const Context& c) {
             if (said) incoming = std::min(*said, incoming.value_or(*said));
         }
     }
+    if (c.may_be_silent() && !c.route->timeout_given) return incoming;
     return policy::exchange_time(c.route->timeout, incoming);
 }
 

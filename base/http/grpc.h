@@ -20,6 +20,10 @@ inline constexpr std::string_view kContentType = "application/grpc";
 // True for "application/grpc", alone or before '+' or ';'. gRPC-Web ("application/grpc-web") is ordinary HTTP.
 bool is_content_type(std::string_view content_type);
 
+inline bool is_call(const http::RequestHead& head) {
+    return head.method == http::Method::kPost && !head.upgrade && is_content_type(head.value_of(http::FieldId::kContentType));
+}
+
 // The values are those of grpc-status.
 enum class Code : std::uint8_t {
     kOk,

@@ -43,6 +43,7 @@ std::string_view outcome_name(const ClusterCells& cells, const Counter* outcome)
     if (outcome == cells.timeout) return "timeout";
     if (outcome == cells.canceled) return "canceled";
     if (outcome == cells.discarded) return "discarded";
+    if (outcome == cells.refused) return "refused";
     return "returned";
 }
 
@@ -132,13 +133,17 @@ void Attempt::sending() {
 
 void Attempt::request_sent() {
     if (could_ride_) sent_at_ = call_.worker().loop().now();
-    if (per_try_timeout_ != Duration(0) && active()) call_.worker().loop().schedule(*this, per_try_timeout_);
+    if (per_try_timeout_ != Duration(0) && active() && status_ == 0) call_.worker().loop().schedule(*this, per_try_timeout_);
 }
 
 void Attempt::succeeded() {
     if (could_ride_ && !was_paused_)
         cluster_->answered_alone(*endpoint_, cls_, call_.worker().loop().now() - sent_at_);
     end(cluster_->cells().success, false);
+}
+
+void Attempt::ended_badly(const char* reason) {
+    on_failed({.error = http::ClientError::kProtocol, .request_sent = true, .reason = reason});
 }
 
 void Attempt::give_up(Counter* outcome, bool failed) {
@@ -152,9 +157,14 @@ void Attempt::judge_status(int status) {
     call_.worker().loop().cancel(*this);
     latency_ = call_.worker().loop().now() - began_;
     cluster_->answered(latency_);
+    judge_result(status);
+}
+
+void Attempt::judge_result(int status) {
     status_ = status;
     good_head_ = status < 500;
-    if (!good_head_) {
+    // Otherwise a client with short deadlines could eject every endpoint.
+    if (!good_head_ && !call_.request().at_grpc_deadline(call_.worker().loop().now())) {
         cluster_->judge_failure(*endpoint_, "status " + std::to_string(status), call_.worker().loop().wall());
     }
 }
@@ -189,17 +199,27 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
         call_.attempt_failed(*this, failure);
         return;
     }
-    const bool reused_and_reset = failure.reused && failure.error == http::ClientError::kReset;
     const bool local = failure.error == http::ClientError::kLocal;  // no endpoint's fault
     const WallTime wall = call_.worker().loop().wall();
     if (failure.unconnected() && !failure.of_tls()) {
         if (!local) cluster_->judge_refusal(*endpoint_, words_for(failure.error), wall);
-    } else if (!reused_and_reset) {
-        // A kept connection that the upstream closed says nothing about its health.
+    } else if (at_fault(failure)) {
         cluster_->judge_failure(*endpoint_, words_for(failure.error), wall);
     }
-    end(outcome_for(cluster_->cells(), failure.error), !local);
+    const bool refused = failure.unprocessed && failure.error == http::ClientError::kReset;
+    end(refused ? cluster_->cells().refused : outcome_for(cluster_->cells(), failure.error), !local && !refused);
     call_.attempt_failed(*this, failure);
+}
+
+// True when the failure of a connection that stood says something about the endpoint's health.
+bool Attempt::at_fault(const http::ClientFailure& failure) const {
+    // Upstreams close kept connections when they like.
+    if (failure.reused && failure.error == http::ClientError::kReset) return false;
+    const Request& request = call_.request();
+    if (request.at_grpc_deadline(call_.worker().loop().now())) return false;
+    // The client chose a protocol that the cluster need not speak.
+    const bool foreign = request.protocol(request.cluster()) != request.cluster().protocol;
+    return !foreign || (request.context.grpc && head_sent_) || failure.error == http::ClientError::kReadTimeout;
 }
 
 // per_try_timeout is over.

@@ -40,11 +40,16 @@ class Attempt final : private http::ClientHandler, private Timer {
 
     // The response ended whole, and its connection goes back to the pool.
     void succeeded();
+    // The response ended, but is no valid one.
+    void ended_badly(const char* reason);
     // Ends an attempt that runs, and counts it as `outcome`. `failed`: it counts against the endpoint.
     void give_up(Counter* outcome, bool failed);
     // Tells the endpoint's health which status came. Called once, with the response's head. A good status counts only when the
     // attempt ends, since the response may still break off.
     void judge_status(int status);
+    // The trailers of a gRPC call count as this status, in place of the head's.
+    void judge_result(int status);
+    int status() const { return status_; }
 
   private:
     void on_connected() override;
@@ -56,6 +61,7 @@ class Attempt final : private http::ClientHandler, private Timer {
     void on_request_drained() override;
     std::size_t response_room() override;
     void on_timeout(Instant now) override;
+    bool at_fault(const http::ClientFailure& failure) const;
     void end(Counter* outcome, bool failed);
     void trace(const Counter* outcome, bool failed) const;
 

@@ -2,9 +2,8 @@
 // attempt and the sink is call_streams.cc's.
 #include "proxy/request/call.h"
 
-#include <charconv>
-
 #include "filters/request_key.h"
+#include "policy/deadline.h"
 #include "policy/hedge.h"
 #include "proxy/request/mirror.h"
 #include "proxy/worker.h"
@@ -31,8 +30,8 @@ constexpr std::size_t kForwardedBodyMax = 64 * 1024;
 // The largest body on a pipelined connection: other requests must not wait until it has left.
 constexpr std::size_t kRidingBodyMax = 64 * 1024;
 
-// Tokens stay below this, so that JavaScript can compare them.
-constexpr std::uint64_t kTokenEnd = std::uint64_t{1} << 53;
+// A request may wait for a new HTTP/2 connection that then has no stream for it. It tries so many connections more.
+constexpr std::uint8_t kUnprocessedMax = 4;
 
 // A mirrored copy may take this long if its route has no timeout.
 constexpr Duration kMirrorTime = std::chrono::minutes(5);
@@ -125,11 +124,13 @@ void Call::start() {
         const std::string_view value = filters::request_key(*key, context);
         hash_ = value.empty() ? 0 : policy::key_hash(value);
     }
+    protocol_ = request_->protocol(request_->cluster());
+    delivered_ = request_->sent ? 1 : 0;
     if (!take_place()) return;
     if (forwards()) {
         request_->body.keep_up_to(kForwardedBodyMax);
         held_until_ = request_->began + request_->cluster().limits.hold;
-    } else if (request_->safe_to_repeat()) {
+    } else if (request_->safe_to_repeat() || protocol_ == config::Protocol::kHttp2) {
         request_->body.keep_up_to(kept_body_max());
     }
     if (request_->route->mirror && worker_.random().unit() * 100 < route().mirror->percent) start_mirror();
@@ -149,8 +150,8 @@ void Call::start_mirror() {
     mirror_ = Mirror::start(worker_.mirrors(), request_->configuration->clusters[*request_->route->mirror],
                             hash_, request_->head(),
                             {.stream = {.connect_timeout = cluster.connect_timeout,
-                                        .read_timeout = cluster.read_timeout,
-                                        .sent_once = true},
+                                        .read_timeout = request_->read_timeout(cluster),
+                                        .sent_once = true, .protocol = request_->protocol(cluster)},
                              .time = request_->context.time_left.value_or(kMirrorTime),
                              .max_lag = route().mirror->max_lag,
                              .lost = request_->route->mirror_lost[worker_.index()]});
@@ -170,9 +171,12 @@ void Call::begin_attempt(bool fresh, bool released) {
     }
     if (!released && cluster_->waiting() != 0) cluster_->release_waiting();
     Ref<Endpoint> endpoint;
-    Admission admission = cluster_->admit(hash_, request_->endpoint.get(), endpoint);
-    if (admission == Admission::kYes && !released && cluster_->waiting() != 0)
+    Admission admission = cluster_->admit(hash_, request_->endpoint.get(), protocol_, endpoint);
+    if (admission == Admission::kYes && !released && cluster_->waiting() != 0) {
         admission = Admission::kConnectionsBusy;
+        // Those in front may wait for a whole connection, while this request only needs a stream.
+        if (protocol_ == config::Protocol::kHttp2) cluster_->release_soon();
+    }
     if (admission != Admission::kYes) {
         wait_for(admission);
         return;
@@ -195,7 +199,8 @@ void Call::try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fr
         if (policies().extra) policies().extra->budget.on_request(tried_since_);
     }
     StreamOptions options;
-    options.read_timeout = request_->cluster().read_timeout;
+    options.read_timeout = request_->read_timeout(request_->cluster());
+    options.protocol = protocol_;
     options.connect_timeout = request_->cluster().connect_timeout;
     if (request_->careful) options.idle_max = kIdleMaxOfCareful;
     if (fresh) options.idle_max = Duration(0);
@@ -288,7 +293,7 @@ void Call::give_place_back() {
     using Outcome = policy::ConcurrencyLimit::Outcome;
     // A response of the upstream's own: outrider's 503 for want of an endpoint says nothing of its load.
     const bool answered = winner_ != nullptr;
-    const int status = request_->context.status;
+    const int status = answered ? winner_->status() : 0;
     const bool overloaded = timed_out_ || (answered && (status == 503 || status == 429));
     const Outcome outcome = overloaded                 ? Outcome::kDropped
                             : answered && status < 500 ? Outcome::kSample
@@ -356,7 +361,7 @@ void Call::hedge() {
     // It has all come while the first attempt is connecting, and can be sent once only.
     if (body.size() > kept_body_max()) return;
     Ref<Endpoint> endpoint;
-    if (cluster_->admit(hash_, request_->endpoint.get(), endpoint) != Admission::kYes) return;
+    if (cluster_->admit(hash_, request_->endpoint.get(), protocol_, endpoint) != Admission::kYes) return;
     if (!policies().extra->budget.try_retry(worker_.loop().now())) {
         cells().budget_exhausted->add();
         return;
@@ -373,10 +378,10 @@ void Call::attempt_failed(Attempt& attempt, const http::ClientFailure& failure) 
         if (attempt.head_sent()) request_->upstream_time = worker_.loop().now() - attempt.began();
         if (failure.unconnected()) ++unconnected_;
         // TLS 1.3 refuses our certificate after the request has left, and reads nothing of the request.
-        if (failure.of_tls() && sent_attempts() == 0) request_->sent = false;
+        if ((failure.unprocessed || failure.of_tls()) && attempt.head_sent()) request_->sent = --delivered_ != 0;
         if (running() != nullptr) return;  // the other attempt of a hedge goes on
         leave_phase();
-        if (connect_again(failure)) return;
+        if (connect_again(failure) || send_elsewhere(attempt, failure)) return;
         if (may_try_again(failure)) {
             if (failure.returned) {
                 cluster_->count_replay();
@@ -390,15 +395,15 @@ void Call::attempt_failed(Attempt& attempt, const http::ClientFailure& failure) 
         if (route().retry) {
             policy::AttemptResult result;
             result.end = end_for(failure.error);
-            result.request_sent = failure.request_sent;
+            result.request_sent = failure.request_sent && !failure.unprocessed;
             if (const std::optional<Duration> wait = wait_to_try_again(result)) {
                 *wait == Duration(0) ? begin_attempt(false) : enter(Phase::kBackoff, *wait);
                 return;
             }
         }
     }
-    fail(failure_for(failure.error),
-         failure.error == http::ClientError::kProtocol || failure.of_tls() ? failure.reason : "");
+    if (request_->at_grpc_deadline(worker_.loop().now())) return fail(Failure::kRouteTimeout);
+    fail(failure_for(failure.error), failure.unprocessed || failure.of_tls() || failure.error == http::ClientError::kProtocol ? failure.reason : "");
 }
 
 // Without a connection nothing was sent, so that any request may be tried again. The endpoint is out until it accepts connections
@@ -425,7 +430,20 @@ bool Call::connect_again(const http::ClientFailure& failure) {
     return true;
 }
 
+// A stream above GOAWAY's last id, or with REFUSED_STREAM, had no effect (RFC 9113 section 8.7). It costs the retry budget nothing.
+bool Call::send_elsewhere(const Attempt& attempt, const http::ClientFailure& failure) {
+    if (!failure.unprocessed || request_->body.gone() || unprocessed_ == kUnprocessedMax) return false;
+    // An endpoint that does not speak HTTP/2, or not in time, does no better at once.
+    if (failure.error != http::ClientError::kReset && !cluster_->has_other(*attempt.endpoint())) return false;
+    if (failure.request_sent && std::exchange(was_refused_, true)) return false;
+    ++unprocessed_;
+    fresh_ = failure.request_sent;
+    enter(Phase::kBackoff, failure.reused || failure.request_sent ? Duration(0) : kDyingPause);
+    return true;
+}
+
 bool Call::may_try_again(const http::ClientFailure& failure) const {
+    if (failure.unprocessed) return false;
     // A ride is the first attempt, so this happens once. It was not answered, and costs the retry budget nothing.
     if (failure.returned) return !request_->body.gone();
     // The upstream closed the connection instead of answering: it ended, or had closed a kept connection already. The one case in
@@ -440,15 +458,21 @@ bool Call::may_try_again(const http::ClientFailure& failure) const {
 bool Call::repeats_answer(Attempt& attempt, const http::ResponseHead& head) {
     const Attempt* other = &attempt != &first_ ? &first_ : second_ ? &*second_ : nullptr;
     const bool another_runs = other != nullptr && other->active();
-    const bool listed = route().retry && policy::status_listed(request_->route->retry, head.status);
-    if (!listed && !(another_runs && head.status >= 500)) return false;
+    const bool listed = route().retry && policy::status_listed(request_->route->retry, attempt.status());
+    if (!listed && !(another_runs && attempt.status() >= 500)) return false;
     policy::AttemptResult result;
     result.end = policy::AttemptEnd::kStatus;
-    result.status = head.status;
+    result.status = attempt.status();
     // It speaks of the endpoint that said it, not of the others.
     const http::FieldRef* field = head.find("Retry-After");
     if (field != nullptr && !cluster_->has_other(*attempt.endpoint()))
         result.retry_after = policy::parse_retry_after(head.value(*field), worker_.loop().wall());
+    if (const http::FieldRef* pushback = request_->context.grpc ? head.find("grpc-retry-pushback-ms") : nullptr) {
+        // A negative or malformed one forbids a retry (gRFC A6).
+        const std::optional<Duration> wait = policy::parse_deadline_ms(head.value(*pushback));
+        if (!wait && !another_runs) return false;
+        if (!cluster_->has_other(*attempt.endpoint())) result.retry_after = wait;
+    }
     if (!another_runs) {  // otherwise that one's response is waited for
         const std::optional<Duration> wait = wait_to_try_again(result);
         if (!wait) return false;
@@ -479,65 +503,6 @@ std::optional<Duration> Call::wait_to_try_again(const policy::AttemptResult& res
     return {};
 }
 
-// ---- leaders ----------------------------------------------------------------------------------------------------------
-
-// The lease has ended while the application worked on the request: nobody knows whether it took effect before the next leader's.
-bool Call::lead_is_over() {
-    if (!request_->pass.over()) return false;
-    cut();
-    return true;
-}
-
-// The application may say how far it has come, and which token it has seen last. A higher one than this lead's makes the sidecar take the
-// lead anew.
-void Call::learn(http::ResponseHead& head) const {
-    Gate& gate = request_->gate();
-    if (gate.reads.by_followers()) gate.reads.on_applied(head.value_of("Outrider-Applied"), gate.group());
-    http::FieldRef* const field = head.find("Outrider-Fencing-Token");
-    if (field == nullptr) return;
-    field->dropped = true;
-    if (!request_->pass) return;
-    const std::string_view text = head.value(*field);
-    std::uint64_t token = 0;
-    std::from_chars(text.data(), text.data() + text.size(), token);
-    if (token > request_->pass.token() && token < kTokenEnd) gate.outdated(token);
-}
-
-bool Call::concerned(const std::string& group, Cut which) const {
-    if (request_->gate().group() != group) return false;
-    // A pass that is not closed is of a newer lead.
-    if (request_->pass)
-        return request_->pass.closed() && (which == Cut::kAll || !request_->sent || request_->pass.over());
-    // A response that has begun comes to its end, or breaks off by itself.
-    const Attempt* const attempt = running();
-    const bool stray =
-        winner_ == nullptr && attempt != nullptr && attempt->endpoint()->index == Endpoint::kRemoved;
-    return stray && (which != Cut::kUnsent || !request_->sent);
-}
-
-void Call::cut() {
-    if (forwards() && !request_->sent) {  // the next leader gets it
-        leave_phase();
-        give_up_attempts(false);
-        begin_attempt(false);
-        return;
-    }
-    fail(request_->sent ? Failure::kLeaderLost : Failure::kNotLeading);
-}
-
-// The other sidecar does not lead, and did nothing. True: the request is tried again, or has failed.
-bool Call::told_elsewhere(Attempt& attempt, const http::ResponseHead& head) {
-    if (!forwards() || head.status != 421 || head.find("Outrider-Member") == nullptr) return false;
-    attempt.give_up(cluster_->cells().discarded, false);
-    request_->sent = false;
-    if (request_->body.gone() || worker_.loop().now() >= held_until_) {
-        fail(Failure::kNoLeader);
-    } else {
-        enter(Phase::kBackoff, kConnectPause);
-    }
-    return true;
-}
-
 // ---- ends -------------------------------------------------------------------------------------------------------------
 
 void Call::give_up(bool failed) {
@@ -559,7 +524,8 @@ void Call::expire() {
     uv::Loop& loop = worker_.loop();
     for (const Attempt* attempt : {&first_, second_ ? &*second_ : nullptr}) {
         if (winner_ == nullptr && attempt != nullptr && attempt->active() && request_->body.complete() &&
-            attempt->head_sent() && loop.now() - attempt->began() >= route().timeout / 2)
+            attempt->head_sent() && loop.now() - attempt->began() >= route().timeout / 2 &&
+ (!request_->context.grpc || route().timeout != Duration(0)))
             cluster_->judge_failure(*attempt->endpoint(), "no answer within the route's timeout",
                                     loop.wall());
     }

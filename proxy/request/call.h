@@ -6,6 +6,7 @@
 //   * a request of which nothing was sent is tried again until the cluster's `hold` is over (connect_again)
 //   * a request that was sent is sent again only as a retry (policy::decide_retry), as a hedge (policy::hedge_after), or once
 //     when its connection ended without a response and a second copy does no harm (may_try_again)
+//   * a request that an HTTP/2 upstream has not processed counts as not sent, and is sent once more (send_elsewhere)
 //   * body bytes in either direction are written at once, or their source is paused
 //   * when a call ends, its attempts end, too, and its places in the waiting list and under the adaptive limit are free
 #pragma once
@@ -87,10 +88,11 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
 
     Attempt* running();
     const Attempt* running() const { return const_cast<Call*>(this)->running(); }
-    std::uint32_t sent_attempts() const { return attempts_ - unconnected_; }
+    std::uint32_t sent_attempts() const { return attempts_ - unconnected_ - unprocessed_; }
     std::size_t kept_body_max() const;
     bool may_ride(const Attempt& attempt) const;
     bool connect_again(const http::ClientFailure& failure);
+    bool send_elsewhere(const Attempt& attempt, const http::ClientFailure& failure);
     bool may_try_again(const http::ClientFailure& failure) const;
     bool repeats_answer(Attempt& attempt, const http::ResponseHead& head);
     std::optional<Duration> wait_to_try_again(const policy::AttemptResult& result);
@@ -119,12 +121,17 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     filters::LimitPlace place_;      // under the route's adaptive limit
     std::uint32_t attempts_ = 0;
     std::uint32_t unconnected_ = 0;         // attempts that got no connection
+    std::uint8_t unprocessed_ = 0;  // attempts that send_elsewhere() made up for
+    bool was_refused_ = false;  // one of them was sent
+    std::uint32_t delivered_ = 0;  // attempts that may take effect
+    config::Protocol protocol_{};
     std::optional<Failure> no_connection_;  // why the last of them got none
     Phase phase_ = Phase::kNone;
     bool was_held_ = false;     // waited for an endpoint or a connection
     bool shook_again_ = false;  // after a failed TLS handshake
     bool fresh_ = false;        // the next attempt takes a new connection
     bool tunnel_ = false;
+    bool grpc_status_due_ = false;  // in the trailers
     bool timed_out_ = false;  // no response, or no whole one, for want of time
 };
 

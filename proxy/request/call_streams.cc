@@ -7,8 +7,10 @@
 namespace outrider::proxy {
 
 namespace {
-// The deadline, and the fencing token or the password of a member.
-constexpr std::size_t kOwnFieldsMax = 192;
+// The deadlines, TE, and the fencing token or the password of a member.
+constexpr std::size_t kOwnFieldsMax = 240;
+
+constexpr const char* kNoGrpcStatus = "the response to a gRPC call has no grpc-status";
 }  // namespace
 
 // ---- the request -------------------------------------------------------------------------------------------------------
@@ -23,6 +25,7 @@ void Call::attempt_ready(Attempt& attempt) {
     }
     attempt.sending();
     request_->sent = true;
+    ++delivered_;
     start_request(attempt.stream(), route().retry ? route().retry->per_try_timeout : Duration(0));
     RequestBody& body = request_->body;
     if (const std::string_view text = body.text(); !text.empty()) {
@@ -61,9 +64,12 @@ void Call::start_request(http::ClientStream& stream, Duration attempt_time) cons
                              } else if (forwards()) {
                                  out.field("Outrider-Member", request_->gate().password());
                              }
-                             if (!context.time_left) return;
+                             if (context.grpc) out.field("te", "trailers");
+if (!context.time_left) return;
                              Duration left = *request_->time_left(worker_.loop().now());
-                             if (attempt_time != Duration(0)) left = std::min(left, attempt_time);
+                             // per_try_timeout ends with the head, but a gRPC server would end the whole stream.
+if (context.grpc) out.field("grpc-timeout", grpc::timeout_text(left));
+if (attempt_time != Duration(0) && !context.grpc) left = std::min(left, attempt_time);
                              out.text("Outrider-Deadline-Ms: ");
                              out.number(policy::deadline_header_ms(left));
                              out.text("\r\n");
@@ -122,9 +128,12 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
         return;
     }
     if (request_->route->to_leader != nullptr) learn(head);
-    attempt.judge_status(head.status);
+    const std::optional<grpc::Code> code = request_->context.grpc ? grpc::code_of(head) : std::nullopt;
+    attempt.judge_status(code ? grpc::status_for(*code) : head.status);
     if (repeats_answer(attempt, head)) return;
     accept(attempt, head.status);
+    grpc_status_due_ = request_->context.grpc && !code && head.status == 200;
+    if (grpc_status_due_ && head.framing == http::Framing::kNone) return;  // attempt_end() fails the call
     sink_.on_head(head);
 }
 
@@ -167,6 +176,11 @@ void Call::begin_tunnel(Attempt& attempt, http::ResponseHead& head) {
 }
 
 void Call::attempt_end(Attempt& attempt, std::span<const http::Field> trailers) {
+    if (grpc_status_due_) {
+        const std::optional<grpc::Code> code = grpc::code_of(trailers);
+        if (!code) return attempt.ended_badly(kNoGrpcStatus);
+        attempt.judge_result(grpc::status_for(*code));
+    }
     worker_.guarded().erase(this);
     request_->body.drop();
     if (tunnel_) {

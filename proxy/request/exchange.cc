@@ -77,6 +77,7 @@ void Exchange::prepare_context() {
     context.node = &request_->configuration->shared->settings.node;
     if (const auto& trace = request_->configuration->shared->settings.trace) context.tracing = &*trace;
     context.from_member = is_from_member(*request_->listener, request_->head());
+    context.grpc = grpc::is_call(request_->head());
     // A copy: it may outlive the connection.
     context.peer_ip =
         request_->arena.copy(context.from_member ? forwarded_client(request_->head()) : client_->peer_ip());
@@ -146,6 +147,7 @@ void Exchange::on_request() {
 void Exchange::take_route(const RouteEntry& route) {
     request_->route = &route;
     context().route = route.settings;
+    if (route.settings->safe) request_->repeatable = true;
     context().filters = route.filters;
     context().rate_limiter = route.rate_limiter.get();
     context().policies = &request_->configuration->routes[route.index].policies;
@@ -191,6 +193,10 @@ void Exchange::run_filters() {
             return;
         }
         worker_.loop().schedule(*this, *left);
+    }
+    if (context().may_be_silent() && !client_->request_complete()) {
+        const config::ListenerSettings& listener = *context().listener;
+        client_->let_body_rest({.silent = !listener.body_idle_timeout_given, .slow = !listener.min_body_rate_given});
     }
     pending_ = request_->configuration->routes[request_->route->index].stack->ask(request_, *this);
     pending_->start();  // last: this exchange may be gone
@@ -238,6 +244,7 @@ void Exchange::on_head(http::ResponseHead& head) {
         send_to_leader();
         return;
     }
+    if (context().grpc) begin_grpc_response(head);
     const bool tunnel = head.status == 101;
     if (tunnel) worker_.loop().cancel(*this);
     context().response = &head;
@@ -265,6 +272,7 @@ void Exchange::on_body(std::span<const std::string_view> slices, Until valid) {
 }
 
 void Exchange::on_end(std::span<const http::Field> trailers) {
+    if (context().grpc) note_grpc(grpc::code_of(trailers));
     client_->finish(trailers);  // last: this exchange may be gone
 }
 
@@ -288,17 +296,15 @@ void Exchange::on_failed(const Failed& failed) {
 void Exchange::fail(Failure failure, std::string_view detail, Duration retry_after) {
     const Problem problem = problem_for(failure);
     context().flags |= problem.flags;
-    if (client_->response_started()) {
-        request_->own_error = problem.proxy_status;
-        client_->cut();  // the client must see that it is cut
-        return;
-    }
     answer_problem(problem, problem.status, detail.empty() ? problem.detail : detail, retry_after);
 }
 
 void Exchange::answer_problem(const Problem& problem, int status, std::string_view detail,
                               Duration retry_after) {
     request_->own_error = problem.flags.has(filters::Flag::kNR) ? "no route matched" : problem.proxy_status;
+    // 421 is for the member that forwarded the request, not for its client.
+    if (context().grpc && status != 421) return fail_grpc(problem, status, detail, retry_after);
+    if (client_->response_started()) return client_->cut();  // the client must see that it is cut
     ProblemDocument document{problem.type, status, detail, context().request_id, {}, {}};
     std::string digest;
     std::string link;
@@ -331,16 +337,18 @@ void Exchange::answer_locally(const filters::LocalResponse& response) {
 }
 
 // A response of outrider's own, whole.
-void Exchange::send_own(int status, std::string_view body) {
+void Exchange::send_own(int status, std::string_view body, http::Framing framing) {
     request_->body.drop();
     context().response = nullptr;
     context().status = status;
     worker_.chain().on_response(context());
     const filters::Additions& fields = context().response_fields;
-    client_->respond(status, body, fields.bytes(), [&](http::HeadWriter& out) {
+    client_->start_response(status, http::reason_phrase(status), framing, body.size(), fields.bytes(), [&](http::HeadWriter& out) {
         for (const http::Field& f : fields.all())
             out.field(f.name, f.value);
     });
+    client_->write_body({&body, 1}, false);
+    client_->finish();
 }
 
 // ---- ends -------------------------------------------------------------------------------------------------------------
@@ -360,10 +368,6 @@ void Exchange::on_bad_request(int status, const char* reason) {
     if (context().arena == nullptr) prepare_context();
     const Problem problem = problem_for(status == 503 ? Failure::kTooManyConnections : Failure::kBadRequest);
     context().flags |= problem.flags;
-    if (client_->response_started()) {
-        client_->cut();
-        return;
-    }
     answer_problem(problem, status, reason);
 }
 
@@ -380,6 +384,7 @@ void Exchange::on_over() {
     paused_ = false;
     SeenByClient& client = request_->client.emplace();
     client.head_status = client_->response_status();
+    if (context().grpc) count_grpc(client);
     // What did not reach its client whole is no success, whatever its head said.
     client.status = context().flags.has(filters::Flag::kDC) ? 0 : client.head_status;
     client.bytes_in = client_->request_bytes();

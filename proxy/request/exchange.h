@@ -73,7 +73,13 @@ class Exchange final : public http::RequestHandler, private ResponseSink, privat
     void answer_problem(const Problem& problem, int status, std::string_view detail,
                         Duration retry_after = {});
     void answer_locally(const filters::LocalResponse& response);
-    void send_own(int status, std::string_view body);
+    void send_own(int status, std::string_view body, http::Framing framing = http::Framing::kLength);
+
+    // gRPC calls (exchange_grpc.cc).
+    void begin_grpc_response(http::ResponseHead& head);
+    void note_grpc(std::optional<grpc::Code> code);
+    void fail_grpc(const Problem& problem, int status, std::string_view detail, Duration retry_after);
+    void count_grpc(SeenByClient& client);
 
     Worker& worker_;
     http::ServerStream* client_ = nullptr;

@@ -7,10 +7,15 @@ void tell_kept(ResponseSink& sink, http::KeptHead& kept, std::string_view body, 
     for (http::FieldRef& f : head.all())
         f.dropped |= f.id == http::FieldId::kContentLength && !bodiless;
     head.framing = bodiless ? http::Framing::kNone : http::Framing::kLength;
+    if (!kept.trailers().empty()) {
+        head.framing = http::Framing::kChunked;
+    } else if (body.empty() && head.find("grpc-status") != nullptr) {
+        head.framing = http::Framing::kNone;  // Trailers-Only
+    }
     head.content_length = body.size();
     sink.on_head(head);
     sink.on_body({&body, 1}, Until::kReturn);
-    sink.on_end({});
+    sink.on_end(kept.trailers());
 }
 
 }  // namespace outrider::proxy

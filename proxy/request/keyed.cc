@@ -110,6 +110,7 @@ class KeyedLayer::Keyed final : public RefCounted,
 
     // The response, until it is recorded.
     int status_ = 0;
+    std::optional<grpc::Code> code_;  // of a gRPC call
     std::string head_;  // http::kept_head()
     std::string body_;
     std::shared_ptr<const policy::StoredResponse> record_;  // of the two, when it is whole
@@ -117,7 +118,7 @@ class KeyedLayer::Keyed final : public RefCounted,
     bool streaming_ = false;  // above max_response: it goes to the client as it comes, all but its last byte
     std::optional<char> last_;           // that one
     std::vector<http::Field> trailers_;  // of a streamed response; in the request's arena
-    bool head_too_large_ = false;        // of a response without a body: neither recorded nor streamed
+    bool head_too_large_ = false;        // or the trailers: neither recorded nor streamed
     std::optional<Failed> failed_;       // what the client hears in place of a response
 };
 
@@ -246,8 +247,9 @@ void KeyedLayer::Keyed::give_again(const policy::Replay& replay) {
 
 void KeyedLayer::Keyed::on_head(http::ResponseHead& head) {
     for (http::FieldRef& f : head.all())
-        f.dropped |= f.id == http::FieldId::kTrailer;  // those of a recorded response are not kept
+        f.dropped |= f.id == http::FieldId::kTrailer;  // only those of gRPC are recorded
     status_ = head.status;
+    if (request_->context.grpc) code_ = grpc::code_of(head);
     if (head.framing == http::Framing::kLength) {
         length_ = head.content_length;
         if (head.content_length <= settings().max_response.value) body_.reserve(head.content_length);
@@ -255,7 +257,7 @@ void KeyedLayer::Keyed::on_head(http::ResponseHead& head) {
     head_ = http::kept_head(head);
     if (head_.size() <= settings().max_response.value) return;
     // Without a body its head is all of it, and waits for the record like any last byte.
-    head_too_large_ = has_no_body(*request_, head.status);
+    head_too_large_ = code_ || has_no_body(*request_, head.status);
     if (!head_too_large_) stream();
 }
 
@@ -306,6 +308,11 @@ void KeyedLayer::Keyed::on_end(std::span<const http::Field> trailers) {
     answered.answer.status = static_cast<std::uint16_t>(status_);
     if (settings().record == config::RecordAnswers::kBelow500)
         answered.record = policy::RecordAnswers::kBelow500;
+    if (request_->context.grpc && !code_) {
+        code_ = grpc::code_of(trailers);
+        http::keep_trailers(head_, trailers);
+        head_too_large_ = head_.size() + body_.size() > settings().max_response.value;
+    }
     if (streaming_) {
         for (const http::Field& f : trailers)
             trailers_.push_back({request_->arena.copy(f.name), request_->arena.copy(f.value)});
@@ -315,6 +322,10 @@ void KeyedLayer::Keyed::on_end(std::span<const http::Field> trailers) {
             policy::StoredResponse{std::move(head_), std::move(body_)});
         if (!head_too_large_) answered.answer.response = record_;
     }
+    // A replay needs the status of the head. Without a replay, the store hears as what a gRPC call counts.
+    const int counted = code_ ? grpc::status_for(*code_) : status_;
+    if (!answered.answer.response || (counted >= 500 && answered.record == policy::RecordAnswers::kBelow500))
+        answered.answer.status = static_cast<std::uint16_t>(counted);
     report(std::move(answered));
 }
 

@@ -5,6 +5,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/http/grpc.h"
 #include "filters/flags.h"
 
 namespace outrider::proxy {
@@ -74,6 +75,7 @@ struct Problem {
     filters::Flags flags;
     bool retry_after = false;
     std::string_view type{};  // a URI; idempotency keys only
+    std::optional<grpc::Code> code{};  // for gRPC; default: as its status
 };
 
 Problem problem_for(Failure failure);

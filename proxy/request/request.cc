@@ -114,6 +114,7 @@ void Request::on_unused() {
     attempts = 0;
     upstream_time = Duration(-1);
     client.reset();
+    grpc_result.reset();
     head_ = {};
     storage_.clear_if_larger_than(kHeldHeadMax);
     reserved_ = 0;
@@ -139,6 +140,7 @@ void Request::count() {
         route == nullptr ? listener->unrouted[worker] : route->cells[context.choice][worker];
     if (context.range) route->range_requests[*context.range][worker]->add();
     cells.requests->add(client->status);
+    if (grpc_result) cells.grpc->by_code[static_cast<std::size_t>(grpc_result->code)].add();
     cells.duration->observe(client->took);
     worker_.outcomes().add_request();
     if (client->status >= 400 || client->status == 0 || !own_error.empty()) [[unlikely]]
@@ -172,6 +174,7 @@ void Request::log_line() const {
     entry.path = head().target();
     entry.protocol = head().http2 ? "HTTP/2" : head().version_minor == 0 ? "HTTP/1.0" : "HTTP/1.1";
     entry.status = client->head_status;
+    if (grpc_result) entry.grpc_status = static_cast<int>(grpc_result->code);
     entry.flags = context.flags;
     entry.bytes_in = client->bytes_in;
     entry.bytes_out = client->bytes_out;

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "base/arena.h"
+#include "base/http/grpc.h"
 #include "base/http/server_stream.h"
 #include "base/ref.h"
 #include "filters/filter.h"
@@ -168,11 +169,24 @@ class Request final : public RefCounted {
     Ref<Endpoint> endpoint;  // the last tried, or answering
     std::uint32_t attempts = 0;
     Duration upstream_time{-1};          // from the answering attempt's begin until the response's head
+    // The result of a gRPC call, and the status of HTTP as which it counts. No value: it has none yet.
+    struct GrpcResult {
+        grpc::Code code;
+        int status;
+    };
+    std::optional<GrpcResult> grpc_result;
     std::optional<SeenByClient> client;  // set when its exchange ends; a batch has none
 
     http::RequestHead& head() { return *context.request; }
     const http::RequestHead& head() const { return *context.request; }
     const config::ClusterSettings& cluster() const;
+    // The protocol in which the request goes to a cluster. gRPC needs HTTP/2, and an upgrade needs HTTP/1.1.
+    config::Protocol protocol(const config::ClusterSettings& to) const {
+        return context.grpc ? config::Protocol::kHttp2 : head().upgrade ? config::Protocol::kHttp1 : to.protocol;
+    }
+    Duration read_timeout(const config::ClusterSettings& to) const {
+        return context.may_be_silent() && !to.read_timeout_given ? Duration(0) : to.read_timeout;
+    }
     // Of a guarded route, and of one that forwards.
     Gate& gate() const { return *route->gates[part]; }
     // The counters of the route's policies. The request must have a route.
@@ -181,6 +195,10 @@ class Request final : public RefCounted {
     std::optional<Duration> time_left(Instant now) const {
         if (!context.time_left) return {};
         return *context.time_left - (now - began);
+    }
+    // A gRPC server ends a call at the deadline that we sent, perhaps just before our own timer does. Servers round to milliseconds.
+    bool at_grpc_deadline(Instant now) const {
+        return context.grpc && time_left(now).value_or(Duration::max()) < std::chrono::milliseconds(2);
     }
     // Upgrades are never repeated: we cannot know what the tunnel does.
     bool safe_to_repeat() const {

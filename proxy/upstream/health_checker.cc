@@ -91,6 +91,7 @@ class HealthChecker::Cluster final : private Timer {
     void configure(const config::ClusterSettings& settings) {
         checked_ = settings.health.has_value();
         settings_ = settings.health.value_or(connecting());
+        protocol = settings.protocol;
         health_->configure(settings);
         for (const auto& [id, check] : checks_)
             check->configure();
@@ -140,6 +141,7 @@ class HealthChecker::Cluster final : private Timer {
     const config::HealthSettings& settings() const { return settings_; }
     const std::shared_ptr<ClusterHealth>& health() const { return health_; }
     CheckReport count;
+    config::Protocol protocol{};
 
   private:
     void on_timeout(Instant) override { arm(); }
@@ -252,7 +254,7 @@ void HealthChecker::Check::ask() {
                        [this](Probe::Result result, const std::string& reason, const std::string& applied) {
                            if (!applied.empty()) checker_.on_applied_(cluster_.name(), applied);
                            on_result(result, reason);
-                       });
+                       }, cluster_.protocol);
 }
 
 void HealthChecker::Check::on_result(Probe::Result result, const std::string& reason) {

@@ -2,6 +2,9 @@
 
 #include <utility>
 
+#include "base/http/grpc.h"
+#include "base/http2/client_connection.h"
+
 namespace outrider::proxy {
 
 namespace {
@@ -38,10 +41,35 @@ const char* probe_words_for(http::ClientError error) {
     }
     return "failed";
 }
+
+// HealthCheckRequest of grpc/health/v1/health.proto has one field, the name. The configuration keeps its length within one byte.
+std::string health_question(const std::string& service) {
+    std::string body;
+    grpc::append_message(body, service.empty() ? "" : std::string{'\x0A', static_cast<char>(service.size())} + service);
+    return body;
+}
+
+// HealthCheckResponse has one field, too, and SERVING is 1.
+bool says_serving(std::string_view body) {
+    return grpc::take_message(body, kProbeBodyMax).bytes.starts_with("\x08\x01");
+}
+
+std::string words_for_code(grpc::Code code) {
+    return "grpc-status " + std::string(grpc::code_text(code));
+}
 }  // namespace
 
+class Probe::Http2Connection final : private http2::ClientScratch, public http2::ClientConnection {
+  public:
+    explicit Http2Connection(Probe& probe) : ClientConnection(probe.loop_, *this), probe_(probe) {}
+    ~Http2Connection() override { delete &probe_; }
+
+  private:
+    Probe& probe_;
+};
+
 Probe::Probe(uv::Loop& loop, http::ParserScratch& scratch, const config::HealthSettings& settings,
-             const EndpointAddress& endpoint, std::string password, Done done)
+             const EndpointAddress& endpoint, std::string password, Done done, config::Protocol protocol)
     : loop_(loop),
       settings_(settings),
       host_(!settings.host.empty()       ? settings.host
@@ -50,10 +78,22 @@ Probe::Probe(uv::Loop& loop, http::ParserScratch& scratch, const config::HealthS
       password_(std::move(password)),
       limits_(probe_limits()),
       done_(std::move(done)) {
-    connection_ = new http::ClientConnection(loop, *this, limits_, scratch);
-    connection_->open(endpoint.address, settings.timeout + std::chrono::seconds(1), endpoint.tls);
-    connection_->bind(*this, {});
     loop.schedule(*this, settings.timeout);
+    const Duration later = settings.timeout + std::chrono::seconds(1);
+    const bool connects_only = settings.kind == config::HealthKind::kTcp;
+    if (!connects_only && (settings.kind == config::HealthKind::kGrpc || protocol == config::Protocol::kHttp2)) {
+        auto* const connection = new Http2Connection(*this);
+        connection->open(endpoint.address, endpoint.tls, later, later);
+        stream_ = &connection->begin_request(*this, Duration(0));
+        connection->retire();
+        return;
+    }
+    tls::Options options = endpoint.tls;
+    if (connects_only) options.offer = tls::Offer::kBoth;  // a gRPC server may refuse HTTP/1.1
+    auto* const connection = new http::ClientConnection(loop, *this, limits_, scratch);
+    connection->open(endpoint.address, later, options);
+    connection->bind(*this, {});
+    stream_ = connection;
 }
 
 void Probe::cancel() {
@@ -66,17 +106,27 @@ void Probe::on_connected() {
         finish({}, Result::kPassed);
         return;
     }
-    connection_->request_begun();
-    connection_->write_copy("GET ");
-    connection_->write_copy(settings_.path);
-    connection_->write_copy(" HTTP/1.1\r\nHost: ");
-    connection_->write_copy(host_);
-    if (!password_.empty()) {
-        connection_->write_copy("\r\nOutrider-Member: ");
-        connection_->write_copy(password_);
+    const bool call = settings_.kind == config::HealthKind::kGrpc;
+    const std::string_view method = call ? "POST" : "GET";
+    http::RequestHead head;
+    head.bytes = method.data();
+    head.bytes_size = head.method_size = static_cast<std::uint16_t>(method.size());
+    if (call) {
+        head.method = http::Method::kPost;
+        head.framing = http::Framing::kChunked;
     }
-    connection_->write_copy("\r\nUser-Agent: outrider-health\r\nAccept: */*\r\nConnection: close\r\n\r\n");
-    connection_->request_finished();
+    const std::string_view path = call ? std::string_view("/grpc.health.v1.Health/Check") : settings_.path;
+    stream_->start_request(head, path, host_, password_.size() + 128, [&](http::HeadWriter& out) {
+        if (!password_.empty()) out.field("Outrider-Member", password_);
+        out.field("User-Agent", "outrider-health");
+        out.text(call ? "Content-Type: application/grpc\r\nTE: trailers\r\n" : "Accept: */*\r\nConnection: close\r\n");
+    });
+    if (call) {
+        const std::string question = health_question(settings_.service);
+        const std::string_view body = question;
+        stream_->write_body({&body, 1}, false);
+    }
+    stream_->finish({});
 }
 
 void Probe::on_response_head(http::ResponseHead& head) {
@@ -87,16 +137,34 @@ void Probe::on_response_head(http::ResponseHead& head) {
         finish("status " + std::to_string(status_) + ", a redirect");
     } else if (status_ >= 300) {
         finish("status " + std::to_string(status_));
+    } else if (const auto code = grpc::code_of(head); code && settings_.kind == config::HealthKind::kGrpc) {
+        finish(words_for_code(*code));
     }
 }
 
 void Probe::on_response_body(std::span<const std::string_view> slices) {
-    for (const std::string_view s : slices)
+    for (const std::string_view s : slices) {
         body_bytes_ += s.size();
+        if (settings_.kind == config::HealthKind::kGrpc) message_ += s;
+    }
     if (body_bytes_ > kProbeBodyMax) finish("a body of more than 64 KiB");
 }
 
+void Probe::on_response_end(std::span<const http::Field> trailers) {
+    stream_ = nullptr;
+    if (settings_.kind == config::HealthKind::kGrpc) {
+        const grpc::Code code = grpc::code_of(trailers).value_or(grpc::Code::kUnknown);
+        if (code != grpc::Code::kOk) return finish(words_for_code(code));
+        if (!says_serving(message_)) return finish("the status is not SERVING");
+    }
+    finish({}, Result::kPassed);
+}
+
 void Probe::on_failed(const http::ClientFailure& failure) {
+    stream_ = nullptr;
+    // A server of HTTP/2 speaks before it is asked.
+    if (settings_.kind == config::HealthKind::kTcp && failure.error == http::ClientError::kProtocol)
+        return finish({}, Result::kPassed);
     std::string reason = probe_words_for(failure.error);
     if (failure.error == http::ClientError::kProtocol || failure.of_tls())
         reason += std::string(": ") + failure.reason;
@@ -109,7 +177,7 @@ void Probe::on_failed(const http::ClientFailure& failure) {
 void Probe::on_timeout(Instant) {
     const uv::Loop::Event event(loop_);
     finish(status_ != 0               ? "the answer's body did not end in time"
-           : connection_->connected() ? "no response in time"
+           : stream_->connected() ? "no response in time"
                                       : "no connection in time");
 }
 
@@ -124,10 +192,7 @@ void Probe::finish(std::string reason, Result result) {
 
 void Probe::over() {
     loop_.cancel(*this);
-    if (!over_) {
-        over_ = true;
-        connection_->abandon();  // harmless when it has failed or ended
-    }
+    if (stream_ != nullptr) std::exchange(stream_, nullptr)->abandon();
 }
 
 }  // namespace outrider::proxy

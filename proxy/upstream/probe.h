@@ -1,7 +1,7 @@
-// One GET on a connection of its own: a health check, or a question to another member's sidecar. Main thread.
+// One request on a connection of its own: a health check, or a question to another member's sidecar. Main thread.
 //
 // A probe has passed when, within `timeout` from its connecting: kind tcp: the connection stands; kind http: the response has a status of
-// 200 to 299 and a body that ends within 64 KiB.
+// 200 to 299 and a body that ends within 64 KiB; kind grpc: the server says SERVING.
 #pragma once
 
 #include <cstdint>
@@ -32,18 +32,20 @@ class Probe final : private http::ClientOwner, private http::ClientHandler, priv
 
     // `password`: for Outrider-Member; empty: without this field.
     Probe(uv::Loop& loop, http::ParserScratch& scratch, const config::HealthSettings& settings,
-          const EndpointAddress& endpoint, std::string password, Done done);
+          const EndpointAddress& endpoint, std::string password, Done done,
+ config::Protocol protocol = config::Protocol::kHttp1);
 
     // Nobody wants to know any more.
     void cancel();
 
   private:
+    class Http2Connection;
     ~Probe() override = default;
 
     void on_connected() override;
     void on_response_head(http::ResponseHead& head) override;
     void on_response_body(std::span<const std::string_view> slices) override;
-    void on_response_end(std::span<const http::Field>) override { finish({}, Result::kPassed); }
+    void on_response_end(std::span<const http::Field> trailers) override;
     void on_failed(const http::ClientFailure& failure) override;
     void on_timeout(Instant now) override;
     void on_connection_idle(http::ClientConnection& connection) override { connection.abandon(); }
@@ -61,11 +63,11 @@ class Probe final : private http::ClientOwner, private http::ClientHandler, priv
     const std::string password_;
     const http::ParserLimits limits_;
     Done done_;
-    http::ClientConnection* connection_ = nullptr;
+    http::ClientStream* stream_ = nullptr;  // null when it has ended
+    std::string message_;  // of gRPC
     std::string applied_;
     std::uint64_t body_bytes_ = 0;
     int status_ = 0;
-    bool over_ = false;
 };
 
 }  // namespace outrider::proxy

@@ -169,24 +169,28 @@ Ref<Endpoint> WorkerCluster::pick(std::uint64_t hash, const Endpoint* avoid) {
 }
 
 bool WorkerCluster::has_other(const Endpoint& endpoint) {
-    if (no_endpoint()) return false;
+    return !no_endpoint() && usable_count_ > (is_usable(endpoint) ? 1 : 0);
+}
+
+bool WorkerCluster::is_usable(const Endpoint& endpoint) const {
     const std::size_t i = endpoint.index;
     const bool all = usable_count_ == list_.size();
-    const bool itself = i != Endpoint::kRemoved && (all || (usable_[i / 64] >> (i % 64) & 1) != 0);
-    return usable_count_ > (itself ? 1 : 0);
+    return i != Endpoint::kRemoved && (all || (usable_[i / 64] >> (i % 64) & 1) != 0);
 }
 
 bool WorkerCluster::connection_available() const {
-    return open_ < connections_max_ || total_idle_ > 0 || (!given_up_.empty() && usable_count_ > 1);
+    return open_ < connections_max_ || total_idle_ > 0 || (!given_up_.empty() && usable_count_ > 1) ||
+ (http2_scratch_ && std::any_of(list_.begin(), list_.end(), [](const auto& e) { return e->has_free_stream(); }));
 }
 
-Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, Ref<Endpoint>& endpoint) {
+Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol, Ref<Endpoint>& endpoint) {
     endpoint = pick(hash, avoid);
     if (!endpoint) return Admission::kNoEndpoint;
     const std::uint32_t requests_max = settings_.limits.max_requests;
     if (requests_max != 0 && sum(in_flight_) >= requests_max) return Admission::kRequestsBusy;
-    if (!endpoint->idle.empty() || open_ < connections_max_) return Admission::kYes;
-    return make_room(*endpoint) ? Admission::kYes : Admission::kConnectionsBusy;
+    if (open_ < connections_max_) return Admission::kYes;
+    const bool room = protocol == config::Protocol::kHttp2 ? find_stream(endpoint, hash == 0) : !endpoint->idle.empty() || make_room(*endpoint);
+    return room ? Admission::kYes : Admission::kConnectionsBusy;
 }
 
 // Closes another endpoint's connection, which `wanted` needs more now: the one that has been idle longest, or one whose request nobody
@@ -203,7 +207,7 @@ bool WorkerCluster::make_room(const Endpoint& wanted) {
         const auto elsewhere = std::find_if(given_up_.begin(), given_up_.end(), [&](const auto* c) {
             return static_cast<const PooledConnection*>(c)->endpoint.get() != &wanted;
         });
-        if (elsewhere == given_up_.end()) return false;
+        if (elsewhere == given_up_.end()) return close_idle_http2();
         oldest = *elsewhere;
     }
     oldest->abandon();
@@ -272,6 +276,7 @@ http::ClientStream& WorkerCluster::begin(const Ref<Endpoint>& endpoint, http::Cl
     ++endpoint->requests;
     cells_.in_flight->add(1);
     if (endpoint->index != Endpoint::kRemoved) ++loads_[endpoint->index].in_flight;
+    if (options.protocol == config::Protocol::kHttp2) return begin_http2(endpoint, handler, options);
     const bool is_head = head.method == http::Method::kHead;
     if (options.may_ride) {
         UpstreamChannel* const channel = channel_for(endpoint, options.cls);

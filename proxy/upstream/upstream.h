@@ -22,8 +22,13 @@
 #include "proxy/upstream/cluster_health.h"
 #include "proxy/upstream/pipelined_channel.h"
 
+namespace outrider::http2 {
+struct ClientScratch;
+}
+
 namespace outrider::proxy {
 
+class Http2Upstream;
 class WorkerCluster;
 class UpstreamChannel;
 struct EndpointReport;
@@ -55,6 +60,10 @@ class Endpoint final : public RefCounted {
     std::uint64_t failures = 0;
     Instant last_sample{};
     std::unique_ptr<EndpointPipeline> pipeline;  // null while nothing has ridden
+    std::vector<Http2Upstream*> http2;
+    std::uint32_t http2_streams = UINT32_MAX;  // that its last SETTINGS allowed
+
+    bool has_free_stream() const;
 };
 
 class PooledConnection final : public http::ClientConnection {
@@ -88,6 +97,7 @@ struct StreamOptions {
     // The request may share a connection. It must be safe to repeat, whole, and without an upgrade.
     bool may_ride = false;
     policy::ChannelDepth::Class cls = 0;  // its route's number
+    config::Protocol protocol = config::Protocol::kHttp1;
 };
 
 // What waits for a usable endpoint or a connection: the request waiting list. Released in the order of arrival.
@@ -129,7 +139,7 @@ class WorkerCluster final : public RefCounted,
     // The endpoint for a request with this key hash (0: none), another one than `avoid` if there is one; null when none is usable.
     Ref<Endpoint> pick(std::uint64_t hash, const Endpoint* avoid = nullptr);
     // The same within [cluster.limits]. With kYes, start at once: nothing is reserved.
-    Admission admit(std::uint64_t hash, const Endpoint* avoid, Ref<Endpoint>& endpoint);
+    Admission admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol, Ref<Endpoint>& endpoint);
     // Puts it at the end of the waiting list; false when max_pending wait already. `why`: what admit() said.
     bool wait(Waiter& waiter, Admission why);
     void stop_waiting(Waiter& waiter);
@@ -172,6 +182,7 @@ class WorkerCluster final : public RefCounted,
     // release_waiting() from the loop, soon.
     void release_soon() { loop_.schedule(*this, Duration(0)); }
 
+    void on_http2_gone(Endpoint& endpoint);
     // See PooledConnection::cancel().
     void cancel(PooledConnection& connection);
     // Closes what is idle; the rest closes when its exchange ends.
@@ -201,6 +212,12 @@ class WorkerCluster final : public RefCounted,
     void on_channel_closed(PipelinedChannel& channel) override;
     void open_channel(const Ref<Endpoint>& endpoint);
     static void retire_channels(Endpoint& endpoint);
+    http::ClientStream& begin_http2(const Ref<Endpoint>& endpoint, http::ClientHandler& handler, const StreamOptions& options);
+    Http2Upstream& open_http2(const Ref<Endpoint>& endpoint, Duration connect_timeout);
+    bool find_stream(Ref<Endpoint>& endpoint, bool any);
+    bool close_idle_http2();
+    static void retire_http2(Endpoint& endpoint);
+    bool is_usable(const Endpoint& endpoint) const;
     void on_timeout(Instant now) override;
     void unlink(Endpoint& endpoint, http::ClientConnection& connection);
     void rebuild_balancer();
@@ -211,6 +228,7 @@ class WorkerCluster final : public RefCounted,
 
     uv::Loop& loop_;
     http::ParserScratch& scratch_;
+    std::shared_ptr<http2::ClientScratch> http2_scratch_;  // null until it is needed
     Random& random_;
     std::string name_;
     config::ClusterSettings settings_;

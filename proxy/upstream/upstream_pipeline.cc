@@ -121,6 +121,7 @@ void WorkerCluster::on_channel_closed(PipelinedChannel& channel) {
 }
 
 void WorkerCluster::retire_channels(Endpoint& endpoint) {
+    retire_http2(endpoint);
     if (!endpoint.pipeline) return;
     const std::vector<UpstreamChannel*> channels = endpoint.pipeline->channels;  // they leave it one by one
     for (UpstreamChannel* channel : channels)

@@ -1,0 +1,305 @@
+#include "base/http2/client_connection.h"
+
+#include <algorithm>
+#include <utility>
+
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+
+#include "base/http/kept_head.h"
+#include "base/http1/client_connection.h"
+
+namespace outrider::http2 {
+
+namespace {
+// The kernel ends a connection whose bytes stay unacknowledged for so long. By default it tries for 15 minutes.
+constexpr unsigned kUnacknowledgedMillisMax = 20'000;
+// The names of the pseudo-fields, and Content-Length.
+constexpr std::size_t kOwnLinesMax = 96;
+}  // namespace
+
+class ClientConnection::Request final : public Stream, public http::ClientStream, private Timer {
+  public:
+    void bind(ClientConnection& connection, http::ClientHandler& handler, Duration read_timeout) {
+        connection_ = &connection;
+        handler_ = &handler;
+        state_ = {.read_timeout = read_timeout, .connected = connection.ready_};
+    }
+    // The connection is ready. Without `room` the request fails as unprocessed.
+    void on_ready(bool room) {
+        state_.connected = true;
+        room ? handler_->on_connected() : reset(ErrorCode::kCancel);
+    }
+
+    bool connected() const override { return state_.connected; }
+    bool shared() const override { return true; }
+    std::size_t request_room() const override { return uv::TcpStream::kRead; }
+    std::size_t queued() const override { return unsent_bytes(); }
+    void write_body(std::span<const std::string_view> slices, bool) override {
+        send_body(slices);
+        if (!send_blocked()) return;
+        await_peer();
+        handler_->on_request_blocked();
+    }
+    void finish(std::span<const http::Field> trailers) override {
+        send_end(trailers);
+        state_.finished = true;
+        await_peer();
+    }
+    void pause_response() override {
+        hold_window();
+        await_peer();
+    }
+    void resume_response() override {
+        if (!window_held()) return;
+        release_window();
+        await_peer();
+    }
+    void abandon() override { let_go(); }
+
+  private:
+    struct State {
+        Duration read_timeout{};
+        bool connected = false;
+        bool to_head = false;
+        bool finished = false;
+        bool response_begun = false;
+        std::uint8_t informational = 0;
+        std::size_t informational_bytes = 0;
+        std::uint64_t sent_before = 0;  // when the timer was set
+    };
+
+    http::HeadWriter begin_head(const http::RequestHead& head, std::string_view target,
+                                std::string_view authority, std::size_t more_bound) override {
+        http::HeadWriter out = begin_fields(http::HeadWriter::bound(head) + head.method_size + target.size() +
+                                            authority.size() + more_bound + kOwnLinesMax);
+        out.field(":method", head.method_text());
+        out.field(":scheme", connection_->secure_ ? "https" : "http");
+        out.field(":authority", authority);
+        out.field(":path", target);
+        out.fields(head);
+        return out;
+    }
+    void end_head(http::HeadWriter& out, const http::RequestHead& head) override {
+        const bool bodiless = head.framing == http::Framing::kNone;
+        // Some servers answer 411 to a POST without a length.
+        if (head.framing == http::Framing::kLength || (bodiless && !http::is_safe(head.method))) {
+            out.text("content-length: ");
+            out.number(head.content_length);
+            out.text("\r\n");
+        }
+        state_.to_head = head.method == http::Method::kHead;
+        send_head(out, bodiless);
+    }
+
+    void on_stream_head(FieldBlock& block, bool more) override;
+    void on_stream_body(std::span<const std::string_view> slices, std::size_t) override {
+        await_peer();
+        handler_->on_response_body(slices);
+    }
+    void on_stream_end(std::span<const http::Field> trailers) override { let_go().on_response_end(trailers); }
+    void on_stream_drained() override {
+        await_peer();
+        handler_->on_request_drained();
+    }
+    void on_stream_closed(ErrorCode code) override {
+        if (handler_ != nullptr)
+            let_go().on_failed(connection_->failure_of(code, head_sent(), state_.response_begun));
+        connection_->scratch_.requests.give(this);
+    }
+    void on_timeout(Instant now) override;
+
+    // The upstream has its time once it has the whole request, has begun to answer or takes no more, and while we read.
+    void await_peer() {
+        if (state_.read_timeout == Duration(0) || stream_closed()) return;
+        state_.sent_before = payload_sent();
+        if (!window_held() && (state_.finished || state_.response_begun || send_blocked())) {
+            connection_->loop().schedule(*this, state_.read_timeout);
+        } else {
+            connection_->loop().cancel(*this);
+        }
+    }
+    // Ends the stream. The object lives until on_stream_closed(), or until the handler that this returns retires the connection.
+    http::ClientHandler& let_go() {
+        if (!stream_closed() && head_sent()) ++connection_->resets_;
+        reset(ErrorCode::kCancel);
+        connection_->loop().cancel(*this);
+        --connection_->requests_;
+        return *std::exchange(handler_, nullptr);
+    }
+    void fail(http::ClientError error, const char* reason) {
+        let_go().on_failed({.error = error, .request_sent = head_sent(), .reason = reason});
+    }
+
+    ClientConnection* connection_ = nullptr;
+    http::ClientHandler* handler_ = nullptr;
+    State state_;
+};
+
+void ClientConnection::Request::on_stream_head(FieldBlock& block, bool more) {
+    http::ParserScratch& scratch = connection_->scratch_.parser;
+    if (const std::optional<BadHead> bad = block.to_response(more, state_.to_head, scratch))
+        return fail(http::ClientError::kProtocol, bad->reason);
+    http::ResponseHead& head = scratch.response;
+    if (head.status < 200) {
+        state_.informational_bytes += http::HeadWriter::bound(head);
+        if (head.status == 101 || ++state_.informational > http::kInformationalMax ||
+            state_.informational_bytes > http::kInformationalBytesMax)
+            return fail(http::ClientError::kProtocol, "too many informational responses");
+    } else {
+        state_.response_begun = connection_->answered_ = true;
+        // Trailers may follow "Content-Length: 0".
+        const bool bodiless = state_.to_head || head.status == 204 || head.status == 304;
+        if (more && !bodiless && head.framing == http::Framing::kNone) head.framing = http::Framing::kChunked;
+    }
+    await_peer();
+    handler_->on_response_head(head);
+}
+
+void ClientConnection::Request::on_timeout(Instant now) {
+    const uv::Loop::Event event(connection_->loop());
+    // A large body is still leaving, window by window.
+    if (unsent_bytes() != 0 && payload_sent() != state_.sent_before) return await_peer();
+    // Further requests must not follow into a connection that may be dead.
+    if (now - connection_->last_read_ >= state_.read_timeout / 2) connection_->retired_ = true;
+    if (unsent_bytes() != 0 && !state_.response_begun) {
+        fail(http::ClientError::kWriteTimeout, "the upstream did not take the request in time");
+    } else {
+        fail(http::ClientError::kReadTimeout, "the upstream did not answer in time");
+    }
+}
+
+ClientScratch::ClientScratch() = default;
+ClientScratch::~ClientScratch() = default;
+
+// ---- the connection ---------------------------------------------------------------------------------------------------
+
+const http::ParserLimits& ClientConnection::head_limits() const {
+    // A head that is accepted can be recorded.
+    static constexpr http::ParserLimits kLimits{.head_bytes_max = 256 * 1024, .fields_max = http::kKeptFieldsMax};
+    return kLimits;
+}
+
+void ClientConnection::open(const uv::SocketAddress& to, tls::Options tls, Duration connect_timeout,
+                            Duration idle_timeout) {
+    connect_timeout_ = connect_timeout;
+    idle_timeout_ = idle_timeout;
+    if (const int error = connect(to); error != 0) {
+        unopened_ = http::ClientFailure{
+            .error = uv::is_shortage(error) ? http::ClientError::kLocal : http::ClientError::kConnectRefused,
+            .reason = "the upstream cannot be connected to"};
+        loop().schedule(*this, Duration(0));  // nobody is called back from within open()
+        return;
+    }
+    secure_ = tls.mode != tls::Mode::kOff;
+    tls.offer = tls::Offer::kHttp2;
+    secure(tls);
+    loop().schedule(*this, connect_timeout);
+}
+
+http::ClientStream& ClientConnection::begin_request(http::ClientHandler& handler, Duration read_timeout) {
+    Request& request = *scratch_.requests.take([] { return new Request; });
+    attach(request);
+    request.bind(*this, handler, read_timeout);
+    if (requests_++ == 0 && ready_) loop().cancel(*this);
+    return request;
+}
+
+void ClientConnection::retire() {
+    retired_ = true;
+    if (requests_ != 0) return;
+    if (!std::exchange(gone_, true)) on_gone();
+    end_with(ErrorCode::kNoError);
+}
+
+void ClientConnection::on_connected() {
+    connected_ = true;
+    keep_alive();
+    ::setsockopt(fd(), IPPROTO_TCP, TCP_USER_TIMEOUT, &kUnacknowledgedMillisMax, sizeof kUnacknowledgedMillisMax);
+    loop().schedule(*this, connect_timeout_);
+    begin();
+}
+
+void ClientConnection::on_read(std::string_view data) {
+    last_read_ = loop().now();
+    Session::on_read(data);
+}
+
+void ClientConnection::on_settled() {
+    if (!ready_ && settings_came()) start_waiting_requests();
+    if (!accepting()) retire();
+    if (gone_) return;
+    if (ready_ && requests_ == 0 && !scheduled()) loop().schedule(*this, idle_timeout_);
+    on_room();
+}
+
+void ClientConnection::start_waiting_requests() {
+    ready_ = true;
+    loop().cancel(*this);
+    // A handler may end or begin other requests, so each search starts anew.
+    const auto next_waiting = [this]() -> Request* {
+        for (Stream& stream : streams()) {
+            if (auto& request = static_cast<Request&>(stream); !request.connected()) return &request;
+        }
+        return nullptr;
+    };
+    std::uint32_t started = 0;
+    while (Request* const request = next_waiting())
+        request->on_ready(takes_requests() && ++started <= peer_streams_max());
+}
+
+// ---- ends -------------------------------------------------------------------------------------------------------------
+
+// What it means that a stream closed before its response had ended.
+http::ClientFailure ClientConnection::failure_of(ErrorCode code, bool head_sent, bool response_begun) const {
+    if (unopened_) return *unopened_;
+    http::ClientFailure failure{.error = response_begun ? http::ClientError::kIncomplete : http::ClientError::kReset,
+                                .request_sent = head_sent,
+                                .reused = answered_ && ended(),
+                                .reason = ended() ? "the upstream closed the connection" : "the upstream reset the stream",
+                                .unprocessed = !head_sent || (code == ErrorCode::kRefusedStream && !response_begun)};
+    if (!settings_came() && last_read_ != Instant{}) {
+        failure.error = http::ClientError::kProtocol;
+        failure.reason = "the upstream does not speak HTTP/2";
+    } else if (failure.unprocessed && settings_came()) {
+        // A GOAWAY or a limit on streams is no sign of bad health, also on a new connection.
+        failure.reused = answered_ || !head_sent || !takes_requests();
+        failure.reason = "the upstream refused the request, and has not processed it";
+    } else if (code == ErrorCode::kProtocol || trouble()) {
+        failure.error = http::ClientError::kProtocol;
+        failure.reason = "the stream ended with a protocol error of HTTP/2";
+    }
+    return failure;
+}
+
+void ClientConnection::on_error(int) {
+    if (!connected_ || (!ready_ && tls_refused())) unopened_ = http::connect_failure(*this);
+    end();
+}
+
+// Responses and a GOAWAY may still wait to be read. They say which requests were not processed.
+void ClientConnection::on_write_error(int os_error) {
+    if (!connected_) return on_error(os_error);
+    retired_ = true;
+    loop().schedule(*this, http::kLastWords);
+}
+
+void ClientConnection::on_timeout(Instant) {
+    const uv::Loop::Event event(loop());
+    if (!ready_ && !unopened_) {
+        unopened_ = connected_ ? http::ClientFailure{.error = http::ClientError::kReadTimeout,
+                                                     .reason = "the upstream sent no SETTINGS of HTTP/2 in time",
+                                                     .unprocessed = true}
+                               : http::ClientFailure{.error = http::ClientError::kConnectTimeout,
+                                                     .reason = "the upstream did not accept the connection in time"};
+    }
+    end_with(ErrorCode::kNoError);
+}
+
+void ClientConnection::on_ended() {
+    loop().cancel(*this);
+    if (!std::exchange(gone_, true)) on_gone();
+    close();
+}
+
+}  // namespace outrider::http2

@@ -1,0 +1,91 @@
+// The client's end of an HTTP/2 connection: many requests to one upstream at a time, each an http::ClientStream.
+//
+// A stream counts as connected when the peer's SETTINGS have arrived. So nothing of a request reaches a peer that does not speak
+// HTTP/2, refuses our certificate or has no stream for it, and any request may then go elsewhere.
+//
+// Invariants:
+//   * a failure is `unprocessed` only if the request's head has not left, or the peer has said so (RFC 9113 section 8.7)
+//   * a response that has ended is a success, whatever follows on its stream (RFC 9113 section 8.1)
+//   * no PING is sent, since gRPC servers end connections for them. TCP finds a peer that has vanished
+//   * the connection is made with new, and deletes itself after on_gone()
+#pragma once
+
+#include <cstdint>
+#include <optional>
+
+#include "base/http/client_stream.h"
+#include "base/http2/session.h"
+#include "base/pool.h"
+#include "base/timer_wheel.h"
+
+namespace outrider::http2 {
+
+struct ClientScratch;
+
+class ClientConnection : public Session, private Timer {
+  public:
+    class Request;
+
+    // `connect_timeout` holds for the connection with its TLS handshake, and again for the peer's SETTINGS.
+    void open(const uv::SocketAddress& to, tls::Options tls, Duration connect_timeout, Duration idle_timeout);
+    // Only while accepting(). `read_timeout`: the longest silence in the direction that is awaited; 0 = none.
+    http::ClientStream& begin_request(http::ClientHandler& handler, Duration read_timeout);
+    // The connection takes no new request, and closes behind its last one. Without one, on_gone() comes before this returns.
+    void retire();
+
+    bool accepting() const { return !retired_ && takes_requests() && !peer_expired(); }
+    // The peer's SETTINGS have arrived.
+    bool ready() const { return ready_; }
+    // Requests whose handler still waits.
+    std::uint32_t requests() const { return requests_; }
+    // Streams that we have reset.
+    std::uint32_t resets() const { return resets_; }
+
+  protected:
+    // `scratch` must live as long as the connection.
+    ClientConnection(uv::Loop& loop, ClientScratch& scratch) : Session(loop, Side::kClient), scratch_(scratch) {}
+
+    // A request may have ended, or the peer may allow another number of streams.
+    virtual void on_room() {}
+    // The connection is closing. Called once.
+    virtual void on_gone() {}
+
+  private:
+    const http::ParserLimits& head_limits() const override;
+    void on_connected() override;
+    void on_read(std::string_view data) override;
+    void on_error(int uv_error) override;
+    void on_write_error(int os_error) override;
+    void on_peer_expiring() override { retire(); }
+    void on_settled() override;
+    void on_ended() override;
+    void on_closed() override { delete this; }
+    void on_timeout(Instant now) override;
+
+    void start_waiting_requests();
+    http::ClientFailure failure_of(ErrorCode code, bool head_sent, bool response_begun) const;
+
+    ClientScratch& scratch_;
+    std::optional<http::ClientFailure> unopened_;  // why it never became ready
+    Duration connect_timeout_{};
+    Duration idle_timeout_{};
+    Instant last_read_{};
+    std::uint32_t requests_ = 0;
+    std::uint32_t resets_ = 0;
+    bool secure_ = false;
+    bool connected_ = false;
+    bool ready_ = false;
+    bool answered_ = false;
+    bool retired_ = false;
+    bool gone_ = false;
+};
+
+// Memory that connections of one thread may share, so that a request allocates none.
+struct ClientScratch {
+    ClientScratch();
+    ~ClientScratch();
+    http::ParserScratch parser;
+    Pool<ClientConnection::Request> requests;
+};
+
+}  // namespace outrider::http2

@@ -1,0 +1,54 @@
+// Decides which of an endpoint's HTTP/2 connections a request takes. Pure: the caller shows each connection once.
+//
+// A request takes the connection with the fewest streams. If all are full, the caller opens one more, or the request waits. So an
+// endpoint has as few connections as its load needs, and each write carries many requests.
+#pragma once
+
+#include <algorithm>
+#include <cstdint>
+
+namespace outrider::policy {
+
+// A lost connection fails at most so many requests, whatever the peer allows.
+inline constexpr std::uint32_t kHttp2StreamsMax = 100;
+// Servers take many resets for an attack (CVE-2023-44487). Node ends a connection after 1,000, with all its streams.
+inline constexpr std::uint32_t kHttp2ResetsMax = 500;
+
+struct Http2Load {
+    std::uint32_t streams = 0;
+    std::uint32_t allowed = kHttp2StreamsMax;  // by the peer
+    std::uint32_t resets = 0;                  // that we have sent
+    bool opening = false;                      // the peer's SETTINGS are awaited
+
+    // The connection takes no request any more, and should close behind its last one.
+    bool spent() const { return resets >= kHttp2ResetsMax || allowed == 0; }
+    bool has_room() const { return !spent() && streams < std::min(allowed, kHttp2StreamsMax); }
+};
+
+template <typename Connection>
+class Http2Choice {
+  public:
+    // `fresh`: the request came back from a connection that ended. Connections that were opened together reach a server's limit
+    // of requests together, so the others may be about to end as well.
+    explicit Http2Choice(bool fresh) : fresh_(fresh) {}
+
+    void consider(Connection& connection, const Http2Load& load) {
+        if (!load.has_room()) return;
+        const std::uint32_t cost = load.streams + (fresh_ && !load.opening ? kHttp2StreamsMax : 0);
+        if (best_ != nullptr && cost >= cost_) return;
+        best_ = &connection;
+        cost_ = cost;
+    }
+
+    // Null: all are full.
+    Connection* best() const { return best_; }
+    // A new connection should take the place of best(), if limits allow one.
+    bool replace() const { return cost_ >= kHttp2StreamsMax; }
+
+  private:
+    const bool fresh_;
+    Connection* best_ = nullptr;
+    std::uint32_t cost_ = 0;
+};
+
+}  // namespace outrider::policy

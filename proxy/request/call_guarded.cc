@@ -1,0 +1,77 @@
+// A call on a guarded route, or on its way to the leader's sidecar: what it does when the lead changes.
+#include <charconv>
+
+#include "proxy/request/call.h"
+#include "proxy/worker.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+// Tokens stay below this, so that JavaScript can compare them.
+constexpr std::uint64_t kTokenEnd = std::uint64_t{1} << 53;
+
+// After a sidecar has said that it does not lead, this process needs some time to learn who does.
+constexpr Duration kLeaderPause = std::chrono::milliseconds(50);
+
+}  // namespace
+
+// The lease has ended while the application worked on the request: nobody knows whether it took effect before the next leader's.
+bool Call::lead_is_over() {
+    if (!request_->pass.over()) return false;
+    cut();
+    return true;
+}
+
+// The application may say how far it has come, and which token it has seen last. A higher one than this lead's makes the sidecar take the
+// lead anew.
+void Call::learn(http::ResponseHead& head) const {
+    Gate& gate = request_->gate();
+    if (gate.reads.by_followers()) gate.reads.on_applied(head.value_of("Outrider-Applied"), gate.group());
+    http::FieldRef* const field = head.find("Outrider-Fencing-Token");
+    if (field == nullptr) return;
+    field->dropped = true;
+    if (!request_->pass) return;
+    const std::string_view text = head.value(*field);
+    std::uint64_t token = 0;
+    std::from_chars(text.data(), text.data() + text.size(), token);
+    if (token > request_->pass.token() && token < kTokenEnd) gate.outdated(token);
+}
+
+bool Call::concerned(const std::string& group, Cut which) const {
+    if (request_->gate().group() != group) return false;
+    // A pass that is not closed is of a newer lead.
+    if (request_->pass)
+        return request_->pass.closed() && (which == Cut::kAll || !request_->sent || request_->pass.over());
+    // A response that has begun comes to its end, or breaks off by itself.
+    const Attempt* const attempt = running();
+    const bool stray =
+        winner_ == nullptr && attempt != nullptr && attempt->endpoint()->index == Endpoint::kRemoved;
+    return stray && (which != Cut::kUnsent || !request_->sent);
+}
+
+void Call::cut() {
+    if (forwards() && !request_->sent) {  // the next leader gets it
+        leave_phase();
+        give_up_attempts(false);
+        begin_attempt(false);
+        return;
+    }
+    fail(request_->sent ? Failure::kLeaderLost : Failure::kNotLeading);
+}
+
+// The other sidecar does not lead, and did nothing. True: the request is tried again, or has failed.
+bool Call::told_elsewhere(Attempt& attempt, const http::ResponseHead& head) {
+    if (!forwards() || head.status != 421 || head.find("Outrider-Member") == nullptr) return false;
+    attempt.give_up(cluster_->cells().discarded, false);
+    request_->sent = false;
+    delivered_ = 0;
+    if (request_->body.gone() || worker_.loop().now() >= held_until_) {
+        fail(Failure::kNoLeader);
+    } else {
+        enter(Phase::kBackoff, kLeaderPause);
+    }
+    return true;
+}
+
+}  // namespace outrider::proxy

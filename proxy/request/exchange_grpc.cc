@@ -1,0 +1,54 @@
+// What an exchange does for a gRPC call, whose result is grpc-status and not the status of HTTP (docs/grpc.md).
+#include "proxy/request/exchange.h"
+
+namespace outrider::proxy {
+
+void Exchange::begin_grpc_response(http::ResponseHead& head) {
+    note_grpc(grpc::code_of(head));
+    // Trailers must be able to follow at any point.
+    if (head.framing == http::Framing::kLength) head.framing = http::Framing::kChunked;
+}
+
+void Exchange::note_grpc(std::optional<grpc::Code> code) {
+    if (code) request_->grpc_result = Request::GrpcResult{*code, grpc::status_for(*code)};
+}
+
+void Exchange::fail_grpc(const Problem& problem, int status, std::string_view detail, Duration retry_after) {
+    grpc::Code code = problem.code.value_or(grpc::code_for(status));
+    // Clients repeat a call that was UNAVAILABLE.
+    if (code == grpc::Code::kUnavailable && request_->sent && !request_->safe_to_repeat())
+        code = grpc::Code::kInternal;
+    if (client_->response_finished()) return client_->cut();
+    request_->grpc_result = Request::GrpcResult{code, status};
+    Arena& arena = request_->arena;
+    const http::Field result[] = {{"grpc-status", grpc::code_text(code)},
+                                  {"grpc-message", arena.copy(grpc::percent_encoded(detail))}};
+    if (client_->response_started()) {
+        request_->body.drop();
+        return client_->response_status() == 200 ? client_->finish(result) : client_->cut();
+    }
+    filters::Additions& fields = context().response_fields;
+    fields.add("Content-Type", grpc::kContentType);
+    for (const http::Field& f : result)
+        fields.add(f.name, f.value);
+    fields.add("Proxy-Status", arena.copy(proxy_status(context().node->name, problem.proxy_status, {})));
+    // Operators need the digest for /idempotency/{store}/{key}.
+    if (context().key && !problem.type.empty()) fields.add("Outrider-Key", arena.copy(context().key->hex()));
+    if (problem.retry_after && retry_after > Duration(0)) {
+        const auto wait = std::chrono::ceil<std::chrono::milliseconds>(retry_after);
+        fields.add("grpc-retry-pushback-ms", arena.copy(std::to_string(wait.count())));
+    }
+    send_own(200, {}, http::Framing::kNone);
+}
+
+void Exchange::count_grpc(SeenByClient& client) {
+    std::optional<Request::GrpcResult>& result = request_->grpc_result;
+    if (context().flags.has(filters::Flag::kDC) || (!result && !client_->response_finished())) {
+        note_grpc(grpc::Code::kCanceled);
+    } else if (!result) {
+        result = Request::GrpcResult{grpc::code_seen_for(client.head_status), client.head_status};
+    }
+    client.head_status = result->status;
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,121 @@
+// A cluster's HTTP/2 connections: which one a request takes, and how they count against max_connections.
+#include "base/http2/client_connection.h"
+#include "policy/http2_pool.h"
+#include "proxy/upstream/upstream.h"
+
+namespace outrider::proxy {
+
+// It is in its endpoint's list from its start until it closes.
+class Http2Upstream final : public http2::ClientConnection {
+  public:
+    Http2Upstream(WorkerCluster& cluster, const Ref<Endpoint>& endpoint, http2::ClientScratch& scratch)
+        : ClientConnection(cluster.loop(), scratch), cluster_(&cluster), endpoint_(endpoint) {}
+
+    policy::Http2Load load() const {
+        // A connection that is opening will probably allow as many streams as the last one did.
+        const std::uint32_t allowed = ready() ? peer_streams_max() : endpoint_->http2_streams;
+        return {requests(), accepting() ? allowed : 0, resets(), !ready()};
+    }
+
+  private:
+    void on_room() override {
+        if (ready()) endpoint_->http2_streams = std::max(1U, peer_streams_max());
+        if (load().spent()) retire();
+        if (cluster_->waiting() != 0) cluster_->release_soon();
+    }
+    void on_gone() override {
+        std::erase(endpoint_->http2, this);
+        cluster_->on_http2_gone(*endpoint_);
+    }
+
+    const Ref<WorkerCluster> cluster_;
+    const Ref<Endpoint> endpoint_;
+};
+
+namespace {
+policy::Http2Choice<Http2Upstream> choose_http2(const Endpoint& endpoint, bool fresh) {
+    policy::Http2Choice<Http2Upstream> choice(fresh);
+    for (Http2Upstream* const connection : endpoint.http2)
+        choice.consider(*connection, connection->load());
+    return choice;
+}
+}  // namespace
+
+bool Endpoint::has_free_stream() const {
+    return choose_http2(*this, false).best() != nullptr;
+}
+
+// No connection is left for a request that needs HTTP/2. `any`: the request may go to another endpoint than `endpoint`.
+bool WorkerCluster::find_stream(Ref<Endpoint>& endpoint, bool any) {
+    if (endpoint->has_free_stream() || make_room(*endpoint)) return true;
+    if (!endpoint->idle.empty()) {
+        endpoint->idle.back()->abandon();
+        return true;
+    }
+    // A connection that is shared may never become idle, so to wait for its place could take hours.
+    for (const Ref<Endpoint>& other : list_) {
+        if (!any || !is_usable(*other) || !other->has_free_stream()) continue;
+        endpoint = other;
+        return true;
+    }
+    return false;
+}
+
+bool WorkerCluster::close_idle_http2() {
+    for (const Ref<Endpoint>& endpoint : list_) {
+        for (Http2Upstream* const connection : endpoint->http2) {
+            if (connection->requests() != 0) continue;
+            connection->retire();
+            return true;
+        }
+    }
+    return false;
+}
+
+http::ClientStream& WorkerCluster::begin_http2(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
+                                               const StreamOptions& options) {
+    Http2Upstream* connection = nullptr;
+    for (;;) {
+        const auto choice = choose_http2(*endpoint, options.idle_max == Duration(0));
+        connection = choice.best();
+        if (connection == nullptr) break;
+        const bool idle = connection->ready() && connection->requests() == 0;
+        if (choice.replace() && (idle || open_ < connections_max_)) {
+            std::exchange(connection, nullptr)->retire();
+            break;
+        }
+        // An upstream that ends closes all its connections: the loop has yet to hear of it.
+        if (!idle || !options.sent_once || !connection->peer_gone(true)) break;
+        connection->retire();
+    }
+    if (connection == nullptr) connection = &open_http2(endpoint, options.connect_timeout);
+    http::ClientStream& stream = connection->begin_request(handler, options.read_timeout);
+    if (retired_) connection->retire();
+    return stream;
+}
+
+Http2Upstream& WorkerCluster::open_http2(const Ref<Endpoint>& endpoint, Duration connect_timeout) {
+    if (!http2_scratch_) http2_scratch_ = std::make_shared<http2::ClientScratch>();
+    auto* const connection = new Http2Upstream(*this, endpoint, *http2_scratch_);
+    endpoint->http2.push_back(connection);
+    ++endpoint->connections;
+    ++open_;
+    cells_.connections->add(1);
+    connection->open(endpoint->address.address, endpoint->address.tls, connect_timeout, settings_.idle_timeout);
+    return *connection;
+}
+
+void WorkerCluster::on_http2_gone(Endpoint& endpoint) {
+    --endpoint.connections;
+    --open_;
+    cells_.connections->add(-1);
+    if (waiting_count_ != 0) release_soon();
+}
+
+void WorkerCluster::retire_http2(Endpoint& endpoint) {
+    const std::vector<Http2Upstream*> connections = endpoint.http2;  // idle ones leave it
+    for (Http2Upstream* const connection : connections)
+        connection->retire();
+}
+
+}  // namespace outrider::proxy
