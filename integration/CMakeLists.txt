@@ -25,6 +25,7 @@ else()
   set_tests_properties(integration.slow PROPERTIES LABELS "release;slow" RUN_SERIAL TRUE)
   # Minutes of waiting for leases.
   set_tests_properties(integration.leadership_faults PROPERTIES LABELS "release;slow")
+  set_tests_properties(integration.grpc_slow PROPERTIES LABELS "release;slow")
   set_tests_properties(integration.descriptors PROPERTIES LABELS release)
   # Beside others answers take so different times that nothing rides.
   set_tests_properties(integration.pipeline PROPERTIES RUN_SERIAL TRUE)

@@ -61,6 +61,19 @@ TEST(KeptHead, RefusesWhatIsNotAHead) {
     EXPECT_FALSE(kept.parse("OK\r\n", 0));
 }
 
+TEST(KeptHead, KeepsTrailersApartFromTheHead) {
+    std::string text = "OK\r\nX-A: 1\r\n";
+    const Field trailers[] = {{"grpc-status", "5"}, {"grpc-message", ""}};
+    keep_trailers(text, trailers);
+    KeptHead kept;
+    ASSERT_TRUE(kept.parse(text, 200));
+    EXPECT_EQ(kept.head().field_count, 1u);
+    ASSERT_EQ(kept.trailers().size(), 2u);
+    EXPECT_EQ(kept.trailers()[0].value, "5");
+    EXPECT_FALSE(kept.parse(text + "\r\nX-B: 2\r\n", 200));
+    EXPECT_FALSE(kept.parse("OK\r\n\r\n", 200));
+}
+
 TEST(KeptHead, BoundsTheFields) {
     std::string text = "OK\r\n";
     for (int i = 0; i < 1001; ++i)
