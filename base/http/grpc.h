@@ -21,7 +21,8 @@ inline constexpr std::string_view kContentType = "application/grpc";
 bool is_content_type(std::string_view content_type);
 
 inline bool is_call(const http::RequestHead& head) {
-    return head.method == http::Method::kPost && !head.upgrade && is_content_type(head.value_of(http::FieldId::kContentType));
+    return head.method == http::Method::kPost && !head.upgrade &&
+           is_content_type(head.value_of(http::FieldId::kContentType));
 }
 
 // The values are those of grpc-status.

@@ -176,7 +176,8 @@ ClientScratch::~ClientScratch() = default;
 
 const http::ParserLimits& ClientConnection::head_limits() const {
     // A head that is accepted can be recorded.
-    static constexpr http::ParserLimits kLimits{.head_bytes_max = 256 * 1024, .fields_max = http::kKeptFieldsMax};
+    static constexpr http::ParserLimits kLimits{.head_bytes_max = 256 * 1024,
+                                                .fields_max = http::kKeptFieldsMax};
     return kLimits;
 }
 
@@ -215,7 +216,8 @@ void ClientConnection::retire() {
 void ClientConnection::on_connected() {
     connected_ = true;
     keep_alive();
-    ::setsockopt(fd(), IPPROTO_TCP, TCP_USER_TIMEOUT, &kUnacknowledgedMillisMax, sizeof kUnacknowledgedMillisMax);
+    ::setsockopt(fd(), IPPROTO_TCP, TCP_USER_TIMEOUT, &kUnacknowledgedMillisMax,
+                 sizeof kUnacknowledgedMillisMax);
     loop().schedule(*this, connect_timeout_);
     begin();
 }
@@ -253,11 +255,12 @@ void ClientConnection::start_waiting_requests() {
 // What it means that a stream closed before its response had ended.
 http::ClientFailure ClientConnection::failure_of(ErrorCode code, bool head_sent, bool response_begun) const {
     if (unopened_) return *unopened_;
-    http::ClientFailure failure{.error = response_begun ? http::ClientError::kIncomplete : http::ClientError::kReset,
-                                .request_sent = head_sent,
-                                .reused = answered_ && ended(),
-                                .reason = ended() ? "the upstream closed the connection" : "the upstream reset the stream",
-                                .unprocessed = !head_sent || (code == ErrorCode::kRefusedStream && !response_begun)};
+    http::ClientFailure failure{
+        .error = response_begun ? http::ClientError::kIncomplete : http::ClientError::kReset,
+        .request_sent = head_sent,
+        .reused = answered_ && ended(),
+        .reason = ended() ? "the upstream closed the connection" : "the upstream reset the stream",
+        .unprocessed = !head_sent || (code == ErrorCode::kRefusedStream && !response_begun)};
     if (!settings_came() && last_read_ != Instant{}) {
         failure.error = http::ClientError::kProtocol;
         failure.reason = "the upstream does not speak HTTP/2";
@@ -287,11 +290,12 @@ void ClientConnection::on_write_error(int os_error) {
 void ClientConnection::on_timeout(Instant) {
     const uv::Loop::Event event(loop());
     if (!ready_ && !unopened_) {
-        unopened_ = connected_ ? http::ClientFailure{.error = http::ClientError::kReadTimeout,
-                                                     .reason = "the upstream sent no SETTINGS of HTTP/2 in time",
-                                                     .unprocessed = true}
-                               : http::ClientFailure{.error = http::ClientError::kConnectTimeout,
-                                                     .reason = "the upstream did not accept the connection in time"};
+        unopened_ = connected_
+                        ? http::ClientFailure{.error = http::ClientError::kReadTimeout,
+                                              .reason = "the upstream sent no SETTINGS of HTTP/2 in time",
+                                              .unprocessed = true}
+                        : http::ClientFailure{.error = http::ClientError::kConnectTimeout,
+                                              .reason = "the upstream did not accept the connection in time"};
     }
     end_with(ErrorCode::kNoError);
 }

@@ -43,7 +43,8 @@ class ClientConnection : public Session, private Timer {
 
   protected:
     // `scratch` must live as long as the connection.
-    ClientConnection(uv::Loop& loop, ClientScratch& scratch) : Session(loop, Side::kClient), scratch_(scratch) {}
+    ClientConnection(uv::Loop& loop, ClientScratch& scratch)
+        : Session(loop, Side::kClient), scratch_(scratch) {}
 
     // A request may have ended, or the peer may allow another number of streams.
     virtual void on_room() {}

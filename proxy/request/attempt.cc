@@ -133,7 +133,8 @@ void Attempt::sending() {
 
 void Attempt::request_sent() {
     if (could_ride_) sent_at_ = call_.worker().loop().now();
-    if (per_try_timeout_ != Duration(0) && active() && status_ == 0) call_.worker().loop().schedule(*this, per_try_timeout_);
+    if (per_try_timeout_ != Duration(0) && active() && status_ == 0)
+        call_.worker().loop().schedule(*this, per_try_timeout_);
 }
 
 void Attempt::succeeded() {
@@ -207,7 +208,8 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
         cluster_->judge_failure(*endpoint_, words_for(failure.error), wall);
     }
     const bool refused = failure.unprocessed && failure.error == http::ClientError::kReset;
-    end(refused ? cluster_->cells().refused : outcome_for(cluster_->cells(), failure.error), !local && !refused);
+    end(refused ? cluster_->cells().refused : outcome_for(cluster_->cells(), failure.error),
+        !local && !refused);
     call_.attempt_failed(*this, failure);
 }
 
@@ -219,7 +221,8 @@ bool Attempt::at_fault(const http::ClientFailure& failure) const {
     if (request.at_grpc_deadline(call_.worker().loop().now())) return false;
     // The client chose a protocol that the cluster need not speak.
     const bool foreign = request.protocol(request.cluster()) != request.cluster().protocol;
-    return !foreign || (request.context.grpc && head_sent_) || failure.error == http::ClientError::kReadTimeout;
+    return !foreign || (request.context.grpc && head_sent_) ||
+           failure.error == http::ClientError::kReadTimeout;
 }
 
 // per_try_timeout is over.

@@ -151,7 +151,8 @@ void Call::start_mirror() {
                             hash_, request_->head(),
                             {.stream = {.connect_timeout = cluster.connect_timeout,
                                         .read_timeout = request_->read_timeout(cluster),
-                                        .sent_once = true, .protocol = request_->protocol(cluster)},
+                                        .sent_once = true,
+                                        .protocol = request_->protocol(cluster)},
                              .time = request_->context.time_left.value_or(kMirrorTime),
                              .max_lag = route().mirror->max_lag,
                              .lost = request_->route->mirror_lost[worker_.index()]});
@@ -378,7 +379,8 @@ void Call::attempt_failed(Attempt& attempt, const http::ClientFailure& failure) 
         if (attempt.head_sent()) request_->upstream_time = worker_.loop().now() - attempt.began();
         if (failure.unconnected()) ++unconnected_;
         // TLS 1.3 refuses our certificate after the request has left, and reads nothing of the request.
-        if ((failure.unprocessed || failure.of_tls()) && attempt.head_sent()) request_->sent = --delivered_ != 0;
+        if ((failure.unprocessed || failure.of_tls()) && attempt.head_sent())
+            request_->sent = --delivered_ != 0;
         if (running() != nullptr) return;  // the other attempt of a hedge goes on
         leave_phase();
         if (connect_again(failure) || send_elsewhere(attempt, failure)) return;
@@ -403,7 +405,10 @@ void Call::attempt_failed(Attempt& attempt, const http::ClientFailure& failure) 
         }
     }
     if (request_->at_grpc_deadline(worker_.loop().now())) return fail(Failure::kRouteTimeout);
-    fail(failure_for(failure.error), failure.unprocessed || failure.of_tls() || failure.error == http::ClientError::kProtocol ? failure.reason : "");
+    fail(failure_for(failure.error),
+         failure.unprocessed || failure.of_tls() || failure.error == http::ClientError::kProtocol
+             ? failure.reason
+             : "");
 }
 
 // Without a connection nothing was sent, so that any request may be tried again. The endpoint is out until it accepts connections
@@ -467,7 +472,8 @@ bool Call::repeats_answer(Attempt& attempt, const http::ResponseHead& head) {
     const http::FieldRef* field = head.find("Retry-After");
     if (field != nullptr && !cluster_->has_other(*attempt.endpoint()))
         result.retry_after = policy::parse_retry_after(head.value(*field), worker_.loop().wall());
-    if (const http::FieldRef* pushback = request_->context.grpc ? head.find("grpc-retry-pushback-ms") : nullptr) {
+    if (const http::FieldRef* pushback =
+            request_->context.grpc ? head.find("grpc-retry-pushback-ms") : nullptr) {
         // A negative or malformed one forbids a retry (gRFC A6).
         const std::optional<Duration> wait = policy::parse_deadline_ms(head.value(*pushback));
         if (!wait && !another_runs) return false;
@@ -525,7 +531,7 @@ void Call::expire() {
     for (const Attempt* attempt : {&first_, second_ ? &*second_ : nullptr}) {
         if (winner_ == nullptr && attempt != nullptr && attempt->active() && request_->body.complete() &&
             attempt->head_sent() && loop.now() - attempt->began() >= route().timeout / 2 &&
- (!request_->context.grpc || route().timeout != Duration(0)))
+            (!request_->context.grpc || route().timeout != Duration(0)))
             cluster_->judge_failure(*attempt->endpoint(), "no answer within the route's timeout",
                                     loop.wall());
     }

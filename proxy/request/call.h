@@ -120,10 +120,10 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     std::uint64_t hash_ = 0;         // of the key that picks the endpoint
     filters::LimitPlace place_;      // under the route's adaptive limit
     std::uint32_t attempts_ = 0;
-    std::uint32_t unconnected_ = 0;         // attempts that got no connection
-    std::uint8_t unprocessed_ = 0;  // attempts that send_elsewhere() made up for
-    bool was_refused_ = false;  // one of them was sent
-    std::uint32_t delivered_ = 0;  // attempts that may take effect
+    std::uint32_t unconnected_ = 0;  // attempts that got no connection
+    std::uint8_t unprocessed_ = 0;   // attempts that send_elsewhere() made up for
+    bool was_refused_ = false;       // one of them was sent
+    std::uint32_t delivered_ = 0;    // attempts that may take effect
     config::Protocol protocol_{};
     std::optional<Failure> no_connection_;  // why the last of them got none
     Phase phase_ = Phase::kNone;
@@ -132,7 +132,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     bool fresh_ = false;        // the next attempt takes a new connection
     bool tunnel_ = false;
     bool grpc_status_due_ = false;  // in the trailers
-    bool timed_out_ = false;  // no response, or no whole one, for want of time
+    bool timed_out_ = false;        // no response, or no whole one, for want of time
 };
 
 // The innermost layer. Its calls come from the worker's pool, so that a plain request allocates nothing.

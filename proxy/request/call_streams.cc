@@ -65,11 +65,12 @@ void Call::start_request(http::ClientStream& stream, Duration attempt_time) cons
                                  out.field("Outrider-Member", request_->gate().password());
                              }
                              if (context.grpc) out.field("te", "trailers");
-if (!context.time_left) return;
+                             if (!context.time_left) return;
                              Duration left = *request_->time_left(worker_.loop().now());
                              // per_try_timeout ends with the head, but a gRPC server would end the whole stream.
-if (context.grpc) out.field("grpc-timeout", grpc::timeout_text(left));
-if (attempt_time != Duration(0) && !context.grpc) left = std::min(left, attempt_time);
+                             if (context.grpc) out.field("grpc-timeout", grpc::timeout_text(left));
+                             if (attempt_time != Duration(0) && !context.grpc)
+                                 left = std::min(left, attempt_time);
                              out.text("Outrider-Deadline-Ms: ");
                              out.number(policy::deadline_header_ms(left));
                              out.text("\r\n");

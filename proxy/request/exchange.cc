@@ -196,7 +196,8 @@ void Exchange::run_filters() {
     }
     if (context().may_be_silent() && !client_->request_complete()) {
         const config::ListenerSettings& listener = *context().listener;
-        client_->let_body_rest({.silent = !listener.body_idle_timeout_given, .slow = !listener.min_body_rate_given});
+        client_->let_body_rest(
+            {.silent = !listener.body_idle_timeout_given, .slow = !listener.min_body_rate_given});
     }
     pending_ = request_->configuration->routes[request_->route->index].stack->ask(request_, *this);
     pending_->start();  // last: this exchange may be gone
@@ -343,10 +344,11 @@ void Exchange::send_own(int status, std::string_view body, http::Framing framing
     context().status = status;
     worker_.chain().on_response(context());
     const filters::Additions& fields = context().response_fields;
-    client_->start_response(status, http::reason_phrase(status), framing, body.size(), fields.bytes(), [&](http::HeadWriter& out) {
-        for (const http::Field& f : fields.all())
-            out.field(f.name, f.value);
-    });
+    client_->start_response(status, http::reason_phrase(status), framing, body.size(), fields.bytes(),
+                            [&](http::HeadWriter& out) {
+                                for (const http::Field& f : fields.all())
+                                    out.field(f.name, f.value);
+                            });
     client_->write_body({&body, 1}, false);
     client_->finish();
 }

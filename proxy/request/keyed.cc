@@ -111,7 +111,7 @@ class KeyedLayer::Keyed final : public RefCounted,
     // The response, until it is recorded.
     int status_ = 0;
     std::optional<grpc::Code> code_;  // of a gRPC call
-    std::string head_;  // http::kept_head()
+    std::string head_;                // http::kept_head()
     std::string body_;
     std::shared_ptr<const policy::StoredResponse> record_;  // of the two, when it is whole
     std::optional<std::uint64_t> length_;                   // of its body, if the upstream said it

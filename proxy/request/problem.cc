@@ -143,7 +143,8 @@ Problem problem_for(Failure failure) {
                     "The first request with this idempotency key was done.",
                     Flag::kIC,
                     false,
-                    "urn:outrider:idempotency:done", grpc::Code::kFailedPrecondition};
+                    "urn:outrider:idempotency:done",
+                    grpc::Code::kFailedPrecondition};
         case Failure::kKeyUnknownCut:
             return {409,
                     "http_request_error",
@@ -152,7 +153,8 @@ Problem problem_for(Failure failure) {
                     "application broke off.",
                     Flag::kIC,
                     false,
-                    "urn:outrider:idempotency:unknown", grpc::Code::kFailedPrecondition};
+                    "urn:outrider:idempotency:unknown",
+                    grpc::Code::kFailedPrecondition};
         case Failure::kKeyUnknownLost:
             return {409,
                     "http_request_error",
@@ -161,7 +163,8 @@ Problem problem_for(Failure failure) {
                     "before the response.",
                     Flag::kIC,
                     false,
-                    "urn:outrider:idempotency:unknown", grpc::Code::kFailedPrecondition};
+                    "urn:outrider:idempotency:unknown",
+                    grpc::Code::kFailedPrecondition};
         case Failure::kKeyBodyTooLarge:
             return {413,
                     "http_request_error",

@@ -74,7 +74,7 @@ struct Problem {
     std::string_view detail;        // one sentence for people
     filters::Flags flags;
     bool retry_after = false;
-    std::string_view type{};  // a URI; idempotency keys only
+    std::string_view type{};           // a URI; idempotency keys only
     std::optional<grpc::Code> code{};  // for gRPC; default: as its status
 };
 

@@ -168,7 +168,7 @@ class Request final : public RefCounted {
     // For the access log.
     Ref<Endpoint> endpoint;  // the last tried, or answering
     std::uint32_t attempts = 0;
-    Duration upstream_time{-1};          // from the answering attempt's begin until the response's head
+    Duration upstream_time{-1};  // from the answering attempt's begin until the response's head
     // The result of a gRPC call, and the status of HTTP as which it counts. No value: it has none yet.
     struct GrpcResult {
         grpc::Code code;
@@ -182,7 +182,9 @@ class Request final : public RefCounted {
     const config::ClusterSettings& cluster() const;
     // The protocol in which the request goes to a cluster. gRPC needs HTTP/2, and an upgrade needs HTTP/1.1.
     config::Protocol protocol(const config::ClusterSettings& to) const {
-        return context.grpc ? config::Protocol::kHttp2 : head().upgrade ? config::Protocol::kHttp1 : to.protocol;
+        return context.grpc     ? config::Protocol::kHttp2
+               : head().upgrade ? config::Protocol::kHttp1
+                                : to.protocol;
     }
     Duration read_timeout(const config::ClusterSettings& to) const {
         return context.may_be_silent() && !to.read_timeout_given ? Duration(0) : to.read_timeout;

@@ -250,11 +250,13 @@ void HealthChecker::Check::ask() {
         if (!verdict_ && now < asked_at_ + kDoubtIntervals * cluster_.settings().interval) return;
     }
     asked_at_ = now;
-    probe_ = new Probe(checker_.loop_, checker_.scratch_, cluster_.settings(), endpoint_, {},
-                       [this](Probe::Result result, const std::string& reason, const std::string& applied) {
-                           if (!applied.empty()) checker_.on_applied_(cluster_.name(), applied);
-                           on_result(result, reason);
-                       }, cluster_.protocol);
+    probe_ = new Probe(
+        checker_.loop_, checker_.scratch_, cluster_.settings(), endpoint_, {},
+        [this](Probe::Result result, const std::string& reason, const std::string& applied) {
+            if (!applied.empty()) checker_.on_applied_(cluster_.name(), applied);
+            on_result(result, reason);
+        },
+        cluster_.protocol);
 }
 
 void HealthChecker::Check::on_result(Probe::Result result, const std::string& reason) {

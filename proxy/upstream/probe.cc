@@ -45,7 +45,8 @@ const char* probe_words_for(http::ClientError error) {
 // HealthCheckRequest of grpc/health/v1/health.proto has one field, the name. The configuration keeps its length within one byte.
 std::string health_question(const std::string& service) {
     std::string body;
-    grpc::append_message(body, service.empty() ? "" : std::string{'\x0A', static_cast<char>(service.size())} + service);
+    grpc::append_message(
+        body, service.empty() ? "" : std::string{'\x0A', static_cast<char>(service.size())} + service);
     return body;
 }
 
@@ -81,7 +82,8 @@ Probe::Probe(uv::Loop& loop, http::ParserScratch& scratch, const config::HealthS
     loop.schedule(*this, settings.timeout);
     const Duration later = settings.timeout + std::chrono::seconds(1);
     const bool connects_only = settings.kind == config::HealthKind::kTcp;
-    if (!connects_only && (settings.kind == config::HealthKind::kGrpc || protocol == config::Protocol::kHttp2)) {
+    if (!connects_only &&
+        (settings.kind == config::HealthKind::kGrpc || protocol == config::Protocol::kHttp2)) {
         auto* const connection = new Http2Connection(*this);
         connection->open(endpoint.address, endpoint.tls, later, later);
         stream_ = &connection->begin_request(*this, Duration(0));
@@ -119,7 +121,8 @@ void Probe::on_connected() {
     stream_->start_request(head, path, host_, password_.size() + 128, [&](http::HeadWriter& out) {
         if (!password_.empty()) out.field("Outrider-Member", password_);
         out.field("User-Agent", "outrider-health");
-        out.text(call ? "Content-Type: application/grpc\r\nTE: trailers\r\n" : "Accept: */*\r\nConnection: close\r\n");
+        out.text(call ? "Content-Type: application/grpc\r\nTE: trailers\r\n"
+                      : "Accept: */*\r\nConnection: close\r\n");
     });
     if (call) {
         const std::string question = health_question(settings_.service);
@@ -176,9 +179,9 @@ void Probe::on_failed(const http::ClientFailure& failure) {
 
 void Probe::on_timeout(Instant) {
     const uv::Loop::Event event(loop_);
-    finish(status_ != 0               ? "the answer's body did not end in time"
+    finish(status_ != 0           ? "the answer's body did not end in time"
            : stream_->connected() ? "no response in time"
-                                      : "no connection in time");
+                                  : "no connection in time");
 }
 
 void Probe::finish(std::string reason, Result result) {

@@ -33,7 +33,7 @@ class Probe final : private http::ClientOwner, private http::ClientHandler, priv
     // `password`: for Outrider-Member; empty: without this field.
     Probe(uv::Loop& loop, http::ParserScratch& scratch, const config::HealthSettings& settings,
           const EndpointAddress& endpoint, std::string password, Done done,
- config::Protocol protocol = config::Protocol::kHttp1);
+          config::Protocol protocol = config::Protocol::kHttp1);
 
     // Nobody wants to know any more.
     void cancel();
@@ -64,7 +64,7 @@ class Probe final : private http::ClientOwner, private http::ClientHandler, priv
     const http::ParserLimits limits_;
     Done done_;
     http::ClientStream* stream_ = nullptr;  // null when it has ended
-    std::string message_;  // of gRPC
+    std::string message_;                   // of gRPC
     std::string applied_;
     std::uint64_t body_bytes_ = 0;
     int status_ = 0;

@@ -180,16 +180,19 @@ bool WorkerCluster::is_usable(const Endpoint& endpoint) const {
 
 bool WorkerCluster::connection_available() const {
     return open_ < connections_max_ || total_idle_ > 0 || (!given_up_.empty() && usable_count_ > 1) ||
- (http2_scratch_ && std::any_of(list_.begin(), list_.end(), [](const auto& e) { return e->has_free_stream(); }));
+           (http2_scratch_ &&
+            std::any_of(list_.begin(), list_.end(), [](const auto& e) { return e->has_free_stream(); }));
 }
 
-Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol, Ref<Endpoint>& endpoint) {
+Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol,
+                               Ref<Endpoint>& endpoint) {
     endpoint = pick(hash, avoid);
     if (!endpoint) return Admission::kNoEndpoint;
     const std::uint32_t requests_max = settings_.limits.max_requests;
     if (requests_max != 0 && sum(in_flight_) >= requests_max) return Admission::kRequestsBusy;
     if (open_ < connections_max_) return Admission::kYes;
-    const bool room = protocol == config::Protocol::kHttp2 ? find_stream(endpoint, hash == 0) : !endpoint->idle.empty() || make_room(*endpoint);
+    const bool room = protocol == config::Protocol::kHttp2 ? find_stream(endpoint, hash == 0)
+                                                           : !endpoint->idle.empty() || make_room(*endpoint);
     return room ? Admission::kYes : Admission::kConnectionsBusy;
 }
 

@@ -139,7 +139,8 @@ class WorkerCluster final : public RefCounted,
     // The endpoint for a request with this key hash (0: none), another one than `avoid` if there is one; null when none is usable.
     Ref<Endpoint> pick(std::uint64_t hash, const Endpoint* avoid = nullptr);
     // The same within [cluster.limits]. With kYes, start at once: nothing is reserved.
-    Admission admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol, Ref<Endpoint>& endpoint);
+    Admission admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol,
+                    Ref<Endpoint>& endpoint);
     // Puts it at the end of the waiting list; false when max_pending wait already. `why`: what admit() said.
     bool wait(Waiter& waiter, Admission why);
     void stop_waiting(Waiter& waiter);
@@ -212,7 +213,8 @@ class WorkerCluster final : public RefCounted,
     void on_channel_closed(PipelinedChannel& channel) override;
     void open_channel(const Ref<Endpoint>& endpoint);
     static void retire_channels(Endpoint& endpoint);
-    http::ClientStream& begin_http2(const Ref<Endpoint>& endpoint, http::ClientHandler& handler, const StreamOptions& options);
+    http::ClientStream& begin_http2(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
+                                    const StreamOptions& options);
     Http2Upstream& open_http2(const Ref<Endpoint>& endpoint, Duration connect_timeout);
     bool find_stream(Ref<Endpoint>& endpoint, bool any);
     bool close_idle_http2();

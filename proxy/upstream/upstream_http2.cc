@@ -101,7 +101,8 @@ Http2Upstream& WorkerCluster::open_http2(const Ref<Endpoint>& endpoint, Duration
     ++endpoint->connections;
     ++open_;
     cells_.connections->add(1);
-    connection->open(endpoint->address.address, endpoint->address.tls, connect_timeout, settings_.idle_timeout);
+    connection->open(endpoint->address.address, endpoint->address.tls, connect_timeout,
+                     settings_.idle_timeout);
     return *connection;
 }
 
