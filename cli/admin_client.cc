@@ -11,7 +11,7 @@ namespace outrider::cli {
 
 namespace {
 
-constexpr std::size_t kBodyMax = 4 << 20;
+constexpr std::size_t kBodyMax = 32 << 20;
 
 std::string check_address(const std::string& text) {
     const auto address = admin_address({text, {}});

@@ -34,9 +34,9 @@ void add_ctl(CLI::App& app, int& code) {
     auto options = std::make_shared<CtlOptions>();
     options->code = &code;
     options->endpoints = "127.0.0.1:2379";
-    auto* ctl = app.add_subcommand(
-        "ctl",
-        "Talk to the quorum: keys, watches, leases, members, status, backups. Leadership: ask a sidecar");
+    auto* ctl = app.add_subcommand("ctl",
+                                   "Talk to the quorum: keys, watches, leases, members, status, backups. "
+                                   "Leadership, gossip: ask a sidecar");
     ctl->require_subcommand(1);
     ctl->fallthrough();
     ctl->add_option("--endpoints", options->endpoints,
@@ -63,6 +63,7 @@ void add_ctl(CLI::App& app, int& code) {
     add_ctl_member(*ctl, options);
     add_ctl_snapshot(*ctl, options);
     add_ctl_leadership(*ctl, options);
+    add_ctl_gossip(*ctl, options);
 }
 
 }  // namespace outrider::cli

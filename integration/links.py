@@ -96,6 +96,11 @@ class Port:
         """What runs a program in there."""
         return ["nsenter", f"--net=/proc/{os.getpid()}/fd/{self.namespace}", "--"]
 
+    def know(self, ports):
+        """Spares it ARP until its interface goes down. All namespaces share one table of 1,024 learnt neighbours, which 32 machines fill."""
+        lines = "".join(f"neigh replace {address(port.number)} lladdr {hardware_address(port.number)} dev {DEVICE}\n" for port in ports)
+        subprocess.run([*self.prefix(), "ip", "-batch", "-"], input=lines, text=True, check=True)
+
     def set_up(self, up):
         subprocess.run([*self.prefix(), "ip", "link", "set", DEVICE, "up" if up else "down"], check=True)
 

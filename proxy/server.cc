@@ -12,6 +12,7 @@
 #include "base/log.h"
 #include "config/forwarding.h"
 #include "proxy/admin/admin.h"
+#include "proxy/gossip/gossip.h"
 
 namespace outrider::proxy {
 
@@ -104,6 +105,7 @@ std::vector<std::string> Server::start() {
     stores_ = std::make_unique<Stores>(loop_, *metrics_);
     if (auto ok = stores_->open(settings.stores); !ok) return {ok.error()};
     if (auto ok = open_leadership(settings); !ok) return {ok.error()};
+    if (auto ok = open_gossip(settings); !ok) return {ok.error()};
     admin_ = std::make_unique<Admin>(*this);
     if (auto ok = admin_->listen(settings.admin); !ok) return {ok.error()};
     register_metrics();
@@ -201,6 +203,15 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     for (auto& worker : workers_)
         worker->publish(snapshot_, endpoints);
     check_leaders_health();
+}
+
+Result<void> Server::open_gossip(const config::Settings& settings) {
+    if (!settings.gossip) return {};
+    Gossip::Hooks hooks{[this] { return advertised_address(snapshot_->settings, bound_); },
+                        [this] { return not_ready_reason().empty(); },
+                        [](const std::string&) { return Gossip::Text(); }};
+    gossip_ = std::make_unique<Gossip>(loop_, settings, *discovery_, *health_, std::move(hooks));
+    return gossip_->open();
 }
 
 // ---- leadership -----------------------------------------------------------------------------------------------------------
@@ -345,6 +356,7 @@ std::string Server::not_ready_reason() const {
 void Server::begin_drain() {
     if (draining_) return;
     draining_ = true;
+    if (gossip_) gossip_->refresh();
     leadership_->drain([this] {
         const Duration delay = snapshot_->settings.drain.delay;
         log_info("draining: not ready any more, listeners close in {}", to_string(delay));
@@ -395,6 +407,7 @@ void Server::finish(Duration last_spans) {
                 admin_->close();
                 discovery_->close();
                 health_->close();
+                gossip_.reset();
                 leader_poll_.close();
                 leadership_->close();
                 quorum_.reset();

@@ -28,6 +28,7 @@
 namespace outrider::proxy {
 
 class Admin;
+class Gossip;
 
 // A listening socket that closes unless a worker takes it.
 class OpenSocket {
@@ -79,6 +80,7 @@ class Server {
     const uv::IdentityFiles& certificates() const { return certificates_; }
     Stores& stores() { return *stores_; }
     Leadership& leadership() { return *leadership_; }
+    Gossip* gossip() { return gossip_.get(); }  // null without [gossip]
     const std::string& config_path() const { return config_path_; }
     Instant started_at() const { return started_at_; }
     unsigned worker_count() const { return static_cast<unsigned>(workers_.size()); }
@@ -109,6 +111,7 @@ class Server {
     std::shared_ptr<const Snapshot> make_snapshot(config::LoadResult& loaded);
     void activate(std::shared_ptr<const Snapshot> snapshot);
     Result<void> open_leadership(const config::Settings& settings);
+    Result<void> open_gossip(const config::Settings& settings);
     void check_leaders_health();
     bool stores_settled() const;
     void collect_health(Samples& samples) const;
@@ -134,6 +137,7 @@ class Server {
     std::unique_ptr<Leadership> leadership_;
     LeaderPoll leader_poll_{loop_, certificates_.identity()};
     std::unique_ptr<Discovery> discovery_;
+    std::unique_ptr<Gossip> gossip_;
     std::unique_ptr<Admin> admin_;
     std::unique_ptr<uv::Signals> signals_;
     std::shared_ptr<const Snapshot> snapshot_;

@@ -2,6 +2,7 @@
 #include <algorithm>
 
 #include "base/process_metrics.h"
+#include "proxy/gossip/gossip.h"
 #include "proxy/server.h"
 
 namespace outrider::proxy {
@@ -47,6 +48,7 @@ void Server::register_metrics() {
                       "Times that this sidecar began (led) and ceased (released, lost) to lead.",
                       static_cast<double>(change.count),
                       {{"group", change.group}, {"reason", change.reason}});
+        if (gossip_) gossip_->collect(s);
         collect_health(s);
     });
 }

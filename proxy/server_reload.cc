@@ -26,6 +26,8 @@ std::vector<std::string> needs_restart(const config::Settings& now, const config
             out.push_back(std::string("warning: ") + key + " changed; it takes effect at the next start");
     };
     note(now.runtime.workers != next.runtime.workers, "runtime.workers");
+    note(now.gossip != next.gossip, "gossip");
+    note(now.gossip && now.node != next.node, "node, as gossip tells it,");
     note(now.admin != next.admin, "admin");
     note(now.log.access != next.log.access, "log.access");
     note(now.log.access_format != next.log.access_format, "log.access_format");
@@ -125,6 +127,11 @@ ReloadResult Server::reload(bool dry_run) {
             result.messages.push_back(std::move(why));
             loaded.settings.reset();
         }
+    }
+    // Its clusters would stay without endpoints.
+    if (loaded.settings && loaded.settings->gossip && !started_with_.gossip) {
+        result.messages.emplace_back("gossip: a running sidecar cannot add [gossip]; restart it");
+        loaded.settings.reset();
     }
     OpenSockets opened;
     const auto bound_before = bound_;

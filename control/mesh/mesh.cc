@@ -2,8 +2,6 @@
 
 #include <algorithm>
 
-#include <openssl/rand.h>
-
 #include "base/check.h"
 #include "base/log.h"
 
@@ -11,16 +9,10 @@ namespace outrider::mesh {
 
 namespace {
 constexpr Duration kResolvedAgain = std::chrono::seconds(5);
+constexpr Duration kDoubledFor = 2 * kResolvedAgain;
 constexpr Duration kWarnedAgain = std::chrono::minutes(1);
 constexpr std::size_t kAddressesMax = 8;  // of one member
 static_assert(kIdSize + 1 + kPayloadMax <= kContentMax);
-
-std::string new_id() {
-    std::string id(kIdSize, '\0');
-    require(RAND_bytes(reinterpret_cast<unsigned char*>(id.data()), kIdSize) == 1,
-            "OpenSSL must have random bytes");
-    return id;
-}
 }  // namespace
 
 Mesh::Mesh(uv::Loop& loop, Settings settings, OnPayload on_payload)
@@ -119,10 +111,23 @@ void Mesh::on_datagram(const uv::SocketAddress& from, std::string_view datagram)
     const Sessions::Received received = sessions_.receive(datagram);
     if (!received.dropped.empty()) ++dropped_[received.dropped];
     if (received.dropped == "not_decrypted") warn_of_secret(from);
-    if (received.answered) members_.find(received.from)->second.proven = from;
     for (const std::string& reply : received.replies)
         send_to(from, reply);
-    if (received.payload) on_payload_(received.from, from.ip(), *received.payload);
+    if (received.from.empty()) return;
+    Member& member = members_.find(received.from)->second;
+    if (received.returned) on_doubled(received.from, member, from);
+    if (received.answered) member.proven = from;
+    if (!received.payload) return;
+    if (loop_.now() < member.doubled_until) return void(++dropped_["doubled"]);
+    on_payload_(received.from, from.ip(), *received.payload);
+}
+
+void Mesh::on_doubled(std::string_view name, Member& member, const uv::SocketAddress& from) {
+    member.doubled_until = loop_.now() + kDoubledFor;
+    if (loop_.now() < member.doubled_silent_until) return;
+    member.doubled_silent_until = loop_.now() + kWarnedAgain;
+    log_error("two processes run as member {}, at {} and at {}; both are ignored until you stop one", name,
+              from.text(), member.proven->text());
 }
 
 // Anybody can send such datagrams from a member's address, so the warnings are limited.

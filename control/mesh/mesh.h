@@ -2,6 +2,8 @@
 // late, or never, and only at the process that it was sent to.
 //
 // Every 5 s each member's name is resolved again, and a Ping goes to all its addresses. The answer says which address works.
+//
+// Two processes of one name could each vote for another leader. While two are seen, the payloads of both are dropped.
 #pragma once
 
 #include <functional>
@@ -60,7 +62,9 @@ class Mesh : private Timer {
         std::optional<uv::SocketAddress> proven;  // where the last answer came from
         bool resolving = false;
         bool warned_of_name = false;
-        Instant silent_until{};  // no warning of its secret before
+        Instant silent_until{};   // no warning of its secret before
+        Instant doubled_until{};  // two processes have its name
+        Instant doubled_silent_until{};
     };
 
     void on_timeout(Instant now) override;
@@ -68,6 +72,7 @@ class Mesh : private Timer {
     void on_found(const std::string& name, Member& member,
                   const uv::Resolution<uv::ResolvedAddresses>& result);
     void on_datagram(const uv::SocketAddress& from, std::string_view datagram);
+    void on_doubled(std::string_view name, Member& member, const uv::SocketAddress& from);
     void warn_of_secret(const uv::SocketAddress& from);
     void send_to(const uv::SocketAddress& to, std::string_view datagram);
 

@@ -4,6 +4,7 @@
 #include <memory>
 
 #include <openssl/evp.h>
+#include <openssl/rand.h>
 
 #include "base/check.h"
 #include "base/sha256.h"
@@ -49,6 +50,13 @@ bool crypt(bool sealing, const Key& key, std::uint64_t counter, std::string& tex
 }
 
 }  // namespace
+
+std::string new_id() {
+    std::string id(kIdSize, '\0');
+    require(RAND_bytes(reinterpret_cast<unsigned char*>(id.data()), kIdSize) == 1,
+            "OpenSSL must have random bytes");
+    return id;
+}
 
 void append_number(std::string& out, std::uint64_t number) {
     for (int shift = 56; shift >= 0; shift -= 8)

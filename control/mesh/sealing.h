@@ -1,4 +1,4 @@
-// How a datagram is encrypted. Pure.
+// How a datagram is encrypted. Pure, but for new_id().
 //
 //     format 1 | sender's id 16 | counter 8 | AES-256-GCM(content) | tag 16
 //
@@ -16,6 +16,13 @@ namespace outrider::mesh {
 inline constexpr std::size_t kDatagramMax = 1200;  // fits every network's packets
 inline constexpr std::size_t kIdSize = 16;
 inline constexpr std::size_t kContentMax = kDatagramMax - 1 - kIdSize - 8 - 16;
+
+// The content begins with the receiver's id, or with kNobody, and one of these. So gossip and leadership may share a secret.
+enum class Kind : char { kPing = 1, kAck, kPayload, kGossip, kHello, kPiece, kLastPiece };
+inline constexpr std::string_view kNobody{"\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0", kIdSize};
+
+// Draws kIdSize bytes that nobody can guess.
+std::string new_id();
 
 struct Opened {
     std::string sender;  // its id

@@ -7,21 +7,6 @@
 
 namespace outrider::mesh {
 
-namespace {
-const std::string kNobody(kIdSize, '\0');
-}  // namespace
-
-bool Sessions::Window::take(std::uint64_t counter) {
-    if (counter > highest_) {
-        taken_ <<= std::min<std::uint64_t>(counter - highest_, taken_.size());
-        highest_ = counter;
-    }
-    const std::uint64_t distance = highest_ - counter;
-    if (distance >= taken_.size() || taken_[distance]) return false;
-    taken_.set(distance);
-    return true;
-}
-
 std::string Sessions::seal_next(std::string_view receiver, Kind kind, std::string_view body) {
     return seal(secret_, id_, ++counter_,
                 std::string(receiver) + static_cast<char>(kind) + std::string(body));
@@ -87,7 +72,8 @@ Sessions::Received Sessions::on_ack(const Opened& datagram, std::string_view bod
 
     Received out{.from = found->first, .answered = true};
     if (session.id == datagram.sender) return out;
-    session.id = datagram.sender;
+    out.returned = session.former == datagram.sender;
+    session.former = std::exchange(session.id, datagram.sender);
     session.window = Window(datagram.counter);
     // The other end may not know this process yet, and has to before the payloads arrive.
     out.replies.push_back(ack(datagram));

@@ -15,7 +15,6 @@
 //   * There is one session for each member, with at most kWaitingMax payloads: nothing grows with what arrives
 #pragma once
 
-#include <bitset>
 #include <cstdint>
 #include <deque>
 #include <map>
@@ -25,6 +24,7 @@
 #include <vector>
 
 #include "control/mesh/sealing.h"
+#include "control/mesh/window.h"
 
 namespace outrider::mesh {
 
@@ -51,6 +51,7 @@ class Sessions {
         std::string_view dropped{};            // the reason; empty: none
         std::string_view from{};               // the member, for an answer or a payload
         bool answered = false;                 // `from` can be reached where this datagram came from
+        bool returned = false;                 // a replaced process still runs
         std::optional<std::string> payload{};  // from `from`
         std::vector<std::string> replies{};    // to where this datagram came from, in this order
     };
@@ -60,23 +61,9 @@ class Sessions {
     std::uint64_t replaced() const { return replaced_; }
 
   private:
-    enum class Kind : char { kPing = 1, kAck, kPayload };
-
-    // The newest counters of one process.
-    class Window {
-      public:
-        Window() = default;
-        // Everything up to `counter` counts as taken.
-        explicit Window(std::uint64_t counter) : highest_(counter) { taken_.set(); }
-        // False: taken before, or too old to tell.
-        bool take(std::uint64_t counter);
-
-      private:
-        std::uint64_t highest_ = 0;
-        std::bitset<1024> taken_;  // by their distance from the highest one
-    };
     struct Session {
         std::string id;              // empty: not known
+        std::string former;          // the id before
         Window window;               // of `id`
         std::uint64_t answered = 0;  // our newest counter that an Ack answered
         std::deque<std::string> waiting;

@@ -237,6 +237,9 @@ const std::vector<Admin::Route>& Admin::routes() {
         {"/leader/{group}/transfer", "POST", "hand the lead over to another member", false},
         {"/leader/{group}/{partition}", "GET", "200 if this sidecar leads the partition, else 503", true},
         {"/leader/{group}/{partition}/transfer", "POST", "hand the partition over to another member", false},
+        {"/members", "GET", "the members of gossip, and the endpoints that operators have marked", false},
+        {"/members/avoid", "POST", "?endpoint=IP:PORT&for=1h makes all members avoid an endpoint", false},
+        {"/members/allow", "POST", "?endpoint=IP:PORT lets all members use an endpoint again", false},
         {"/idempotency", "GET", "stores of idempotency keys: how many keys, how full, how old", false},
         {"/idempotency/{store}/{key}", "GET",
          "one key: its digest (in the problems of idempotency keys), or the client's key with ?route=NAME "
@@ -338,6 +341,7 @@ void Admin::reply_page(const AdminRequest& request, const Done& done) {
             request, [request, done](AdminReply reply) { done(as_html(request, std::move(reply))); });
     }
     if (path == "/leader" || path.starts_with("/leader/")) return done(as_html(request, leader(request)));
+    if (path.starts_with("/members")) return done(as_html(request, members(request)));
     if (path == "/reload") return done(reload(request));
     if (path == "/logging") return done(logging(request));
     if (path == "/drain") {

@@ -69,6 +69,7 @@ class Admin {
     void idempotency_key(const AdminRequest& request, const Done& done) const;
     AdminReply reload(const AdminRequest& request);
     AdminReply leader(const AdminRequest& request);
+    AdminReply members(const AdminRequest& request);
     AdminReply logging(const AdminRequest& request);
 
     Server& server_;

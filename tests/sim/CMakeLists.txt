@@ -12,6 +12,10 @@ foreach(target sim_leader_keys sim_paxos sim_raft sim_store)
   target_link_libraries(${target} PRIVATE outrider_leadership outrider_node)
 endforeach()
 
+add_executable(sim_swim sim_swim.cc runner.cc)
+target_link_libraries(sim_swim PRIVATE outrider_swim outrider_node)
+add_test(NAME sim_swim_replays COMMAND sim_swim --seeds 1..20 --twice)
+
 # Under sanitizers too:
 add_test(NAME sim_leader_keys_replays COMMAND sim_leader_keys --seeds 1..200 --twice)
 add_test(NAME sim_paxos_replays COMMAND sim_paxos --seeds 1..200 --twice)
@@ -38,6 +42,13 @@ foreach(target sim_leader_keys sim_paxos sim_raft sim_store)
   target_link_libraries(${target}_bugs PRIVATE outrider_leadership outrider_node)
   target_compile_definitions(${target}_bugs PRIVATE OUTRIDER_BUGS)
 endforeach()
+
+file(GLOB swim CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/control/swim/*.cc)
+add_executable(sim_swim_bugs sim_swim.cc runner.cc active_bug.cc ${swim})
+target_link_libraries(sim_swim_bugs PRIVATE outrider_node)
+target_compile_definitions(sim_swim_bugs PRIVATE OUTRIDER_BUGS)
+add_test(NAME sim_swim_seeds COMMAND sim_swim --seeds 1..500)
+add_test(NAME sim_swim_figures COMMAND sim_swim --figures 1000)
 
 # Once, as fast as they go: about a minute of one core in all. scripts/soak sim simulates others.
 add_test(NAME sim_leader_keys_seeds COMMAND sim_leader_keys --seeds 1..5000)

@@ -1,0 +1,135 @@
+#include "control/mesh/port.h"
+
+#include <algorithm>
+#include <cerrno>
+
+#include "base/log.h"
+
+namespace outrider::mesh {
+
+class Port::Connection final : public uv::TcpStream, private Timer {
+  public:
+    Connection(Port& port, Done done, Duration timeout)
+        : TcpStream(port.loop_),
+          port_(&port),
+          conversation_(port.envelopes_.keys(), new_id()),
+          done_(std::move(done)) {
+        loop().schedule(*this, timeout);
+    }
+    bool calls() const { return done_ != nullptr; }
+    void accept(int fd) { adopt(fd) ? start_reading() : close(); }
+    void call(const uv::SocketAddress& to, std::optional<std::string> question) {
+        question_ = std::move(question);
+        if (const int error = connect(to); error != 0) on_error(error);
+    }
+    void abandon() {
+        port_ = nullptr;
+        close();
+    }
+
+  private:
+    void on_connected() override {
+        start_reading();
+        write_copy(conversation_.greet(port_->id()));
+    }
+    void on_read(std::string_view data) override {
+        const bool was_greeted = conversation_.process().has_value();
+        const bool was_whole = conversation_.message() != nullptr;
+        if (const std::string_view why = conversation_.read(data); !why.empty()) {
+            port_->drop(why);
+            return close();
+        }
+        if (!was_greeted && conversation_.process()) {
+            if (calls() && !question_) return close();
+            write_copy(calls() ? conversation_.say(*question_) : conversation_.greet(port_->id()));
+        }
+        if (was_whole || conversation_.message() == nullptr) return;
+        // The caller closes, so the whole answer has time to leave.
+        calls() ? close() : write_copy(conversation_.say(port_->handlers_.answer(*conversation_.message())));
+    }
+    void on_eof() override { close(); }
+    void on_timeout(Instant) override { close(); }
+    void on_error(int error) override {
+        refused_ = error == -ECONNREFUSED;
+        close();
+    }
+    void on_closed() override {
+        if (port_ != nullptr) {
+            std::erase(port_->connections_, this);
+            Outcome outcome{refused_, conversation_.process()};
+            if (calls() && conversation_.message() != nullptr) outcome.answer = *conversation_.message();
+            if (calls()) done_(outcome);
+        }
+        delete this;
+    }
+
+    Port* port_;  // null: the port is gone
+    Conversation conversation_;
+    const Done done_;
+    std::optional<std::string> question_;
+    bool refused_ = false;
+};
+
+Port::Port(uv::Loop& loop, std::vector<std::string> keys, Handlers handlers)
+    : loop_(loop), handlers_(std::move(handlers)), envelopes_(std::move(keys), new_id()) {
+    for (const char* reason : {"busy", "malformed", "not_decrypted", "not_sent", "other_receiver", "oversize",
+                               "reflected", "repeated"})
+        dropped_[reason] = 0;
+}
+
+Port::~Port() {
+    // The acceptor hands over what still waits, so it closes first.
+    if (acceptor_ != nullptr) uv::Acceptor::close(acceptor_);
+    for (Connection* connection : connections_)
+        connection->abandon();
+}
+
+Result<std::uint16_t> Port::open(const uv::SocketAddress& address) {
+    const Result<int> fd = uv::open_listening_socket(address, false);
+    if (!fd) return Error{fd.error()};
+    acceptor_ = new uv::Acceptor(
+        loop_, *fd, [this](int accepted) { add_connection(nullptr, kAnswerWithin).accept(accepted); });
+    auto socket = uv::UdpSocket::open(
+        loop_, acceptor_->address().port(),
+        [this](const uv::SocketAddress& from, std::string_view datagram) { on_datagram(from, datagram); },
+        address.ip());
+    if (!socket) return Error{socket.error()};
+    socket_ = std::move(*socket);
+    return socket_->port();
+}
+
+void Port::send(const uv::SocketAddress& to, std::string_view receiver, std::string_view body) {
+    if (!socket_->send(to, envelopes_.wrap(receiver, Kind::kGossip, body))) drop("not_sent");
+}
+
+void Port::call(const uv::SocketAddress& to, std::optional<std::string> question, Duration timeout,
+                Done done) {
+    add_connection(std::move(done), timeout).call(to, std::move(question));
+}
+
+Port::Connection& Port::add_connection(Done done, Duration timeout) {
+    auto* const added = new Connection(*this, std::move(done), timeout);
+    const auto alike = [&](const Connection* other) {
+        return !other->closing() && other->calls() == added->calls();
+    };
+    if (std::count_if(connections_.begin(), connections_.end(), alike) >= std::ptrdiff_t{kConnectionsMax}) {
+        (*std::find_if(connections_.begin(), connections_.end(), alike))->close();
+        drop("busy");
+    }
+    return *connections_.emplace_back(added);
+}
+
+void Port::on_datagram(const uv::SocketAddress& from, std::string_view datagram) {
+    const Envelopes::Letter letter = envelopes_.unwrap(datagram);
+    // Anybody can send such datagrams, so the warnings are limited.
+    if (letter.dropped == "not_decrypted" && loop_.now() >= silent_until_) {
+        silent_until_ = loop_.now() + std::chrono::minutes(1);
+        log_warning("gossip: cannot decrypt a datagram from {}; compare gossip.keys of both sidecars",
+                    from.text());
+    }
+    if (!letter.dropped.empty()) return drop(letter.dropped);
+    if (letter.kind != Kind::kGossip) return drop("malformed");
+    handlers_.on_letter(from, letter);
+}
+
+}  // namespace outrider::mesh

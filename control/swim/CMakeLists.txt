@@ -1,0 +1,2 @@
+outrider_layer(outrider_swim outrider_base outrider_proto)
+outrider_optimised(outrider_swim)

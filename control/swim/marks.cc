@@ -1,0 +1,73 @@
+#include "control/swim/marks.h"
+
+#include <algorithm>
+
+#include "base/random.h"
+
+namespace outrider::swim {
+namespace {
+
+constexpr Duration kKeptLonger = std::chrono::hours(1);
+
+// A mark has seen itself, too.
+bool has_seen(const Mark& later, const Mark& earlier) {
+    const Mark::Version name = earlier.versions.front();
+    return later.endpoint == earlier.endpoint &&
+           std::any_of(later.versions.begin(), later.versions.end(), [&](const Mark::Version& seen) {
+               return seen.author == name.author && seen.count >= name.count;
+           });
+}
+
+}  // namespace
+
+Mark Marks::successor(Mark mark) const {
+    mark.kept_until = mark.until + kKeptLonger;
+    std::vector<Mark::Version> seen, history;
+    for (const Mark& old : marks_) {
+        if (old.endpoint != mark.endpoint) continue;
+        mark.kept_until = std::max(mark.kept_until, old.kept_until);
+        seen.push_back(old.versions.front());
+        history.insert(history.end(), old.versions.begin() + 1, old.versions.end());
+    }
+    // A full vector drops the authors whose marks were replaced longest ago.
+    std::stable_sort(history.begin(), history.end(),
+                     [](const auto& a, const auto& b) { return a.count > b.count; });
+    seen.insert(seen.end(), history.begin(), history.end());
+    for (const Mark::Version& version : seen) {
+        const bool named = std::any_of(mark.versions.begin(), mark.versions.end(),
+                                       [&](const auto& other) { return other.author == version.author; });
+        if (!named && mark.versions.size() < kAuthorsMax) mark.versions.push_back(version);
+    }
+    return mark;
+}
+
+bool Marks::take(const Mark& mark, Instant now) {
+    if (mark.kept_until <= now) return false;
+    if (std::any_of(marks_.begin(), marks_.end(), [&](const Mark& known) { return has_seen(known, mark); }))
+        return false;
+    std::erase_if(marks_, [&](const Mark& known) { return has_seen(mark, known); });
+    if (marks_.size() == kMarksMax) return false;
+    marks_.push_back(mark);
+    return true;
+}
+
+void Marks::forget_old(Instant now) {
+    std::erase_if(marks_, [&](const Mark& mark) { return mark.kept_until <= now; });
+}
+
+std::set<std::string> Marks::avoided(Instant now) const {
+    std::set<std::string> out;
+    for (const Mark& mark : marks_) {
+        if (mark.avoid && now < mark.until) out.insert(mark.endpoint);
+    }
+    return out;
+}
+
+std::uint64_t Marks::digest() const {
+    std::uint64_t out = 0;
+    for (const Mark& mark : marks_)
+        out ^= mix64(mark.versions.front().author + mark.versions.front().count);
+    return out;
+}
+
+}  // namespace outrider::swim

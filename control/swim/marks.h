@@ -1,0 +1,35 @@
+// Holds what operators have said of endpoints, and decides which endpoints are avoided. Pure.
+//
+// Marks carry dotted version vectors (Preguica et al., 2010): a mark replaces exactly those that its author had seen.
+//
+// Invariants:
+//   * Members that took the same marks hold the same marks, in whatever order the marks came
+//   * Marks that did not know each other all stay, and one `avoid` among them holds
+//   * A mark is kept as long as those that it replaced, so a member that was cut off cannot bring them back
+#pragma once
+
+#include <set>
+#include <string>
+#include <vector>
+
+#include "control/swim/message.h"
+
+namespace outrider::swim {
+
+class Marks {
+  public:
+    // Completes a new mark, whose only version is its own: the result replaces all marks of its endpoint.
+    Mark successor(Mark mark) const;
+    // Returns false for a mark that is known, replaced or over, and when kMarksMax others are held.
+    bool take(const Mark& mark, Instant now);
+    void forget_old(Instant now);
+
+    const std::vector<Mark>& all() const { return marks_; }
+    std::set<std::string> avoided(Instant now) const;
+    std::uint64_t digest() const;
+
+  private:
+    std::vector<Mark> marks_;
+};
+
+}  // namespace outrider::swim

@@ -1,0 +1,86 @@
+// What members know of each other, and what they tell each other. wire.h turns a Message into bytes.
+#pragma once
+
+#include <compare>
+#include <cstdint>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "base/time.h"
+
+namespace outrider::swim {
+
+inline constexpr std::size_t kLivingMax = 16384;  // further members are ignored
+inline constexpr std::size_t kGoneMax = 4096;     // then the oldest is forgotten
+inline constexpr std::size_t kMarksMax = 1024;    // further marks are refused
+inline constexpr std::size_t kAuthorsMax = 24;    // in one version vector
+inline constexpr std::size_t kDatagramBytesMax = 1140;
+inline constexpr Duration kAvoidMax = std::chrono::hours(24 * 30);
+
+// Each process draws its id at random, so the order of ids is a hash ring. All zeros mean nobody.
+struct Id {
+    std::uint64_t high = 0, low = 0;
+    auto operator<=>(const Id&) const = default;
+};
+
+// At the same incarnation, a later state in this list overrules an earlier one.
+enum class State : std::uint8_t { kAlive, kDead, kLeft };
+
+struct Member {
+    Id id{};
+    std::uint64_t incarnation = 0;  // only the member raises it
+    State state = State::kAlive;
+    std::uint64_t joined = 0;  // Lamport number; 0: not yet
+    std::string name{};
+    std::string service{};
+    std::string address{};   // "ip:port" for gossip
+    std::string endpoint{};  // "ip:port" for callers, or empty
+    bool ready = false;
+    bool operator==(const Member&) const = default;
+};
+
+// An operator's word on an endpoint. Its times travel as durations, so no clocks are compared.
+struct Mark {
+    struct Version {
+        std::uint64_t author = 0;
+        std::uint64_t count = 0;  // the author's Lamport number
+        auto operator<=>(const Version&) const = default;
+    };
+    std::string endpoint{};
+    std::string by{};  // the member's name
+    bool avoid = false;
+    // The version vector. Its first entry names this mark, and the others name what its author had seen.
+    std::vector<Version> versions{};
+    Instant until{};       // `avoid` ends
+    Instant kept_until{};  // the mark is forgotten
+    bool operator==(const Mark&) const = default;
+};
+
+enum class Finding : std::uint8_t { kSilent, kRefused, kAnswered };
+
+// Maps what is checked (a hash of cluster and endpoint) to whether it is healthy.
+using Verdicts = std::map<std::uint64_t, bool>;
+
+struct Message {
+    enum class Kind : std::uint8_t {
+        kPing,      // number; 0: to whoever listens
+        kAck,       // number, digest, members
+        kHelp,      // number, the member to ask
+        kReport,    // number, finding
+        kNews,      // members, marks
+        kVerdicts,  // verdicts
+        kState,     // all members and marks
+    };
+    Kind kind = Kind::kPing;
+    std::uint64_t clock = 0;   // the sender's Lamport number
+    std::uint64_t number = 0;  // an answer repeats it
+    std::uint64_t digest = 0;  // sums up living members and marks
+    Finding finding = Finding::kSilent;
+    std::vector<Member> members{};
+    std::vector<Mark> marks{};
+    Verdicts verdicts{};
+    bool operator==(const Message&) const = default;
+};
+
+}  // namespace outrider::swim

@@ -1,0 +1,314 @@
+// Keeps the table of members, and spreads what is new in it.
+#include "control/swim/swim.h"
+
+#include <algorithm>
+#include <cmath>
+#include <tuple>
+#include <utility>
+
+#include "control/swim/bugs.h"
+#include "control/swim/wire.h"
+
+namespace outrider::swim {
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr Duration kRound = 1s;
+constexpr Duration kNewsEvery = 200ms;
+constexpr std::size_t kFanOut = 3;
+constexpr std::size_t kFarewells = 8;
+constexpr std::size_t kNewsMax = 256;  // full exchanges bring the rest
+constexpr Duration kDeadKept = 24h;
+constexpr Duration kLeftKept = 5min;
+// An Ack with another digest adds 2, and one with the same takes 1 away. So news has three seconds to arrive without an exchange.
+constexpr int kDiscordMax = 14;
+// The pause between repairs grows as the state does, so that their bytes a second stay the same.
+constexpr Duration kRepairPauseEach = 10ms;
+// All members together ask a seed or a dead member about this often in a second.
+constexpr std::size_t kAsksEach = 4;
+
+bool overrules(const Member& a, const Member& b) {
+    return std::tie(a.incarnation, a.state) > std::tie(b.incarnation, b.state);
+}
+
+}  // namespace
+
+Swim::Swim(Member self, std::uint64_t seed, Instant now, Ring known)
+    : self_(std::move(self)), random_(seed), now_(now), living_(std::move(known)) {
+    if (living_.find(self_.id) == nullptr) living_.put(self_);
+    round_at_ = now + uniform(0s, kRound, random_);
+}
+
+// ---- what the sidecar says ----
+
+void Swim::set_seeds(std::vector<std::string> addresses) {
+    std::erase(addresses, self_.address);
+    const bool more = addresses.size() > seeds_.size();
+    seeds_ = std::move(addresses);
+    if (more && alone()) look_for_others();
+}
+
+void Swim::advertise(const std::string& endpoint, bool ready) {
+    if (self_.endpoint == endpoint && self_.ready == ready) return;
+    self_.endpoint = endpoint;
+    self_.ready = ready;
+    renew_self();
+}
+
+void Swim::leave() {
+    self_.state = State::kLeft;
+    self_.ready = false;
+    for (Peer& peer : pick(kFarewells))
+        send(std::move(peer), {.kind = Message::Kind::kNews, .members = {self_}});
+}
+
+bool Swim::mark(const std::string& endpoint, std::optional<Duration> avoid_for, Instant now) {
+    now_ = now;
+    const Mark made = marks_.successor({endpoint,
+                                        self_.name,
+                                        avoid_for.has_value(),
+                                        {{self_.id.high, ++clock_}},
+                                        now + avoid_for.value_or(0s)});
+    if (!marks_.take(made, now)) return false;
+    spread(made);
+    return true;
+}
+
+// ---- messages ----
+
+void Swim::send(Peer to, Message message) {
+    message.clock = clock_;
+    effects_.send.push_back({std::move(to), std::move(message)});
+}
+
+// Draws different living members, but neither this one nor `except`.
+std::vector<Peer> Swim::pick(std::size_t count, Id except) {
+    count = std::min(count, living_.size() - (living_.find(except) != nullptr ? 2 : 1));
+    std::vector<Peer> out;
+    while (out.size() < count) {
+        const Member& member = living_.at(random_.below(living_.size()));
+        const bool drawn =
+            std::any_of(out.begin(), out.end(), [&](const Peer& p) { return p.id == member.id; });
+        if (!drawn && member.id != self_.id && member.id != except)
+            out.push_back({member.id, member.address});
+    }
+    return out;
+}
+
+void Swim::on_message(const Peer& from, const Message& message, Instant now) {
+    now_ = now;
+    clock_ = std::max(clock_, message.clock);
+    switch (message.kind) {
+        case Message::Kind::kPing:
+            return on_ping(from, message);
+        case Message::Kind::kAck:
+            return on_ack(from, message);
+        case Message::Kind::kHelp:
+            return on_help(from, message);
+        case Message::Kind::kReport:
+            return on_report(message);
+        case Message::Kind::kNews:
+        case Message::Kind::kState:
+            return take_all(message);
+        case Message::Kind::kVerdicts:
+            return on_verdicts(message);
+    }
+}
+
+void Swim::on_ping(const Peer& from, const Message& ping) {
+    Message ack{.kind = Message::Kind::kAck, .number = ping.number, .digest = digest()};
+    if (ping.number == 0) {
+        ack.members = {self_};
+    } else if (const auto accused = gone_.find(from.id); accused != gone_.end()) {
+        ack.members = {accused->second.member};
+    }
+    send(from, std::move(ack));
+}
+
+void Swim::on_ack(const Peer& from, const Message& ack) {
+    if (ack.number == 0) {
+        if (living_.find(from.id) != nullptr || ack.members.empty() || now_ < meet_at_) return;
+        meet_at_ = now_ + kRound / 2;
+        effects_.exchange.push_back(ack.members.front().address);
+        return;
+    }
+    take_all(ack);
+    on_probe(from.id, ack.number, Finding::kAnswered, now_);
+    discord_ = std::clamp(discord_ + (ack.digest == digest() ? -1 : 2), 0, kDiscordMax);
+    const Member* const other = living_.find(from.id);
+    if (discord_ < kDiscordMax || now_ < repair_at_ || other == nullptr) return;
+    discord_ = 0;
+    repair_at_ = now_ + kRepairPauseEach * static_cast<int>(living_.size());
+    effects_.exchange.push_back(other->address);
+}
+
+// ---- the table ----
+
+Message Swim::state() const {
+    Message out{.kind = Message::Kind::kState, .clock = clock_, .marks = marks_.all()};
+    living_.for_each([&](const Member& member) { out.members.push_back(member); });
+    for (const auto& [id, one] : gone_)
+        out.members.push_back(one.member);
+    return out;
+}
+
+void Swim::on_state(const Message& state, Instant now) {
+    if (state.kind == Message::Kind::kState) on_message({}, state, now);
+}
+
+void Swim::take_all(const Message& message) {
+    // What a newcomer learns is no news to anybody else.
+    const bool spreads = !alone();
+    for (const Member& member : message.members) {
+        if (message.kind == Message::Kind::kState && member.state != State::kAlive && member.id != self_.id) {
+            // Otherwise members would hand the dead to each other for ever.
+            const Member* const known = living_.find(member.id);
+            if (known == nullptr || !overrules(member, *known)) continue;
+            if (member.state == State::kDead && !bug(Bug::kBelievesOldDeaths)) {
+                send({member.id, member.address}, {.kind = Message::Kind::kNews, .members = {member}});
+                inquire(*known, true);
+                continue;
+            }
+        }
+        take(member, spreads);
+    }
+    for (const Mark& one : message.marks) {
+        if (marks_.take(one, now_) && spreads) spread(one);
+    }
+    if (self_.joined != 0 || alone()) return;
+    self_.joined = ++clock_;
+    renew_self();
+}
+
+void Swim::take(Member member, bool spreads) {
+    if (member.id == self_.id) {
+        if (member.state == State::kAlive) return;
+        // The sender has missed an earlier denial.
+        if (!overrules(member, self_)) return spread(self_);
+        self_.incarnation = member.incarnation;
+        effects_.notes.push_back({Effects::Note::Kind::kAccused, self_});
+        return renew_self();
+    }
+    // Only this process can know that it has replaced the one before it.
+    if (member.address == self_.address && member.state == State::kAlive) {
+        member.state = State::kLeft;
+        member.ready = false;
+        spreads = true;
+    }
+    const Member* known = living_.find(member.id);
+    if (known == nullptr && member.state == State::kAlive && living_.size() == kLivingMax) return;
+    if (const auto one = gone_.find(member.id); one != gone_.end()) known = &one->second.member;
+    if (known != nullptr && !overrules(member, *known)) return;
+    const bool same_state = known != nullptr && known->state == member.state;
+    effects_.notes.push_back(
+        {same_state ? Effects::Note::Kind::kDetails : Effects::Note::Kind::kState, member});
+    store(member);
+    // A namesake is mostly this sidecar's dead predecessor.
+    if (member.state == State::kAlive && is_namesake(member)) inquire(member, true);
+    if (spreads) spread(std::move(member));
+}
+
+void Swim::store(const Member& member) {
+    prober_.reset();
+    inquiries_.erase(member.id);
+    gone_.erase(member.id);
+    if (member.state == State::kAlive) return living_.put(member);
+    living_.erase(member.id);
+    if (gone_.size() == kGoneMax)
+        gone_.erase(std::min_element(gone_.begin(), gone_.end(), [](const auto& a, const auto& b) {
+            return a.second.since < b.second.since;
+        }));
+    gone_[member.id] = {member, now_};
+}
+
+void Swim::renew_self() {
+    ++self_.incarnation;
+    store(self_);
+    effects_.notes.push_back({Effects::Note::Kind::kDetails, self_});
+    spread(self_);
+}
+
+// ---- news ----
+
+void Swim::spread(Item item) {
+    if (const Member* const member = std::get_if<Member>(&item)) {
+        std::erase_if(news_, [&](const News& news) {
+            const Member* const older = std::get_if<Member>(&news.item);
+            return older != nullptr && older->id == member->id;
+        });
+    }
+    if (news_.size() == kNewsMax) news_.pop_back();
+    news_.insert(news_.begin(), {std::move(item)});
+}
+
+void Swim::send_news() {
+    news_at_ = now_ + kNewsEvery;
+    Message message{.kind = Message::Kind::kNews};
+    std::size_t bytes = kEnvelopeBytesMax;
+    for (News& news : news_) {
+        bytes += std::visit([](const auto& item) { return bytes_max(item); }, news.item);
+        if (bytes > kDatagramBytesMax) break;
+        ++news.rounds;
+        if (const Member* const member = std::get_if<Member>(&news.item)) {
+            message.members.push_back(*member);
+        } else {
+            message.marks.push_back(std::get<Mark>(news.item));
+        }
+    }
+    for (Peer& peer : pick(kFanOut))
+        send(std::move(peer), message);
+    const double rounds = 4 * std::log10(static_cast<double>(living_.size()));
+    std::erase_if(news_, [&](const News& news) { return news.rounds >= rounds; });
+    std::stable_sort(news_.begin(), news_.end(),
+                     [](const News& a, const News& b) { return a.rounds < b.rounds; });
+}
+
+// Asks whoever listens at the addresses of seeds and of members that are gone. An answer from a stranger starts a full exchange.
+void Swim::look_for_others() {
+    const auto is_due = [&](std::size_t addresses) {
+        return random_.below(living_.size()) < kAsksEach * addresses;
+    };
+    if (is_due(seeds_.size())) {
+        const std::size_t first = random_.below(seeds_.size());
+        for (std::size_t i = 0; i < std::min(seeds_.size(), alone() ? kFanOut : 1); ++i)
+            send({{}, seeds_[(first + i) % seeds_.size()]}, {});
+    }
+    if (!is_due(gone_.size()) || bug(Bug::kNeverAsksTheDead)) return;
+    const auto one = std::next(gone_.begin(), static_cast<std::ptrdiff_t>(random_.below(gone_.size())));
+    if (one->second.member.address != self_.address) send({{}, one->second.member.address}, {});
+}
+
+// ---- time ----
+
+void Swim::on_time(Instant now) {
+    now_ = now;
+    step_inquiries();
+    if (now >= round_at_) {
+        round_at_ = now + kRound;
+        marks_.forget_old(now);
+        std::erase_if(gone_, [&](const auto& one) {
+            return now - one.second.since >=
+                   (one.second.member.state == State::kDead ? kDeadKept : kLeftKept);
+        });
+        ask_two();
+        look_for_others();
+    }
+    if (!news_.empty() && now >= news_at_) send_news();
+    if (!verdicts_.empty() && now >= verdicts_at_) send_verdicts();
+}
+
+Instant Swim::wake_at() const {
+    Instant at = round_at_;
+    if (!news_.empty()) at = std::min(at, news_at_);
+    if (!verdicts_.empty()) at = std::min(at, verdicts_at_);
+    for (const auto& [id, inquiry] : inquiries_)
+        at = std::min(at, inquiry.step_at);
+    return std::max(at, now_);
+}
+
+Effects Swim::take_effects() {
+    return std::exchange(effects_, {});
+}
+
+}  // namespace outrider::swim

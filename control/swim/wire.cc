@@ -1,0 +1,138 @@
+#include "control/swim/wire.h"
+
+#include <algorithm>
+
+#include "control/proto/swim.pb.h"
+
+namespace outrider::swim {
+namespace {
+
+namespace pb = control::swim;
+
+constexpr std::size_t kNameBytesMax = 253;
+constexpr std::size_t kWordBytesMax = 64;  // services and addresses
+
+bool is_printable(const std::string& text, std::size_t most) {
+    return text.size() <= most &&
+           std::all_of(text.begin(), text.end(), [](char c) { return c > ' ' && c <= '~'; });
+}
+
+std::uint32_t millis_until(Instant then, Instant now) {
+    return static_cast<std::uint32_t>(std::clamp<std::int64_t>(millis_of(then - now), 0, UINT32_MAX));
+}
+
+void write_member(const Member& member, pb::Member& out) {
+    out.set_id(to_bytes(member.id));
+    out.set_incarnation(member.incarnation);
+    out.set_state(static_cast<std::uint32_t>(member.state));
+    out.set_joined(member.joined);
+    out.set_name(member.name);
+    out.set_service(member.service);
+    out.set_address(member.address);
+    out.set_endpoint(member.endpoint);
+    out.set_ready(member.ready);
+}
+
+bool read_member(const pb::Member& in, Member& out) {
+    if (in.id().size() != sizeof(Id) || in.state() > static_cast<std::uint32_t>(State::kLeft)) return false;
+    out = {id_of(in.id()), in.incarnation(), static_cast<State>(in.state()),
+           in.joined(),    in.name(),        in.service(),
+           in.address(),   in.endpoint(),    in.ready()};
+    return out.id != Id{} && is_printable(out.name, kNameBytesMax) &&
+           is_printable(out.service, kWordBytesMax) && is_printable(out.address, kWordBytesMax) &&
+           is_printable(out.endpoint, kWordBytesMax);
+}
+
+void write_mark(const Mark& mark, Instant now, pb::Mark& out) {
+    out.set_endpoint(mark.endpoint);
+    out.set_by(mark.by);
+    out.set_avoid(mark.avoid);
+    for (const Mark::Version& version : mark.versions) {
+        out.add_authors(version.author);
+        out.add_counts(version.count);
+    }
+    out.set_lasts(millis_until(mark.until, now));
+    out.set_kept(millis_until(mark.kept_until, now));
+}
+
+bool read_mark(const pb::Mark& in, Instant now, Mark& out) {
+    if (in.authors().empty() || in.authors_size() > static_cast<int>(kAuthorsMax) ||
+        in.authors_size() != in.counts_size())
+        return false;
+    out = {in.endpoint(),
+           in.by(),
+           in.avoid(),
+           {},
+           now + std::chrono::milliseconds(in.lasts()),
+           now + std::chrono::milliseconds(in.kept())};
+    for (int i = 0; i < in.authors_size(); ++i)
+        out.versions.push_back({in.authors(i), in.counts(i)});
+    return is_printable(out.endpoint, kWordBytesMax) && is_printable(out.by, kNameBytesMax);
+}
+
+}  // namespace
+
+std::string encode(const Message& message, Instant now) {
+    pb::Message out;
+    out.set_kind(static_cast<std::uint32_t>(message.kind));
+    out.set_clock(message.clock);
+    out.set_number(message.number);
+    out.set_digest(message.digest);
+    out.set_finding(static_cast<std::uint32_t>(message.finding));
+    for (const Member& member : message.members)
+        write_member(member, *out.add_members());
+    for (const Mark& mark : message.marks)
+        write_mark(mark, now, *out.add_marks());
+    for (const auto& [subject, healthy] : message.verdicts)
+        healthy ? out.add_healthy(subject) : out.add_unhealthy(subject);
+    return out.SerializeAsString();
+}
+
+std::optional<Message> decode(std::string_view bytes, Instant now) {
+    pb::Message in;
+    if (!in.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())) ||
+        in.kind() > static_cast<std::uint32_t>(Message::Kind::kState) ||
+        in.finding() > static_cast<std::uint32_t>(Finding::kAnswered) ||
+        in.members_size() > static_cast<int>(kLivingMax + kGoneMax) ||
+        in.marks_size() > static_cast<int>(kMarksMax))
+        return std::nullopt;
+    Message out{static_cast<Message::Kind>(in.kind()), in.clock(), in.number(), in.digest(),
+                static_cast<Finding>(in.finding())};
+    for (const pb::Member& member : in.members()) {
+        if (!read_member(member, out.members.emplace_back())) return std::nullopt;
+    }
+    for (const pb::Mark& mark : in.marks()) {
+        if (!read_mark(mark, now, out.marks.emplace_back())) return std::nullopt;
+    }
+    for (const std::uint64_t subject : in.healthy())
+        out.verdicts[subject] = true;
+    for (const std::uint64_t subject : in.unhealthy())
+        out.verdicts[subject] = false;
+    return out;
+}
+
+std::size_t bytes_max(const Member& member) {
+    return 56 + member.name.size() + member.service.size() + member.address.size() + member.endpoint.size();
+}
+
+std::size_t bytes_max(const Mark& mark) {
+    return 28 + mark.endpoint.size() + mark.by.size() + 18 * mark.versions.size();
+}
+
+std::string to_bytes(Id id) {
+    std::string out;
+    for (const std::uint64_t half : {id.high, id.low}) {
+        for (int shift = 56; shift >= 0; shift -= 8)
+            out += static_cast<char>(half >> shift);
+    }
+    return out;
+}
+
+Id id_of(std::string_view sixteen_bytes) {
+    Id id;
+    for (const char byte : sixteen_bytes)
+        id = {id.high << 8 | id.low >> 56, id.low << 8 | static_cast<unsigned char>(byte)};
+    return id;
+}
+
+}  // namespace outrider::swim

@@ -1,0 +1,90 @@
+// /members: who takes part in gossip, and which endpoints operators have marked.
+#include <algorithm>
+#include <tuple>
+
+#include "base/bytes.h"
+#include "base/log.h"
+#include "base/units.h"
+#include "config/syntax.h"
+#include "proxy/admin/admin_reply.h"
+#include "proxy/gossip/gossip.h"
+#include "proxy/server.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+Json members_json(const Gossip& gossip) {
+    std::vector<const swim::Member*> members = gossip.members();
+    std::sort(members.begin(), members.end(), [](const auto* a, const auto* b) {
+        return std::tie(a->service, a->name, a->address) < std::tie(b->service, b->name, b->address);
+    });
+    Json out = Json::array();
+    for (const swim::Member* member : members) {
+        out.push_back({{"name", member->name},
+                       {"service", member->service},
+                       {"state", name_of(member->state)},
+                       {"ready", member->ready && member->state == swim::State::kAlive},
+                       {"address", member->endpoint},
+                       {"gossip", member->address},
+                       {"process", fmt::format("{:016x}{:016x}", member->id.high, member->id.low)},
+                       {"incarnation", member->incarnation},
+                       {"joined", member->joined}});
+    }
+    return out;
+}
+
+Json marks_json(const swim::Marks& marks, Instant now) {
+    const std::set<std::string> avoided = marks.avoided(now);
+    Json out = Json::array();
+    for (const swim::Mark& mark : marks.all()) {
+        // An `allow` is of interest only while an `avoid` overrules it.
+        if (mark.avoid ? now >= mark.until : !avoided.contains(mark.endpoint)) continue;
+        Json versions = Json::object();
+        for (const swim::Mark::Version& version : mark.versions)
+            versions[fmt::format("{:016x}", version.author)] = version.count;
+        out.push_back({{"endpoint", mark.endpoint},
+                       {"mark", mark.avoid ? "avoid" : "allow"},
+                       {"by", mark.by},
+                       {"versions", versions}});
+        if (mark.avoid) out.back()["remaining_seconds"] = seconds_of(mark.until - now);
+    }
+    return out;
+}
+
+AdminReply set_mark(Gossip& gossip, const AdminRequest& request) {
+    const auto given =
+        config::parse_host_port(percent_decoded(query_parameter(request.query, "endpoint")).value_or(""));
+    const auto address = uv::SocketAddress::parse(given ? given->host : "", given ? given->port : 0);
+    if (!address)
+        return admin_problem(400, "the endpoint must be an IP address with a port, as /clusters shows it");
+    std::optional<Duration> avoid_for;
+    if (request.path == "/members/avoid") {
+        const std::string text = query_parameter(request.query, "for");
+        const Result<Duration> time = parse_duration(text.empty() ? "1h" : text);
+        if (!time || *time <= Duration(0) || *time > swim::kAvoidMax)
+            return admin_problem(400, "`for` must be a duration above 0 and up to 30d, for example 1h");
+        avoid_for = *time;
+    }
+    if (!gossip.mark(address->text(), avoid_for))
+        return admin_problem(507, "there are too many marks; each is kept for an hour after its end");
+    log_info("gossip: an operator {} {}", avoid_for ? "avoids" : "allows", address->text());
+    return json_reply({{"endpoint", address->text()}, {"mark", avoid_for ? "avoid" : "allow"}});
+}
+
+}  // namespace
+
+AdminReply Admin::members(const AdminRequest& request) {
+    Gossip* const gossip = server_.gossip();
+    if (request.method == "POST")
+        return gossip != nullptr ? set_mark(*gossip, request)
+                                 : admin_problem(409, "this sidecar has no [gossip]");
+    if (gossip == nullptr) return json_reply({{"members", Json::array()}, {"marks", Json::array()}});
+    const swim::Swim& core = gossip->core();
+    return json_reply({{"self", core.self().name},
+                       {"prober", core.living().find(core.prober())->name},
+                       {"members", members_json(*gossip)},
+                       {"marks", marks_json(core.marks(), server_.loop().now())}});
+}
+
+}  // namespace outrider::proxy

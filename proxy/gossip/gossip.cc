@@ -1,0 +1,340 @@
+#include "proxy/gossip/gossip.h"
+
+#include <algorithm>
+
+#include "base/log.h"
+#include "base/sha256.h"
+#include "config/syntax.h"
+#include "control/swim/wire.h"
+
+namespace outrider::proxy {
+
+namespace {
+using namespace std::chrono_literals;
+
+constexpr Duration kHooksEvery = 200ms;
+constexpr Duration kJoinWithin = 2s;
+constexpr Duration kSeedsEvery = 30s;
+constexpr Duration kSeedsEveryAlone = 1s;
+constexpr Duration kGreetingWithin = 2s;
+constexpr std::size_t kWarningsEachMinute = 32;
+constexpr Duration kNeighbourWithin = 300ms;
+constexpr Duration kNeighbourPause = 80ms;
+constexpr Duration kNeighboursWithin = 700ms;
+// A new text is wanted by all at once. After each miss about this many members turn to the quorum, and the rest ask a neighbour again.
+constexpr std::size_t kFirstReaders = 32;
+// The first byte of a question by TCP says what it asks for.
+constexpr char kAsksState = 's';
+constexpr char kAsksText = 't';
+static_assert(swim::kDatagramBytesMax <= mesh::Envelopes::kBodyMax);
+
+Result<uv::SocketAddress> member_address(const std::string& text) {
+    const Result<config::HostPort> address = config::parse_host_port(text);
+    if (!address) return Error{address.error()};
+    return uv::SocketAddress::parse(address->host, address->port);
+}
+
+}  // namespace
+
+const char* name_of(swim::State state) {
+    return state == swim::State::kAlive ? "alive" : state == swim::State::kDead ? "dead" : "left";
+}
+
+Gossip::Gossip(uv::Loop& loop, const config::Settings& settings, Discovery& discovery, HealthChecker& health,
+               Hooks hooks)
+    : loop_(loop),
+      node_(settings.node),
+      settings_(*settings.gossip),
+      discovery_(discovery),
+      health_(health),
+      hooks_(std::move(hooks)),
+      port_(loop, settings_.keys,
+            {[this](const uv::SocketAddress& from, const mesh::Envelopes::Letter& letter) {
+                 on_letter(from, letter);
+             },
+             [this](std::string_view question) { return answer(question); }}),
+      resolver_(loop.raw()),
+      random_(uv::random_seed()),
+      seeds_(settings_.join.size()) {}
+
+Gossip::~Gossip() {
+    if (!swim_) return;
+    swim_->leave();
+    for (const swim::Effects::Datagram& datagram : swim_->take_effects().send)
+        send(datagram);
+}
+
+Result<void> Gossip::open() {
+    std::string host = settings_.listen.host;
+    const bool everywhere = host == "0.0.0.0" || host == "::";
+    if (everywhere && node_.address.find(':') != std::string::npos) host = "::";
+    const auto address = uv::SocketAddress::to_listen(host, settings_.listen.port);
+    if (!address) return Error{"gossip: " + address.error()};
+    const Result<std::uint16_t> port = port_.open(*address);
+    if (!port) return Error{"gossip: " + port.error()};
+    const config::HostPort own{everywhere ? node_.address : address->ip(), *port};
+    swim_.emplace(swim::Member{.id = swim::id_of(port_.id()),
+                               .name = node_.name,
+                               .service = node_.service,
+                               .address = config::to_string(own)},
+                  random_.next(), loop_.now());
+    log_info("gossip on {}", swim_->self().address);
+    const auto is_other = [&](const config::HostPort& seed) { return seed != own; };
+    if (std::any_of(settings_.join.begin(), settings_.join.end(), is_other))
+        joining_until_ = uv::read_clock() + kJoinWithin;
+
+    discovery_.follow(config::DiscoverKind::kGossip, [this](const std::set<std::string>& services) {
+        wanted_ = services;
+        for (const std::string& service : services)
+            changed_[service];
+        publish();
+    });
+    health_.share(
+        {[this](const std::string& cluster, const EndpointAddress& e) { return subject(cluster, e); },
+         [this](std::uint64_t checked, bool healthy) {
+             swim_->tell_verdict(checked, healthy);
+             if (swim_->wake_at() < deadline()) refresh();
+         }});
+    refresh();
+    return {};
+}
+
+void Gossip::on_timeout(Instant now) {
+    if (now >= resolve_at_ && resolving_ == 0) resolve_seeds();
+    if (joining_until_ && (swim_->self().joined != 0 || now >= *joining_until_)) {
+        if (swim_->self().joined == 0)
+            log_warning(
+                "gossip: no member of gossip.join has answered, will keep trying; check addresses, keys, and "
+                "that UDP and TCP pass");
+        joining_until_.reset();
+    }
+    publish();
+    if (std::set<std::string> avoided = swim_->marks().avoided(now); avoided != avoided_) {
+        avoided_ = std::move(avoided);
+        health_.avoid(avoided_);
+    }
+    swim_->advertise(hooks_.endpoint(), hooks_.ready());
+    swim_->on_time(now);
+    loop_.schedule(*this, kHooksEvery);
+    carry_out();
+}
+
+// ---- joining ----
+
+void Gossip::resolve_seeds() {
+    resolve_at_ = loop_.now() + (swim_->living().size() == 1 ? kSeedsEveryAlone : kSeedsEvery);
+    for (std::size_t i = 0; i < settings_.join.size(); ++i) {
+        const std::string& host = settings_.join[i].host;
+        if (const auto literal = uv::SocketAddress::to_listen(host, 0)) {
+            set_seeds(i, {literal->ip()});
+            continue;
+        }
+        ++resolving_;
+        resolver_.resolve_addresses(host, [this, i](const uv::Resolution<uv::ResolvedAddresses>& result) {
+            --resolving_;
+            // After a failure the former addresses may still be right.
+            if (const auto* found = std::get_if<uv::ResolvedAddresses>(&result)) set_seeds(i, found->ips);
+            refresh();
+        });
+    }
+}
+
+void Gossip::set_seeds(std::size_t entry, const std::vector<std::string>& ips) {
+    seeds_[entry].clear();
+    for (const std::string& ip : ips)
+        seeds_[entry].push_back(config::to_string(config::HostPort{ip, settings_.join[entry].port}));
+    std::vector<std::string> all;
+    for (const std::vector<std::string>& some : seeds_)
+        all.insert(all.end(), some.begin(), some.end());
+    swim_->set_seeds(std::move(all));
+}
+
+// ---- from the network ----
+
+void Gossip::on_letter(const uv::SocketAddress& from, const mesh::Envelopes::Letter& letter) {
+    const std::optional<swim::Message> message = swim::decode(letter.body, loop_.now());
+    if (!message) return port_.drop("malformed");
+    if (!letter.named && message->kind != swim::Message::Kind::kPing) return port_.drop("other_receiver");
+    swim_->on_message({swim::id_of(letter.sender), from.text()}, *message, loop_.now());
+    carry_out();
+}
+
+// An empty answer means "I do not have it".
+std::string Gossip::answer(std::string_view question) {
+    if (question.starts_with(kAsksState)) {
+        take_state(question.substr(1));
+        return swim::encode(swim_->state(), loop_.now());
+    }
+    if (!question.starts_with(kAsksText)) return {};
+    const Text text = hooks_.text_of(std::string(question.substr(1)));
+    if (text) ++texts_given_;
+    return text.value_or("");
+}
+
+void Gossip::take_state(std::string_view bytes) {
+    const std::optional<swim::Message> state = swim::decode(bytes, loop_.now());
+    if (!state) return port_.drop("malformed");
+    swim_->on_state(*state, loop_.now());
+    carry_out();
+}
+
+// ---- effects ----
+
+void Gossip::carry_out() {
+    const swim::Effects effects = swim_->take_effects();
+    for (const swim::Effects::Datagram& datagram : effects.send)
+        send(datagram);
+    for (const swim::Effects::Probe& one : effects.probe)
+        probe(one);
+    for (const std::string& address : effects.exchange) {
+        const auto to = member_address(address);
+        if (!to) continue;
+        port_.call(*to, kAsksState + swim::encode(swim_->state(), loop_.now()), mesh::Port::kAnswerWithin,
+                   [this](const mesh::Port::Outcome& outcome) {
+                       if (outcome.answer) take_state(*outcome.answer);
+                   });
+    }
+    for (const swim::Effects::Note& note : effects.notes)
+        on_note(note);
+    if (!effects.verdicts.empty()) health_.hear(effects.verdicts);
+    // The timer publishes the changes of a whole turn together.
+    const Instant wake = effects.notes.empty() ? swim_->wake_at() : loop_.now();
+    if (wake < deadline()) loop_.schedule(*this, std::max(Duration(0), wake - loop_.now()));
+}
+
+void Gossip::send(const swim::Effects::Datagram& datagram) {
+    const auto to = member_address(datagram.to.address);
+    if (!to) return port_.drop("not_sent");
+    port_.send(*to, swim::to_bytes(datagram.to.id), swim::encode(datagram.message, loop_.now()));
+}
+
+void Gossip::probe(const swim::Effects::Probe& probe) {
+    const auto to = member_address(probe.to.address);
+    if (!to) return;
+    port_.call(*to, std::nullopt, kGreetingWithin,
+               [this, id = probe.to.id, number = probe.number](const mesh::Port::Outcome& outcome) {
+                   if (!outcome.refused && !outcome.process) return;
+                   const bool answered = outcome.process == swim::to_bytes(id);
+                   swim_->on_probe(id, number, answered ? swim::Finding::kAnswered : swim::Finding::kRefused,
+                                   loop_.now());
+                   carry_out();
+               });
+}
+
+void Gossip::on_note(const swim::Effects::Note& note) {
+    const auto warn = [this](const std::string& text) {
+        std::erase_if(warned_, [this](const auto& one) { return loop_.now() - one.second >= 1min; });
+        if (warned_.size() < kWarningsEachMinute && warned_.emplace(text, loop_.now()).second)
+            log_warning("gossip: {}", text);
+    };
+    const swim::Member& member = note.member;
+    const swim::Member& self = swim_->self();
+    switch (note.kind) {
+        case swim::Effects::Note::Kind::kUnreachable:
+            return warn(self.name + " at " + self.address + " cannot reach " + member.name + " at " +
+                        member.address + ", but another member can");
+        case swim::Effects::Note::Kind::kNamesake:
+            return warn("two sidecars have the name " + self.name + ", at " + self.address + " and at " +
+                        member.address + "; give each its own [node] name");
+        case swim::Effects::Note::Kind::kAccused:
+            return warn(
+                "another member took this sidecar for dead; it was cut off, stood still, or shares its "
+                "address");
+        case swim::Effects::Note::Kind::kState:
+            // A newcomer would write a line for each member.
+            if (!joining_until_)
+                log_info("gossip: member {} at {}: {}", member.name, member.address, name_of(member.state));
+            break;
+        case swim::Effects::Note::Kind::kDetails:
+            break;
+    }
+    if (!wanted_.contains(member.service)) return;
+    policy::Instances& withdrawn = changed_[member.service];
+    if (!member.ready) withdrawn[member.endpoint] = false;
+}
+
+void Gossip::publish() {
+    if (joining_until_ || changed_.empty()) return;
+    auto services = std::exchange(changed_, {});
+    swim_->living().for_each([&](const swim::Member& member) {
+        if (const auto service = services.find(member.service); service != services.end())
+            service->second[member.endpoint] |= member.ready;
+    });
+    for (const auto& [service, instances] : services)
+        discovery_.set_instances(config::DiscoverKind::kGossip, service, instances);
+}
+
+// ---- what members tell each other ----
+
+bool Gossip::mark(const std::string& endpoint, std::optional<Duration> avoid_for) {
+    if (!swim_->mark(endpoint, avoid_for, loop_.now())) return false;
+    on_timeout(loop_.now());
+    return true;
+}
+
+std::uint64_t Gossip::subject(const std::string& cluster, const EndpointAddress& endpoint) const {
+    // On another machine 127.0.0.1:8080 is another application.
+    const bool local = endpoint.address.is_unix() || config::is_loopback(endpoint.address.ip());
+    Sha256 hash;
+    hash.add(cluster + " " + endpoint.id + " " +
+             (local && !config::is_loopback(node_.address) ? node_.address : ""));
+    const Sha256::Digest digest = hash.finish();
+    return mesh::read_number({reinterpret_cast<const char*>(digest.data()), 8});
+}
+
+void Gossip::ask_text(const std::string& sha256, std::function<void(Text)> done) {
+    ask_text_until(loop_.now() + kNeighboursWithin, sha256, std::move(done));
+}
+
+void Gossip::ask_text_until(Instant until, const std::string& sha256, std::function<void(Text)> done) {
+    std::size_t others = 0;
+    std::string chosen;
+    swim_->living().for_each([&](const swim::Member& member) {
+        if (member.service != node_.service || member.id == swim_->self().id) return;
+        if (random_.below(++others) == 0) chosen = member.address;
+    });
+    const auto to = member_address(chosen);
+    if (!to || loop_.now() >= until) return done(std::nullopt);
+    port_.call(*to, kAsksText + sha256, kNeighbourWithin, [=, this](const mesh::Port::Outcome& outcome) {
+        if (outcome.answer && !outcome.answer->empty()) return done(outcome.answer);
+        if (random_.below(others) < kFirstReaders) return done(std::nullopt);
+        loop_.after(kNeighbourPause, [=, this, alive = std::weak_ptr(alive_)] {
+            if (alive.lock()) ask_text_until(until, sha256, done);
+        });
+    });
+}
+
+// ---- what operators see ----
+
+std::vector<const swim::Member*> Gossip::members() const {
+    std::map<std::string_view, const swim::Swim::Gone*> last;
+    for (const auto& [id, gone] : swim_->gone()) {
+        const swim::Swim::Gone*& known = last[gone.member.address];
+        if (known == nullptr || known->since < gone.since) known = &gone;
+    }
+    std::vector<const swim::Member*> out;
+    swim_->living().for_each([&](const swim::Member& member) {
+        out.push_back(&member);
+        last.erase(member.address);
+    });
+    for (const auto& [address, gone] : last)
+        out.push_back(&gone->member);
+    return out;
+}
+
+void Gossip::collect(Samples& samples) const {
+    const std::vector<const swim::Member*> all = members();
+    for (const swim::State state : {swim::State::kAlive, swim::State::kDead, swim::State::kLeft}) {
+        const auto count =
+            std::count_if(all.begin(), all.end(), [&](const auto* m) { return m->state == state; });
+        samples.gauge("gossip_members", "Members that this sidecar knows, itself included.",
+                      static_cast<double>(count), {{"state", name_of(state)}});
+    }
+    for (const auto& [reason, count] : port_.dropped())
+        samples.counter("gossip_dropped_total", "Datagrams and connections of gossip that were dropped.",
+                        static_cast<double>(count), {{"reason", std::string(reason)}});
+    samples.counter("gossip_texts_given_total", "Texts of versions that this sidecar gave to other members.",
+                    static_cast<double>(texts_given_));
+}
+
+}  // namespace outrider::proxy

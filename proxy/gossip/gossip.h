@@ -1,0 +1,91 @@
+// Runs swim::Swim over a mesh::Port, and connects it with the sidecar: members become endpoints, marks and verdicts reach the health
+// checker, and texts pass between neighbours (docs/gossip.md).
+//
+// Main thread. Discovery and the health checker must be closed before this object ends, and the loop has to turn once more afterwards.
+#pragma once
+
+#include <functional>
+#include <map>
+#include <optional>
+#include <set>
+#include <string>
+
+#include "base/metrics.h"
+#include "control/mesh/port.h"
+#include "control/swim/swim.h"
+#include "proxy/upstream/discovery.h"
+
+namespace outrider::proxy {
+
+class Gossip final : private Timer {
+  public:
+    using Text = std::optional<std::string>;
+    struct Hooks {
+        std::function<std::string()> endpoint;  // where callers reach this sidecar
+        std::function<bool()> ready;
+        std::function<Text(const std::string& sha256)> text_of;
+    };
+
+    // `settings` has [gossip]. No hook is called before the loop turns.
+    Gossip(uv::Loop& loop, const config::Settings& settings, Discovery& discovery, HealthChecker& health,
+           Hooks hooks);
+    // Tells the others that this member leaves.
+    ~Gossip() override;
+    // Call it before discovery is configured, and before anything else.
+    Result<void> open();
+
+    // Asks the hooks in this turn of the loop. They are also asked five times a second.
+    void refresh() { loop_.schedule(*this, Duration(0)); }
+    // As Swim::mark().
+    bool mark(const std::string& endpoint, std::optional<Duration> avoid_for);
+    // Asks members of the own service for a text. `done` is called once, within about a second, and perhaps at once.
+    // The caller must compare the text's SHA-256.
+    void ask_text(const std::string& sha256, std::function<void(Text)> done);
+
+    const swim::Swim& core() const { return *swim_; }
+    // Lists the living members, and for each other address the member that went last.
+    std::vector<const swim::Member*> members() const;
+    void collect(Samples& samples) const;
+
+  private:
+    void on_timeout(Instant now) override;
+    void resolve_seeds();
+    void set_seeds(std::size_t entry, const std::vector<std::string>& ips);
+    void on_letter(const uv::SocketAddress& from, const mesh::Envelopes::Letter& letter);
+    std::string answer(std::string_view question);
+    void take_state(std::string_view bytes);
+    void ask_text_until(Instant until, const std::string& sha256, std::function<void(Text)> done);
+    void carry_out();
+    void send(const swim::Effects::Datagram& datagram);
+    void probe(const swim::Effects::Probe& probe);
+    void on_note(const swim::Effects::Note& note);
+    void publish();
+    std::uint64_t subject(const std::string& cluster, const EndpointAddress& endpoint) const;
+
+    uv::Loop& loop_;
+    const config::NodeSettings node_;
+    const config::GossipSettings settings_;
+    Discovery& discovery_;
+    HealthChecker& health_;
+    const Hooks hooks_;
+    mesh::Port port_;
+    uv::Resolver resolver_;
+    Random random_;
+    std::optional<swim::Swim> swim_;  // nothing before open()
+    const std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+
+    std::vector<std::vector<std::string>> seeds_;  // for each entry of `join`
+    std::size_t resolving_ = 0;
+    Instant resolve_at_{};
+    std::optional<Instant> joining_until_;  // clusters wait so long
+    std::set<std::string> wanted_;          // services that clusters name
+    // Holds the services whose members have changed, each with the endpoints that were withdrawn in order.
+    std::map<std::string, policy::Instances> changed_;
+    std::set<std::string> avoided_;
+    std::map<std::string, Instant> warned_;  // the last minute's warnings
+    std::uint64_t texts_given_ = 0;
+};
+
+const char* name_of(swim::State state);
+
+}  // namespace outrider::proxy

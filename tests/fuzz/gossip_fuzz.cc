@@ -1,0 +1,61 @@
+// Any bytes at the port of gossip, and any messages from a holder of a key.
+//
+// Held here: a stranger is never heard; what is read can be written and read again; a member stays alive in its own eyes; and all that it
+// sends fits a datagram and can be read.
+//
+// The input is a list of messages: a byte for the sender and the time that passes, a byte for the length, and that many bytes.
+#include <cstddef>
+#include <cstdint>
+
+#include "base/check.h"
+#include "control/mesh/envelopes.h"
+#include "control/swim/swim.h"
+#include "control/swim/wire.h"
+
+extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
+    using namespace outrider;
+    std::string_view input(reinterpret_cast<const char*>(data), size);
+    const std::vector<std::string> keys{"a secret of thirty-two characters"};
+    const std::string own(mesh::kIdSize, 'a');
+    require(!mesh::Envelopes(keys, own).unwrap(input).dropped.empty(), "a stranger's datagram is dropped");
+    mesh::Conversation stranger(keys, own), callee(keys, own);
+    (void)stranger.read(input);
+    require(!stranger.process(), "a stranger is not greeted");
+
+    mesh::Envelopes caller(keys, std::string(mesh::kIdSize, 'b'));
+    bool connected = true;
+    Instant now{};
+    swim::Swim member({.id = swim::id_of(own), .name = "a", .address = "a:1"}, 1, now);
+    while (input.size() >= 2) {
+        const unsigned how = static_cast<unsigned char>(input[0]);
+        const std::string_view bytes = input.substr(2, static_cast<unsigned char>(input[1]));
+        input.remove_prefix(2 + bytes.size());
+        if (connected) {
+            const std::string frame = caller.wrap(callee.process() ? std::string_view(own) : mesh::kNobody,
+                                                  static_cast<mesh::Kind>(how & 7), bytes);
+            connected =
+                callee
+                    .read(std::string{static_cast<char>(frame.size() >> 8), static_cast<char>(frame.size())} +
+                          frame)
+                    .empty();
+            (void)callee.greet(own);
+        }
+        if (const auto message = swim::decode(bytes, now)) {
+            require(swim::decode(swim::encode(*message, now), now) == message, "a message reads back");
+            member.on_message(
+                {swim::id_of(std::string(mesh::kIdSize, static_cast<char>('b' + (how & 3)))), "b:1"},
+                *message, now);
+        }
+        if ((how & 8) != 0) member.mark("e:1", std::chrono::seconds(1), now);
+        member.tell_verdict(how, true);
+        now += std::chrono::milliseconds(100) * (how >> 4);
+        member.on_time(now);
+        require(member.living().find(member.self().id) != nullptr, "a member lives in its own eyes");
+        for (const auto& datagram : member.take_effects().send) {
+            const std::string sent = swim::encode(datagram.message, now);
+            require(sent.size() <= swim::kDatagramBytesMax, "a message fits a datagram");
+            require(swim::decode(sent, now).has_value(), "others can read a message");
+        }
+    }
+    return 0;
+}

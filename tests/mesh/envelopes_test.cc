@@ -1,0 +1,63 @@
+#include "control/mesh/envelopes.h"
+
+#include <gtest/gtest.h>
+
+namespace outrider::mesh::envelopes_test {
+namespace {
+
+TEST(Envelopes, ADatagramIsTakenOnceByItsReceiverWithAnyOfItsKeys) {
+    Envelopes a({"new", "old"}, new_id()), b({"old", "new"}, new_id()), c({"new"}, new_id()),
+        d({"old"}, new_id());
+    const std::string datagram = a.wrap(b.id(), Kind::kGossip, "text");
+    EXPECT_EQ(b.unwrap(datagram).body, "text");
+    EXPECT_EQ(b.unwrap(datagram).dropped, "repeated");
+    EXPECT_EQ(a.unwrap(datagram).dropped, "reflected");
+    EXPECT_EQ(c.unwrap(datagram).dropped, "other_receiver");
+    EXPECT_EQ(d.unwrap(datagram).dropped, "not_decrypted");
+}
+
+struct Greeted {
+    Conversation caller{{"key"}, new_id()}, callee{{"key"}, new_id()};
+    const std::string process = new_id();
+    const std::string hello = caller.greet(new_id());
+    std::string reply;
+    Greeted() {
+        EXPECT_EQ(callee.read(hello), "");
+        reply = callee.greet(process);
+        EXPECT_EQ(caller.read(reply), "");
+    }
+};
+
+TEST(Conversation, AMessageArrivesWholeHoweverItIsCut) {
+    for (const std::size_t size : {std::size_t{0}, Envelopes::kBodyMax, 3 * Envelopes::kBodyMax + 1}) {
+        Greeted both;
+        EXPECT_EQ(both.caller.process(), both.process);
+        for (const char byte : both.caller.say(std::string(size, 'x'))) {
+            ASSERT_EQ(both.callee.message(), nullptr);
+            ASSERT_EQ(both.callee.read({&byte, 1}), "");
+        }
+        EXPECT_EQ(*both.callee.message(), std::string(size, 'x'));
+    }
+}
+
+TEST(Conversation, ARecordingConvincesNeitherEnd) {
+    Greeted both;
+    Conversation callee({"key"}, new_id());
+    EXPECT_EQ(callee.read(both.hello + both.caller.say("question")), "other_receiver");
+    for (const std::string& recorded : {both.hello, both.reply}) {
+        Conversation caller({"key"}, new_id());
+        (void)caller.greet(new_id());
+        EXPECT_NE(caller.read(recorded), "");
+        EXPECT_FALSE(caller.process());
+    }
+}
+
+TEST(Conversation, AMissingPieceOrTooManyEndIt) {
+    Greeted gap, large;
+    EXPECT_EQ(gap.callee.read(gap.caller.say(std::string(2000, 'x')).substr(2 + kDatagramMax)), "malformed");
+    EXPECT_EQ(large.callee.read(large.caller.say(std::string(Conversation::kMessageMax + 1, 'x'))),
+              "oversize");
+}
+
+}  // namespace
+}  // namespace outrider::mesh::envelopes_test

@@ -1,0 +1,1 @@
+outrider_test(swim_test outrider_swim)

@@ -1,0 +1,171 @@
+// Single rules of control/swim. tests/sim/sim_swim.cc plays whole clusters.
+#include "control/swim/swim.h"
+
+#include <algorithm>
+
+#include <gtest/gtest.h>
+
+#include "control/swim/wire.h"
+
+namespace outrider::swim {
+namespace {
+
+using namespace std::chrono_literals;
+using Kind = Message::Kind;
+
+Member member(std::uint64_t number, State state = State::kAlive) {
+    const std::string name = "m" + std::to_string(number);
+    return {.id = {mix64(number), number},
+            .state = state,
+            .joined = number,
+            .name = name,
+            .address = name + ":1"};
+}
+
+Swim one_of(std::uint64_t count, std::uint64_t self = 1) {
+    Ring all;
+    for (std::uint64_t i = 1; i <= count; ++i)
+        all.put(member(i));
+    return Swim(member(self), self, {}, all);
+}
+
+void run_until(Swim& swim, Duration end) {
+    while (swim.wake_at() <= Instant(end))
+        swim.on_time(swim.wake_at());
+}
+
+TEST(Swim, ARefusalNeedsASecondWitnessUnlessThereAreTwoMembers) {
+    for (const std::uint64_t count : {2u, 3u}) {
+        Swim swim = one_of(count);
+        run_until(swim, 1500ms);
+        const Effects::Probe probe = swim.take_effects().probe.at(0);
+        swim.on_probe(probe.to.id, probe.number, Finding::kRefused, Instant(1500ms));
+        EXPECT_EQ(swim.gone().contains(probe.to.id), count == 2);
+        swim.on_message({}, {.kind = Kind::kReport, .number = probe.number, .finding = Finding::kRefused},
+                        Instant(1500ms));
+        EXPECT_TRUE(swim.gone().contains(probe.to.id));
+    }
+}
+
+TEST(Swim, ItsOwnPauseAccusesNobody) {
+    Swim swim = one_of(2);
+    run_until(swim, 1s);
+    swim.on_time(Instant(1h));
+    EXPECT_TRUE(swim.gone().empty());
+}
+
+TEST(Swim, AMemberWithoutHelpersTellsOnlyTheAccusedAndForgetsThemAfterADay) {
+    Swim swim = one_of(5);
+    run_until(swim, 7s);
+    EXPECT_TRUE(swim.gone().empty());
+    run_until(swim, 20s);
+    for (const auto& datagram : swim.take_effects().send)
+        EXPECT_TRUE(datagram.message.kind != Kind::kNews ||
+                    datagram.message.members.at(0).id == datagram.to.id);
+    swim.on_time(Instant(23h));
+    EXPECT_EQ(swim.gone().size(), 4u);
+    EXPECT_EQ(swim.take_effects().send.size(), 1u);
+    swim.on_time(Instant(25h));
+    EXPECT_TRUE(swim.gone().empty());
+}
+
+TEST(Swim, NewsGoesToThreeMembersEightTimesAmongAHundred) {
+    Swim swim = one_of(100);
+    swim.advertise("e:1", true);
+    run_until(swim, 3s);
+    const auto sent = swim.take_effects().send;
+    EXPECT_EQ(std::count_if(sent.begin(), sent.end(),
+                            [](const auto& one) { return one.message.kind == Kind::kNews; }),
+              24);
+}
+
+TEST(Swim, TablesAreBounded) {
+    Swim swim = one_of(kLivingMax);
+    Message news{.kind = Kind::kNews, .members = {member(kLivingMax + 1)}};
+    for (std::size_t i = 0; i <= kGoneMax; ++i)
+        news.members.push_back(member(2 * kLivingMax + i, State::kDead));
+    swim.on_message({}, news, {});
+    EXPECT_EQ(swim.living().size(), kLivingMax);
+    EXPECT_EQ(swim.gone().size(), kGoneMax);
+    for (std::size_t i = 0; i <= kMarksMax; ++i)
+        EXPECT_EQ(swim.mark(std::to_string(i), 1h, {}), i < kMarksMax);
+    EXPECT_TRUE(swim.mark("0", std::nullopt, {}));
+    EXPECT_TRUE(decode(encode(swim.state(), {}), {}));
+}
+
+TEST(Swim, TheHighestVerdictCounts) {
+    Swim swim = one_of(3, 2);
+    swim.on_message({}, {.kind = Kind::kVerdicts, .clock = 9, .verdicts = {{1, false}}}, {});
+    swim.on_message({}, {.kind = Kind::kVerdicts, .clock = 8, .verdicts = {{1, true}}}, {});
+    EXPECT_FALSE(swim.take_effects().verdicts.at(1));
+
+    swim.on_message({}, {.kind = Kind::kNews, .members = {member(1, State::kLeft)}}, {});
+    for (std::uint64_t subject = 0; subject < 1000; ++subject)
+        swim.tell_verdict(subject, subject % 2 == 0);
+    swim.on_time({});
+    std::size_t told = 0;
+    for (const auto& datagram : swim.take_effects().send) {
+        EXPECT_LE(encode(datagram.message, {}).size(), kDatagramBytesMax);
+        if (datagram.message.clock > 9) told += datagram.message.verdicts.size();
+    }
+    EXPECT_EQ(told, 1000u);
+}
+
+TEST(Marks, AvoidHoldsAgainstAnAllowThatDidNotKnowIt) {
+    Swim a = one_of(2, 1), b = one_of(2, 2);
+    a.mark("e:1", 1h, {});
+    b.mark("e:1", std::nullopt, {});
+    b.on_state(a.state(), {});
+    EXPECT_EQ(b.marks().all().size(), 2u);
+    EXPECT_EQ(b.marks().avoided(Instant(59min)).size(), 1u);
+    EXPECT_TRUE(b.marks().avoided(Instant(1h)).empty());
+    b.mark("e:1", std::nullopt, {});
+    a.on_state(b.state(), {});
+    EXPECT_TRUE(a.marks().avoided({}).empty());
+}
+
+TEST(Marks, AMemberThatWasAwayBringsNoReplacedMarkBack) {
+    Swim away = one_of(2, 1), b = one_of(2, 2);
+    away.mark("e:1", 10h, {});
+    b.on_state(away.state(), {});
+    b.mark("e:1", std::nullopt, {});
+    b.on_time(Instant(9h));
+    b.on_state(away.state(), Instant(9h));
+    EXPECT_TRUE(b.marks().avoided(Instant(9h)).empty());
+    b.on_time(Instant(12h));
+    EXPECT_TRUE(b.marks().all().empty());
+}
+
+TEST(Marks, AFullVectorStillReplacesTheMarkBefore) {
+    Marks marks;
+    for (std::uint64_t i = 1; i < 3 * kAuthorsMax; ++i)
+        EXPECT_TRUE(marks.take(marks.successor({.versions = {{i, i}}}), {}));
+    ASSERT_EQ(marks.all().size(), 1u);
+    EXPECT_EQ(marks.all()[0].versions.size(), kAuthorsMax);
+}
+
+TEST(SwimWire, TheLargestItemsFitADatagramAndLargerOnesAreRefused) {
+    constexpr std::uint64_t kMost = UINT64_MAX;
+    const std::string name(253, 'n'), word(64, 'w');
+    const Member large{{kMost, kMost}, kMost, State::kLeft, kMost, name, word, word, word, true};
+    const Mark mark{word,
+                    name,
+                    true,
+                    std::vector<Mark::Version>(kAuthorsMax, {kMost, kMost}),
+                    Instant(kAvoidMax),
+                    Instant(kAvoidMax + 1h)};
+    EXPECT_LE(encode({.members = {large}}, {}).size(), bytes_max(large));
+    EXPECT_LE(encode({.marks = {mark}}, {}).size(), bytes_max(mark));
+    EXPECT_LE(kEnvelopeBytesMax + std::max(bytes_max(large), bytes_max(mark)), kDatagramBytesMax);
+    Message message{Kind::kState,       kMost,   kMost,  kMost,
+                    Finding::kAnswered, {large}, {mark}, {{1, true}, {2, false}}};
+    EXPECT_TRUE(decode(encode(message, {}), {}) == message);
+    for (const std::string& bad : {name + "n", std::string("a\nb")}) {
+        message.members[0].name = bad;
+        EXPECT_FALSE(decode(encode(message, {}), {}));
+    }
+    EXPECT_FALSE(decode(encode({.marks = {Mark{}}}, {}), {}));
+}
+
+}  // namespace
+}  // namespace outrider::swim
