@@ -14,6 +14,7 @@
 #include <CLI/CLI.hpp>
 
 #include "base/time.h"
+#include "base/tls/options.h"
 
 namespace outrider::cli {
 
@@ -21,11 +22,15 @@ namespace outrider::cli {
 struct CtlOptions {
     std::string endpoints;       // comma separated
     std::string timeout = "8s";  // longer than a member takes to say that it has no leader (5 s)
+    tls::Files certificates;
+    std::string server_name;
     bool json = false;
     int* code = nullptr;  // the process's exit code
 
     std::vector<std::string> endpoint_list() const;
     Duration timeout_value() const;
+    // Reads the certificates. Unusable ones end the command as a mistake of usage. An empty server_name means each endpoint's host.
+    tls::Options tls_options() const;
 };
 using CtlOptionsPtr = std::shared_ptr<CtlOptions>;
 

@@ -13,6 +13,7 @@ namespace {
 agent::ClientOptions client_options(const CtlOptions& options) {
     agent::ClientOptions out;
     out.endpoints = options.endpoint_list();
+    out.tls = options.tls_options();
     out.call_timeout = options.timeout_value();
     // A member that is silent must leave time for another one.
     out.attempt_timeout = std::min(out.attempt_timeout, out.call_timeout / 3);

@@ -86,9 +86,11 @@ struct Download {
     std::string own_problem;
 };
 
-Download download(const std::string& endpoint, const std::string& name, Duration timeout) {
+Download download(const std::string& endpoint, const std::string& name, Duration timeout,
+                  tls::Options secure) {
     const auto where = config::parse_host_port(endpoint);
     if (!where) return {where.error(), {}};
+    if (secure.server_name.empty()) secure.server_name = where->host;
     auto opened = wal::posix_files().open(name, wal::FileSystem::OpenMode::kCreate);
     if (opened.error) return {{}, fmt::format("cannot create {}: {}", name, opened.error.text())};
     Taking taking(*opened.file, name);
@@ -98,7 +100,8 @@ Download download(const std::string& endpoint, const std::string& name, Duration
                                    .body = "{}",
                                    .connect = std::chrono::seconds(5),
                                    .silence = std::chrono::seconds(60),
-                                   .timeout = timeout},
+                                   .timeout = timeout,
+                                   .tls = secure},
                                   [&](int code, std::string_view piece) { return taking.take(code, piece); });
     if (!taking.unwritten().empty()) return {{}, taking.unwritten()};
     if (!taking.wrong().empty()) return {taking.wrong(), {}};
@@ -195,7 +198,7 @@ int snapshot_save(const SnapshotSave& save, bool json) {
     std::string problems;
     bool saved = false;
     for (std::size_t i = 0; i < save.endpoints.size() && !saved; ++i) {
-        const Download done = download(save.endpoints[i], part, save.timeout);
+        const Download done = download(save.endpoints[i], part, save.timeout, save.tls);
         if (!done.own_problem.empty()) return give_up(done.own_problem);
         saved = done.endpoint_problem.empty();
         if (!saved) problems += (i == 0 ? "" : "; ") + save.endpoints[i] + ": " + done.endpoint_problem;
@@ -247,6 +250,7 @@ void add_ctl_snapshot(CLI::App& ctl, const CtlOptionsPtr& options) {
     save_command->add_flag("--force", save->force, "Replace the file if it exists");
     save_command->callback([save, options] {
         save->endpoints = options->endpoint_list();
+        save->tls = options->tls_options();
         *options->code = snapshot_save(*save, options->json);
     });
 

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/time.h"
+#include "base/tls/options.h"
 
 namespace outrider::cli {
 
@@ -15,6 +16,7 @@ struct SnapshotSave {
     std::string file;
     bool force = false;                           // replaces a regular file that is there
     Duration timeout = std::chrono::minutes(10);  // of all of it
+    tls::Options tls{};
 };
 // Writes beside the file and renames; the file is there when the backup is whole, checked and durable.
 int snapshot_save(const SnapshotSave& save, bool json);

@@ -18,7 +18,7 @@ class Exchange final : public http::ClientOwner, public http::ClientHandler, pri
 
     Result<int> run(const uv::SocketAddress& address) {
         connection_ = new http::ClientConnection(loop_, *this, limits_, scratch_);
-        connection_->open(address, call_.connect);
+        connection_->open(address, call_.connect, call_.tls);
         connection_->bind(*this, {.head = call_.method == "HEAD", .read_timeout = call_.silence});
         loop_.schedule(*this, call_.timeout);
         loop_.run();

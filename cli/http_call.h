@@ -20,6 +20,7 @@ struct HttpCall {
     Duration silence{};         // nothing is read for so long
     Duration timeout{};         // all of it
     std::string_view server{};  // unless empty, a response whose field Server differs is an error
+    tls::Options tls{};
 };
 // Gets the body as it comes; false ends the call.
 using HttpSink = std::function<bool(int status, std::string_view piece)>;

@@ -35,10 +35,11 @@ struct ControlSettings {
     Bytes max_store{std::uint64_t{2} << 30};   // 1MiB to 1TiB; above it, puts are refused
     // How long old revisions can be read and watched; less when they need too much of max_store. 1s to 87600h
     Duration history = 1h;
-    std::uint32_t max_connections = 10'000;  // of clients; 16 to 1,000,000
-    std::uint32_t max_watchers = 100'000;    // 1 to 10,000,000
-    tls::Mode tls = tls::Mode::kOff;         // of the API and the peers
-    std::vector<std::string> operators{};    // base/tls/caller.h; empty: everybody
+    std::uint32_t max_connections = 10'000;          // of clients; 16 to 1,000,000
+    std::uint32_t max_watchers = 100'000;            // 1 to 10,000,000
+    tls::Mode tls = tls::Mode::kOff;                 // of the API and the peers
+    std::vector<std::string> operators{};            // base/tls/caller.h; empty: everybody
+    std::vector<std::string> prefixes{"outrider/"};  // of the sidecars; for `operators`
 
     // The members that found a new cluster: the peers, or this node alone.
     std::map<std::string, HostPort> founders() const;

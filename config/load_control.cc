@@ -68,6 +68,10 @@ void check(TableReader& control, const ControlSettings& out) {
 void read_node_tls(TableReader& control, const std::optional<tls::Files>& files, ControlSettings& out) {
     control.choice<tls::Mode>("tls", kTlsModes, out.tls);
     read_callers(control, "operators", out.operators);
+    constexpr std::size_t kPrefixesMax = 64;
+    const auto as_it_is = [](std::string_view text) { return Result<std::string>(std::string(text)); };
+    if (std::vector<std::string> given; control.list("prefixes", given, +as_it_is, {1, kPrefixesMax}))
+        out.prefixes = std::move(given);
     // Peers show certificates to each other in every mode.
     if (out.tls != tls::Mode::kOff && (!files || files->ca.empty()))
         control.error("tls", "needs a [tls] section with certificate, key and ca");

@@ -79,7 +79,7 @@ def test_usage_errors_exit_with_2_and_say_why(words):
     (["lease", "grant", "0"], 'ttl: "0" is not a number of seconds, at least 1 and without a unit\n'),
     (["watch", "k", "--count", "0"], '--count: "0" is not a whole number, at least 1\n'),
     (["kv", "get", "k", "--limit", "1.5"], '--limit: "1.5" is not a whole number, at least 0\n'),
-    (["--endpoints", "https://a:1", "status"], "--endpoints: https is not supported: give host:port of an endpoint without TLS\n")])
+    (["--endpoints", "https://a:1", "--cert", "tls.crt", "status"], "--cert and --key need each other, and --cacert\n")])
 def test_what_is_wrong_is_named(words, said):
     result = run("ctl", *words)
     assert result.returncode == 2 and result.stderr.removesuffix("Run with --help for more information.\n") == said, result

@@ -19,7 +19,7 @@ class Watch::Stream final : public http::ClientOwner, public http::ClientHandler
         request_ = std::move(request);
         connection_ = new http::ClientConnection(watch_->client_.loop(), *this, limits_, scratch_);
         connection_->bind(*this, {});
-        connection_->open(to, connect_timeout);
+        connection_->open(to, connect_timeout, watch_->client_.tls_for(watch_->endpoint_));
     }
     // The watch is done with it.
     void abandon() {

@@ -31,6 +31,8 @@ v3::Refusal refusal_from(int http_status, std::string_view body) {
     }
     refusal.Clear();
     refusal.set_message("the endpoint answered with HTTP status " + std::to_string(http_status));
+    if (body.starts_with("this port speaks TLS"))
+        refusal.mutable_message()->append(": the endpoint expects TLS");
     return refusal;
 }
 

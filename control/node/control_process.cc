@@ -68,6 +68,7 @@ class Process {
 
     const config::ControlNodeSettings& settings_;
     uv::Loop loop_;
+    uv::IdentityFiles certificates_{loop_};
     UvLoop node_loop_{loop_};
     Registry metrics_;
     TimedFiles files_;
@@ -102,7 +103,7 @@ Result<std::unique_ptr<Storage>> Process::open_storage() {
         if (auto free = addresses_are_free(settings_); !free) return Error{free.error()};
         Identity identity = found_identity(control);
         if (control.join) {
-            auto joined = ask_to_join(control);
+            auto joined = ask_to_join(control, settings_.tls);
             if (!joined) return Error{joined.error()};
             identity = std::move(*joined);
         }
@@ -135,6 +136,7 @@ Result<void> Process::start() {
     uv::raise_open_files();
     auto storage = open_storage();
     if (!storage) return Error{storage.error()};
+    certificates_.follow(settings_.tls);
     NodeMetrics cells;
     cells.apply_seconds =
         &metrics_.histogram("control_apply_seconds", "How long the entries of one turn took to apply")
@@ -146,14 +148,16 @@ Result<void> Process::start() {
     cells.leader_changes =
         &metrics_.counter("control_role_changes_total", "Changes of role, term or leader at this node")
              .at({}, kLoop);
-    node_ = make_node(node_loop_, settings_.control, api_address(settings_.control), std::move(*storage),
-                      cells, [](Node::End end, const std::string& reason) {
-                          log_error("the node stops: {}", reason);
-                          flush_log();
-                          // Nothing that is not durable by now may leave any more, not even in good order.
-                          std::_Exit(end == Node::End::kForGood ? kEndedForGood : 1);
-                      });
-    api_ = std::make_unique<ApiServer>(loop_, *node_, metrics_, settings_.control.max_connections);
+    node_ = make_node(
+        node_loop_, settings_.control, api_address(settings_.control), std::move(*storage), cells,
+        [](Node::End end, const std::string& reason) {
+            log_error("the node stops: {}", reason);
+            flush_log();
+            // Nothing that is not durable by now may leave any more, not even in good order.
+            std::_Exit(end == Node::End::kForGood ? kEndedForGood : 1);
+        },
+        certificates_.identity());
+    api_ = std::make_unique<ApiServer>(loop_, *node_, metrics_, settings_.control, certificates_);
     if (auto listening = api_->listen(settings_.control.api_listen, "control.api_listen", false); !listening)
         return listening;
     if (settings_.admin_listen) {
@@ -172,6 +176,7 @@ Result<void> Process::start() {
 void Process::collect_metrics() {
     metrics_.collect(process_metrics());
     metrics_.collect([this](Samples& samples) {
+        certificates_.collect(samples);
         const raft::Core& core = node_->core();
         const std::vector<raft::Member>& members = node_->members().members;
         const auto number = [](auto value) { return static_cast<double>(value); };

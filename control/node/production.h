@@ -38,6 +38,7 @@ class UvLoop final : public NodeLoop, private uv::TurnEnd {
 // `api_address`: how clients reach this node. The storage has an identity.
 std::unique_ptr<Node> make_node(UvLoop& loop, const config::ControlSettings& settings,
                                 const std::string& api_address, std::unique_ptr<Storage> storage,
-                                const NodeMetrics& metrics, Node::Fatal fatal);
+                                const NodeMetrics& metrics, Node::Fatal fatal,
+                                std::shared_ptr<const tls::Identity> certificates = nullptr);
 
 }  // namespace outrider::node

@@ -109,8 +109,10 @@ Result<policy::Digest> digest_from(const Snapshot& snapshot, std::string_view st
     const auto routes = all_parameters(query, "route");
     const auto hosts = all_parameters(query, "host");
     const auto scope = all_parameters(query, "scope");
+    const auto callers = all_parameters(query, "caller");
     const auto text = percent_decoded(segment);
-    if (!routes || !hosts || !scope || !text) return Error{"a %XX in the path or query is not one"};
+    if (!routes || !hosts || !scope || !callers || !text)
+        return Error{"a %XX in the path or query is not one"};
     if (routes->empty()) {
         if (const auto digest = policy::parse_digest(segment)) return *digest;
         return Error{"the key is neither a digest (64 hexadecimal digits) nor followed by ?route=NAME"};
@@ -127,8 +129,10 @@ Result<policy::Digest> digest_from(const Snapshot& snapshot, std::string_view st
     for (std::size_t i = 0; i < settings.scope.size(); ++i) {  // those that are left out were absent
         std::optional<std::string_view> value;
         if (i < scope->size()) value = (*scope)[i];
-        values.push_back({settings.scope[i].as_set, value});
+        if (settings.scope[i].kind != config::ScopeKind::kCaller)
+            values.push_back({settings.scope[i].as_set, value});
     }
+    if (!callers->empty()) values.push_back({"caller", callers->front()});
     return policy::key_digest(values, route->name, *text);
 }
 

@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/exposition.h"
+#include "control/api/operators.h"
 #include "control/node/api/api_backup.h"
 
 #ifndef OUTRIDER_VERSION
@@ -173,6 +174,10 @@ bool ApiCall::answer_page() {
     if (path == "/health") {
         send({ready() ? 200 : 503, "application/json",
               ready() ? "{\"health\":\"true\"}" : "{\"health\":\"false\"}"});
+    } else if (path == "/certificates") {
+        send({200, "application/json", server_.certificates().json()});
+    } else if (path == "/ready" && server_.certificates().missing()) {
+        send({503, kText, "waiting for usable certificates\n"});
     } else if (path == "/ready") {
         send({ready() ? 200 : 503, kText, ready() ? "ready\n" : "no leader is known\n"});
     } else if (path == "/live") {
@@ -200,6 +205,7 @@ void ApiCall::run() {
         return;
     }
     request_ = std::move(std::get<api::Request>(parsed));
+    if (!server_.allows(client_.transport().caller(), *request_)) return refuse(api::kPermissionDenied);
     Node& node = server_.node();
     const auto command = [&](auto& what) {
         begin_command({session_.session, session_.sequence, std::move(what)});

@@ -21,12 +21,11 @@ constexpr api::Problem kTooFewStarted{
     api::Code::kFailedPrecondition, "etcdserver: re-configuration failed due to not enough started members"};
 constexpr api::Problem kTooManyMembers{api::Code::kFailedPrecondition, "there are too many members"};
 
-// Reads exactly one URL, "http://host:port"; the scheme may be left out.
+// Reads exactly one URL, "http://host:port"; the scheme may be left out, since control.tls decides.
 std::optional<std::string> peer_address(const std::vector<std::string>& urls) {
     if (urls.size() != 1) return std::nullopt;
     std::string_view text = urls.front();
-    constexpr std::string_view kScheme = "http://";
-    if (text.starts_with(kScheme)) text.remove_prefix(kScheme.size());
+    if (text.starts_with("http://") || text.starts_with("https://")) text.remove_prefix(text.find("//") + 2);
     while (text.ends_with('/'))
         text.remove_suffix(1);
     const auto address = config::parse_host_port(text);

@@ -4,6 +4,8 @@
 #include <utility>
 
 #include "base/log.h"
+#include "base/tls/caller.h"
+#include "control/api/operators.h"
 #include "control/node/api/api_call.h"
 #include "control/node/identity.h"
 
@@ -14,8 +16,9 @@ using namespace std::chrono_literals;
 
 constexpr std::size_t kPagesConnectionsMax = 256;
 
-http::ServerLimits port_limits(bool pages_only) {
+http::ServerLimits port_limits(bool pages_only, const tls::Options& api_tls) {
     http::ServerLimits limits;
+    if (!pages_only) limits.tls = api_tls;
     limits.header_timeout = 10s;
     limits.idle_timeout = pages_only ? 60s : 300s;
     limits.body_idle_timeout = kSlowReader;
@@ -30,26 +33,45 @@ http::ServerLimits port_limits(bool pages_only) {
 class ApiServer::Port final : public http2::Server {
   public:
     Port(ApiServer& server, bool pages_only)
-        : http2::Server(server.loop_, port_limits(pages_only),
-                        pages_only ? kPagesConnectionsMax : server.connections_max_),
+        : http2::Server(server.loop_,
+                        port_limits(pages_only, {server.settings_.tls, server.certificates_.identity(),
+                                                 tls::Offer::kBoth}),
+                        pages_only ? kPagesConnectionsMax : server.settings_.max_connections),
           server_(server),
-          pages_only_(pages_only) {}
+          pages_only_(pages_only) {
+        if (pages_only || server.settings_.tls == tls::Mode::kOff) return;
+        plain_requests_ = &server.metrics_
+                               .counter("plaintext_requests_total",
+                                        "Requests in plain text on a listener with TLS.", {"listener"})
+                               .at({"api"}, 0);
+    }
 
   private:
     http::RequestHandler& new_handler(http::AcceptedConnection&, http::ServerStream& stream) override {
+        if (plain_requests_ != nullptr && !stream.transport().secured()) plain_requests_->add();
         return *new ApiCall(server_, stream, pages_only_);
+    }
+    void count_tls(tls::Trouble trouble) override {
+        server_.metrics_
+            .counter("tls_handshakes_total", "TLS handshakes of clients, by outcome.",
+                     {"listener", "outcome"})
+            .at({"api", tls::kOutcomes[static_cast<std::size_t>(trouble)]}, 0)
+            .add();
     }
 
     ApiServer& server_;
     const bool pages_only_;
+    Counter* plain_requests_ = nullptr;  // null without TLS
 };
 
-ApiServer::ApiServer(uv::Loop& loop, Node& node, Registry& metrics, std::uint32_t connections_max)
+ApiServer::ApiServer(uv::Loop& loop, Node& node, Registry& metrics, const config::ControlSettings& settings,
+                     const uv::IdentityFiles& certificates)
     : loop_(loop),
       node_(node),
       metrics_(metrics),
       answers_(metrics.status_counters("control_requests_total", "Answers to clients of the API").at({}, 0)),
-      connections_max_(connections_max) {
+      settings_(settings),
+      certificates_(certificates) {
     node_.set_watch_sink(this);
 }
 
@@ -102,7 +124,15 @@ api::Responder ApiServer::responder(api::Encoding encoding) const {
         {node_.identity().cluster_id, node_.identity().node.value, node_.core().term().value}, encoding);
 }
 
+bool ApiServer::allows(std::string_view caller, const api::Request& request) const {
+    return settings_.operators.empty() || tls::is_listed(settings_.operators, caller) ||
+           !api::needs_operator(request, settings_.prefixes, node_.store().leases());
+}
+
 std::vector<api::Member> ApiServer::members() const {
+    // Clients find the other members by these URLs. While this node is "optional", another one may be without TLS.
+    const bool plain = settings_.tls == tls::Mode::kOff || settings_.tls == tls::Mode::kOptional;
+    const std::string scheme = plain ? "http://" : "https://";
     std::vector<api::Member> out;
     for (const raft::Member& member : node_.members().members) {
         const MemberAddress address = parse_member_address(member.address);
@@ -112,9 +142,9 @@ std::vector<api::Member> ApiServer::members() const {
         api::Member one;
         one.id = member.id.value;
         one.name = own ? node_.identity().name : known.api_address.empty() ? address.name : known.name;
-        one.peer_urls.push_back("http://" + address.peer);
+        one.peer_urls.push_back(scheme + address.peer);
         const std::string& client = known.api_address;
-        if (!client.empty()) one.client_urls.push_back("http://" + client);
+        if (!client.empty()) one.client_urls.push_back(scheme + client);
         one.learner = !member.voter;
         out.push_back(std::move(one));
     }

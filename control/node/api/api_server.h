@@ -20,7 +20,8 @@
 #include "base/http2/server.h"
 #include "base/metrics.h"
 #include "base/result.h"
-#include "config/settings.h"
+#include "base/uv/identity_files.h"
+#include "config/control_settings.h"
 #include "control/api/responses.h"
 #include "control/node/node.h"
 
@@ -38,7 +39,8 @@ inline constexpr std::uint64_t kReservedBytesFree = std::uint64_t{64} << 10;
 
 class ApiServer final : private WatchSink {
   public:
-    ApiServer(uv::Loop& loop, Node& node, Registry& metrics, std::uint32_t connections_max);
+    ApiServer(uv::Loop& loop, Node& node, Registry& metrics, const config::ControlSettings& settings,
+              const uv::IdentityFiles& certificates);
     ~ApiServer();
     ApiServer(const ApiServer&) = delete;
     ApiServer& operator=(const ApiServer&) = delete;
@@ -56,6 +58,8 @@ class ApiServer final : private WatchSink {
     uv::Loop& loop() { return loop_; }
     Node& node() { return node_; }
     api::Responder responder(api::Encoding encoding) const;
+    const uv::IdentityFiles& certificates() const { return certificates_; }
+    bool allows(std::string_view caller, const api::Request& request) const;
     Registry& metrics() { return metrics_; }
     std::string_view date() { return http::http_date(loop_.wall().unix_seconds()); }
     void count(int status) { answers_.add(status); }
@@ -92,7 +96,8 @@ class ApiServer final : private WatchSink {
     Node& node_;
     Registry& metrics_;
     StatusCounters& answers_;
-    const std::uint32_t connections_max_;
+    const config::ControlSettings& settings_;
+    const uv::IdentityFiles& certificates_;
     std::vector<std::unique_ptr<Port>> ports_;
     std::unordered_map<std::uint64_t, Watch> watches_;  // by the hub's id
     std::unordered_set<ApiCall*> streams_;

@@ -7,6 +7,7 @@
 #include <variant>
 
 #include "base/log.h"
+#include "base/uv/identity_files.h"
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
 #include "base/uv/tcp_stream.h"
@@ -35,9 +36,10 @@ class Question final : public uv::TcpStream {
           done_(std::move(done)),
           alarm_([this](Instant) { end(Error{"no answer"}); }) {}
 
-    void ask(const uv::SocketAddress& peer) {
+    void ask(const uv::SocketAddress& peer, const tls::Options& options) {
         loop().schedule(alarm_, kAnswerTime);
-        if (const int error = connect(peer); error != 0) end(Error{uv::error_text(error)});
+        if (const int error = connect(peer); error != 0) return end(Error{uv::error_text(error)});
+        secure(options);
     }
 
   private:
@@ -73,7 +75,9 @@ class Question final : public uv::TcpStream {
         }
     }
     void on_eof() override { end(Error{uv::end_text(0)}); }
-    void on_error(int error) override { end(Error{uv::end_text(error)}); }
+    void on_error(int error) override {
+        end(Error{tls_failure() ? std::string("TLS: ") + tls_failure().reason : uv::end_text(error)});
+    }
     void on_closed() override {
         done_(*result_);
         delete this;
@@ -86,7 +90,8 @@ class Question final : public uv::TcpStream {
     Alarm alarm_;
 };
 
-Result<proto::JoinTell> ask(const config::HostPort& peer, const std::string& own_address) {
+Result<proto::JoinTell> ask(const config::HostPort& peer, const std::string& own_address,
+                            const tls::Options& options) {
     uv::Loop loop;
     uv::Resolver resolver(loop.raw());
     Result<proto::JoinTell> result = Error{"no answer"};
@@ -98,7 +103,7 @@ Result<proto::JoinTell> ask(const config::HostPort& peer, const std::string& own
             loop.after(1ms, [&] { loop.stop(); });  // libuv lets go of what was closed in its next turn
         });
         const uv::Loop::Event event(loop);
-        question->ask(*address);
+        question->ask(*address, options);
     };
     if (config::is_ip_literal(peer.host)) {
         begin(peer.host);
@@ -125,16 +130,22 @@ void pause() {
 
 }  // namespace
 
-Result<Identity> ask_to_join(const config::ControlSettings& settings) {
+Result<Identity> ask_to_join(const config::ControlSettings& settings,
+                             const std::optional<tls::Files>& certificates) {
     const std::string own_address = config::to_string(settings.peers.at(settings.name));
     log_info("joining: asking the cluster for the member with the address {}", own_address);
     for (std::map<std::string, Complaints> complaints;; pause()) {  // by the peer's name
+        // No loop follows the files yet, and this may take longer than a certificate lives.
+        PeerTls peer_tls{settings.tls, nullptr, settings.peers};
+        if (const auto identity = uv::read_identity(certificates.value_or(tls::Files{})))
+            peer_tls.identity = *identity;
         // A member gives an id that it has not met with data; it may be the only one of them that has not.
         std::optional<Identity> given;
         bool lost = false;
         for (const auto& [name, peer] : settings.peers) {
             if (name == settings.name) continue;
-            const Result<proto::JoinTell> answer = ask(peer, own_address);
+            Result<proto::JoinTell> answer = ask(peer, own_address, peer_tls.to_dial(peer));
+            if (!answer && peer_tls.falls_back()) answer = ask(peer, own_address, {});
             std::string problem;
             if (!answer) {
                 problem = name + ": " + answer.error();

@@ -9,6 +9,7 @@ namespace outrider::node {
 
 // Asks one peer after the other, again and again, until one knows this node's address: an operator may add it later. Blocks; the
 // process is ended by its signals as ever. An error is one that waiting does not mend.
-Result<Identity> ask_to_join(const config::ControlSettings& settings);
+Result<Identity> ask_to_join(const config::ControlSettings& settings,
+                             const std::optional<tls::Files>& certificates);
 
 }  // namespace outrider::node

@@ -114,13 +114,21 @@ class Peers::Channel final : public uv::TcpStream {
         start_reading();
         owner_.greet(*this);
     }
+    void on_secured() override {
+        if (owner_.is_node(*tls_session())) return;
+        end_of_nonsense("the certificate of \"" + std::string(caller()) +
+                        "\" has neither this node's SPIFFE id nor a DNS name of control.peers");
+    }
+    void on_peer_expiring() override { end("the peer's certificate expires"); }
     void on_read(std::string_view data) override {
         if (open_) heard_ = loop().now();  // before, whatever comes: the handshake has its time
+        const bool like_tls = !open_ && data.starts_with("\x16\x03");
         reader_.add(data);
         while (!closing()) {
             auto payload = reader_.next();
             if (!payload) {
-                end_of_nonsense(payload.error());
+                end_of_nonsense(like_tls ? "the peer speaks TLS, and control.tls is \"off\""
+                                         : payload.error());
                 return;
             }
             if (!*payload) return;
@@ -153,7 +161,9 @@ class Peers::Channel final : public uv::TcpStream {
         return !closing();
     }
     void on_eof() override { end(uv::end_text(0)); }
-    void on_error(int error) override { end(uv::end_text(error)); }
+    void on_error(int error) override {
+        end(tls_failure() ? std::string("TLS: ") + tls_failure().reason : uv::end_text(error));
+    }
     void on_closed() override {
         owner_.gone(*this);
         delete this;

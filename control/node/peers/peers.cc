@@ -128,7 +128,8 @@ void Peers::connect(Peer& peer, const std::string& ip) {
     channels_.push_back(channel);
     peer.dialling = channel;
     channel->watch();
-    if (const int error = channel->connect(*address); error != 0) channel->end(uv::error_text(error));
+    if (const int error = channel->connect(*address); error != 0) return channel->end(uv::error_text(error));
+    if (!std::exchange(peer.plain_next, false)) channel->secure(self_.tls.to_dial(peer.address));
 }
 
 void Peers::dial_failed(raft::NodeId id, const std::string& why) {
@@ -167,8 +168,21 @@ void Peers::accept(int fd) {
         channel->close();
         return;
     }
+    channel->secure(self_.tls.to_accept());
     channel->start_reading();
     channel->watch();
+}
+
+// Members that were added later count like those of control.peers.
+bool Peers::is_node(const tls::Session& session) const {
+    const auto shows = [&](const config::HostPort& peer) {
+        return session.peer_has_host(self_.tls.dns_name(peer));
+    };
+    return session.peer_has_own_id() ||
+           std::any_of(self_.tls.peers.begin(), self_.tls.peers.end(),
+                       [&](const auto& one) { return shows(one.second); }) ||
+           std::any_of(peers_.begin(), peers_.end(),
+                       [&](const auto& one) { return one.second.listed && shows(one.second.address); });
 }
 
 void Peers::ended(Channel& channel, const std::string& why) {
@@ -176,7 +190,9 @@ void Peers::ended(Channel& channel, const std::string& why) {
     if (known == nullptr) return;
     if (known->dialling == &channel) {
         known->dialling = nullptr;
-        dial_failed(known->id, why);
+        // This must not count as "not reached": the peer is there, and may remember this node's log.
+        known->plain_next = self_.tls.falls_back() && channel.tls_failure() && known->channel == nullptr;
+        known->plain_next ? dial(known->id) : dial_failed(known->id, why);
     } else if (known->channel == &channel) {
         known->channel = nullptr;
         if (!closing_) log_info("peer {} disconnected: {}", known->name, why);

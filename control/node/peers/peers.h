@@ -35,6 +35,7 @@
 #include "control/node/alarm.h"
 #include "control/node/peers/complaints.h"
 #include "control/node/peers/known_logs.h"
+#include "control/node/peers/peer_tls.h"
 #include "control/node/peers/wire.h"
 #include "control/node/surroundings.h"
 #include "control/raft/types.h"
@@ -57,6 +58,7 @@ class Peers final : public NodePeers {
         std::string name;
         std::string api_address;
         std::uint64_t log_id = 0;
+        PeerTls tls{};
     };
 
     // `at`: where the others come. `patience`: how long a peer may be silent. `known_logs`: as they were kept.
@@ -94,6 +96,7 @@ class Peers final : public NodePeers {
         Channel* channel = nullptr;  // open
         Channel* dialling = nullptr;
         bool resolving = false;
+        bool plain_next = false;  // PeerTls::falls_back()
         unsigned failures = 0;
         std::string last_problem;  // in reaching it
         Complaints problems;
@@ -110,6 +113,7 @@ class Peers final : public NodePeers {
     void dial_failed(raft::NodeId id, const std::string& why);
     void note_problem(Peer& peer, const std::string& why);
     void accept(int fd);
+    bool is_node(const tls::Session& session) const;
 
     // The steps of a channel.
     void greet(Channel& channel);
