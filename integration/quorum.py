@@ -81,8 +81,11 @@ class ControlNode(Process):
         except OSError:
             return False
 
+    def connect(self, patience):
+        return http.client.HTTPConnection(self.host, self.port, timeout=patience)
+
     def get(self, path, patience=5):
-        connection = http.client.HTTPConnection(self.host, self.port, timeout=patience)
+        connection = self.connect(patience)
         try:
             connection.request("GET", path)
             response = connection.getresponse()
@@ -95,7 +98,7 @@ class ControlNode(Process):
     def call(self, path, body=None, patience=PATIENCE, session=None):
         """`session`: its id and the sequence of this command in it."""
         headers = {"outrider-session": session[0], "outrider-sequence": str(session[1])} if session else {}
-        connection = http.client.HTTPConnection(self.host, self.port, timeout=patience)
+        connection = self.connect(patience)
         try:
             connection.request("POST", "/v3" + path, json.dumps(body or {}), headers)
             response = connection.getresponse()

@@ -14,13 +14,13 @@ from sidecar import (Load, RawClient, Sidecar, accepts, app, ask, cluster, free_
                      request_bytes, route, run, wait_until)
 
 GETS = ["/", "/overview", "/help", "/ready", "/live", "/metrics", "/config", "/config?format=toml", "/clusters", "/listeners", "/routes",
-        "/leader", "/members", "/idempotency", "/server_info"]
+        "/leader", "/members", "/idempotency", "/server_info", "/certificates"]
 WITH_NAMES = ["/idempotency/{store}/{key}", "/idempotency/{store}/{key}/forget",  # test_idempotency.py
               "/members/avoid", "/members/allow",  # test_gossip.py
               "/leader/{group}", "/leader/{group}/transfer",
               "/leader/{group}/{partition}", "/leader/{group}/{partition}/transfer"]  # test_leadership.py
 POSTS = ["/reload", "/reload?dry_run", "/drain", "/logging?level=info", "/health/fail", "/health/ok", "/shutdown"]
-JSON_PAGES = ["/help", "/clusters", "/listeners", "/routes", "/leader", "/idempotency", "/server_info"]
+JSON_PAGES = ["/help", "/clusters", "/listeners", "/routes", "/leader", "/idempotency", "/server_info", "/certificates"]
 OPEN_METRICS = "application/openmetrics-text; version=1.0.0"
 
 BODY = (route("pay", match={"host": "pay.example", "path_prefix": "/pay", "methods": ["POST"], "headers": {"X-Canary": "1"}},

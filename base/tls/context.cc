@@ -1,11 +1,13 @@
 #include "base/tls/context.h"
 
+#include <cstdlib>
 #include <ctime>
 
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
+#include <unistd.h>
 
 #include "base/tls/caller.h"
 #include "base/tls/session.h"
@@ -135,6 +137,12 @@ const Context& Context::system() {
     static const Context* const context = [] {
         auto* const made = new Context;
         SSL_CTX_set_default_verify_paths(made->raw_);
+        // The static program runs on systems, and in an image, where OpenSSL's own directory does not exist.
+        if (std::getenv("SSL_CERT_FILE") == nullptr && ::access(X509_get_default_cert_file(), R_OK) != 0) {
+            for (const char* const bundle :
+                 {"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"})
+                SSL_CTX_load_verify_file(made->raw_, bundle);
+        }
         return made;
     }();
     return *context;

@@ -7,6 +7,7 @@ Rules:
   layer   a file includes only what its layer may include (LAYERS below)
   uv      uv_* and <uv.h> stand only under base/uv
   nghttp2 nghttp2_* stands only under base/http2
+  ssl     SSL_* stands only under base/tls
   clock   only base/uv reads a clock; everything else is handed the time
   sleep   no test sleeps
   allow   an exception in ALLOWED that nothing needs any more
@@ -69,6 +70,7 @@ SKIPPED = {"build", ".git", ".cache", "node_modules"}
 INCLUDE = re.compile(r'^[ \t]*#[ \t]*include[ \t]*([<"])([^>"\n]+)[>"]', re.M)
 UV = re.compile(r"\b(?:uv_[A-Za-z0-9_]+|UV_[A-Z0-9_]+)\b")
 NGHTTP2 = re.compile(r"\bnghttp2_\w+", re.I)
+SSL = re.compile(r"\bSSL_\w+")
 CLOCK = re.compile(
     r"\b\w+_clock\s*::\s*now\b"
     r"|\busing\s+\w+\s*=\s*(?:::)?(?:std\s*::\s*)?chrono\s*::\s*\w+_clock\b"  # a name to hide now() behind
@@ -160,6 +162,9 @@ def check_file(root: str, file: str) -> Iterator[Violation]:
     if not under(file, UV_FOLDER) and not under(file, UV_TESTS):
         for match in UV.finditer(code):
             yield Violation(file, at(match.start()), "uv", f"names {match.group()} outside {UV_FOLDER}")
+    if not under(file, "base/tls"):
+        for match in SSL.finditer(code):
+            yield Violation(file, at(match.start()), "ssl", f"names {match.group()} outside base/tls")
     if not under(file, "base/http2"):
         for match in NGHTTP2.finditer(code):
             yield Violation(file, at(match.start()), "nghttp2", f"names {match.group()} outside base/http2")

@@ -1,0 +1,64 @@
+#include "config/control_settings.h"
+#include "config_helpers.h"
+
+namespace outrider::config::tls_test {
+namespace {
+
+const std::string kFiles = "[tls]\ncertificate = '/a'\nkey = '/b'\nca = '/c'\n";
+
+TEST(ConfigTls, EachModeNeedsItsFiles) {
+    check(file_with_listener, {{"tls = 'mutual'\n" + kFiles, ""},
+                               {"tls = 'optional'", "needs a [tls] section"},
+                               {"tls = 'public'", "with certificate and key"},
+                               {"tls = 'public'\n[tls]\ncertificate = '/a'\nkey = '/b'", ""},
+                               {"tls = 'mutual'\n[tls]\ncertificate = '/a'\nkey = '/b'", "key and ca"}});
+}
+
+TEST(ConfigTls, AClusterKnowsWhomItExpects) {
+    const std::string at = "endpoints = ['app:1']\n";
+    check(file_with_cluster, {{at + "tls = 'public'", ""},
+                              {at + "tls = 'mutual'", "needs a [tls] section"},
+                              {at + "tls = 'optional'", "never falls back"},
+                              {at + "server_name = 'a'", "has no effect"},
+                              {at + "tls = 'public'\nserver_name = 'a:443'", "without a port"},
+                              {at + "tls = 'public'\nserver_name = 'spiffe://a/b'", "a SPIFFE id needs"},
+                              {"endpoints = ['unix:/a']\ntls = 'public'", "needs server_name"},
+                              {"discover = 'dns-srv:_a._tcp.b'\ntls = 'public'", "needs server_name"}});
+}
+
+TEST(ConfigTls, CallersComeFromCertificatesAlone) {
+    const std::string to = "cluster = 'app'\n";
+    check(file_with_route, {{to + "callers = ['a']", "every request gets 403"},
+                            {to + "callers = []", "callers"},
+                            {to + "callers = ['spiffe://a/*/b']", "only at the end"},
+                            {to + "match.headers = { outrider-caller = 'a' }", "any client can send"}});
+}
+
+TEST(ConfigTls, EverythingReadsBack) {
+    const LoadResult first = parse_text(
+        kFiles + "[control]\nendpoints = ['a:1']\ntls = 'mutual'\nserver_name = 'core'\n" +
+        file_with(
+            "tls = 'optional'",
+            "cluster = 'app'\ncallers = ['spiffe://a/*', 'b']\nrate_limit = { rate = 1, key = 'caller' }",
+            "endpoints = ['a:2']\ntls = 'mutual'\nserver_name = 'spiffe://a/b'\nbalance = 'maglev'\nhash_key "
+            "= 'caller'"));
+    ASSERT_TRUE(first.settings) << testing::PrintToString(lines_of(first));
+    EXPECT_TRUE(parse_text(to_toml(*first.settings)).settings == first.settings);
+}
+
+TEST(ConfigTls, OperatorsNeedCertificates) {
+    const auto node = [](const std::string& lines) {
+        return parse_control(
+                   "[control]\ndata = '/d'\n" + lines, "f", [](const std::string&) { return std::nullopt; },
+                   "h")
+            .settings;
+    };
+    EXPECT_FALSE(node("operators = ['a']\n" + kFiles));
+    EXPECT_FALSE(node("tls = 'mutual'\n"));
+    const auto right = node("tls = 'mutual'\noperators = ['a']\nprefixes = ['test/']\n" + kFiles);
+    ASSERT_TRUE(right);
+    EXPECT_THAT(right->control.prefixes, testing::ElementsAre("test/"));
+}
+
+}  // namespace
+}  // namespace outrider::config::tls_test
