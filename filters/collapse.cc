@@ -22,6 +22,9 @@ class Collapse final : public Filter {
         std::vector<policy::FieldView> fields;
         fields.reserve(c.request->all().size());
         for (const http::FieldRef& f : c.request->all()) {
+            // A call under way may have begun before the session's last write.
+            if (!c.route->leader_guard.empty() && iequals(c.request->name(f), "Outrider-Session"))
+                return Continue{};
             if (f.dropped) continue;  // the application does not see it, so no answer depends on it
             const std::string_view name = c.request->name(f);
             fields.push_back({name, c.request->value(f), config::tells_callers_apart(name)});

@@ -32,6 +32,8 @@ class Forwarding final : public Filter {
                     f.dropped = true;
                     break;
                 case http::FieldId::kOutrider:
+                    // The leader must see a session: such a read shares no older call.
+                    if (!c.route->forwards.empty() && iequals(c.request->name(f), "Outrider-Session")) break;
                     f.dropped |=
                         !c.trusted() || is_guards(c, f) || iequals(c.request->name(f), "Outrider-Caller");
                     break;
@@ -133,7 +135,8 @@ class Forwarding final : public Filter {
         const std::string_view name = c.request->name(f);
         return iequals(name, "Outrider-Member") ||
                (!c.route->leader_guard.empty() &&
-                (iequals(name, "Outrider-Fencing-Token") || iequals(name, "Outrider-Partition")));
+                (iequals(name, "Outrider-Fencing-Token") || iequals(name, "Outrider-Partition") ||
+                 iequals(name, "Outrider-Session")));
     }
 
     static bool keep_if_trusted(const Context& c, http::FieldRef& f) {

@@ -30,6 +30,8 @@ std::optional<std::string_view> credentials(const Context& c) {
     for (const http::FieldRef& f : c.request->all()) {
         const std::string_view name = c.request->name(f);
         if (f.dropped || !config::tells_callers_apart(name) || config::changes_each_time(name)) continue;
+        // A retry may carry a newer session.
+        if (!c.route->leader_guard.empty() && iequals(name, "Outrider-Session")) continue;
         // A member that forwards the request drops these, and a retry may take that way.
         if (!c.route->leader_guard.empty() && !c.trusted() && http::tells_of_client(name)) continue;
         if (iequals(name, c.route->idempotency->header) || iequals(name, "Idempotency-Key")) continue;

@@ -16,6 +16,7 @@ class Ranges final : public Filter {
         const config::RangesSettings& ranges = *c.route->ranges;
         const std::string_view key = request_key(ranges.key, c);
         if (key.empty()) return Refuse{Refusal::kNoRangesKey, 0, {}, what_lacks(ranges.key, *c.arena)};
+        if (key_is_ambiguous(ranges.key, c)) return Refuse{Refusal::kNoRangesKey, 0, {}, kKeyIsAmbiguous};
         if (ranges.key.kind == config::HashKey::Kind::kHeader) c.ranges_field = c.arena->copy(key);
         c.range = static_cast<std::uint32_t>(policy::range_of(ranges.starts, key));
         c.choice = ranges.clusters[*c.range];

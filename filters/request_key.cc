@@ -4,6 +4,7 @@
 #include <string>
 
 #include "base/bytes.h"
+#include "base/cgi_name.h"
 
 namespace outrider::filters {
 namespace {
@@ -70,6 +71,24 @@ std::string_view request_key(const config::HashKey& key, const Context& context)
             break;
     }
     return context.peer_ip;
+}
+
+bool key_is_ambiguous(const config::HashKey& key, const Context& context) {
+    const http::RequestHead& request = *context.request;
+    unsigned exact = 0;
+    unsigned alike = 0;
+    if (key.kind == config::HashKey::Kind::kHeader) {
+        for (const http::FieldRef& f : request.all()) {
+            if (equal_to_cgi(request.name(f), key.name))
+                ++(iequals(request.name(f), key.name) ? exact : alike);
+        }
+    } else if (key.kind == config::HashKey::Kind::kQuery) {
+        http::for_each_parameter(request.query(), [&](std::string_view name, auto) {
+            if (decoded(name, *context.arena) == key.name) ++(name == key.name ? exact : alike);
+            return true;
+        });
+    }
+    return exact > 1 || alike > 0;
 }
 
 }  // namespace outrider::filters

@@ -13,4 +13,10 @@ namespace outrider::filters {
 // a '+' is a space. The result lies in the request's head or in the arena.
 std::string_view request_key(const config::HashKey& key, const Context& context);
 
+// True if the application could read another value than request_key(): the key is repeated, or its name has another spelling. Such a
+// request could write an account at a leader that does not own the account.
+bool key_is_ambiguous(const config::HashKey& key, const Context& context);
+inline constexpr std::string_view kKeyIsAmbiguous =
+    "The key by which this route divides requests is repeated or misspelt. Send it once.";
+
 }  // namespace outrider::filters

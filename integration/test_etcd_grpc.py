@@ -121,6 +121,14 @@ def test_a_watch_of_etcdctl_misses_nothing_in_a_rolling_restart(cluster):
             watcher.terminate()
 
 
+@pytest.mark.skipif("NODE_PATH" not in os.environ or not os.path.isdir(os.environ["NODE_PATH"] + "/etcd3"),
+                    reason="needs `npm install etcd3`, and its node_modules in NODE_PATH")
+def test_npms_etcd3(cluster):
+    script = os.path.join(os.path.dirname(__file__), "etcd3_client.js")
+    assert subprocess.check_output(["node", script, at(cluster.members[0])], timeout=60) == b"done\n"
+
+
+@pytest.mark.filterwarnings("ignore:Exception in thread etcd3_watch")  # the library's thread outlives its channel
 def test_python_etcd3_and_a_json_client_watch_the_same_key(cluster):
     member = cluster.members[0]
     with etcd3.client("127.0.0.1", member.port, timeout=PATIENCE, grpc_options=[("grpc.enable_http_proxy", 0)]) as client, \

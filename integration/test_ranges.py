@@ -45,13 +45,21 @@ def test_each_key_goes_to_its_cluster(two):
 
 
 @pytest.mark.parametrize("key, low, high", [
-    ("query:account", ["/?account=l+1", "/?x=z&account=l%201"], ["/?account=m", "/?account=%6D", "/?account=%6d&account=a"]),
+    ("query:account", ["/?account=l+1", "/?x=z&account=l%201"], ["/?account=m", "/?account=%6D", "/?account=%6d&other=a"]),
     ("path:2", ["/accounts/l", "/accounts/%6C/z"], ["/accounts/m", "/accounts/%6D", "//accounts/x/../%6d?a"])])
 def test_two_spellings_of_a_key_are_one_key(two, key, low, high):
     sidecar, clusters, _, _ = two
     assert sidecar.reload(ranges({"": "accounts-a", "m": "accounts-m"}, key=key) + clusters)[0] == 200
     assert {sidecar.get(target).one("x-app") for target in low} == {b"a"}
     assert {sidecar.get(target).one("x-app") for target in high} == {b"m"}
+
+
+def test_a_key_that_the_application_could_read_otherwise_is_refused(two):
+    sidecar, clusters, _, _ = two
+    for second in ("x-account", "X_Account"):
+        assert sidecar.get(fields=[*account("a"), (second, "m")]).status == 400
+    assert sidecar.reload(ranges({"": "accounts-a", "m": "accounts-m"}, key="query:account") + clusters)[0] == 200
+    assert [sidecar.get(f"/?account=a&{second}=m").status for second in ("account", "%61ccount", "other")] == [400, 400, 200]
 
 
 def more_answers(answers):

@@ -8,7 +8,6 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr Duration kAsideAfterTransfer = 1s;
-constexpr Token kSeenMost = Token{1} << 52;  // leaves room for tokens to rise
 
 }  // namespace
 
@@ -36,7 +35,7 @@ bool Candidacy::transfer(Instant now) {
 
 void Candidacy::outdated(Token token, Instant now) {
     now_ = now;
-    seen_ = std::max(seen_, std::min(token, kSeenMost));
+    seen_ = std::max(seen_, std::min(token, kToldTokenMost));
     if (lead_ && token > lead_->token) step_down();
 }
 

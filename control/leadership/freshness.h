@@ -26,7 +26,7 @@ class Freshness {
     // The group has at least this position, as another member says.
     void on_heard(Position position);
 
-    // What a response must have to a read that begins now. Nothing: no answer of the leader is recent enough, or the application has lately
+    // The lowest position that the response to a new read must report. Nothing: no answer of the leader is recent enough, or the application has lately
     // reported less and need not be asked.
     std::optional<Position> needed(Instant now) const;
     // The application has all that this sidecar has heard of.

@@ -172,7 +172,11 @@ void KeyElection::set_patience(Duration patience, Instant now) {
 
 void KeyElection::on_told(const std::optional<Leader>& leader, LeaseId lease, Instant now) {
     now_ = now;
-    if (lead_) return;  // the next renewal finds out
+    if (lead_) {
+        // The event may be old, or a person has deleted the key. A renewal finds out.
+        if (!leader || lease != lease_) try_at_ = now;
+        return;
+    }
     if (step_ != Step::kNone) {
         changed_ = true;  // this round may have read the keys before
         return;

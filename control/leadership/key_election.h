@@ -59,7 +59,7 @@ class KeyElection final : public Candidacy {
     Instant wake_at() const override;
     std::vector<Request> take_requests();
 
-    // This process takes the lead when nobody has led for so long: another member comes first. 0: at once.
+    // Sets how long the lead must be free before this process takes it. That gives the preferred member a head start.
     void set_patience(Duration patience, Instant now);
     // What a watch says of `leader`. It may come late, so this process takes the lead only in a round.
     void on_told(const std::optional<Leader>& leader, LeaseId lease, Instant now);

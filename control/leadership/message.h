@@ -14,6 +14,8 @@ inline constexpr Ballot kBallotMost = (Ballot{1} << 60) - 1;
 // Rises with each new leader and stays below 2^53. 0 is none.
 using Token = std::uint64_t;
 inline constexpr Token kTokenMost = (Token{1} << 53) - 1;
+// The highest token that an application may tell. It leaves room for tokens to rise.
+inline constexpr Token kToldTokenMost = Token{1} << 52;
 
 struct Message {
     enum class Kind : std::uint8_t { kPrepare, kPromise, kPropose, kAccept, kRelease, kRefuse, kHello };

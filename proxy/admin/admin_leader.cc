@@ -35,6 +35,10 @@ AdminReply Admin::leader(const AdminRequest& request) {
     for (const Leadership::View& group : groups) {
         if (group.group != name) continue;
         if (!transfer) return json_reply(group_json(group), group.leads ? 200 : 503);
+        if (name.find('/') != std::string::npos)
+            return admin_problem(
+                409,
+                "a partition would return to its member at once; drain this sidecar to move its partitions");
         if (server_.leadership().transfer(name)) return json_reply({{"transfer", true}});
         return admin_problem(409, group.leader.empty()
                                       ? "nobody leads " + name

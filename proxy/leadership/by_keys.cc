@@ -43,7 +43,8 @@ std::uint64_t token_of(std::string_view text) {
     std::uint64_t token = 0;
     const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), token);
     const bool whole = error == std::errc() && end == text.data() + text.size();
-    return whole ? std::min(token, leadership::kTokenMost) : 0;
+    // No sidecar wrote a token so near the end, and no token could rise above it.
+    return whole && token < leadership::kTokenMost / 4 * 3 ? token : 0;
 }
 
 std::string leader_text(const leadership::Leader& leader) {
@@ -115,6 +116,9 @@ class ByKeys final : public Agreement {
     std::string trouble() const override {
         const Instant now = uv::read_boot_clock();
         const std::optional<leadership::Leader> leader = election_.leader(now);
+        if (leader && leader->host.empty())
+            return "no sidecar wrote the quorum's key " + keys_ +
+                   "leader: delete that key, or no member can lead";
         // A pod that restarts at a new address finds its former lease, which ends by itself.
         if (!leader || !is_namesake(*leader) || now - leader->since < 2 * lease_) return {};
         return fmt::format(

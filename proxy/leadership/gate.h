@@ -35,6 +35,8 @@ struct Lead {
     std::atomic<Instant> until;
     std::atomic<bool> open{true};  // false: no new request
     std::atomic<std::int64_t> under_way{0};
+    // The application has reported its position to a request with this token. Until then it may lack a dead leader's writes.
+    std::atomic<bool> reported{false};
 
     bool over() const { return uv::read_boot_clock() >= until.load(std::memory_order_relaxed); }
 };
@@ -81,7 +83,7 @@ class Gate {
     std::deque<Lead> leads_;  // all since the start: a request may still hold an old one
 };
 
-// A request's permission to reach the application. A copy is a request of its own.
+// A request's permission to reach the application. Each copy counts as one more request under way.
 class LeadPass {
   public:
     LeadPass() = default;
@@ -103,6 +105,8 @@ class LeadPass {
 
     explicit operator bool() const { return lead_ != nullptr; }
     std::uint64_t token() const { return lead_->token; }
+    bool reported() const { return lead_->reported.load(); }
+    void on_reported() const { lead_->reported.store(true); }
     // Nothing may leave for the application any more.
     bool over() const { return lead_ != nullptr && lead_->over(); }
     // A request of which nothing has left must not begin any more.

@@ -22,7 +22,7 @@ class LeaderPoll {
     LeaderPoll(uv::Loop& loop, std::shared_ptr<const tls::Identity> identity);
     ~LeaderPoll();
 
-    // `gate`: Leadership::gate().
+    // `gate` returns a group's gate, or null.
     void configure(const config::Settings& settings,
                    const std::function<std::shared_ptr<Gate>(const std::string& group)>& gate);
     // The Outrider-Applied of a health check's response.

@@ -157,6 +157,8 @@ class Leadership::Group final : public Partitions::Seat, private Timer {
             lead && !had_lead_ && now - lead->since < kCatchUpMost && !owner_.hooks_.caught_up(name_);
         if (catches_up_) lead.reset();  // the gate stays closed
         const bool open = lead && candidacy().state() == leadership::State::kLeading;
+        // A lead that is handed over while its application catches up never opens the gate.
+        if (!open && !had_lead_) lead.reset();
         if (lead) gate_->open(lead->token, lead->until);
         if (open && !leads_) {
             ++changes_["led"];

@@ -46,7 +46,7 @@ class Leadership {
     ~Leadership();
 
     // Opens the state and the sockets. `listeners`: where this process serves the guarded routes of each group. `quorum`: the client of
-    // [control], which outlives this object; null without it. An error is a sentence.
+    // [control], which must live until close(); null without it. An error is a sentence.
     Result<void> start(const config::Settings& settings,
                        const std::map<std::string, config::HostPort>& listeners, agent::Client* quorum);
     // A reload changes `hold` alone.

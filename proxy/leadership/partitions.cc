@@ -98,7 +98,9 @@ void Partitions::on_update(const agent::WatchUpdate& update) {
         } else if (key.ends_with("/leader")) {
             std::size_t partition = 0;
             const auto [end, error] = std::from_chars(key.data(), key.data() + key.size(), partition);
-            if (error != std::errc() || *end != '/' || partition >= seats_.size()) continue;
+            if (error != std::errc() || partition >= seats_.size() ||
+                key != fmt::format("{}/leader", partition))
+                continue;
             seats_[partition]->leader_told(event);
             told[partition] = true;
         }

@@ -8,9 +8,6 @@ namespace outrider::proxy {
 
 namespace {
 
-// Tokens stay below this, so that JavaScript can compare them.
-constexpr std::uint64_t kTokenEnd = std::uint64_t{1} << 53;
-
 // After a sidecar has said that it does not lead, this process needs some time to learn who does.
 constexpr Duration kLeaderPause = std::chrono::milliseconds(50);
 
@@ -27,7 +24,12 @@ bool Call::lead_is_over() {
 // lead anew.
 void Call::learn(http::ResponseHead& head) const {
     Gate& gate = request_->gate();
-    if (gate.reads.by_followers()) gate.reads.on_applied(head.value_of("Outrider-Applied"), gate.group());
+    if (gate.reads.by_followers()) {
+        const std::string_view applied = head.value_of("Outrider-Applied");
+        gate.reads.on_applied(applied, gate.group());
+        const LeadPass& pass = request_->pass;
+        if (pass && !pass.reported() && leadership::parse_position(applied)) pass.on_reported();
+    }
     http::FieldRef* const field = head.find("Outrider-Fencing-Token");
     if (field == nullptr) return;
     field->dropped = true;
@@ -35,7 +37,7 @@ void Call::learn(http::ResponseHead& head) const {
     const std::string_view text = head.value(*field);
     std::uint64_t token = 0;
     std::from_chars(text.data(), text.data() + text.size(), token);
-    if (token > request_->pass.token() && token < kTokenEnd) gate.outdated(token);
+    if (token > request_->pass.token() && token <= leadership::kToldTokenMost) gate.outdated(token);
 }
 
 bool Call::concerned(const std::string& group, Cut which) const {

@@ -99,7 +99,7 @@ void Call::on_request_body(std::span<const std::string_view> slices) {
 
 void Call::on_request_end() {
     if (mirror_ != nullptr) std::exchange(mirror_, nullptr)->finish();
-    if (request_->body.dropped()) return;
+    if (request_->body.dropped() || lead_is_over()) return;
     Attempt* const attempt = running();
     if (tunnel_) {
         if (attempt != nullptr) attempt->stream().finish({});

@@ -282,6 +282,7 @@ void Exchange::on_failed(const Failed& failed) {
         failed.failure == Failure::kNotLeading && !failed.may_have_executed && !client_->response_started();
     const bool no_upstream = failed.failure == Failure::kNoEndpoint ||
                              failed.failure == Failure::kConnectRefused ||
+                             failed.failure == Failure::kUpstreamReset ||
                              failed.failure == Failure::kConnectTimeout || is_of_tls(failed.failure);
     if (request_->needed && no_upstream && !client_->response_started()) {
         send_to_leader();

@@ -30,6 +30,8 @@ std::string_view forwarded_client(const http::RequestHead& head) {
 void Exchange::guard() {
     const RouteEntry& route = *request_->route;
     if (route.partition_by != nullptr) {
+        if (filters::key_is_ambiguous(*route.partition_by, context()))
+            return fail(Failure::kNoRangesKey, filters::kKeyIsAmbiguous);
         const std::string_view key = filters::request_key(*route.partition_by, context());
         request_->part = static_cast<std::uint32_t>(policy::key_hash(key) % route.gates.size());
     }
@@ -60,10 +62,12 @@ bool Exchange::answer_member() {
     for (const std::shared_ptr<Gate>& gate : request_->listener->gates) {
         if (gate->group() != head.path().substr(kPath.size())) continue;
         request_->of_member = true;
-        const bool leads = static_cast<bool>(LeadPass(*gate));
+        const LeadPass pass(*gate);
+        const bool leads = static_cast<bool>(pass);
+        const bool complete = !leads || pass.reported();
         const leadership::Position last = gate->reads.newest();
         const std::string text = leadership::to_text(last);
-        if (last.token != 0) context().response_fields.add("Outrider-Applied", text);
+        if (complete && last.token != 0) context().response_fields.add("Outrider-Applied", text);
         send_own(leads ? 200 : 503, {});
         return true;
     }

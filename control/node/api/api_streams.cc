@@ -42,6 +42,8 @@ void ApiCall::next_message() {
                     messages_.pending());  // it only shrinks here
     const bool busy = waiting() || client_.blocked();
     if (!input_ended_) busy ? client_.pause_request() : client_.resume_request();
+    if (input_ended_ && !busy && is_grpc() && messages_.pending() != 0)
+        return fail_stream({api::Code::kInvalidArgument, "the stream ended within a message"});
     // A watch goes on when its client has said all it has to say.
     if (input_ended_ && !busy && call_ == api::Call::kLeaseKeepAlive) end_stream();
 }
