@@ -9,6 +9,7 @@ import pytest
 sys.path.insert(0, str(pathlib.Path(__file__).parent))
 
 import harness  # noqa: E402
+import wire  # noqa: E402
 
 REPORT = []
 
@@ -38,6 +39,23 @@ def rng(request):
 def report():
     """Lines to print after the results, whatever they are."""
     return REPORT
+
+
+@pytest.fixture(scope="session", autouse=True)
+def http2_was_spoken():
+    yield
+    if wire.OVER_HTTP2:
+        from over_http2 import Http2Socket
+        assert Http2Socket.requests, "OUTRIDER_CLIENT=http2 had no effect on these tests"
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "http1_only(reason): the test means nothing over HTTP/2")
+
+
+def pytest_runtest_setup(item):
+    if wire.OVER_HTTP2 and (mark := item.get_closest_marker("http1_only")):
+        pytest.skip(mark.args[0])
 
 
 def pytest_terminal_summary(terminalreporter):

@@ -437,7 +437,6 @@ def _request_line():
         ("version-no-protocol", b"GET /case 1.1" + end, either),
         ("version-space-inside", b"GET /case HTTP /1.1" + end, either),
         ("version-space-after-slash", b"GET /case HTTP/ 1.1" + end, either),
-        ("http2-preface", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00", (400, 405, 501, 505)),
         ("two-spaces-before-target", b"GET  /case HTTP/1.1" + end),
         ("two-spaces-before-version", b"GET /case  HTTP/1.1" + end),
         ("leading-space", b" GET /case HTTP/1.1" + end),

@@ -21,7 +21,7 @@ import tempfile
 import time
 
 from upstream import ScriptedUpstream
-from wire import PATIENCE, ProtocolError, RawClient
+from wire import LISTENER_PORTS, PATIENCE, ProtocolError, RawClient
 
 AS_PEER = os.environ.get("OUTRIDER_AS", "outrider") != "outrider"  # then any refusal is as good as outrider's own form
 START_PATIENCE = 20.0
@@ -50,6 +50,7 @@ def free_port():
                 probe.bind(("127.0.0.1", port))
             except OSError:
                 continue
+        LISTENER_PORTS.discard(port)
         return port
 
 
@@ -200,6 +201,7 @@ class Outrider(Process):
 
     def write_config(self):
         self.port = free_port()
+        LISTENER_PORTS.add(self.port)
         self.admin_port = free_port()
         self.config = self.directory / "outrider.toml"
         self.config.write_text(

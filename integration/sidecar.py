@@ -17,7 +17,7 @@ import time
 
 from harness import SANITIZER_REPORT, Process, accepts, free_port, json_lines, toml_table
 from upstream import ScriptedUpstream
-from wire import ProtocolError, RawClient, Truncated
+from wire import LISTENER_PORTS, ProtocolError, RawClient, Truncated
 
 PROGRAM = os.path.abspath(os.environ.get("OUTRIDER_BIN", "outrider"))
 CHUNK = 0.01
@@ -42,6 +42,7 @@ def wait_until(condition, patience=10.0, what="it"):
 
 
 def listener(port, name="inbound", host="127.0.0.1", **keys):
+    LISTENER_PORTS.add(port)
     return toml_table("[[listener]]", {"name": name, "listen": f"{host}:{port}", **keys})
 
 
@@ -210,7 +211,7 @@ def apps(*names):
 
 def closed_already(sock):
     """True when the other side has closed a connection on which nothing is outstanding."""
-    return bool(select.select([sock], [], [], 0)[0])
+    return sock.readable() if hasattr(sock, "readable") else bool(select.select([sock], [], [], 0)[0])
 
 
 class Load:

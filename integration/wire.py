@@ -22,6 +22,8 @@ REQUEST_LINE = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([\x21-\x7e\x80-\xff
 CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,15}\Z")
 LINE_MAX = 1 << 20
 PATIENCE = 10.0  # seconds a single read may wait before the test calls it a hang
+OVER_HTTP2 = os.environ.get("OUTRIDER_CLIENT") == "http2"  # see over_http2.py
+LISTENER_PORTS = set()  # admin ports and applications keep HTTP/1.1
 
 
 class ProtocolError(AssertionError):
@@ -273,6 +275,9 @@ class RawClient:
         self.sock.settimeout(patience)
         self.sock.connect(("127.0.0.1", port))
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if OVER_HTTP2 and port in LISTENER_PORTS:
+            from over_http2 import Http2Socket  # the benchmarks use this file without python3-h2
+            self.sock = Http2Socket(self.sock)
         self.wire = Wire(self.sock, patience)
         self.rng = rng
         self.send_error = None
