@@ -21,6 +21,20 @@ else()
       set_tests_properties(integration.${name} PROPERTIES LABELS threads)
     endif()
   endforeach()
+  # The same tests with a client that speaks HTTP/2 (over_http2.py).
+  set(quick_over_http2 keyed_edges collapse hedging reload)
+  foreach(name ${quick_over_http2} idempotency idempotency_wire batch retries limits health restarts leadership reads signals)
+    add_test(NAME integration.over_http2.${name}
+             COMMAND ${PYTHON3} -m pytest -q -p no:cacheprovider --maxfail=40 test_${name}.py
+             WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR})
+    get_test_property(integration.${name} ENVIRONMENT environment)
+    set(labels release)
+    if(NOT name IN_LIST quick_over_http2)
+      list(APPEND labels slow)
+    endif()
+    set_tests_properties(integration.over_http2.${name} PROPERTIES
+      TIMEOUT 600 COST 100 LABELS "${labels}" ENVIRONMENT "${environment};OUTRIDER_CLIENT=http2")
+  endforeach()
   # About a minute of waiting, and a load of its own: not beside others.
   set_tests_properties(integration.slow PROPERTIES LABELS "release;slow" RUN_SERIAL TRUE)
   # Minutes of waiting for leases.

@@ -11,7 +11,8 @@ import sys
 import threading
 import time
 
-from sidecar import accepts, free_port, wait_until
+from sidecar import ask, accepts, free_port, wait_until
+from wire import OVER_HTTP2, ProtocolError, RawClient
 
 APPLICATION = """
 import http.server, signal, socket, sys, threading, time
@@ -86,11 +87,16 @@ class Requests:
         began = time.monotonic()
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)
         try:
-            connection.request(method, f"/{number}", b"hello" if number % 2 else None)
-            answer = connection.getresponse()
-            answer.read()
+            body = b"hello" if number % 2 else None
+            if OVER_HTTP2:
+                with RawClient(self.port, patience=30) as client:
+                    answer = ask(client, f"/{number}", method=method, body=body)
+            else:
+                connection.request(method, f"/{number}", body)
+                answer = connection.getresponse()
+                answer.read()
             outcome = answer.status
-        except (OSError, http.client.HTTPException) as error:
+        except (OSError, ProtocolError, http.client.HTTPException) as error:
             outcome = type(error).__name__
         finally:
             connection.close()

@@ -230,7 +230,7 @@ class Load:
         self.lock = threading.Lock()
         self.answers = 0
         self.by_status = {}
-        self.closes = 0   # answers with Connection: close
+        self.closes = 0   # answers with Connection: close, and GOAWAYs
         self.connections = 0
         self.lost = []
         self.wrong = []
@@ -287,6 +287,8 @@ class Load:
         served = 0
         while not self.stopping.is_set():
             if closed_already(client.sock):
+                with self.lock:
+                    self.closes += getattr(client.sock, "going_away", False)
                 return count
             count += 1
             served += 1

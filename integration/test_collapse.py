@@ -5,7 +5,7 @@ import pytest
 
 from resilience import Gate, Subject, Turns, calm, echo, endpoints, resets, silent, status
 from sidecar import ask, request_bytes, wait_until
-from wire import ProtocolError, RawClient, Truncated
+from wire import ProtocolError, RawClient, Truncated, spelled
 
 MIB = 1 << 20
 
@@ -155,7 +155,7 @@ def test_who_comes_after_the_head_makes_a_call_of_its_own(serve, subject):
 @pytest.mark.parametrize("framing", ["length", "chunked", "close"])
 def test_framing_and_trailers(serve, framing):
     body = bytes(range(256)) * 400
-    trailers = [(b"X-Sum", b"42")] if framing == "chunked" else []
+    trailers = [(spelled(b"X-Sum"), b"42")] if framing == "chunked" else []
 
     def answer(exchange):
         exchange.reply(body=body, framing=framing, trailers=trailers, fields=[(b"X-A", b"1"), (b"X-A", b"2")])

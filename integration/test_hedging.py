@@ -6,7 +6,7 @@ import pytest
 
 from resilience import AMPLE, Gate, Subject, Turns, calm, echo, endpoints, flags_of, heads, line_of, ports, resets, silent, status
 from sidecar import ask, request_bytes, wait_until
-from wire import RawClient
+from wire import RawClient, spelled
 
 BUDGET = AMPLE["budget"]
 
@@ -151,6 +151,7 @@ def test_never_for_an_unsafe_method(serve, subject, method):
         assert hedges(subject) == (0, 0)
 
 
+@pytest.mark.http1_only("HTTP/2 has no upgrades")
 def test_never_for_an_upgrade(serve):
     turns = Turns(silent)
     with endpoints(turns, turns) as group:

@@ -14,9 +14,10 @@ import h2.events
 import pytest
 
 import frames as f
+import pki
 from frames import FrameClient
 from resilience import Gate, calm, echo, line_of, scrape, silent
-from sidecar import Sidecar, cluster, listener, route, wait_until, free_port
+from sidecar import Sidecar, cluster, free_port, listener, route, wait_until
 from upstream import ScriptedUpstream
 
 LARGE = random.Random(1).randbytes(3_000_000)
@@ -249,6 +250,39 @@ def test_an_open_connection_follows_a_reload(upstream):
         client.until(lambda: len(client.goaways) == 2)
         gate.open()
         assert client.response(old).body == b"/old" and client.end() == f.NO_ERROR
+
+
+# ---- TLS ---------------------------------------------------------------------------------------------------------------------
+
+
+def secure(sidecar, own=pki.WEB, alpn=("http/1.1", "h2"), **options):
+    return FrameClient(sidecar.port, wrap=pki.client_context(own, alpn=alpn).wrap_socket, **options)
+
+
+def test_alpn_decides_and_each_stream_has_the_caller(upstream):
+    with pki.TlsSidecar(route(cluster="app", callers=[pki.WEB.name]) + cluster("app", upstream.port)) as sidecar:
+        with secure(sidecar) as client:
+            assert client.sock.selected_alpn_protocol() == "h2"
+            client.upload(client.request("/", "POST", [("outrider-caller", "evil"), ("outrider_caller", "evil")], end=False), LARGE)
+            assert client.response(1).body == LARGE
+        assert [upstream.heads[0].one(name) for name in ("outrider-caller", "outrider_caller", "x-forwarded-proto")] == [
+            pki.WEB.name.encode(), None, b"https"]
+        with secure(sidecar, pki.ADMIN, alpn=None) as client:
+            assert client.get().status == 403
+        with secure(sidecar, greet=False, acknowledge=False) as client:
+            client.send(HIDDEN.encode())
+            assert client.end() == f.PROTOCOL_ERROR
+        with pki.TlsClient(sidecar.port, alpn=["http/1.1"]) as client:
+            assert client.request(f.PREFACE).status == 505
+
+
+def test_a_connection_is_drained_when_the_certificate_of_its_client_expires(upstream):
+    gate = upstream.script = Gate()
+    with pki.TlsSidecar(plain(upstream)) as sidecar, secure(sidecar, pki.ROOT.issue(pki.WEB.name, lasts=4)) as client:
+        client.request("/under-way")
+        client.until(lambda: len(client.goaways) == 2)
+        gate.open()
+        assert client.response(1).body == b"/under-way" and client.end() == f.NO_ERROR
 
 
 # ---- clients that others wrote -----------------------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ from keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, loo
                    waiting)
 from resilience import Gate, calm, echo, endpoints, heads
 from sidecar import wait_until
-from wire import RawClient, Truncated, chunked
+from wire import OVER_HTTP2, RawClient, Truncated, chunked, spelled
 
 
 @pytest.fixture(scope="module", params=KINDS)
@@ -55,7 +55,7 @@ def test_trailers_of_a_request_reach_the_application(subject):
         with sidecar_client(sidecar) as client:
             answer = client.request(chunked_bytes(fresh_key(), b"body", trailers=[(b"X-Sum", b"7")]))
         assert answer.status == 200
-        assert app.requests[0].trailers == [(b"X-Sum", b"7")]
+        assert app.requests[0].trailers == [(spelled(b"X-Sum"), b"7")]
 
 
 @pytest.mark.parametrize("framing", ["length", "chunked"])
@@ -70,8 +70,9 @@ def test_a_body_above_max_request(subject, framing):
                     assert (answer.status, answer.body) == (200, body)
                     continue
                 problem_of(answer, 413, "too-large")
-                assert answer.closes
-                client.assert_closed()
+                if not OVER_HTTP2:
+                    assert answer.closes
+                    client.assert_closed()
             assert state_of(sidecar, key) == "absent"
         assert heads(app) == 1
         subject.wait_for_outcomes(first=1, too_large=1)
@@ -110,6 +111,7 @@ def test_expect_100_continue(subject):
         assert not sent.all("expect"), "it has been met"
 
 
+@pytest.mark.http1_only("it is about HTTP/1.0")
 def test_http_10(subject):
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port)
@@ -158,12 +160,15 @@ def test_a_connection_goes_on_after_refusals(subject):
             assert client.request(post_bytes(key, body=b"else")).status == 422
             assert client.request(post_bytes(key)).one("idempotent-replayed") == b"true"
         assert heads(app) == 1
+        if OVER_HTTP2:
+            return
         # What is refused before its body has been read ends its connection, and says so.
         with sidecar_client(sidecar) as client:
             assert client.request(post_bytes(None)).closes
             client.assert_closed()
 
 
+@pytest.mark.http1_only("HTTP/2 has no upgrades")
 def test_an_upgrade_has_no_key(subject):
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port, idempotency={"methods": ["GET", "POST"]})

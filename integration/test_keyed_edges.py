@@ -17,7 +17,7 @@ import pytest
 from harness import toml_table
 from resilience import closes, echo, scrape
 from sidecar import Sidecar, accepts, app, cluster, free_port, request_bytes, route, wait_until
-from wire import RawClient, chunked, unsent_bytes
+from wire import RawClient, chunked, spelled, unsent_bytes
 
 MIB = 1 << 20
 
@@ -102,7 +102,7 @@ def test_a_request_with_a_key_is_not_sent_again_on_a_fresh_connection(method):
 def test_trailers_of_the_request_are_none_of_the_answer():
     def script(exchange):
         exchange.read_body()
-        assert exchange.request.trailers == [(b"X-Request-Trailer", b"1")], exchange.request
+        assert exchange.request.trailers == [(spelled(b"X-Request-Trailer"), b"1")], exchange.request
         exchange.reply(body=b"y" * 5000, framing="chunked", trailers=[(b"X-Answer-Trailer", b"2")])
 
     with app(script=script) as upstream:
@@ -112,7 +112,7 @@ def test_trailers_of_the_request_are_none_of_the_answer():
             with RawClient(sidecar.port) as client:
                 answer = client.request(request)
             assert answer.status == 200 and answer.body == b"y" * 5000
-            assert answer.trailers == [(b"X-Answer-Trailer", b"2")]
+            assert answer.trailers == [(spelled(b"X-Answer-Trailer"), b"2")]
 
 
 # ---- answers that a filter gives to the owner ------------------------------------------------------------------------------

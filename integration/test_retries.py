@@ -7,7 +7,7 @@ import pytest
 from resilience import (AMPLE, PerTarget, Subject, Turns, calm, closes, echo, endpoints, flags_of, heads, line_of, ports, resets,
                         scrape, silent, status)
 from sidecar import Sidecar, ask, cluster, free_port, request_bytes, route, wait_until
-from wire import RawClient, Truncated, chunked
+from wire import RawClient, Truncated, chunked, spelled
 
 
 @pytest.fixture(scope="module")
@@ -142,7 +142,7 @@ def test_the_whole_request_comes_again(serve, method, form, first):
         assert a.wait_for(lambda: len(a.requests) + len(b.requests) == 3)
         one, two = [next(r for r in up.requests if r.target == b"/whole?q=1") for up in (a, b)]
         assert one.body == two.body == body
-        assert one.trailers == two.trailers == ([(b"X-Sum", b"42")] if form == "chunked" else [])
+        assert one.trailers == two.trailers == ([(spelled(b"X-Sum"), b"42")] if form == "chunked" else [])
         fields = [[f for f in request.fields if f[0] != b"Outrider-Deadline-Ms"] for request in (one, two)]
         assert fields[0] == fields[1], "the same request, also its id"
 
@@ -181,6 +181,7 @@ def test_an_unsafe_method_whose_connection_was_refused_goes_elsewhere(serve, bod
         assert heads(good) == 4
 
 
+@pytest.mark.http1_only("HTTP/2 has no upgrades")
 def test_an_upgrade_is_never_repeated(serve):
     fields = [("Upgrade", "websocket"), ("Connection", "Upgrade")]
     for script, expected in ((status(503), 503), (resets, 502)):

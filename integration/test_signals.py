@@ -207,6 +207,7 @@ def test_sigint_under_load_ends_it_at_once(upstream):
                 ended_cleanly(sidecar)
 
 
+@pytest.mark.http1_only("HTTP/2 has no upgrades")
 def test_a_tunnel_ends_with_the_drain_timeout(upstream):
     def upgrade(exchange):
         exchange.send(b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: echo\r\nConnection: Upgrade\r\n\r\n")

@@ -248,6 +248,11 @@ class Wire:
             raise
 
 
+def spelled(name):
+    """A field's name after it has passed between client and proxy: HTTP/2 has no capitals."""
+    return name.lower() if OVER_HTTP2 else name
+
+
 def unsent_bytes(sock):
     """Bytes in the send queue that the peer's kernel has not acknowledged."""
     count = array.array("i", [0])

@@ -46,6 +46,7 @@ std::optional<ErrorCode> FrameWatch::begin_frame(Instant now) {
     // Payload is free even on a stream that we have reset: the client may not know yet.
     if (type != NGHTTP2_DATA || skip_ <= (has(NGHTTP2_FLAG_PADDED) ? kPaddingMax : 0)) --budget_;
     head_ends_ = (type == NGHTTP2_HEADERS || type == NGHTTP2_CONTINUATION) && has(NGHTTP2_FLAG_END_HEADERS);
+    if (type == NGHTTP2_PRIORITY && id == 0) return ErrorCode::kProtocol;
     if (head_began_ || id % 2 == 0) return std::nullopt;  // nghttp2 judges these
     if (type == NGHTTP2_RST_STREAM) ended_id_ = id;
     if (type != NGHTTP2_HEADERS && type != NGHTTP2_DATA) return std::nullopt;

@@ -19,7 +19,7 @@ namespace outrider::http2 {
 class FrameWatch {
   public:
     // Takes the connection's next bytes, from its preface on. Returns the code of a connection error that nghttp2 overlooks, since it
-    // forgets closed streams (RFC 9113 sections 5.1 and 5.1.1).
+    // forgets closed streams and ignores priorities (RFC 9113 sections 5.1, 5.1.1 and 6.3).
     std::optional<ErrorCode> read(std::string_view bytes, Instant now);
     // `useful_frames`: HEADERS, and DATA with payload, of both sides since the last call.
     bool within_budget(std::uint32_t useful_frames);

@@ -40,11 +40,12 @@ std::span<const nghttp2_nv> fields_of(std::string_view lines) {
             case http::FieldId::kTransferEncoding:
             case http::FieldId::kUpgrade:
                 return;
-            // Values that never repeat would only evict others from HPACK's table. Outrider's own may be secret.
+            // Values that never repeat would only evict others from HPACK's table.
             case http::FieldId::kXRequestId:
             case http::FieldId::kTraceparent:
                 flags = NGHTTP2_NV_FLAG_NO_INDEX;
                 break;
+            // The table would let a client guess this password (RFC 7541 section 7.1).
             case http::FieldId::kOutrider:
                 if (iequals(name, "outrider-member")) flags = NGHTTP2_NV_FLAG_NO_INDEX;
                 break;
@@ -237,6 +238,12 @@ struct Session::Callbacks {
             } else if (frame->goaway.last_stream_id == INT32_MAX) {
                 nghttp2_submit_ping(raw, NGHTTP2_FLAG_NONE, nullptr);
             }
+        }
+        // nghttp2 only resets a stream whose window SETTINGS make overflow. RFC 9113 section 6.9.2 wants a connection error.
+        if (frame->hd.type == NGHTTP2_RST_STREAM &&
+            frame->rst_stream.error_code == NGHTTP2_FLOW_CONTROL_ERROR &&
+            find(raw, frame->hd.stream_id) != nullptr) {
+            nghttp2_session_terminate_session(raw, NGHTTP2_FLOW_CONTROL_ERROR);
         }
         if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
         Stream* const stream = find(raw, frame->hd.stream_id);

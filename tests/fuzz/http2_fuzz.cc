@@ -1,10 +1,10 @@
 // The input is what a client sends behind its preface, over a real socket. Its first byte says in which pieces.
 //
 // What must hold: no line end within a head, no body of another length than announced, and every handler and byte is given back.
+#include <csignal>
+
 #include <sys/socket.h>
 #include <unistd.h>
-
-#include <csignal>
 
 #include "base/check.h"
 #include "base/http/syntax.h"
@@ -16,7 +16,8 @@ namespace {
 // The length of the request's target chooses how it is answered.
 class Echo final : public http::RequestHandler {
   public:
-    Echo(http::AcceptedConnection& connection, http::ServerStream& stream) : connection_(connection), stream_(stream) {}
+    Echo(http::AcceptedConnection& connection, http::ServerStream& stream)
+        : connection_(connection), stream_(stream) {}
 
   private:
     void on_request() override {
@@ -26,7 +27,8 @@ class Echo final : public http::RequestHandler {
             check({head.name(f), head.value(f)});
         const std::size_t manner = head.target().size() % 8;
         stream_.ask_for_body();
-        stream_.start_response(200, "", http::Framing::kChunked, 0, http::HeadWriter::bound(head), [&](http::HeadWriter& out) { out.fields(head); });
+        stream_.start_response(200, "", http::Framing::kChunked, 0, http::HeadWriter::bound(head),
+                               [&](http::HeadWriter& out) { out.fields(head); });
         if (manner == 2) stream_.pause_request();
         if (manner == 3) connection_.drain();
         if (manner == 4) return connection_.kill(http::AbortReason::kShutdown);
@@ -35,17 +37,20 @@ class Echo final : public http::RequestHandler {
         if (manner == 7 || stream_.request_complete()) stream_.finish();
     }
     void on_request_body(std::span<const std::string_view> slices) override {
-        require(!has_length() || stream_.request_bytes() <= stream_.request().content_length, "a body is not too long");
+        require(!has_length() || stream_.request_bytes() <= stream_.request().content_length,
+                "a body is not too long");
         stream_.write_body(slices, false);
     }
     void on_request_end(std::span<const http::Field> trailers) override {
-        require(!has_length() || stream_.request_bytes() == stream_.request().content_length, "a body is not too short");
+        require(!has_length() || stream_.request_bytes() == stream_.request().content_length,
+                "a body is not too short");
         for (const http::Field& f : trailers)
             check(f);
         stream_.finish(trailers);
     }
     void on_bad_request(int status, const char* reason) override {
-        stream_.response_started() ? stream_.cut() : stream_.respond(status, reason, 0, [](http::HeadWriter&) {});
+        stream_.response_started() ? stream_.cut()
+                                   : stream_.respond(status, reason, 0, [](http::HeadWriter&) {});
     }
     void on_aborted(http::AbortReason) override {}
     void on_over() override { delete this; }
@@ -63,11 +68,13 @@ class Run final : public http2::ServerHandler {
   public:
     Run(std::string_view input, std::size_t piece) : input_(input), piece_(piece) {
         http::ServerLimits small;
-        small.parser = {.head_bytes_max = 1024, .fields_max = 8, .target_bytes_max = 64, .body_bytes_max = 512};
+        small.parser = {
+            .head_bytes_max = 1024, .fields_max = 8, .target_bytes_max = 64, .body_bytes_max = 512};
         small.header_timeout = small.idle_timeout = small.body_idle_timeout = std::chrono::hours(1);
         limits_ = std::make_shared<http::ServerLimits>(small);
         require(::socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends_) == 0, "sockets can be made");
-        require(bool((new http::ServerConnection(loop_, *this, scratch()))->start(ends_[0])), "a socket is adopted");
+        require(bool((new http::ServerConnection(loop_, *this, scratch()))->start(ends_[0])),
+                "a socket is adopted");
         write({"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0", 33});
         loop_.post([this] { go_on(); });
         loop_.run();
@@ -89,7 +96,8 @@ class Run final : public http2::ServerHandler {
     }
 
     const std::shared_ptr<const http::ServerLimits>& limits() const override { return limits_; }
-    http::RequestHandler& new_handler(http::AcceptedConnection& connection, http::ServerStream& stream) override {
+    http::RequestHandler& new_handler(http::AcceptedConnection& connection,
+                                      http::ServerStream& stream) override {
         return *new Echo(connection, stream);
     }
     bool reserve_bytes(std::size_t bytes) override {
@@ -120,6 +128,7 @@ class Run final : public http2::ServerHandler {
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     if (size == 0) return 0;
     std::signal(SIGPIPE, SIG_IGN);
-    outrider::Run run({reinterpret_cast<const char*>(data) + 1, size - 1}, 8 + std::size_t{data[0]} * data[0]);
+    outrider::Run run({reinterpret_cast<const char*>(data) + 1, size - 1},
+                      8 + std::size_t{data[0]} * data[0]);
     return 0;
 }

@@ -1,1 +1,1 @@
-outrider_test(http_test outrider_http1)
+outrider_test(http_test outrider_http2)
