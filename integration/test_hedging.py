@@ -119,7 +119,7 @@ def test_a_body_goes_to_both(serve, form):
             assert client.response().body == body
         first, second = [one.requests[0] for one in group]
         assert first.body == second.body == body
-        assert first.trailers == second.trailers == ([] if form == "length" else [(b"X-Sum", b"42")])
+        assert first.trailers == second.trailers == ([] if form == "length" else [(spelled(b"X-Sum"), b"42")])
 
 
 def test_head(serve):
