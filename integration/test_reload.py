@@ -5,7 +5,7 @@ import time
 import pytest
 
 from exposition import scrape
-from harness import toml_table
+from harness import accepts, toml_table
 from resilience import AMPLE, Gate, Subject, Waiting, calm, cluster_of, echo, endpoints, status, wait_for_state
 from sidecar import Sidecar, cluster, listener, request_bytes, route, wait_until
 from wire import RawClient
@@ -176,6 +176,7 @@ def test_a_listener_that_is_gone_lets_its_clusters_go(way):
                     gate.open()
                     assert client.response().status == 200
                 client.assert_closed()
+            wait_until(lambda: not accepts(sidecar.status_port))
             wait_until(lambda: scrape(sidecar).sum("outrider_http_downstream_connections") == 0)
             wait_until(lambda: all(c.closed_by_proxy.is_set() for c in app.connections), what="the end of the last check")
             asked = len(app.heads)
