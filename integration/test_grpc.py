@@ -7,10 +7,11 @@ import time
 
 import pytest
 
-from grpc_peers import GrpcServer, begin, call, channel, echo, fails, result
+from grpc_peers import GrpcServer, begin, call, channel, echo, fails, grpc, result
 from http2_upstream import INTERNAL_ERROR, Http2Upstream
 from keyed import KINDS, StoreKind, fresh_key
 from ledger_group import Group
+from pki import ADMIN, LEDGER, ROOT, WEB, TlsSidecar, TlsUpstream
 from resilience import AMPLE, Subject, calm, endpoint_of, line_of, wait_for_state
 from sidecar import Sidecar, cluster, free_port, route, wait_until
 
@@ -116,7 +117,7 @@ def test_retries_need_a_key_or_a_safe_route_and_trailers_only(subject, safe, key
 
 def test_a_hedge_wins_and_the_loser_is_cancelled(subject):
     with GrpcServer(slow := Hangs(), echo) as server:
-        assert call(subject.serve(server.port, safe=True, hedge={"after": "200ms"}))[:2] == (0, [b"x"])
+        assert call(subject.serve(server.port, safe=True, retry=AMPLE, hedge={"after": "200ms"}))[:2] == (0, [b"x"])
         assert slow.ended.wait(10)
 
 
@@ -284,6 +285,21 @@ def test_a_stream_outlives_a_reload_and_ends_whole_in_a_drain():
             talk.say(b"b")
             assert talk.end().code == 0
             sidecar.wait()
+
+
+def test_a_call_passes_two_sidecars_and_reaches_its_server_by_mutual_tls():
+    secure = {"tls": "mutual", "server_name": "ledger.internal"}
+    credentials = grpc.ssl_server_credentials([(LEDGER.key.read_bytes(), LEDGER.chain)], ROOT.root, require_client_auth=True)
+    with GrpcServer(credentials=credentials) as server, TlsUpstream() as without_h2:
+        with TlsSidecar(route("ops", match={"path": "/t.T/Ops"}, callers=[ADMIN.name], cluster="app") + route(cluster="app")
+                        + cluster("app", server.port, health={"kind": "grpc", "timeout": "2s"}, **secure)) as far:
+            with TlsSidecar(route(cluster="far") + cluster("far", far.port, **secure), own=WEB, tls="off") as near:
+                assert call(near, b"x" * 200_000)[:2] == (0, [b"x" * 200_000])
+                assert server.calls[0].metadata["outrider-caller"] == WEB.name
+                assert call(near, method="/t.T/Ops").code == 7
+                near.reload(route(cluster="far") + cluster("far", without_h2.port, **secure))
+                got = call(near)
+                assert got.code == 14 and "error=tls_" in got.trailers["proxy-status"]
 
 
 def test_calls_reach_the_leader_through_every_member():

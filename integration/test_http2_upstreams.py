@@ -176,7 +176,7 @@ def test_a_request_ends_on_a_connection_that_goaway_or_a_reload_retired(serve):
 
 def test_losers_of_hedges_are_reset(serve):
     with Http2Upstream(Turns(silent, Stream.reply)) as upstream:
-        assert post(serve(upstream, safe=True, hedge={"after": "20ms"})).status == 200
+        assert post(serve(upstream, safe=True, retry=AMPLE, hedge={"after": "20ms"})).status == 200
         wait_until(lambda: upstream.streams[0].reset_with == CANCEL)
 
 
