@@ -67,8 +67,8 @@ def channel(port):
                                                        ("grpc.initial_reconnect_backoff_ms", 100), ("grpc.max_reconnect_backoff_ms", 100)])
 
 
-def begin(through, message=b"x", method="/t.T/M", timeout=20, **keys):
-    return through.unary_stream(method)(message, timeout=timeout, metadata=metadata(keys))
+def begin(through, message=b"x", method="/t.T/M", timeout=20, wait_for_ready=False, **keys):
+    return through.unary_stream(method)(message, timeout=timeout, wait_for_ready=wait_for_ready, metadata=metadata(keys))
 
 
 def result(running):

@@ -170,14 +170,18 @@ def test_per_try_timeout_ends_with_the_head_of_a_stream(subject):
 
 
 def test_failures_in_trailers_eject_an_endpoint_and_short_deadlines_do_not(subject):
-    with GrpcServer(lambda r, c: Hangs()(r, c)) as server:
-        sidecar = subject.serve(server.port, cluster_keys=STRICT)
-        for _ in range(5):
+    def at_the_deadline(stream):
+        time.sleep(0.0185)
+        stream.head(200, [("grpc-status", "4")], end=True)
+
+    with Http2Upstream(at_the_deadline) as server, Http2Upstream(lambda s: s.head(200, [("grpc-status", "0")], end=True)) as other:
+        sidecar = subject.serve(server.port, other.port, cluster_keys=STRICT)
+        for _ in range(10):
             fields = [("Content-Type", "application/grpc"), ("grpc-timeout", "20m")]
-            assert sidecar.get("/t.T/M", method="POST", body=bytes(5), fields=fields).one("grpc-status") == b"4"
+            assert sidecar.get("/t.T/M", method="POST", body=bytes(5), fields=fields).one("grpc-status") in (b"0", b"4")
         assert endpoint_of(sidecar, server.port)["state"] == "healthy"
-        server.scripts = [fails_late(13)]
-        assert [call(sidecar).code for _ in range(2)] == [13, 13]
+        server.script = lambda stream: stream.grpc_reply(b"part", 13)
+        assert sorted(call(sidecar).code for _ in range(4)) == [0, 0, 13, 13]
         wait_for_state(sidecar, server.port, "ejected")
 
 

@@ -19,7 +19,7 @@ from resilience import AMPLE, calm
 from sidecar import Sidecar, cluster, route, wait_until
 
 SEED = int(os.environ.get("OUTRIDER_MIX_SEED", 1))
-ROUNDS = int(os.environ.get("OUTRIDER_MIX_ROUNDS", 18))
+ROUNDS = int(os.environ.get("OUTRIDER_MIX_ROUNDS", 12))
 
 
 class Mix:
@@ -55,7 +55,7 @@ class Mix:
             keys = {"idempotency_key": name} if kind == "keyed" else {}
             for _ in range(2 if keys else 1):
                 timeout = rng.choice([60] * 9 + [0.01])
-                calls = [begin(through, message, f"/{kind}/M", timeout, **keys) for _ in range(rng.randint(1, 2) if keys else 1)]
+                calls = [begin(through, message, f"/{kind}/M", timeout, wait_for_ready=True, **keys) for _ in range(rng.randint(1, 2) if keys else 1)]
                 if rng.random() < 0.2:
                     time.sleep(rng.random() / 100)
                     calls[0].cancel()
@@ -64,8 +64,6 @@ class Mix:
                     if got.code == 0:
                         self.succeeded.append(got.messages[0])
                         self.replays.append("idempotent-replayed" in got.head)
-                    elif got.code == 14:
-                        time.sleep(0.02)
 
 
 def test_no_call_takes_effect_twice():

@@ -8,7 +8,7 @@ import pytest
 from harness import Process, accepts
 from http2_upstream import CANCEL, INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, NO_ERROR, REFUSED_STREAM, Http2Upstream, Stream, frames
 from keyed import fresh_key
-from resilience import AMPLE, Subject, Turns, Waiting, calm, endpoint_of, wait_for_state
+from resilience import AMPLE, Subject, Turns, Waiting, calm, cluster_of, endpoint_of, wait_for_state
 from sidecar import Load, app, cluster, free_port, request_bytes, wait_until
 from wire import Truncated, chunked
 
@@ -274,12 +274,12 @@ def test_nginx_ends_connections_under_load_and_no_request_is_lost(serve):
 
 def test_a_client_cannot_eject_an_endpoint_with_a_protocol_that_it_does_not_speak(subject):
     grpc, upgrade = [("Content-Type", "application/grpc")], [("Connection", "Upgrade"), ("Upgrade", "websocket")]
-    with Nginx() as nginx:
-        keys = {"outlier": {"consecutive_failures": 1, "max_ejected_percent": 100}, "limits": {"hold": "0s"}}
-        sidecar = subject.serve(nginx.old_port, cluster_keys=keys)
+    with Nginx() as nginx, Nginx() as other:
+        keys = {"outlier": {"consecutive_failures": 1, "max_ejected_percent": 100}}
+        sidecar = subject.serve(nginx.old_port, other.old_port, cluster_keys=keys)
         answer = post(sidecar, fields=grpc)
         assert (answer.one("grpc-status"), answer.one("grpc-message")) == (b"14", b"the upstream does not speak HTTP/2")
-        assert sidecar.get().status == 200
-        subject.serve(nginx.port, cluster_keys={"protocol": "http2", **keys})
+        assert {one["state"] for one in cluster_of(sidecar)["endpoints"]} == {"healthy"}
+        subject.serve(nginx.port, other.port, cluster_keys={"protocol": "http2", **keys})
         sidecar.get(fields=upgrade)
-        assert sidecar.get().status == 200
+        assert {one["state"] for one in cluster_of(sidecar)["endpoints"]} == {"healthy"}

@@ -55,7 +55,7 @@ class ClientConnection : public Session, private Timer {
     const http::ParserLimits& head_limits() const override;
     void on_connected() override;
     void on_read(std::string_view data) override;
-    void on_error(int uv_error) override;
+    void on_error(int os_error) override;
     void on_write_error(int os_error) override;
     void on_peer_expiring() override { retire(); }
     void on_settled() override;
