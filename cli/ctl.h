@@ -4,7 +4,7 @@
 // one object a line; without it, tables and sentences. A write whose outcome is not known says so, and ends with 1.
 //
 // Each group of commands is a file: ctl_kv.cc, ctl_watch.cc, ctl_lease.cc, ctl_member.cc, ctl_snapshot.cc,
-// ctl_sidecar.cc.
+// ctl_rollout.cc, ctl_sidecar.cc.
 #pragma once
 
 #include <memory>
@@ -42,6 +42,7 @@ void add_ctl_watch(CLI::App& ctl, const CtlOptionsPtr& options);
 void add_ctl_lease(CLI::App& ctl, const CtlOptionsPtr& options);
 void add_ctl_member(CLI::App& ctl, const CtlOptionsPtr& options);  // and status
 void add_ctl_snapshot(CLI::App& ctl, const CtlOptionsPtr& options);
+void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options);
 // These ask a sidecar, not the quorum.
 void add_ctl_gossip(CLI::App& ctl, const CtlOptionsPtr& options);
 void add_ctl_leadership(CLI::App& ctl, const CtlOptionsPtr& options);

@@ -18,6 +18,7 @@ void warn_of_stores(const Settings& settings, Diagnostics& diagnostics);
 
 // The part of it that is about [gossip], and clusters that need gossip or the registry.
 void check_members(const Settings& settings, Diagnostics& diagnostics);
+bool uses_registry(const Settings& settings);
 
 // The part of it that is about [leadership.NAME] and the routes that it guards.
 void check_leadership(const Settings& settings, Diagnostics& diagnostics);

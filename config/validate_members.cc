@@ -1,4 +1,5 @@
 // Checks [gossip], and the clusters that rely on gossip or on the registry.
+#include <algorithm>
 #include <string>
 
 #include "config/syntax.h"
@@ -6,10 +7,23 @@
 
 namespace outrider::config {
 
+bool uses_registry(const Settings& settings) {
+    return std::any_of(settings.clusters.begin(), settings.clusters.end(),
+                       [](const ClusterSettings& cluster) {
+                           return cluster.discover && cluster.discover->kind == DiscoverKind::kRegistry;
+                       });
+}
+
 void check_members(const Settings& settings, Diagnostics& diagnostics) {
     const auto error = [&](const std::string& key, const std::string& reason) {
         diagnostics.error(diagnostics.position_of(key), key, reason);
     };
+    // A sidecar that uses the quorum for leadership alone takes no part in rollouts or the registry.
+    const bool leads =
+        std::any_of(settings.leadership.begin(), settings.leadership.end(),
+                    [](const auto& group) { return group.backend == LeadershipBackend::kControl; });
+    if (settings.control && settings.node.service.empty() && (!leads || uses_registry(settings)))
+        error("node.service", "is required with [control], for example service = \"ledger\"");
     for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
         const ClusterSettings& cluster = settings.clusters[i];
         const std::string path = indexed("cluster", i);

@@ -13,6 +13,7 @@
 #include "config/forwarding.h"
 #include "proxy/admin/admin.h"
 #include "proxy/gossip/gossip.h"
+#include "proxy/rollout/rollouts.h"
 
 namespace outrider::proxy {
 
@@ -54,7 +55,7 @@ Server::~Server() = default;
 
 std::vector<std::string> Server::start() {
     std::signal(SIGPIPE, SIG_IGN);
-    config::LoadResult loaded = config::load_file(config_path_);
+    config::LoadResult loaded = load_own_file(own_text_);
     std::vector<std::string> problems;
     for (const auto& d : loaded.diagnostics) {
         if (d.severity == config::Diagnostic::Severity::kError) {
@@ -105,6 +106,7 @@ std::vector<std::string> Server::start() {
     stores_ = std::make_unique<Stores>(loop_, *metrics_);
     if (auto ok = stores_->open(settings.stores); !ok) return {ok.error()};
     if (auto ok = open_leadership(settings); !ok) return {ok.error()};
+    if (auto ok = open_rollouts(settings); !ok) return {ok.error()};
     if (auto ok = open_gossip(settings); !ok) return {ok.error()};
     admin_ = std::make_unique<Admin>(*this);
     if (auto ok = admin_->listen(settings.admin); !ok) return {ok.error()};
@@ -116,10 +118,9 @@ std::vector<std::string> Server::start() {
     for (auto& worker : workers_)
         worker->start();
     activate(make_snapshot(loaded));
-    for (auto& [name, fds] : opened) {
-        for (std::size_t i = 0; i < fds.size(); ++i)
-            workers_[i]->listen(name, fds[i].release());
-    }
+    // Until the service's version is known, connections wait in the kernel: the routes of the own file may be stale.
+    if (rollouts_) unserved_.swap(opened);
+    listen(std::move(opened));
     signals_ = std::make_unique<uv::Signals>(
         loop_, std::initializer_list<int>{SIGTERM, SIGINT, SIGHUP, SIGUSR1}, [this](int s) { on_signal(s); });
     for (const auto& [name, address] : bound_)
@@ -207,10 +208,12 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
 
 Result<void> Server::open_gossip(const config::Settings& settings) {
     if (!settings.gossip) return {};
-    Gossip::Hooks hooks{[this] { return advertised_address(snapshot_->settings, bound_); },
-                        [this] { return not_ready_reason().empty(); },
-                        [](const std::string&) { return Gossip::Text(); }};
+    Gossip::Hooks hooks{
+        [this] { return advertised_address(snapshot_->settings, bound_); },
+        [this] { return not_ready_reason().empty(); },
+        [this](const std::string& sha256) { return rollouts_ ? rollouts_->text_of(sha256) : std::nullopt; }};
     gossip_ = std::make_unique<Gossip>(loop_, settings, *discovery_, *health_, std::move(hooks));
+    if (rollouts_) rollouts_->ask_neighbours_first(std::bind_front(&Gossip::ask_text, gossip_.get()));
     return gossip_->open();
 }
 
@@ -297,6 +300,7 @@ int Server::run() {
     loop_.run();
     signals_.reset();
     admin_.reset();
+    rollouts_.reset();
     discovery_.reset();
     for (auto& worker : workers_)
         worker->join();
@@ -345,6 +349,7 @@ std::string Server::not_ready_reason() const {
     if (draining_) return "draining";
     if (health_failing_) return "failed by an operator (POST /health/ok mends it)";
     if (certificates_.missing()) return "waiting for usable certificates: " + certificates_.problem();
+    if (std::string why = rollouts_ ? rollouts_->participant().not_ready() : ""; !why.empty()) return why;
     if (!settled_ && !discovery_->settled()) return "waiting for the first DNS answers";
     if (!settled_ && !stores_settled()) return "waiting for the stores of idempotency keys";
     if (!settled_ && !health_->settled()) return "waiting for the first health checks";
@@ -353,10 +358,16 @@ std::string Server::not_ready_reason() const {
     return {};
 }
 
+void Server::set_health_override(bool failing) {
+    health_failing_ = failing;
+    if (rollouts_) rollouts_->refresh();
+}
+
 void Server::begin_drain() {
     if (draining_) return;
     draining_ = true;
     if (gossip_) gossip_->refresh();
+    if (rollouts_) rollouts_->refresh();
     leadership_->drain([this] {
         const Duration delay = snapshot_->settings.drain.delay;
         log_info("draining: not ready any more, listeners close in {}", to_string(delay));
@@ -367,6 +378,7 @@ void Server::begin_drain() {
 void Server::close_listeners() {
     if (listeners_closed_ || finishing_) return;
     listeners_closed_ = true;
+    unserved_.clear();
     drain_until_ = loop_.now() + snapshot_->settings.drain.timeout;
     for (auto& worker : workers_)
         worker->drain();
@@ -396,6 +408,7 @@ void Server::shutdown_now() {
 void Server::finish(Duration last_spans) {
     if (finishing_) return;
     finishing_ = true;
+    if (rollouts_) rollouts_->leave();
     auto left = std::make_shared<std::size_t>(workers_.size());
     auto cut = std::make_shared<std::size_t>(0);
     for (auto& worker : workers_) {
@@ -405,16 +418,21 @@ void Server::finish(Duration last_spans) {
                 if (--*left != 0) return;
                 if (*cut != 0) log_warning("{} exchanges were cut", *cut);
                 admin_->close();
-                discovery_->close();
-                health_->close();
-                gossip_.reset();
-                leader_poll_.close();
-                leadership_->close();
-                quorum_.reset();
-                traces_->close(last_spans, [this] { loop_.after(10ms, [this] { loop_.stop(); }); });
+                if (!rollouts_) return close_parts(last_spans);
+                rollouts_->close([this, last_spans] { close_parts(last_spans); });
             });
         });
     }
+}
+
+void Server::close_parts(Duration last_spans) {
+    discovery_->close();
+    health_->close();
+    gossip_.reset();
+    leader_poll_.close();
+    leadership_->close();
+    quorum_.reset();
+    traces_->close(last_spans, [this] { loop_.after(10ms, [this] { loop_.stop(); }); });
 }
 
 }  // namespace outrider::proxy

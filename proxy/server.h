@@ -29,6 +29,7 @@ namespace outrider::proxy {
 
 class Admin;
 class Gossip;
+class Rollouts;
 
 // A listening socket that closes unless a worker takes it.
 class OpenSocket {
@@ -67,7 +68,7 @@ class Server {
     // Hands leads over first (docs/leadership.md), then waits drain.delay.
     void begin_drain();
     void shutdown_now();
-    void set_health_override(bool failing) { health_failing_ = failing; }
+    void set_health_override(bool failing);
     // Empty when ready, else the reason why not.
     std::string not_ready_reason() const;
     bool draining() const { return draining_; }
@@ -78,6 +79,7 @@ class Server {
     const Discovery& discovery() const { return *discovery_; }
     const HealthChecker& health() const { return *health_; }
     const uv::IdentityFiles& certificates() const { return certificates_; }
+    const Rollouts* rollouts() const { return rollouts_.get(); }  // null without [control]
     Stores& stores() { return *stores_; }
     Leadership& leadership() { return *leadership_; }
     Gossip* gossip() { return gossip_.get(); }  // null without [gossip]
@@ -108,6 +110,11 @@ class Server {
     std::vector<config::ClusterSettings> clusters_in_use(
         const std::vector<config::ClusterSettings>& newest) const;
     void let_clusters_go();
+    void listen(OpenSockets opened);
+    // Reads the file into `text`, and joins it with the version that is served.
+    config::LoadResult load_own_file(std::string& text) const;
+    ReloadResult use(config::LoadResult& loaded, bool dry_run);
+    Result<void> open_rollouts(const config::Settings& settings);
     std::shared_ptr<const Snapshot> make_snapshot(config::LoadResult& loaded);
     void activate(std::shared_ptr<const Snapshot> snapshot);
     Result<void> open_leadership(const config::Settings& settings);
@@ -122,8 +129,10 @@ class Server {
     void close_listeners();
     void check_drained();
     void finish(Duration last_spans);
+    void close_parts(Duration last_spans);
 
     std::string config_path_;
+    std::string own_text_;  // as last accepted
     uv::Loop loop_;
     uv::IdentityFiles certificates_{loop_};
     std::unique_ptr<Registry> metrics_;
@@ -139,6 +148,8 @@ class Server {
     std::unique_ptr<Discovery> discovery_;
     std::unique_ptr<Gossip> gossip_;
     std::unique_ptr<Admin> admin_;
+    std::unique_ptr<Rollouts> rollouts_;
+    OpenSockets unserved_;  // until the version is known
     std::unique_ptr<uv::Signals> signals_;
     std::shared_ptr<const Snapshot> snapshot_;
     std::vector<std::weak_ptr<const Snapshot>> earlier_;  // alive while requests that began under them are

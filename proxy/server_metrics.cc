@@ -3,6 +3,7 @@
 
 #include "base/process_metrics.h"
 #include "proxy/gossip/gossip.h"
+#include "proxy/rollout/rollouts.h"
 #include "proxy/server.h"
 
 namespace outrider::proxy {
@@ -30,6 +31,14 @@ void Server::register_metrics() {
                   static_cast<double>(uv::Acceptor::shed_total()));
         s.gauge("build_info", "Always 1; the labels say what runs.", 1, {{"version", OUTRIDER_VERSION}});
         s.gauge("ready", "1 while /ready answers 200.", not_ready_reason().empty() ? 1 : 0);
+        if (rollouts_) {
+            s.gauge("rollout_version",
+                    "The version of the service that this sidecar serves; 0 is its own file.",
+                    static_cast<double>(rollouts_->participant().serving().id.number),
+                    {{"service", rollouts_->service()}});
+            s.gauge("control_connected", "1 while this sidecar has a lease and the quorum answers.",
+                    rollouts_->connected() ? 1 : 0);
+        }
         if (access_log_) {
             s.counter("access_log_dropped_total", "Access-log lines that could not be written.",
                       static_cast<double>(access_log_->dropped_lines()));

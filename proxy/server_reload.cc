@@ -5,6 +5,8 @@
 #include <unistd.h>
 
 #include "base/log.h"
+#include "config/validate.h"
+#include "proxy/rollout/rollouts.h"
 #include "proxy/server.h"
 
 namespace outrider::proxy {
@@ -29,6 +31,10 @@ std::vector<std::string> needs_restart(const config::Settings& now, const config
     note(now.gossip != next.gossip, "gossip");
     note(now.gossip && now.node != next.node, "node, as gossip tells it,");
     note(now.admin != next.admin, "admin");
+    note(now.control != next.control, "control");
+    note(now.control && std::tie(now.node.name, now.node.service, now.node.state) !=
+                            std::tie(next.node.name, next.node.service, next.node.state),
+         "node, as the quorum knows it,");
     note(now.log.access != next.log.access, "log.access");
     note(now.log.access_format != next.log.access_format, "log.access_format");
     return out;
@@ -112,14 +118,49 @@ Result<void> Server::open_listeners(const config::Settings& next, OpenSockets& o
     return {};
 }
 
+void Server::listen(OpenSockets opened) {
+    for (auto& [name, fds] : opened) {
+        for (std::size_t i = 0; i < fds.size(); ++i)
+            workers_[i]->listen(name, fds[i].release());
+    }
+}
+
 ReloadResult Server::reload(bool dry_run) {
-    ReloadResult result;
-    result.generation = snapshot_->generation;
+    ReloadResult result{false, {}, snapshot_->generation};
     if (draining_ && !dry_run) {
         result.messages.emplace_back("draining: the configuration is not changed any more");
         return result;
     }
-    config::LoadResult loaded = config::load_file(config_path_);
+    std::string text;
+    if (rollouts_ && !dry_run && !rollouts_->participant().started()) {
+        result.messages.emplace_back(
+            "this sidecar still waits for its service's version; reload when it is ready");
+    } else if (rollouts_ && !dry_run && rollouts_->participant().voting()) {
+        result.messages.emplace_back("a rollout is under way, with its check or trial; reload after its end");
+    } else {
+        config::LoadResult loaded = load_own_file(text);
+        result = use(loaded, dry_run);
+    }
+    if (dry_run) return result;
+    if (!result.ok) {
+        ++rejected_;
+        rejection_ = {rejection_ ? rejection_->since : loop_.wall(), result.messages};
+        for (const std::string& m : result.messages)
+            log_error("reload refused: {}", m);
+        return result;
+    }
+    rejection_.reset();
+    own_text_ = std::move(text);
+    if (rollouts_) rollouts_->reloaded();
+    (void)set_log_level(snapshot_->settings.log.level);
+    log_info("configuration generation {} is in use", result.generation);
+    return result;
+}
+
+// Switches to the own file after a reload, or to a version of the service. A dry run builds no snapshot, since metric cells last
+// as long as the process.
+ReloadResult Server::use(config::LoadResult& loaded, bool dry_run) {
+    ReloadResult result{false, {}, snapshot_->generation};
     for (const auto& d : loaded.diagnostics)
         result.messages.push_back(config::to_string(d));
     if (loaded.settings) {
@@ -131,6 +172,10 @@ ReloadResult Server::reload(bool dry_run) {
     // Its clusters would stay without endpoints.
     if (loaded.settings && loaded.settings->gossip && !started_with_.gossip) {
         result.messages.emplace_back("gossip: a running sidecar cannot add [gossip]; restart it");
+        loaded.settings.reset();
+    }
+    if (loaded.settings && !rollouts_ && config::uses_registry(*loaded.settings)) {
+        result.messages.emplace_back("control: a running sidecar cannot join the registry; restart it");
         loaded.settings.reset();
     }
     OpenSockets opened;
@@ -149,15 +194,7 @@ ReloadResult Server::reload(bool dry_run) {
             loaded.settings.reset();
         }
     }
-    if (!loaded.settings) {
-        if (!dry_run) {
-            ++rejected_;
-            rejection_ = {rejection_ ? rejection_->since : loop_.wall(), result.messages};
-            for (const std::string& m : result.messages)
-                log_error("reload refused: {}", m);
-        }
-        return result;
-    }
+    if (!loaded.settings) return result;
     result.ok = true;
     for (std::string& m : needs_restart(started_with_, *loaded.settings))
         result.messages.push_back(std::move(m));
@@ -165,7 +202,6 @@ ReloadResult Server::reload(bool dry_run) {
     for (const std::string& m : result.messages)
         log_warning("reload: {}", m);
     const auto previous = snapshot_;
-    (void)set_log_level(loaded.settings->log.level);
     activate(make_snapshot(loaded));
     for (const auto& had : previous->settings.listeners) {
         bool stays = false;
@@ -182,13 +218,8 @@ ReloadResult Server::reload(bool dry_run) {
         for (auto& worker : workers_)
             worker->unlisten(had.name);
     }
-    for (auto& [name, fds] : opened) {
-        for (std::size_t i = 0; i < fds.size(); ++i)
-            workers_[i]->listen(name, fds[i].release());
-    }
-    rejection_.reset();
+    listen(std::move(opened));
     result.generation = snapshot_->generation;
-    log_info("configuration generation {} is in use", result.generation);
     return result;
 }
 

@@ -39,6 +39,17 @@ Result<void> write_file(FileSystem& files, const std::string& directory, const s
     return put_in_place(files, *opened.file, directory, temporary, path);
 }
 
+Result<std::unique_ptr<FileLock>> lock_directory(FileSystem& files, const std::string& directory,
+                                                 const std::string& name) {
+    if (const IoError error = files.make_directory(directory)) return failed("use", directory, error);
+    FileSystem::Locked locked = files.lock(directory + "/" + name);
+    if (locked.error) return failed("lock", directory, locked.error);
+    if (!locked.lock)
+        return Error{directory + " is in use by " + locked.holder +
+                     "; each sidecar needs a directory of its own"};
+    return std::move(locked.lock);
+}
+
 Result<std::string> read_file(FileSystem& files, const std::string& name, std::size_t bytes_max) {
     auto opened = files.open(name, FileSystem::OpenMode::kExisting);
     if (opened.error) return failed("open", name, opened.error);

@@ -24,6 +24,10 @@ Result<void> put_in_place(FileSystem& files, File& file, const std::string& dire
 Result<void> write_file(FileSystem& files, const std::string& directory, const std::string& name,
                         std::string_view bytes);
 
+// Makes the directory if need be, and locks the file `name` in it.
+Result<std::unique_ptr<FileLock>> lock_directory(FileSystem& files, const std::string& directory,
+                                                 const std::string& name);
+
 // At most `bytes_max`; a longer one is an error.
 Result<std::string> read_file(FileSystem& files, const std::string& name, std::size_t bytes_max);
 

@@ -231,6 +231,7 @@ const std::vector<Admin::Route>& Admin::routes() {
         {"/config", "GET", "the configuration in use, defaults spelled out; ?format=toml as TOML", false},
         {"/clusters", "GET", "clusters and endpoints with their load", false},
         {"/listeners", "GET", "listeners and the addresses they are bound to", false},
+        {"/rollout", "GET", "the version of the service that this sidecar serves, and why", false},
         {"/routes", "GET", "routes in the order in which they match", false},
         {"/leader", "GET", "the groups of leadership: who leads, with which token, and for how long", false},
         {"/leader/{group}", "GET", "200 if this sidecar leads the group, else 503", true},
@@ -321,6 +322,7 @@ void Admin::reply_page(const AdminRequest& request, const Done& done) {
     if (path == "/metrics") return done(metrics(request));
     if (path == "/config") return done(config(request));
     if (path == "/listeners") return done(as_html(request, listeners()));
+    if (path == "/rollout") return done(as_html(request, rollout_page()));
     if (path == "/routes")
         return done(as_html(request, json_reply({{"routes", routes_json(server_.snapshot())}})));
     if (path == "/certificates")

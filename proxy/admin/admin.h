@@ -64,6 +64,7 @@ class Admin {
     AdminReply metrics(const AdminRequest& request) const;
     AdminReply config(const AdminRequest& request) const;
     AdminReply listeners() const;
+    AdminReply rollout_page() const;
     AdminReply help() const;
     void overview(const AdminRequest& request, const Done& done) const;
     void idempotency_key(const AdminRequest& request, const Done& done) const;

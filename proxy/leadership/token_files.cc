@@ -16,16 +16,9 @@ constexpr std::size_t kTokenFileMax = 32;
 
 Result<void> TokenFiles::open(const std::string& directory) {
     directory_ = directory;
-    if (const wal::IoError error = wal::posix_files().make_directory(directory_))
-        return Error{fmt::format("node.state: cannot use {}: {}", directory_, error.text())};
-    wal::FileSystem::Locked locked = wal::posix_files().lock(directory_ + "/lock");
-    if (locked.error)
-        return Error{fmt::format("node.state: cannot lock {}: {}", directory_, locked.error.text())};
-    if (!locked.lock) {
-        return Error{fmt::format("node.state: {} is in use by {}; each sidecar needs a directory of its own",
-                                 directory_, locked.holder)};
-    }
-    lock_ = std::move(locked.lock);
+    auto lock = wal::lock_directory(wal::posix_files(), directory_, "lock");
+    if (!lock) return Error{"node.state: " + lock.error()};
+    lock_ = std::move(*lock);
     writer_ = std::make_unique<TaskThread>();
     return {};
 }

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <string_view>
 #include <unordered_set>
+#include <utility>
 
 #include "base/log.h"
 #include "base/tls/context.h"
@@ -16,6 +17,19 @@ namespace {
 
 std::string endpoint_id(const std::string& ip, std::uint16_t port) {
     return config::to_string(config::HostPort{ip, port});
+}
+
+// Names the hidden cluster that looks up a cluster's sources ahead of time. No name in a file has an '@'. Empty: no source needs
+// a lookup.
+std::string stand_in(const config::ClusterSettings& cluster) {
+    if (cluster.discover) return "@" + config::to_string(*cluster.discover);
+    std::string name;
+    bool named = false;
+    for (const config::HostPort& endpoint : cluster.endpoints) {
+        named |= !uv::SocketAddress::parse(endpoint.host, endpoint.port).ok();
+        name += (name.empty() ? "@" : ",") + config::to_string(endpoint);
+    }
+    return named ? name : std::string();
 }
 
 }  // namespace
@@ -293,6 +307,43 @@ void Discovery::close() {
 }
 
 void Discovery::configure(const std::vector<config::ClusterSettings>& clusters) {
+    configured_ = clusters;
+    start_clusters();
+}
+
+void Discovery::prepare(const std::vector<config::ClusterSettings>& clusters) {
+    for (const auto* const list : {&std::as_const(configured_), &clusters}) {
+        for (config::ClusterSettings cluster : *list) {
+            cluster.name = stand_in(cluster);
+            if (!cluster.name.empty()) prepared_.try_emplace(cluster.name, cluster);
+        }
+    }
+    start_clusters();
+}
+
+Discovery::Prepared Discovery::prepared() const {
+    std::unordered_set<std::string> in_use;
+    for (const config::ClusterSettings& cluster : configured_)
+        in_use.insert(stand_in(cluster));
+    Prepared out;
+    for (const auto& [name, cluster] : clusters_) {
+        if (!prepared_.contains(name) || in_use.contains(name)) continue;
+        out.settled &= cluster->settled();
+        const std::string why = !cluster->settled() ? "no answer in time" : cluster->failure();
+        if (!why.empty() || cluster->set()->empty())
+            out.warnings.push_back(name.substr(1) + ": " + (why.empty() ? "no endpoint is known" : why));
+    }
+    return out;
+}
+
+void Discovery::forget_prepared() {
+    if (!std::exchange(prepared_, {}).empty()) start_clusters();
+}
+
+void Discovery::start_clusters() {
+    std::vector<config::ClusterSettings> clusters = configured_;
+    for (const auto& [name, cluster] : prepared_)
+        clusters.push_back(cluster);
     want_services(clusters);
     std::unordered_map<std::string, std::shared_ptr<Cluster>> next;
     std::vector<std::shared_ptr<Cluster>> fresh;
@@ -305,6 +356,9 @@ void Discovery::configure(const std::vector<config::ClusterSettings>& clusters) 
         }
         fresh.push_back(std::make_shared<Cluster>(*this, settings));
         if (known != clusters_.end()) fresh.back()->inherit(known->second->set());
+        const auto ahead = clusters_.find(stand_in(settings));
+        if (ahead != clusters_.end() && !ahead->second->set()->empty())
+            fresh.back()->inherit(ahead->second->set());
         next[settings.name] = fresh.back();
     }
     for (const auto& [name, cluster] : clusters_) {

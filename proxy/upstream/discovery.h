@@ -72,6 +72,17 @@ class Discovery {
     // A lost instance that was spared may have failed now.
     void health_changed(const std::string& cluster);
 
+    // --- for rollouts
+    // Looks up the names of clusters that may be configured soon, and goes on with those of the present ones. Then neither the switch
+    // nor the way back finds a cluster without endpoints.
+    void prepare(const std::vector<config::ClusterSettings>& clusters);
+    struct Prepared {
+        bool settled = true;                // all new names were asked
+        std::vector<std::string> warnings;  // new sources without an endpoint
+    };
+    Prepared prepared() const;
+    void forget_prepared();
+
     void close();
 
   private:
@@ -85,6 +96,7 @@ class Discovery {
         std::map<std::string, Service> services;  // the wanted ones
     };
     Service* find_service(config::DiscoverKind kind, const std::string& name);
+    void start_clusters();
     void want_services(const std::vector<config::ClusterSettings>& clusters);
 
     uv::Loop& loop_;
@@ -93,6 +105,8 @@ class Discovery {
     std::map<std::string, std::optional<config::HostPort>> given_;  // by set_endpoint()
     std::map<config::DiscoverKind, Provider> providers_;
     OnChange on_change_;
+    std::vector<config::ClusterSettings> configured_;
+    std::map<std::string, config::ClusterSettings> prepared_;  // by the name that stand_in() gives
     Random random_;
     std::unique_ptr<uv::Resolver> resolver_;
     std::unordered_map<std::string, std::shared_ptr<Cluster>> clusters_;

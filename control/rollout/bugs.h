@@ -1,0 +1,17 @@
+// Deliberate errors, to prove that sim_rollout finds them. base/deliberate_bug.h switches them on.
+#pragma once
+
+#include "base/deliberate_bug.h"
+
+namespace outrider::rollout {
+
+enum class Bug : int {
+    kNone = 0,
+    kYesBeforeSync = 401,       // the text is not durable
+    kCommitUncompared = 402,    // a newcomer has no vote
+    kTrialWithoutLease = 403,   // `next` outlives ctl
+    kCanaryWithoutLease = 404,  // a lonely canary goes on
+    kServesBeforeTrying = 405,  // a crash leaves no trace
+};
+
+}  // namespace outrider::rollout

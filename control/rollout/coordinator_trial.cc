@@ -1,0 +1,204 @@
+// The coordinator counts the votes, and draws and watches the canaries.
+#include <algorithm>
+#include <cmath>
+
+#include <fmt/format.h>
+
+#include "base/units.h"
+#include "control/rollout/coordinator.h"
+
+namespace outrider::rollout {
+namespace {
+
+constexpr std::size_t kRemarksMax = 20;
+
+// Maps a sentence to the sidecars that said it, since most of them say the same.
+using Remarks = std::map<std::string, std::vector<std::string>>;
+
+Lines remark_lines(const Remarks& remarks) {
+    Lines out;
+    for (const auto& [text, names] : remarks) {
+        if (out.size() < kRemarksMax) out.push_back(some_names(names) + ": " + text);
+    }
+    return out;
+}
+
+bool has_voted(const View::Sidecar& sidecar, const VersionId& id) {
+    const VersionId& checked = sidecar.report->checked;
+    return sidecar.report->process == sidecar.registration->process && checked.number == id.number &&
+           (checked.sha256.empty() || checked.sha256 == id.sha256);
+}
+
+}  // namespace
+
+// Returns whether all have said yes. Sidecars come and go, so this runs until the commit.
+bool Coordinator::count_votes() {
+    Remarks reasons;
+    std::size_t refusing = 0;
+    accepting_.clear();
+    for (const auto& [name, sidecar] : view_.sidecars) {
+        if (listed(plan_.without, name)) continue;
+        const bool voted = has_voted(sidecar, next_.id);
+        if (voted || sidecar.report->draining) {
+            awaited_.erase(name);
+        } else {
+            awaited_.try_emplace(name, now_);
+        }
+        if (!voted) continue;
+        for (const std::string& reason : sidecar.report->why)
+            reasons[reason].push_back(name);
+        refusing += sidecar.report->why.empty() ? 0 : 1;
+        if (sidecar.report->why.empty() && !sidecar.report->draining) accepting_.push_back(name);
+    }
+    const char* const step = canaries_.empty() ? "refused" : "undone";
+    if (refusing != 0) {
+        say("check",
+            fmt::format("{} of {} sidecars refuse version {}", refusing, view_.sidecars.size(),
+                        next_.id.number),
+            true);
+        const Lines lines = remark_lines(reasons);
+        for (std::size_t i = 1; i < lines.size(); ++i)
+            say("", lines[i]);
+        stop(step, lines.front());
+        return false;
+    }
+    // A sidecar that vanished without a vote is still awaited: the check may have killed it.
+    std::vector<std::string> silent;
+    for (const auto& [name, since] : awaited_) {
+        if (now_ - since >= kSilence) silent.push_back(name);
+    }
+    if (!silent.empty()) {
+        stop(step, fmt::format("{}: silent for 10 s; `--without {}` goes on without that vote",
+                               some_names(silent), silent.front()));
+    }
+    return awaited_.empty();
+}
+
+void Coordinator::end_check() {
+    const std::size_t count = accepting_.size();
+    if (count == 0) return stop("refused", "no sidecar is left to check the version");
+    const auto all = std::count_if(view_.sidecars.begin(), view_.sidecars.end(),
+                                   [](const auto& sidecar) { return !sidecar.second.report->draining; });
+    say("check", fmt::format("{} of {} sidecars accept version {}", count, all, next_.id.number), true);
+    Remarks warnings;
+    for (const std::string& name : accepting_) {
+        for (const std::string& warning : view_.sidecars[name].report->warnings)
+            warnings[warning].push_back(name);
+    }
+    for (std::string& line : remark_lines(warnings))
+        say("warning", std::move(line));
+    if (plan_.trial && count == 1)
+        say("try", "skipped: a service with one sidecar has no other to compare it with");
+    if (!plan_.trial || count == 1) return enter(Stage::kCommit);
+    const auto share = static_cast<std::size_t>(std::lround(plan_.canary_share * static_cast<double>(count)));
+    canaries_wanted_ = std::clamp<std::size_t>(plan_.canary_count != 0 ? plan_.canary_count : share, 1,
+                                               std::min(kCanariesMax, count - 1));
+    enter(Stage::kTry);
+}
+
+// Lists in random order those that were no canary yet. Ready sidecars come first, since only they get requests.
+std::vector<std::string> Coordinator::eligible() {
+    std::vector<std::string> names;
+    for (const std::string& name : accepting_) {
+        if (drawn_.contains(name)) continue;
+        names.push_back(name);
+        std::swap(names.back(), names[random_.below(names.size())]);
+    }
+    std::stable_partition(names.begin(), names.end(), [this](const std::string& name) {
+        return view_.sidecars[name].registration->ready;
+    });
+    return names;
+}
+
+// Fills the places that are free, at the beginning and after sidecars have drained.
+void Coordinator::draw() {
+    const std::vector<std::string> names = eligible();
+    const std::size_t others_before = next_.others.size();
+    std::erase_if(next_.others, [&](const std::string& name) { return !listed(names, name); });
+    if (canaries_.size() == canaries_wanted_ && next_.others.size() == others_before && others_before != 0)
+        return;
+    for (const std::string& name : names) {
+        // The last sidecar stays for the comparison, unless the trial would have no canary.
+        if (canaries_.size() < canaries_wanted_ && (canaries_.empty() || name != names.back())) {
+            canaries_[name] = {view_.sidecars[name].registration->process, now_};
+            drawn_.insert(name);
+            std::erase(next_.others, name);
+        } else if (next_.others.size() < kCanariesMax && !listed(next_.others, name)) {
+            next_.others.push_back(name);
+        }
+    }
+    std::vector<std::string> chosen;
+    for (const auto& [name, canary] : canaries_)
+        chosen.push_back(name);
+    if (chosen.empty()) return stop("undone", "all canaries have drained, and no other sidecar is left");
+    if (std::exchange(next_.canaries, chosen) != chosen)
+        say("try", fmt::format("{}: version {} for {}", some_names(chosen), next_.id.number,
+                               to_string(plan_.watch)));
+}
+
+// Returns false if a canary has ended the trial.
+bool Coordinator::watch_canaries() {
+    std::erase_if(canaries_, [this](const auto& canary) {
+        const auto it = view_.sidecars.find(canary.first);
+        return it != view_.sidecars.end() && it->second.report->draining &&
+               it->second.report->process == canary.second.process;
+    });
+    for (auto& [name, canary] : canaries_) {
+        const auto it = view_.sidecars.find(name);
+        const char* fate = nullptr;
+        if (it == view_.sidecars.end()) {
+            fate = "vanished: it crashed, or lost the quorum";
+        } else if (it->second.registration->process != canary.process) {
+            fate = "crashed or was restarted";
+        } else if (const Report& report = it->second.report.value; report.serves == next_.id.number) {
+            canary.served = true;
+            if (std::exchange(canary.millis, report.counts.millis) != report.counts.millis)
+                canary.heard = now_;
+        } else if (canary.served) {
+            fate = "went back: it had lost the quorum";
+        }
+        if (fate == nullptr && now_ - canary.heard >= kReportEvery + kSilence) fate = "is silent";
+        if (fate == nullptr) continue;
+        stop("undone", fmt::format("the canary {} {}", name, fate));
+        return false;
+    }
+    return true;
+}
+
+void Coordinator::try_version(bool agreed) {
+    if (!watch_canaries()) return;
+    if (agreed) draw();
+    if (stage_ != Stage::kTry) return;
+    std::map<std::string, Counts> reports;
+    for (const auto& [name, sidecar] : view_.sidecars) {
+        const bool is_canary = canaries_.contains(name);
+        if (!is_canary && !listed(next_.others, name)) continue;
+        const Counts& counts = sidecar.report->counts;
+        reports[name] = counts.version == next_.id.number && counts.canary == is_canary ? counts : Counts{};
+    }
+    const Judge::Verdict verdict = judge_.weigh(now_, reports);
+    const std::string figures = some_names(next_.canaries) + ": " + judge_.figures();
+    // A canary that was killed keeps its keys for a lease, so each must report once more when the time is nearly over.
+    const Instant end = stage_began_ + plan_.watch;
+    const bool all_heard = std::all_of(canaries_.begin(), canaries_.end(), [&](const auto& canary) {
+        return canary.second.millis != 0 && canary.second.heard >= end - 2s;
+    });
+    if (verdict == Judge::Verdict::kBad) {
+        say("try", figures, true);
+        stop("undone", judge_.reason());
+    } else if (view_.next->canaries != next_.canaries || view_.next->others != next_.others) {
+        if (!agreed) return;
+        write_ = if_votes_hold();
+        write_->success = {put(plan_.keys.next(), encode(next_), lease_)};
+    } else if (now_ < end || !all_heard || judge_.deliberating()) {
+        return;
+    } else if (verdict == Judge::Verdict::kGood) {
+        say("try", figures, true);
+        enter(Stage::kCommit);
+    } else if (verdict == Judge::Verdict::kTooFew && !std::exchange(said_waiting_, true)) {
+        say("try",
+            "the canaries had fewer than 50 requests; waiting for more. A quiet service can use --now");
+    }
+}
+
+}  // namespace outrider::rollout

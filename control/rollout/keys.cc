@@ -1,0 +1,231 @@
+#include "control/rollout/keys.h"
+
+#include <algorithm>
+
+#include <fmt/format.h>
+#include <nlohmann/json.hpp>
+
+#include "base/bytes.h"
+#include "base/sha256.h"
+
+namespace outrider::rollout {
+namespace {
+
+using Json = nlohmann::json;
+
+std::string dump(const Json& value) {
+    return value.dump(-1, ' ', false, Json::error_handler_t::replace);
+}
+
+const Json& field(const Json& object, const char* name) {
+    static const Json absent;
+    const auto it = object.find(name);
+    return it == object.end() ? absent : *it;
+}
+
+std::string cut_line(const std::string& line, std::size_t bytes = kLineBytesMax) {
+    while (bytes > 0 && bytes < line.size() && (line[bytes] & 0xc0) == 0x80)
+        --bytes;  // keeps UTF-8 whole
+    return line.substr(0, bytes);
+}
+
+Lines cut_lines(const Lines& lines) {
+    Lines out;
+    for (std::size_t i = 0; i < std::min(lines.size(), kLinesMax); ++i)
+        out.push_back(cut_line(lines[i]));
+    return out;
+}
+
+std::string as_text(const Json& value, std::size_t bytes = kLineBytesMax) {
+    return value.is_string() ? cut_line(value.get_ref<const std::string&>(), bytes) : std::string();
+}
+
+std::uint64_t as_number(const Json& value) {
+    return value.is_number_unsigned() ? std::min(value.get<std::uint64_t>(), kNumberMax) : 0;
+}
+
+bool as_flag(const Json& value) {
+    return value.is_boolean() && value.get<bool>();
+}
+
+Lines as_lines(const Json& value, std::size_t count) {
+    Lines out;
+    for (const Json& line : value) {
+        if (out.size() < count) out.push_back(as_text(line));
+    }
+    return out;
+}
+
+VersionId as_id(const Json& object, const char* number) {
+    return {as_number(field(object, number)), as_text(field(object, "sha256"))};
+}
+
+Counts as_counts(const Json& in) {
+    Counts out;
+    out.version = as_number(field(in, "version"));
+    if (out.version == 0) return out;
+    out.canary = as_flag(field(in, "canary"));
+    out.millis = as_number(field(in, "millis"));
+    out.requests = as_number(field(in, "requests"));
+    out.errors = as_number(field(in, "errors"));
+    out.rejections = as_number(field(in, "rejections"));
+    out.usual_per_minute = as_number(field(in, "usual_per_minute"));
+    for (const auto& failure : field(in, "failures").items()) {
+        if (out.failures.size() < kLinesMax)
+            out.failures[cut_line(failure.key())] = as_number(failure.value());
+    }
+    return out;
+}
+
+template <typename T>
+void take(const store::KeyValue& key, Stored<T>& out) {
+    decode(key.value, out.value);
+    out.modified = key.mod_revision;
+    out.lease = key.lease;
+}
+
+}  // namespace
+
+std::string sha256_of(std::string_view text) {
+    Sha256 hash;
+    hash.add(text);
+    return fmt::format("{:02x}", fmt::join(hash.finish(), ""));
+}
+
+std::string encode(const Registration& value) {
+    return dump({{"process", value.process}, {"address", value.address}, {"ready", value.ready}});
+}
+
+void decode(std::string_view text, Registration& out) {
+    const Json in = Json::parse(text, nullptr, false);
+    out = {as_text(field(in, "process")), as_text(field(in, "address")), as_flag(field(in, "ready"))};
+}
+
+std::string encode(const Report& value) {
+    Json out{{"process", value.process},
+             {"outrider", value.outrider},
+             {"serves", value.serves},
+             {"checked", value.checked.number},
+             {"why", cut_lines(value.why)}};
+    if (!value.checked.sha256.empty()) out["sha256"] = value.checked.sha256;
+    if (!value.warnings.empty()) out["warnings"] = cut_lines(value.warnings);
+    if (value.draining) out["draining"] = true;
+    if (const Counts& counts = value.counts; counts.version != 0) {
+        out["trial"] = {{"version", counts.version},   {"canary", counts.canary},
+                        {"millis", counts.millis},     {"requests", counts.requests},
+                        {"errors", counts.errors},     {"rejections", counts.rejections},
+                        {"failures", counts.failures}, {"usual_per_minute", counts.usual_per_minute}};
+    }
+    return dump(out);
+}
+
+void decode(std::string_view text, Report& out) {
+    const Json in = Json::parse(text, nullptr, false);
+    out.process = as_text(field(in, "process"));
+    out.outrider = as_text(field(in, "outrider"));
+    out.serves = as_number(field(in, "serves"));
+    out.checked = as_id(in, "checked");
+    out.why = as_lines(field(in, "why"), kLinesMax);
+    out.warnings = as_lines(field(in, "warnings"), kLinesMax);
+    out.draining = as_flag(field(in, "draining"));
+    out.counts = as_counts(field(in, "trial"));
+}
+
+std::string encode(const Next& value) {
+    return dump({{"version", value.id.number},
+                 {"sha256", value.id.sha256},
+                 {"by", value.by},
+                 {"file", value.file},
+                 {"trial", value.trial},
+                 {"canaries", value.canaries},
+                 {"others", value.others}});
+}
+
+void decode(std::string_view text, Next& out) {
+    const Json in = Json::parse(text, nullptr, false);
+    out.id = as_id(in, "version");
+    out.by = as_text(field(in, "by"));
+    out.file = as_text(field(in, "file"));
+    out.trial = as_flag(field(in, "trial"));
+    out.canaries = as_lines(field(in, "canaries"), kCanariesMax);
+    out.others = as_lines(field(in, "others"), kCanariesMax);
+}
+
+std::string encode(const Current& value) {
+    return dump({{"version", value.id.number}, {"sha256", value.id.sha256}, {"previous", value.previous}});
+}
+
+void decode(std::string_view text, Current& out) {
+    const Json in = Json::parse(text, nullptr, false);
+    out = {as_id(in, "version"), as_number(field(in, "previous"))};
+    if (out.id.number == 0) out = {};
+}
+
+std::string encode(const Record& value) {
+    return dump(
+        {{"by", value.by}, {"at", value.at}, {"text", value.text}, {"result", cut_line(value.result)}});
+}
+
+void decode(std::string_view text, Record& out) {
+    const Json in = Json::parse(text, nullptr, false);
+    // A text that is too large stays so after the cut.
+    out = {as_text(field(in, "by")), as_text(field(in, "at")), as_text(field(in, "text"), kTextBytesMax + 4),
+           as_text(field(in, "result"))};
+}
+
+View Keys::view_of(const Answer& answer) const {
+    View out;
+    out.revision = answer.revision;
+    for (const store::KeyValue& entry : answer.keys) {
+        const std::string folder = entry.key.substr(0, entry.key.rfind('/') + 1);
+        const std::string name = entry.key.substr(folder.size());
+        if (folder == registry()) {
+            take(entry, out.sidecars[name].registration);
+        } else if (folder == reports()) {
+            take(entry, out.sidecars[name].report);
+        } else if (entry.key == next()) {
+            take(entry, out.next);
+        } else if (entry.key == current()) {
+            take(entry, out.current);
+        } else if (const auto number = parse_decimal(name); number && folder == versions()) {
+            take(entry, out.versions[*number]);
+        }
+    }
+    return out;
+}
+
+store::KeyRange range_of(const std::string& key) {
+    store::KeyRange range{key, key.ends_with('/') ? key : std::string()};
+    if (!range.end.empty()) ++range.end.back();
+    return range;
+}
+
+store::Op get(const std::string& key, bool keys_only) {
+    store::RangeRequest request;
+    request.range = range_of(key);
+    request.keys_only = keys_only;
+    return {std::move(request)};
+}
+
+store::Op put(const std::string& key, std::string value, store::LeaseId lease) {
+    return {store::PutRequest{key, std::move(value), lease}};
+}
+
+store::Op drop(const std::string& key) {
+    return {store::DeleteRequest{range_of(key)}};
+}
+
+store::Compare unchanged(const std::string& key, store::Revision modified) {
+    return {range_of(key), store::Compare::Target::kMod, store::Compare::Result::kEqual, modified.value, {}};
+}
+
+store::Compare not_newer(const std::string& key, store::Revision revision) {
+    return {
+        range_of(key), store::Compare::Target::kMod, store::Compare::Result::kLess, revision.value + 1, {}};
+}
+
+bool listed(const std::vector<std::string>& names, const std::string& name) {
+    return std::find(names.begin(), names.end(), name) != names.end();
+}
+
+}  // namespace outrider::rollout

@@ -1,0 +1,165 @@
+// The keys of one service in the quorum, and their JSON values (docs/rollouts.md, "The keys"). Pure.
+//
+// Anybody with access to the quorum may have written a value. So decoding never fails: a field that is missing or has another type
+// keeps its default, and lists, lines and numbers are cut to the bounds below.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/time.h"
+#include "control/store/types.h"
+
+namespace outrider::rollout {
+
+using namespace std::chrono_literals;  // NOLINT: literals only
+
+inline constexpr std::size_t kTextBytesMax = 512 * 1024;
+inline constexpr std::size_t kVersionsKept = 20;
+inline constexpr std::size_t kCanariesMax = 50;  // and as many others
+inline constexpr std::size_t kLinesMax = 10;     // of reasons, and of warnings
+inline constexpr std::size_t kLineBytesMax = 500;
+inline constexpr std::uint64_t kNumberMax = std::uint64_t{1} << 53;
+inline constexpr Duration kLease = 10s;
+inline constexpr Duration kReportEvery = 5s;
+
+using Lines = std::vector<std::string>;
+
+// Returns 64 hexadecimal digits.
+std::string sha256_of(std::string_view text);
+
+// After a restore from a backup, a number may be used twice. So the text's hash is a part of a version's identity.
+struct VersionId {
+    std::uint64_t number = 0;
+    std::string sha256;
+    friend auto operator<=>(const VersionId&, const VersionId&) = default;
+};
+
+// registry/SERVICE/NAME
+struct Registration {
+    std::string process;  // drawn at each start
+    std::string address;  // empty: callers cannot reach it
+    bool ready = false;
+};
+
+// Counts a sidecar's requests since its part in a trial began.
+struct Counts {
+    std::uint64_t version = 0;  // of the trial; 0: none
+    bool canary = false;
+    std::uint64_t millis = 0;
+    std::uint64_t requests = 0;
+    std::uint64_t errors = 0;                       // 5xx, and outrider's own
+    std::uint64_t rejections = 0;                   // 4xx, and clients that left
+    std::uint64_t usual_per_minute = 0;             // requests before the trial
+    std::map<std::string, std::uint64_t> failures;  // the commonest ones, by description
+};
+
+// reports/SERVICE/NAME
+struct Report {
+    std::string process;
+    std::string outrider;
+    std::uint64_t serves = 0;
+    VersionId checked;
+    Lines why;  // empty: the sidecar accepts `checked`
+    Lines warnings;
+    bool draining = false;
+    Counts counts;
+};
+
+// rollouts/SERVICE/next
+struct Next {
+    VersionId id;
+    std::string by;
+    std::string file;    // names the text in diagnostics
+    bool trial = false;  // false with --now
+    std::vector<std::string> canaries;
+    std::vector<std::string> others;
+    friend bool operator==(const Next&, const Next&) = default;
+};
+
+// rollouts/SERVICE/current
+struct Current {
+    VersionId id;
+    std::uint64_t previous = 0;  // what `undo` restores
+};
+
+// versions/SERVICE/NUMBER
+struct Record {
+    std::string by;
+    std::string at;
+    std::string text;  // empty: each sidecar's own file
+    std::string result;
+};
+inline constexpr std::string_view kProposed = "proposed";
+inline constexpr std::string_view kInUse = "in use";  // a commit alone writes it
+
+std::string encode(const Registration& value);
+std::string encode(const Report& value);
+std::string encode(const Next& value);
+std::string encode(const Current& value);
+std::string encode(const Record& value);
+void decode(std::string_view text, Registration& out);
+void decode(std::string_view text, Report& out);
+void decode(std::string_view text, Next& out);
+void decode(std::string_view text, Current& out);
+void decode(std::string_view text, Record& out);
+
+template <typename T>
+struct Stored {
+    T value{};
+    store::Revision modified;  // 0: the key is absent
+    store::LeaseId lease;
+    explicit operator bool() const { return modified.value != 0; }
+    const T* operator->() const { return &value; }
+};
+
+// Holds all keys that the ranges of one transaction returned.
+struct Answer {
+    store::Revision revision;
+    std::vector<store::KeyValue> keys;
+};
+
+// Shows the keys of an Answer as values.
+struct View {
+    struct Sidecar {
+        Stored<Registration> registration;
+        Stored<Report> report;
+    };
+    store::Revision revision;
+    Stored<Current> current;
+    Stored<Next> next;
+    std::map<std::string, Sidecar> sidecars;
+    std::map<std::uint64_t, Stored<Record>> versions;
+};
+
+struct Keys {
+    std::string prefix;
+    std::string service;
+
+    std::string registry() const { return prefix + "registry/" + service + "/"; }
+    std::string reports() const { return prefix + "reports/" + service + "/"; }
+    std::string rollouts() const { return prefix + "rollouts/" + service + "/"; }
+    std::string versions() const { return prefix + "versions/" + service + "/"; }
+    std::string next() const { return rollouts() + "next"; }
+    std::string current() const { return rollouts() + "current"; }
+    std::string version(std::uint64_t number) const { return versions() + std::to_string(number); }
+
+    View view_of(const Answer& answer) const;
+};
+
+// These build transactions. A `key` that ends with '/' stands for all keys below it.
+store::KeyRange range_of(const std::string& key);
+store::Op get(const std::string& key, bool keys_only = false);
+store::Op put(const std::string& key, std::string value, store::LeaseId lease = {});
+store::Op drop(const std::string& key);
+// With revision 0 the key must be absent.
+store::Compare unchanged(const std::string& key, store::Revision modified);
+store::Compare not_newer(const std::string& key, store::Revision revision);
+
+bool listed(const std::vector<std::string>& names, const std::string& name);
+
+}  // namespace outrider::rollout

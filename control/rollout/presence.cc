@@ -1,0 +1,76 @@
+#include "control/rollout/presence.h"
+
+#include <utility>
+
+namespace outrider::rollout {
+namespace {
+constexpr Duration kAskAgain = 500ms;
+constexpr Duration kLookForFreeName = 2s;
+}  // namespace
+
+void Presence::on_lease(store::LeaseId lease) {
+    lease_ = lease;
+    on_changed();
+}
+
+const Registration* Presence::successor() const {
+    const bool taken = was_registered_ && own_.registration && own_.registration->process != process_;
+    return taken ? &own_.registration.value : nullptr;
+}
+
+Stored<Registration> Presence::take_predecessor() {
+    return was_registered_ ? std::exchange(predecessor_, {}) : Stored<Registration>{};
+}
+
+std::optional<store::TxnRequest> Presence::poll(Instant now, const Registration& registration,
+                                                const Report& report) {
+    if (asking_ || now < not_before_) return std::nullopt;
+    const std::string registry_key = keys_.registry() + name_;
+    const std::string report_key = keys_.reports() + name_;
+    store::TxnRequest txn;
+    if (leased() && successor() == nullptr) {
+        if (std::string text = encode(registration); !registered() || text != registration_text_)
+            txn.success.push_back(put(registry_key, std::move(text), lease_));
+        if (std::string text = encode(report);
+            in_doubt_ || own_.report.lease != lease_ || text != report_text_)
+            txn.success.push_back(put(report_key, std::move(text), lease_));
+    }
+    writing_ = !txn.success.empty();
+    if (!writing_ && now < read_at_) return std::nullopt;
+    const std::vector<store::Op> reads{get(keys_.rollouts()), get(registry_key), get(report_key)};
+    txn.success.insert(txn.success.end(), reads.begin(), reads.end());
+    if (writing_) {
+        txn.compare = {unchanged(registry_key, own_.registration.modified),
+                       unchanged(report_key, own_.report.modified)};
+        txn.failure = reads;
+    }
+    asking_ = true;
+    sent_ = now;
+    read_at_ = Instant::max();
+    return txn;
+}
+
+void Presence::on_answer(Instant now, const Answer& answer) {
+    asking_ = false;
+    if (writing_) in_doubt_ = false;
+    view_ = keys_.view_of(answer);
+    view_of_ = sent_;
+    own_ = view_.sidecars[name_];
+    for (const store::KeyValue& entry : answer.keys) {
+        if (entry.key.starts_with(keys_.registry())) registration_text_ = entry.value;
+        if (entry.key.starts_with(keys_.reports())) report_text_ = entry.value;
+    }
+    was_registered_ |= own_.registration->process == process_;
+    if (!was_registered_) predecessor_ = own_.registration;
+    if (successor() != nullptr) read_at_ = std::min(read_at_, now + kLookForFreeName);
+    // A watch on a node that stands still is silent, and a rollout must not depend on it once begun.
+    if (view_.next) read_at_ = std::min(read_at_, now + kReportEvery);
+}
+
+void Presence::on_no_answer(Instant now) {
+    asking_ = false;
+    in_doubt_ |= writing_;
+    read_at_ = not_before_ = now + kAskAgain;
+}
+
+}  // namespace outrider::rollout

@@ -1,0 +1,30 @@
+// /rollout shows which version this sidecar serves, and why.
+#include "proxy/admin/admin.h"
+#include "proxy/admin/admin_reply.h"
+#include "proxy/rollout/rollouts.h"
+#include "proxy/server.h"
+
+namespace outrider::proxy {
+
+AdminReply Admin::rollout_page() const {
+    const Rollouts* const rollouts = server_.rollouts();
+    if (rollouts == nullptr) return admin_problem(404, "rollouts need [control] and node.service");
+    const rollout::Participant& participant = rollouts->participant();
+    const rollout::View& view = participant.presence().view();
+    const rollout::Report report = participant.report();
+    Json out{{"service", rollouts->service()},
+             {"serves", report.serves},
+             {"own_file", !participant.serving().text},
+             {"canary", participant.canary()},
+             {"connected", rollouts->connected()},
+             {"registered", participant.presence().registered()},
+             {"checked", report.checked.number},
+             {"why", report.why},
+             {"warnings", report.warnings}};
+    if (participant.presence().informed()) out["current"] = view.current->id.number;
+    if (view.next) out["next"] = view.next->id.number;
+    if (!rollouts->failure().empty()) out["failure"] = rollouts->failure();
+    return json_reply(out);
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,33 @@
+// Feeds `discover = "registry:SERVICE"`: watches one service's registrations, and tells Discovery its instances. Main thread.
+#pragma once
+
+#include <map>
+#include <string>
+
+#include "control/agent/watch.h"
+#include "control/rollout/keys.h"
+#include "proxy/upstream/discovery.h"
+
+namespace outrider::proxy {
+
+class RegistryWatch final : private Timer {
+  public:
+    // `quorum` and `discovery` outlive this object.
+    RegistryWatch(agent::Client& quorum, const rollout::Keys& keys, Discovery& discovery);
+
+  private:
+    void on_update(const agent::WatchUpdate& update);
+    void on_trouble(const std::string& reason);
+    void on_timeout(Instant now) override;
+    void publish();
+
+    uv::Loop& loop_;
+    Discovery& discovery_;
+    const std::string service_;
+    std::map<std::string, rollout::Stored<rollout::Registration>> registrations_;  // by key
+    std::string trouble_ = "no answer in 2 s";  // empty while the watch works
+    store::Revision published_;
+    agent::Watch watch_;
+};
+
+}  // namespace outrider::proxy

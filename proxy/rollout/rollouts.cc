@@ -1,0 +1,246 @@
+#include "proxy/rollout/rollouts.h"
+
+#include <fmt/format.h>
+
+#include "base/log.h"
+#include "base/uv/acceptor.h"
+#include "config/diagnostics.h"
+#include "control/agent/transact.h"
+
+namespace outrider::proxy {
+namespace {
+using namespace std::chrono_literals;
+
+constexpr Duration kQuorumCall = 4s;
+constexpr Duration kNamesPatience = 5s;
+constexpr Duration kFarewell = 500ms;
+// Nothing announces that a sidecar has become ready, or that a name has its answer.
+constexpr Duration kEagerLook = 50ms;
+constexpr Duration kIdleLook = 1s;
+// With a renewal every 3.3 s, an idle sidecar asks the quorum less than once in three seconds.
+constexpr Duration kWatchCheck = 35s;
+
+}  // namespace
+
+Rollouts::Rollouts(agent::Client& quorum, Discovery& discovery, const config::Settings& settings, Hooks hooks)
+    : loop_(quorum.loop()),
+      quorum_(quorum),
+      discovery_(discovery),
+      keys_{settings.control->prefix, settings.node.service},
+      name_(settings.node.name),
+      hooks_(std::move(hooks)) {}
+
+Result<void> Rollouts::open(const std::string& state) {
+    Result<rollout::Saved> found = files_.open(state, keys_);
+    if (!found) return Error{found.error()};
+    if (state.empty())
+        log_warning(
+            "node.state is not set, so a restart forgets the service's version, and a version that crashed");
+    const std::string process = fmt::format("{:016x}", uv::random_seed());
+    participant_.emplace(Participant::Settings{keys_, name_, process, OUTRIDER_VERSION}, std::move(*found),
+                         uv::read_clock());
+    discovery_.follow(config::DiscoverKind::kRegistry,
+                      [this](const std::set<std::string>& services) { follow_services(services); });
+    loop_.post([this] { take_lease(); });
+    refresh();
+    return {};
+}
+
+void Rollouts::follow_services(const std::set<std::string>& services) {
+    std::erase_if(registries_, [&](const auto& known) { return !services.contains(known.first); });
+    for (const std::string& wanted : services)
+        registries_.try_emplace(wanted, quorum_, rollout::Keys{keys_.prefix, wanted}, discovery_);
+}
+
+Rollouts::Text Rollouts::text_of(const std::string& sha256) const {
+    const auto text = participant_->text_of(sha256);
+    return text ? Text(*text) : std::nullopt;
+}
+
+void Rollouts::refresh() {
+    if (!closed_) loop_.schedule(*this, 0s);
+}
+
+void Rollouts::reloaded() {
+    participant_->on_reloaded();
+    refresh();
+}
+
+void Rollouts::on_timeout(Instant now) {
+    const uv::Loop::Event event(loop_);
+    end_lookups(now);
+    Participant::Condition condition = hooks_.condition();
+    while (const auto effect = participant_->poll(now, condition)) {
+        std::visit([this](const auto& one) { carry_out(one); }, *effect);
+        condition = hooks_.condition();
+    }
+    tell_news(condition.address);
+    if (!participant_->busy()) discovery_.forget_prepared();
+    const Duration look = condition.ready && lookups_.empty() ? kIdleLook : kEagerLook;
+    loop_.timers().schedule(*this, std::min(participant_->wake_at(now), now + look));
+    if (on_closed_) deregister();
+}
+
+// ---- the quorum -------------------------------------------------------------------------------------------------------
+
+void Rollouts::take_lease() {
+    if (closed_) return;
+    const auto on_held = [this] {
+        participant_->presence().on_lease(lease_->id());
+        watch();
+        refresh();
+    };
+    const auto on_lost = [this](const std::string& reason) {
+        set_failure("the registration has ended: " + reason);
+        participant_->presence().on_lease({});
+        loop_.after(uniform(100ms, 500ms, quorum_.choice().random()), [this] { take_lease(); });
+        refresh();
+    };
+    lease_.emplace(quorum_, agent::LeaseOptions{rollout::kLease / 1s}, on_held, on_lost);
+}
+
+// Each lease gets a new watch: what ended the last lease has most likely broken the stream, too.
+void Rollouts::watch() {
+    agent::WatchOptions options;
+    options.cursor.range = rollout::range_of(keys_.rollouts());
+    options.check_interval = kWatchCheck;
+    const auto read_again = [this](const auto&) {
+        participant_->presence().on_changed();
+        refresh();
+    };
+    watch_.emplace(quorum_, std::move(options), read_again, read_again);
+}
+
+void Rollouts::set_failure(const std::string& reason) {
+    if (failure_.empty() && !reason.empty()) log_warning("control: {}", reason);
+    if (!failure_.empty() && reason.empty()) log_info("control: the quorum answers again");
+    failure_ = reason;
+}
+
+void Rollouts::carry_out(const Participant::Ask& ask) {
+    agent::transact(quorum_, ask.txn, kQuorumCall, [this](const Result<rollout::Answer>& answer) {
+        if (closed_) return;
+        rollout::Presence& presence = participant_->presence();
+        // The watch may rest for seconds after its failures, and a rollout would wait for that.
+        if (answer && !failure_.empty() && watch_ && !watch_->streaming()) watch();
+        set_failure(answer ? "" : answer.error());
+        answer ? presence.on_answer(loop_.now(), *answer) : presence.on_no_answer(loop_.now());
+        if (const auto older = presence.take_predecessor(); !older->process.empty()) {
+            log_info("took the name {} from an older process at {}", name_,
+                     config::printable(older->address));
+            // A process that still lives learns of the takeover through the end of its lease.
+            agent::v3::LeaseRevokeRequest revoke;
+            revoke.set_id(older.lease.value);
+            quorum_.call(revoke, {}, [](const auto&) {});
+        }
+        refresh();
+    });
+}
+
+void Rollouts::tell_news(const std::string& address) {
+    const rollout::Registration* const newer = participant_->presence().successor();
+    if (!std::exchange(told_successor_, newer != nullptr) && newer != nullptr) {
+        log_error(
+            "two sidecars are named {}: this one at {} stays out of the registry while the newer one at {} "
+            "lives. Give each its own node.name",
+            name_, address, config::printable(newer->address));
+    }
+    const rollout::Report report = participant_->report();
+    if (std::exchange(told_why_, report.why) != report.why && !report.why.empty())
+        log_warning("refused version {} of {}: {}", report.checked.number, keys_.service, report.why.front());
+}
+
+// ---- versions ---------------------------------------------------------------------------------------------------------
+
+void Rollouts::carry_out(const Participant::Fetch& fetch) {
+    if (!ask_neighbours_) return fetch_from_quorum(fetch.id);
+    ask_neighbours_(fetch.id.sha256, [this, id = fetch.id](Text text) {
+        if (closed_) return;
+        if (!text || rollout::sha256_of(*text) != id.sha256) return fetch_from_quorum(id);
+        participant_->on_text(loop_.now(), id, std::move(text));
+        refresh();
+    });
+}
+
+void Rollouts::fetch_from_quorum(const rollout::VersionId& id) {
+    const store::TxnRequest read{{}, {rollout::get(keys_.version(id.number))}, {}};
+    agent::transact(quorum_, read, kQuorumCall, [this, id](const Result<rollout::Answer>& answer) {
+        participant_->on_text(loop_.now(), id,
+                              answer ? Text(keys_.view_of(*answer).versions[id.number]->text) : std::nullopt);
+        refresh();
+    });
+}
+
+void Rollouts::carry_out(const Participant::Check& check) {
+    Findings found = hooks_.check(check);
+    if (!found.why.empty() || !check.look_up)
+        return participant_->on_checked(check.round, std::move(found.why), std::move(found.warnings));
+    discovery_.prepare(found.clusters);
+    lookups_.push_back({check.round, std::move(found.warnings), loop_.now() + kNamesPatience});
+    end_lookups(loop_.now());
+}
+
+void Rollouts::end_lookups(Instant now) {
+    if (lookups_.empty()) return;
+    const Discovery::Prepared names = discovery_.prepared();
+    while (!lookups_.empty() && (names.settled || now >= lookups_.front().until)) {
+        Lookup& first = lookups_.front();
+        first.warnings.insert(first.warnings.begin(), names.warnings.begin(), names.warnings.end());
+        participant_->on_checked(first.round, {}, std::move(first.warnings));
+        lookups_.erase(lookups_.begin());
+    }
+}
+
+void Rollouts::carry_out(const Participant::Save& save) {
+    files_.save(save.saved, [this](std::string error) {
+        loop_.post([this, error = std::move(error)] {
+            participant_->on_saved(error);
+            refresh();
+        });
+    });
+}
+
+void Rollouts::carry_out(const Participant::Serve& serve) {
+    const rollout::Version& version = serve.version;
+    rollout::Lines why = hooks_.serve(version);
+    if (why.empty()) {
+        log_info("serving version {} of {}{}", version.id.number, keys_.service,
+                 version.text ? "" : ": the routes of the own file");
+    } else {
+        log_error("cannot switch to version {} of {}: {}", version.id.number, keys_.service, why.front());
+    }
+    participant_->on_served(loop_.now(), version, std::move(why));
+}
+
+// ---- the end ----------------------------------------------------------------------------------------------------------
+
+void Rollouts::leave() {
+    files_.save(participant_->leave(), [](const std::string&) {});
+    refresh();
+}
+
+void Rollouts::close(std::function<void()> done) {
+    on_closed_ = std::move(done);
+    loop_.after(kFarewell, [this] { finish(); });
+    refresh();
+}
+
+// Callers must see "not ready" before the keys go. During a rollout the keys stay until the lease ends: they tell `ctl` that this
+// sidecar has drained, and has not crashed.
+void Rollouts::deregister() {
+    if (!connected()) return finish();
+    if (participant_->presence().asking() || !lease_->held()) return;
+    if (participant_->voting()) return finish();
+    lease_->release([this](bool) { finish(); });
+}
+
+void Rollouts::finish() {
+    if (std::exchange(closed_, true)) return;
+    loop_.cancel(*this);
+    lease_.reset();
+    watch_.reset();
+    registries_.clear();
+    loop_.post(std::move(on_closed_));
+}
+
+}  // namespace outrider::proxy

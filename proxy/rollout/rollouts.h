@@ -1,0 +1,104 @@
+// A sidecar's side of rollouts and of the registry (docs/rollouts.md): the shell of rollout::Participant, with its lease, its watch
+// and its files. Main thread.
+//
+// Invariants:
+//   * Hooks run from the loop, never from within a call of this class. None runs after leave(), except `condition`.
+//   * The object lives until the loop has stopped. The quorum's client and discovery live until close() is done.
+#pragma once
+
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+
+#include "control/agent/lease.h"
+#include "control/rollout/participant.h"
+#include "proxy/rollout/registry_watch.h"
+#include "proxy/rollout/version_files.h"
+
+namespace outrider::proxy {
+
+class Rollouts final : private Timer {
+  public:
+    using Participant = rollout::Participant;
+    struct Findings {
+        rollout::Lines why;  // empty: the version is good
+        rollout::Lines warnings;
+        std::vector<config::ClusterSettings> clusters;
+    };
+    struct Hooks {
+        std::function<Findings(const Participant::Check&)> check;
+        std::function<rollout::Lines(const rollout::Version&)> serve;  // returns why not
+        std::function<Participant::Condition()> condition;
+    };
+    using Text = std::optional<std::string>;
+    // Must call `done` once, and soon. A wrong text does no harm.
+    using AskNeighbours = std::function<void(const std::string& sha256, std::function<void(Text)> done)>;
+
+    // `settings` has [control] and node.service.
+    Rollouts(agent::Client& quorum, Discovery& discovery, const config::Settings& settings, Hooks hooks);
+    // Reads the directory `state`, and begins. Call this before discovery is configured.
+    Result<void> open(const std::string& state);
+
+    void ask_neighbours_first(AskNeighbours ask) { ask_neighbours_ = std::move(ask); }
+    Text text_of(const std::string& sha256) const;
+
+    // The sidecar's condition has changed.
+    void refresh();
+    void reloaded();
+    // The process ends in order: the version stays as it is, and counts as no crash.
+    void leave();
+    // Ends the registration. `done` comes from the loop, within half a second.
+    void close(std::function<void()> done);
+
+    const Participant& participant() const { return *participant_; }
+    const std::string& service() const { return keys_.service; }
+    bool connected() const { return participant_->presence().leased() && failure_.empty(); }
+    // Says why the quorum is out of reach; empty otherwise.
+    const std::string& failure() const { return failure_; }
+
+  private:
+    // A check that waits for the answers to new names.
+    struct Lookup {
+        std::uint64_t round = 0;
+        rollout::Lines warnings;
+        Instant until;
+    };
+
+    void on_timeout(Instant now) override;
+    void carry_out(const Participant::Ask& ask);
+    void carry_out(const Participant::Fetch& fetch);
+    void carry_out(const Participant::Check& check);
+    void carry_out(const Participant::Save& save);
+    void carry_out(const Participant::Serve& serve);
+    void fetch_from_quorum(const rollout::VersionId& id);
+    void end_lookups(Instant now);
+    void take_lease();
+    void watch();
+    void set_failure(const std::string& reason);
+    void tell_news(const std::string& address);
+    void follow_services(const std::set<std::string>& services);
+    void deregister();
+    void finish();
+
+    uv::Loop& loop_;
+    agent::Client& quorum_;
+    Discovery& discovery_;
+    const rollout::Keys keys_;
+    const std::string name_;
+    const Hooks hooks_;
+    AskNeighbours ask_neighbours_;
+    std::optional<Participant> participant_;
+    std::optional<agent::Lease> lease_;
+    std::optional<agent::Watch> watch_;
+    std::map<std::string, RegistryWatch> registries_;  // by service
+    std::vector<Lookup> lookups_;
+    std::string failure_;
+    rollout::Lines told_why_;
+    bool told_successor_ = false;
+    std::function<void()> on_closed_;
+    bool closed_ = false;
+    VersionFiles files_;
+};
+
+}  // namespace outrider::proxy

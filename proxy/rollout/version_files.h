@@ -1,0 +1,39 @@
+// Keeps a rollout::Saved in the directory `node.state`:
+//   versions         names the service, and the versions that are served, accepted or have crashed
+//   version.SHA256   holds one text
+//   trying           exists for the first minute of a version; a start that finds it follows a crash
+//
+// A text is durable before `versions` names it. A file that is damaged counts as missing, since the quorum has all texts.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <string>
+
+#include "base/result.h"
+#include "base/task_thread.h"
+#include "base/wal/files.h"
+#include "control/rollout/participant.h"
+
+namespace outrider::proxy {
+
+class VersionFiles {
+  public:
+    // Locks the directory. Files of another service are ignored. An empty `directory` keeps nothing.
+    Result<rollout::Saved> open(const std::string& directory, const rollout::Keys& keys);
+    // `done` runs on any thread, with an empty text after success. The destructor waits for all writes.
+    void save(rollout::Saved saved, std::function<void(std::string error)> done);
+
+  private:
+    std::string read(const std::string& name) const;
+    rollout::Saved read_saved() const;
+    Result<void> write(const std::string& name, const std::string& text) const;
+    Result<void> write_versions(const rollout::Saved& saved) const;
+
+    std::string directory_;
+    std::string owner_;
+    std::unique_ptr<wal::FileLock> lock_;
+    std::unique_ptr<TaskThread> writer_;  // last: it uses the others
+};
+
+}  // namespace outrider::proxy

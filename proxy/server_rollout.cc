@@ -1,0 +1,91 @@
+// Connects the server with its service's versions: joins them with the own file, and tells Rollouts how the sidecar is.
+#include "config/layers.h"
+#include "config/source.h"
+#include "proxy/rollout/rollouts.h"
+#include "proxy/server.h"
+
+namespace outrider::proxy {
+namespace {
+
+config::LoadResult load_version(const config::Layer& own, const rollout::Version& version,
+                                std::string name = {}, const config::Settings* beside = nullptr) {
+    if (!version.text)
+        return config::parse(own.text, own.name, config::process_environment(), config::host_name());
+    if (name.empty()) name = "version " + std::to_string(version.id.number);
+    return config::parse_layers(own, {name, *version.text}, beside, config::process_environment(),
+                                config::host_name());
+}
+
+// Moves the warnings out of `loaded`, so that the messages of a refusal are its errors alone.
+rollout::Lines take_warnings(config::LoadResult& loaded) {
+    rollout::Lines out;
+    std::erase_if(loaded.diagnostics, [&](config::Diagnostic found) {
+        using Severity = config::Diagnostic::Severity;
+        // `ctl` prints the word "warning" itself.
+        const bool warning = std::exchange(found.severity, Severity::kError) == Severity::kWarning;
+        if (warning) out.push_back(config::to_string(found));
+        return warning;
+    });
+    return out;
+}
+
+rollout::Totals totals_of(const std::vector<std::unique_ptr<Worker>>& workers) {
+    rollout::Totals out;
+    for (const auto& worker : workers) {
+        for (const auto& [kind, count] : worker->outcomes().failures())
+            out.failures[{kind.first, std::string(kind.second)}] += count;
+        out.requests += worker->outcomes().requests();
+    }
+    return out;
+}
+
+}  // namespace
+
+Result<void> Server::open_rollouts(const config::Settings& settings) {
+    if (!settings.control || settings.node.service.empty()) return {};
+    Rollouts::Hooks hooks;
+    hooks.check = [this](const rollout::Participant::Check& check) {
+        config::LoadResult loaded = load_version({config_path_, own_text_}, check.version, check.file,
+                                                 check.trial ? &snapshot_->settings : nullptr);
+        Rollouts::Findings found{{}, take_warnings(loaded), {}};
+        if (ReloadResult result = use(loaded, true); result.ok) {
+            found.clusters = std::move(loaded.settings->clusters);
+        } else {
+            found.why = std::move(result.messages);
+        }
+        return found;
+    };
+    hooks.serve = [this](const rollout::Version& version) {
+        if (version.text || rollouts_->participant().serving().text) {
+            config::LoadResult loaded = load_version({config_path_, own_text_}, version);
+            take_warnings(loaded);
+            if (ReloadResult result = use(loaded, false); !result.ok) return result.messages;
+        }
+        listen(std::exchange(unserved_, {}));
+        return rollout::Lines{};
+    };
+    hooks.condition = [this] {
+        return rollout::Participant::Condition{advertised_address(snapshot_->settings, bound_),
+                                               not_ready_reason().empty(), draining_, totals_of(workers_)};
+    };
+    rollouts_ = std::make_unique<Rollouts>(*quorum_, *discovery_, settings, std::move(hooks));
+    return rollouts_->open(settings.node.state);
+}
+
+config::LoadResult Server::load_own_file(std::string& text) const {
+    using Severity = config::Diagnostic::Severity;
+    Result<std::string> read = config::read_file(config_path_);
+    if (!read) return {std::nullopt, {{Severity::kError, config_path_, 0, 0, "", read.error()}}};
+    text = std::move(*read);
+    const rollout::Version version = rollouts_ ? rollouts_->participant().serving() : rollout::Version{};
+    config::LoadResult loaded = load_version({config_path_, text}, version);
+    if (version.text) {
+        loaded.diagnostics.push_back(
+            {Severity::kWarning, config_path_, 0, 0, "",
+             "the routes and clusters of this file stay unused while the service has version " +
+                 std::to_string(version.id.number) + "; change them with `outrider ctl rollout apply`"});
+    }
+    return loaded;
+}
+
+}  // namespace outrider::proxy
