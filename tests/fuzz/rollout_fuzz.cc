@@ -1,0 +1,49 @@
+// Takes any bytes as the value of each key of a service, and as the text of a version.
+//
+// A value that was read once comes back as it was. No value or text ends the process, and no text reveals a foreign variable.
+#include "base/check.h"
+#include "config/layers.h"
+#include "control/rollout/judge.h"
+
+namespace {
+using namespace outrider;
+
+template <typename Value>
+Value round_trip(std::string_view bytes) {
+    Value first, second;
+    rollout::decode(bytes, first);
+    rollout::decode(rollout::encode(first), second);
+    require(rollout::encode(first) == rollout::encode(second), "a value comes back as it was");
+    return first;
+}
+
+constexpr std::string_view kOwn = R"(
+control.endpoints = ["q:1"]
+leadership.g = { backend = "control", secret = "${SECRET}" }
+listener = [{ name = "in", listen = "127.0.0.1:80" }]
+route = [{ listener = "in", cluster = "app", leader_guard = "g" }]
+cluster = [{ name = "app", endpoints = ["127.0.0.1:3000"], health = {} }]
+)";
+
+}  // namespace
+
+extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
+    const std::string_view bytes(reinterpret_cast<const char*>(data), size);
+    round_trip<rollout::Registration>(bytes);
+    round_trip<rollout::Next>(bytes);
+    round_trip<rollout::Current>(bytes);
+    round_trip<rollout::Record>(bytes);
+    rollout::Judge judge;
+    judge.weigh({}, {{"a", round_trip<rollout::Report>(bytes).counts}});
+    judge.figures();
+    if (bytes.starts_with('{')) return 0;
+
+    int lookups = 0;
+    const config::EnvLookup environment = [&](const std::string&) {
+        ++lookups;
+        return std::string(32, 's');
+    };
+    config::parse_layers({"own", kOwn}, {"version", bytes}, nullptr, environment, "host");
+    require(lookups <= 2, "only the own file reads the environment: alone, and joined with the version");
+    return 0;
+}

@@ -1,0 +1,454 @@
+// Rollouts on virtual time: the cores of control/rollout over a real store::Store. runner.h has the arguments.
+//
+// Requests and answers are lost, late or repeated. Sidecars join, drain, crash, reload, lose the quorum or their disk. Operators
+// race, press Ctrl-C and are killed. The quorum is restored from an old backup. Some sidecars refuse a text, and some texts crash.
+//
+// In every seed:
+//   * No trial begins and no commit happens unless each registered sidecar accepts the text.
+//   * A sidecar serves only what was committed, or tried on it. It says yes only with the text on its disk.
+//   * No trial outlives the lease of its operator, or that of its canary.
+//   * A version crashes a sidecar once at most.
+//   * An operator hears the truth about the commit.
+//   * When the harm is over, a good version reaches everybody.
+#include <deque>
+#include <set>
+
+#include <fmt/format.h>
+
+#include "control/rollout/coordinator.h"
+#include "control/rollout/participant.h"
+#include "control/store/store.h"
+#include "tests/sim/runner.h"
+
+namespace outrider::sim {
+namespace {
+
+using namespace rollout;  // NOLINT: the subject of this file
+
+class Service {
+  public:
+    Service(std::uint64_t seed, bool calm, bool trace) : random_(seed), harming_(!calm), trace_(trace) {}
+
+    Summary run() {
+        for (std::uint64_t i = random_.below(4) + 2; i-- != 0;) {
+            sidecars_.emplace_back().name = std::string(1, static_cast<char>('a' + i));
+            if (!one_in(3)) start(sidecars_.back());
+        }
+        tick();
+        harm();
+        run_for(between(20s, 70s));
+        harming_ = false;
+        for (Operator& one : operators_)
+            one.stop(now_);
+        run_for(kLateMax + kLease + 2s);
+        for (Sidecar& sidecar : sidecars_)
+            start(sidecar);
+        run_for(3s);
+        const Operator& last = operate();
+        run_for(12s);
+        for (const Sidecar& sidecar : sidecars_) {
+            const bool serves = sidecar.up && sidecar.core->serving().id == last.core->version();
+            expect(serves && committed_.contains(last.core->version()),
+                   "a good version did not reach " + sidecar.name);
+        }
+        for (const Operator& one : operators_)
+            check_ending(one);
+        summary_.ended = now_;
+        return summary_;
+    }
+
+  private:
+    static constexpr Duration kLateMax = 6s;
+
+    struct Client {
+        std::string name;
+        bool up = false;
+        std::uint64_t life = 0;
+        store::LeaseId lease;
+        Instant renewed{}, cut_until{}, wakes{};
+        Instant ended = Instant::max();
+        void stop(Instant now) {
+            if (std::exchange(up, false)) ended = now;
+            lease = {};
+            ++life;
+        }
+    };
+    struct Sidecar : Client {
+        std::optional<Participant> core;
+        Participant::Condition condition;
+        Saved disk;
+        VersionId last_yes;
+        std::set<VersionId> crashed_by;
+    };
+    struct Operator : Client {
+        std::optional<Coordinator> core;
+        bool committed = false;
+    };
+
+    bool one_in(std::uint64_t n) { return random_.below(n) == 0; }
+    Duration between(Duration least, Duration most) { return uniform(least, most, random_); }
+    Duration delay() { return between(1ms, !harming_ || !one_in(5) ? 10ms : one_in(10) ? kLateMax : 400ms); }
+    bool cut(const Client& client) const { return harming_ && now_ < client.cut_until; }
+    void expect(bool holds, const std::string& otherwise) {
+        if (!holds && !summary_.violation) summary_.violation = otherwise;
+    }
+    void note(const std::string& who, const std::string& what) const {
+        if (trace_) fmt::print("{:10.6f} {} {}\n", seconds_of(now_.time_since_epoch()) - 1, who, what);
+    }
+    void after(Duration time, std::function<void()> happens) {
+        events_.emplace(now_ + time, std::move(happens));
+    }
+    // Gives a process an input, unless it has ended meanwhile.
+    template <typename Who>
+    void give(Who& who, Duration time, std::function<void()> input) {
+        after(time, [this, &who, life = who.life, input = std::move(input)] {
+            if (!who.up || who.life != life) return;
+            input();
+            ++summary_.steps;
+            if (who.up) step(who);
+        });
+    }
+    template <typename Who>
+    void wake(Who& who, Instant at) {
+        if (at == Instant::max() || (who.wakes > now_ && who.wakes <= at)) return;
+        who.wakes = at;
+        give(who, at - now_, [] {});
+    }
+    void run_for(Duration time) {
+        for (const Instant end = now_ + time; now_ < end && !summary_.violation;) {
+            const auto event = events_.extract(events_.begin());
+            now_ = event.key();
+            summary_.digest =
+                mix64(summary_.digest + static_cast<std::uint64_t>(now_.time_since_epoch().count()));
+            event.mapped()();
+        }
+    }
+
+    // ---- the quorum ----
+
+    static Answer answer_of(const store::Response& response) {
+        Answer out{response.revision, {}};
+        for (const store::OpResponse& part : std::get<store::TxnResponse>(response.body).responses) {
+            if (const auto* range = std::get_if<store::RangeResponse>(&part.body))
+                out.keys.insert(out.keys.end(), range->kvs.begin(), range->kvs.end());
+        }
+        return out;
+    }
+
+    template <typename Request>
+    store::Response apply(const Request& request, const std::string& by = {}) {
+        log_.emplace_back().request = request;
+        const store::Store::Applied applied = store_->apply(log_.size(), log_.back());
+        for (const store::Record* const event : applied.events) {
+            if (event->key().starts_with(keys_.rollouts()))
+                rollouts_changed(by, event->key() == keys_.current());
+        }
+        return applied.response;
+    }
+
+    void rollouts_changed(const std::string& by, bool commit) {
+        View view = keys_.view_of(answer_of(store_->read({{}, {get(keys_.prefix)}, {}})));
+        const VersionId id = commit ? view.current->id : view.next->id;
+        note(by, commit ? "commits " + encode(view.current.value) : "next is " + encode(view.next.value));
+        for (Sidecar& sidecar : sidecars_) {
+            const View::Sidecar& known = view.sidecars[sidecar.name];
+            if ((commit || !view.next->canaries.empty()) && known.registration && !known.report->draining)
+                expect(!refuses(sidecar, view.versions[id.number]->text),
+                       "a version is used that the registered " + sidecar.name + " refuses");
+            if (!cut(sidecar) && !(harming_ && one_in(20)))
+                give(sidecar, delay(), [&sidecar] { sidecar.core->presence().on_changed(); });
+        }
+        for (Operator& one : operators_) {
+            if (one.name != by) continue;
+            one.committed |= commit;
+            for (const std::string& canary : view.next->canaries)
+                trials_[{id, canary}] = &one;
+        }
+        if (commit) committed_.insert(id);
+        summary_.commits += commit ? 1 : 0;
+    }
+
+    // The sender hears once: the answer, or null after its timeout. The request may take effect later still.
+    template <typename Who>
+    void send(Who& who, const store::TxnRequest& txn, const std::function<void(const Answer*)>& done) {
+        ++summary_.messages;
+        const auto waits = std::make_shared<bool>(true);
+        const auto tell = [this, &who, life = who.life, waits, done](const std::optional<Answer>& answer) {
+            if (who.life == life && std::exchange(*waits, false))
+                give(who, 0s, [done, answer] { done(answer ? &*answer : nullptr); });
+        };
+        const auto lost = [this, &who] { return cut(who) || (harming_ && one_in(50)); };
+        after(2s, [tell] { tell(std::nullopt); });
+        for (int copies = lost() ? 0 : harming_ && one_in(20) ? 2 : 1; copies > 0; --copies) {
+            after(delay(), [this, &who, txn, tell, lost] {
+                const store::Response response =
+                    store::Store::read_only(txn) ? store_->read(txn) : apply(txn, who.name);
+                if (response.status == store::Status::kOk && !lost())
+                    after(delay(), [tell, answer = answer_of(response)] { tell(answer); });
+            });
+        }
+    }
+
+    void grant(Client& client) {
+        client.lease = {++last_lease_};
+        apply(store::LeaseGrantRequest{client.lease, kLease / 1s});
+        client.renewed = renewed_[client.lease] = now_;
+    }
+    // Returns false once the client knows that its lease is lost.
+    bool renew(Client& client) {
+        if (cut(client)) return now_ < client.renewed + kLease;
+        if (!renewed_.contains(client.lease)) return false;
+        client.renewed = renewed_[client.lease] = now_;
+        return true;
+    }
+    void revoke(store::LeaseId lease) {
+        renewed_.erase(lease);
+        apply(store::LeaseRevokeRequest{lease});
+    }
+
+    void restore() {
+        note("-", "the quorum is restored");
+        restored_at_ = now_;
+        log_.resize(random_.below(log_.size()));
+        store_ = std::make_unique<store::Store>();
+        for (std::size_t i = 0; i < log_.size(); ++i)
+            store_->apply(i + 1, log_[i]);
+        store_->leap(1'000'000);
+        renewed_.clear();
+        for (const auto& [id, lease] : store_->leases().all())
+            renewed_[id] = now_;
+        for (Sidecar& sidecar : sidecars_)
+            give(sidecar, delay(), [&sidecar] { sidecar.core->presence().on_changed(); });
+    }
+
+    void tick() {
+        for (const auto& [lease, at] : std::map(renewed_)) {
+            if (now_ >= at + kLease) revoke(lease);
+        }
+        for (Sidecar& sidecar : sidecars_)
+            give(sidecar, 0s, [this, &sidecar] { live(sidecar); });
+        for (Operator& one : operators_) {
+            if (one.up && !renew(one)) give(one, 0s, [this, &one] { one.core->abort(now_, "lease lost"); });
+        }
+        after(1s, [this] { tick(); });
+    }
+
+    // ---- sidecars ----
+
+    static bool refuses(const Sidecar& sidecar, const std::string& text) {
+        return text.starts_with("not for " + sidecar.name);
+    }
+    static std::string text_of(const Version& version) { return version.text ? *version.text : ""; }
+
+    void start(Sidecar& sidecar) {
+        if (std::exchange(sidecar.up, true)) return;
+        note(sidecar.name, "starts");
+        sidecar.core.emplace(Participant::Settings{keys_, sidecar.name, std::to_string(random_.next()), "0"},
+                             sidecar.disk, now_);
+        sidecar.condition = {"address", true, false, {}};
+        sidecar.wakes = {};
+        give(sidecar, 0s, [this, &sidecar] { live(sidecar); });
+    }
+
+    void crash(Sidecar& sidecar) {
+        note(sidecar.name, "ends");
+        ++summary_.crashes;
+        sidecar.stop(now_);
+        if (one_in(2)) after(between(0s, 3s), [this, &sidecar] { start(sidecar); });
+    }
+
+    void live(Sidecar& sidecar) {
+        if (sidecar.lease.value != 0 && !renew(sidecar)) {
+            sidecar.core->presence().on_lease(sidecar.lease = {});
+        } else if (sidecar.lease.value == 0 && !cut(sidecar)) {
+            grant(sidecar);
+            sidecar.core->presence().on_lease(sidecar.lease);
+        }
+        sidecar.condition.totals.requests += 20;
+        if (text_of(sidecar.core->serving()).starts_with("fails"))
+            sidecar.condition.totals.failures[{500, ""}] += 20;
+    }
+
+    void step(Sidecar& sidecar) {
+        while (const auto effect = sidecar.core->poll(now_, sidecar.condition)) {
+            std::visit([&](const auto& one) { this->carry_out(sidecar, one); }, *effect);
+            if (!sidecar.up) return;
+        }
+        wake(sidecar, sidecar.core->wake_at(now_));
+        const Report report = sidecar.core->report();
+        if (report.why.empty() && report.checked.number != 0 &&
+            std::exchange(sidecar.last_yes, report.checked) != report.checked)
+            expect(sidecar.disk.accepted.id == report.checked,
+                   sidecar.name + " says yes before the text is on its disk");
+        const VersionId& id = sidecar.core->serving().id;
+        if (committed_.contains(id)) return;
+        const auto trial = trials_.find({id, sidecar.name});
+        if (trial == trials_.end())
+            return expect(false,
+                          sidecar.name + " serves a version that is neither committed nor tried on it");
+        expect(sidecar.lease.value != 0, "the canary " + sidecar.name + " outlives its own lease");
+        // A canary whose reads are lost needs a lease of time to notice that `next` has expired.
+        const Instant ended = std::max(trial->second->ended, restored_at_);
+        expect(now_ - 2 * kLease - 1s <= ended, "a trial outlives the lease of its operator");
+    }
+
+    void carry_out(Sidecar& sidecar, const Participant::Ask& ask) {
+        send(sidecar, ask.txn, [this, &presence = sidecar.core->presence()](const Answer* answer) {
+            answer != nullptr ? presence.on_answer(now_, *answer) : presence.on_no_answer(now_);
+        });
+    }
+    void carry_out(Sidecar& sidecar, const Participant::Fetch& fetch) {
+        send(sidecar, {{}, {get(keys_.version(fetch.id.number))}, {}},
+             [this, &sidecar, id = fetch.id](const Answer* answer) {
+                 if (answer == nullptr) return sidecar.core->on_text(now_, id, std::nullopt);
+                 sidecar.core->on_text(now_, id, keys_.view_of(*answer).versions[id.number]->text);
+             });
+    }
+    void carry_out(Sidecar& sidecar, const Participant::Check& check) {
+        give(sidecar, delay(), [&sidecar, check] {
+            sidecar.core->on_checked(check.round,
+                                     refuses(sidecar, text_of(check.version)) ? Lines{"no"} : Lines{}, {});
+        });
+    }
+    void carry_out(Sidecar& sidecar, const Participant::Save& save) {
+        give(sidecar, delay(), [&sidecar, save] {
+            sidecar.disk = save.saved;
+            sidecar.core->on_saved("");
+        });
+    }
+    void carry_out(Sidecar& sidecar, const Participant::Serve& serve) {
+        const std::string text = text_of(serve.version);
+        note(sidecar.name, fmt::format("serves {}: {}", serve.version.id.number, text));
+        expect(!refuses(sidecar, text), sidecar.name + " serves a version that it refuses");
+        if (!text.starts_with("crashes")) return sidecar.core->on_served(now_, serve.version, {});
+        expect(sidecar.crashed_by.insert(serve.version.id).second,
+               "a version crashes " + sidecar.name + " twice");
+        crash(sidecar);
+        after(100ms, [this, &sidecar] { start(sidecar); });
+    }
+
+    // ---- operators ----
+
+    Sidecar& some_sidecar() { return sidecars_[random_.below(sidecars_.size())]; }
+
+    Operator& operate() {
+        Operator& one = operators_.emplace_back();
+        one.name = fmt::format("ctl{}", ++summary_.operations);
+        one.up = true;
+        grant(one);
+        Sidecar& picky = some_sidecar();
+        const std::string kinds[] = {"good", "good", "good", "fails", "crashes", "not for " + picky.name};
+        Plan plan;
+        plan.keys = keys_;
+        plan.by = one.name;
+        plan.text = kinds[harming_ ? random_.below(std::size(kinds)) : 0] + " by " + one.name;
+        plan.undo = harming_ && one_in(5);
+        plan.trial = one_in(2);
+        plan.canary_share = random_.unit();
+        plan.watch = between(0s, 8s);
+        note(one.name, plan.undo ? "undoes" : "applies " + plan.text);
+        one.core.emplace(std::move(plan), one.lease, random_.next(), now_);
+        give(one, 0s, [] {});
+        after(between(0s, 2s), [this, &picky] { start(picky); });
+        return one;
+    }
+
+    void step(Operator& one) {
+        for (const Coordinator::Line& line : one.core->take_lines())
+            note(one.name, line.step + " " + line.text);
+        if (one.core->ending()) {
+            if (!cut(one)) revoke(one.lease);
+            return one.stop(now_);
+        }
+        if (const auto txn = one.core->poll(now_)) {
+            send(one, *txn, [this, &one](const Answer* answer) {
+                answer != nullptr ? one.core->on_answer(now_, *answer)
+                                  : one.core->on_no_answer(now_, "no answer");
+            });
+        }
+        wake(one, one.core->wake_at());
+    }
+
+    void check_ending(const Operator& one) {
+        if (restored_at_ != Instant{} || one.core->version().number == 0) return;
+        if (one.core->ending() == Coordinator::Ending::kDone)
+            expect(one.committed, one.name + " claims a commit");
+        if (one.core->ending() == Coordinator::Ending::kFailed)
+            expect(!one.committed, one.name + " denies its commit");
+    }
+
+    // ---- what goes wrong ----
+
+    void harm() {
+        if (!harming_) return;
+        after(between(0s, one_in(3) ? 100ms : 3s), [this] { harm(); });
+        const std::uint64_t what = random_.below(20);
+        if (what < 7) {
+            operate();
+        } else if (what < 14) {
+            harm(some_sidecar(), what - 7);
+        } else if (what == 14 && one_in(4) && restored_at_ == Instant{}) {
+            restore();
+        }
+        for (Operator& one : operators_) {
+            if (!one.up || what < 17) continue;
+            note(one.name, fmt::format("suffers {}", what));
+            if (what == 17) one.stop(now_);
+            if (what == 18) one.cut_until = now_ + between(0s, 15s);
+            if (what == 19) give(one, 0s, [this, &one] { one.core->abort(now_, "Ctrl-C"); });
+        }
+    }
+
+    void harm(Sidecar& sidecar, std::uint64_t what) {
+        note(sidecar.name, fmt::format("suffers {}", what));
+        if (!sidecar.up) {
+            if (what == 0) sidecar.disk = {};
+            if (what == 0) sidecar.crashed_by.clear();
+            start(sidecar);
+        } else if (what == 0) {
+            crash(sidecar);
+        } else if (what == 1) {
+            sidecar.cut_until = now_ + between(0s, 20s);
+        } else if (what == 2) {
+            give(sidecar, 0s, [&sidecar] { sidecar.condition.draining = true; });
+            give(sidecar, between(0s, 3s), [this, &sidecar] {
+                sidecar.disk = sidecar.core->leave();
+                if (!sidecar.core->voting()) revoke(sidecar.lease);
+                crash(sidecar);
+            });
+        } else if (what == 3) {
+            give(sidecar, 0s, [&core = *sidecar.core] {
+                if (core.started() && !core.voting()) core.on_reloaded();
+            });
+        } else if (what == 4) {
+            give(sidecar, 0s, [&sidecar] { sidecar.condition.ready = !sidecar.condition.ready; });
+        }
+    }
+
+    Random random_;
+    bool harming_;
+    const bool trace_;
+    const Keys keys_{"outrider/", "ledger"};
+    Summary summary_;
+    Instant now_{1s}, restored_at_{};
+    std::multimap<Instant, std::function<void()>> events_;
+    std::unique_ptr<store::Store> store_ = std::make_unique<store::Store>();
+    std::vector<store::Command> log_;
+    std::map<store::LeaseId, Instant> renewed_;
+    std::int64_t last_lease_ = 0;
+    std::deque<Sidecar> sidecars_;
+    std::deque<Operator> operators_;
+    std::set<VersionId> committed_{VersionId{}};
+    std::map<std::pair<VersionId, std::string>, const Operator*> trials_;  // by version and canary
+};
+
+Summary simulate_rollouts(std::uint64_t seed, bool calm, bool trace) {
+    return Service(seed, calm, trace).run();
+}
+
+}  // namespace
+}  // namespace outrider::sim
+
+int main(int argc, char** argv) {
+    return outrider::sim::run(argc, argv, {"sim_rollout", outrider::sim::simulate_rollouts});
+}
