@@ -28,7 +28,8 @@ std::optional<store::TxnRequest> Presence::poll(Instant now, const Registration&
     const std::string registry_key = keys_.registry() + name_;
     const std::string report_key = keys_.reports() + name_;
     store::TxnRequest txn;
-    if (leased() && successor() == nullptr) {
+    // A plain read follows each failure, so that a sidecar whose writes are refused still learns of versions.
+    if (leased() && successor() == nullptr && !unanswered_) {
         if (std::string text = encode(registration); !registered() || text != registration_text_)
             txn.success.push_back(put(registry_key, std::move(text), lease_));
         if (std::string text = encode(report);
@@ -51,8 +52,7 @@ std::optional<store::TxnRequest> Presence::poll(Instant now, const Registration&
 }
 
 void Presence::on_answer(Instant now, const Answer& answer) {
-    asking_ = false;
-    if (writing_) in_doubt_ = false;
+    asking_ = unanswered_ = false;
     view_ = keys_.view_of(answer);
     view_of_ = sent_;
     own_ = view_.sidecars[name_];
@@ -61,6 +61,7 @@ void Presence::on_answer(Instant now, const Answer& answer) {
         if (entry.key.starts_with(keys_.reports())) report_text_ = entry.value;
     }
     was_registered_ |= own_.registration->process == process_;
+    if (writing_ || successor() != nullptr) in_doubt_ = false;
     if (!was_registered_) predecessor_ = own_.registration;
     if (successor() != nullptr) read_at_ = std::min(read_at_, now + kLookForFreeName);
     // A watch on a node that stands still is silent, and a rollout must not depend on it once begun.
@@ -70,6 +71,7 @@ void Presence::on_answer(Instant now, const Answer& answer) {
 void Presence::on_no_answer(Instant now) {
     asking_ = false;
     in_doubt_ |= writing_;
+    unanswered_ = true;
     read_at_ = not_before_ = now + kAskAgain;
 }
 

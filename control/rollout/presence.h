@@ -34,6 +34,8 @@ class Presence {
     Instant view_of() const { return view_of_; }
     bool leased() const { return lease_.value != 0; }
     bool registered() const { return leased() && own_.registration.lease == lease_; }
+    // The last write got no answer.
+    bool in_doubt() const { return in_doubt_; }
     bool asking() const { return asking_; }
     // Returns the newer process that has this name, or null.
     const Registration* successor() const;
@@ -53,6 +55,7 @@ class Presence {
     bool asking_ = false;
     bool writing_ = false;
     bool in_doubt_ = false;  // a write may still arrive
+    bool unanswered_ = false;
     bool was_registered_ = false;
 };
 

@@ -59,7 +59,7 @@ spec:
         - { port: 2380 }
         - { port: 2379 }
     - from:
-        - podSelector:                # who may read and write everything in it
+        - podSelector:                # sidecars and operators alone: they can change every service's routes
             matchLabels: { outrider-control-client: "true" }
       ports:
         - { port: 2379 }

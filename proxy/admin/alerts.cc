@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "config/forwarding.h"
+#include "proxy/rollout/rollouts.h"
 #include "proxy/server.h"
 #include "proxy/upstream/cluster_health.h"
 
@@ -99,6 +100,23 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
     }
 }
 
+void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
+    if (!rollouts.failure().empty()) {
+        out.push_back({"quorum",
+                       false,
+                       "This sidecar has lost the quorum; its version and its endpoints stay",
+                       "Run `outrider ctl status`, and look at the network to control.endpoints.",
+                       {rollouts.failure()}});
+    }
+    const rollout::Report report = rollouts.participant().report();
+    if (!report.why.empty() && report.checked == rollouts.participant().presence().view().current->id) {
+        out.push_back(
+            {"version", false,
+             "This sidecar does not serve the current version " + std::to_string(report.checked.number),
+             "Correct the sidecar's own file, or roll out a new version (docs/rollouts.md).", report.why});
+    }
+}
+
 void check_store(std::vector<Alert>& out, const Json& store) {
     const std::string name = store["store"];
     if (!store["ok"].get<bool>()) {
@@ -155,6 +173,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
         out.push_back({"certificates", false, "The files of [tls] cannot be used: " + problem,
                        "Look at the program that renews them. /certificates shows the certificates in use."});
     }
+    if (server.rollouts() != nullptr) check_rollouts(out, *server.rollouts());
     if (const auto& rejection = server.rejection()) {
         std::vector<std::string> why = rejection->messages;
         if (why.size() > kDetailsMax) why.resize(kDetailsMax);

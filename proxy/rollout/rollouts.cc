@@ -113,7 +113,11 @@ void Rollouts::watch() {
 
 void Rollouts::set_failure(const std::string& reason) {
     if (failure_.empty() && !reason.empty()) log_warning("control: {}", reason);
-    if (!failure_.empty() && reason.empty()) log_info("control: the quorum answers again");
+    if (!failure_.empty() && reason.empty()) {
+        log_info("control: the quorum answers again");
+        // The watch may rest for seconds after its failures, and a rollout would wait for that.
+        if (watch_ && !watch_->streaming()) watch();
+    }
     failure_ = reason;
 }
 
@@ -121,10 +125,8 @@ void Rollouts::carry_out(const Participant::Ask& ask) {
     agent::transact(quorum_, ask.txn, kQuorumCall, [this](const Result<rollout::Answer>& answer) {
         if (closed_) return;
         rollout::Presence& presence = participant_->presence();
-        // The watch may rest for seconds after its failures, and a rollout would wait for that.
-        if (answer && !failure_.empty() && watch_ && !watch_->streaming()) watch();
-        set_failure(answer ? "" : answer.error());
         answer ? presence.on_answer(loop_.now(), *answer) : presence.on_no_answer(loop_.now());
+        if (!answer || !presence.in_doubt()) set_failure(answer ? "" : answer.error());
         if (const auto older = presence.take_predecessor(); !older->process.empty()) {
             log_info("took the name {} from an older process at {}", name_,
                      config::printable(older->address));

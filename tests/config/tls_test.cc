@@ -36,7 +36,8 @@ TEST(ConfigTls, CallersComeFromCertificatesAlone) {
 
 TEST(ConfigTls, EverythingReadsBack) {
     const LoadResult first = parse_text(
-        kFiles + "[control]\nendpoints = ['a:1']\ntls = 'mutual'\nserver_name = 'core'\n" +
+        kFiles +
+        "[node]\nservice = 's'\n[control]\nendpoints = ['a:1']\ntls = 'mutual'\nserver_name = 'core'\n" +
         file_with(
             "tls = 'optional'",
             "cluster = 'app'\ncallers = ['spiffe://a/*', 'b']\nrate_limit = { rate = 1, key = 'caller' }",

@@ -24,7 +24,7 @@ except ImportError:
     sys.exit(77)
 
 ROOT = "deploy/kubernetes"
-FOLDERS = ("", "/example", "/admission", "/admission-v1beta1")
+FOLDERS = ("", "/example", "/rollouts", "/admission", "/admission-v1beta1")
 Object = Dict[str, Any]
 
 
@@ -90,7 +90,7 @@ def rendered(outrider: str) -> None:
                         file.flush()
                         assert run(outrider, "validate", "-c", file.name) == "OK\n"
                     found += 1
-    assert found == 2, f"{found} configurations were found, instead of the quorum's and the example's"
+    assert found == 3, f"{found} configurations were found, instead of the quorum's and those of two examples"
     # kustomize gives the ConfigMap a name with its hash.
     example = re.sub(r"name: outrider-\w{10}$", "name: outrider", render("/example"), flags=re.M)
     spec = pod(example)

@@ -16,6 +16,10 @@ add_executable(sim_swim sim_swim.cc runner.cc)
 target_link_libraries(sim_swim PRIVATE outrider_swim outrider_node)
 add_test(NAME sim_swim_replays COMMAND sim_swim --seeds 1..20 --twice)
 
+add_executable(sim_rollout sim_rollout.cc runner.cc)
+target_link_libraries(sim_rollout PRIVATE outrider_rollout outrider_node)
+add_test(NAME sim_rollout_replays COMMAND sim_rollout --seeds 1..4 --twice)
+
 # Under sanitizers too:
 add_test(NAME sim_leader_keys_replays COMMAND sim_leader_keys --seeds 1..200 --twice)
 add_test(NAME sim_paxos_replays COMMAND sim_paxos --seeds 1..200 --twice)
@@ -49,6 +53,13 @@ target_link_libraries(sim_swim_bugs PRIVATE outrider_node)
 target_compile_definitions(sim_swim_bugs PRIVATE OUTRIDER_BUGS)
 add_test(NAME sim_swim_seeds COMMAND sim_swim --seeds 1..500)
 add_test(NAME sim_swim_figures COMMAND sim_swim --figures 1000)
+
+file(GLOB rollout CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/control/rollout/*.cc)
+add_executable(sim_rollout_bugs sim_rollout.cc runner.cc active_bug.cc ${rollout})
+target_link_libraries(sim_rollout_bugs PRIVATE outrider_node)
+target_compile_definitions(sim_rollout_bugs PRIVATE OUTRIDER_BUGS)
+target_compile_options(sim_rollout_bugs PRIVATE -O0)  # it runs five seeds
+add_test(NAME sim_rollout_seeds COMMAND sim_rollout --seeds 1..1000 --seconds 4)
 
 # Once, as fast as they go: about a minute of one core in all. scripts/soak sim simulates others.
 add_test(NAME sim_leader_keys_seeds COMMAND sim_leader_keys --seeds 1..5000)
