@@ -218,7 +218,7 @@ def bad_texts_change_nothing(service):
     service.apply(says("one")).ends(1, "no sidecar is registered")
     first = service.start()[0]
     for text, reason in ((says("x") + "#" * 512 * 1024, "larger than 512 KiB"), ("[[route", "not valid TOML"), ("", "at least one [[route]]"),
-                         (says("x", listener="other"), "sidecar.toml:3:1: route[1].listener: there is no listener"),
+                         (says("x", listener="other"), "sidecar.toml:3:12: route[1].listener: there is no listener"),
                          (KEYED, "no store named 'keys'"), (says("${SECRET}"), "may not read the environment variable SECRET")):
         assert "hunter2" not in service.apply(text).ends(1, reason)
     assert service.keys("rollouts") == {} and "outrider_config_generation 1\n" in first.page("/metrics")[1]

@@ -34,7 +34,6 @@ bool has_voted(const View::Sidecar& sidecar, const VersionId& id) {
 // Returns whether all have said yes. Sidecars come and go, so this runs until the commit.
 bool Coordinator::count_votes() {
     Remarks reasons;
-    std::size_t refusing = 0;
     accepting_.clear();
     for (const auto& [name, sidecar] : view_.sidecars) {
         if (listed(plan_.without, name)) continue;
@@ -47,18 +46,13 @@ bool Coordinator::count_votes() {
         if (!voted) continue;
         for (const std::string& reason : sidecar.report->why)
             reasons[reason].push_back(name);
-        refusing += sidecar.report->why.empty() ? 0 : 1;
         if (sidecar.report->why.empty() && !sidecar.report->draining) accepting_.push_back(name);
     }
     const char* const step = canaries_.empty() ? "refused" : "undone";
-    if (refusing != 0) {
-        say("check",
-            fmt::format("{} of {} sidecars refuse version {}", refusing, view_.sidecars.size(),
-                        next_.id.number),
-            true);
+    if (!reasons.empty()) {
         const Lines lines = remark_lines(reasons);
         for (std::size_t i = 1; i < lines.size(); ++i)
-            say("", lines[i]);
+            say("check", lines[i]);
         stop(step, lines.front());
         return false;
     }

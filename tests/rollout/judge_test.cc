@@ -109,12 +109,13 @@ TEST(Judge, WaitsForFiftyRequests) {
 
 // Each sidecar fails 0.1% of its requests, and about once a minute half of a second's requests.
 TEST(Judge, UndoesAtMostOneOfFourHundredHealthyTrialsWithBursts) {
-    const int trials = std::getenv("OUTRIDER_LONG") != nullptr ? 2000 : 400;
+    const bool full = std::getenv("OUTRIDER_LONG") != nullptr;
+    const int trials = full ? 2000 : 400;
     Random random(7);
     const Pattern bursts = [&](int, int) { return Traffic{random.below(60) == 0 ? 0.5 : 0.001}; };
     int undone = 0;
     for (int i = 0; i < trials; ++i)
-        undone += trial(bursts, random.next()).verdict == Verdict::kBad ? 1 : 0;
+        undone += trial(bursts, random.next(), full ? 30 : 6).verdict == Verdict::kBad ? 1 : 0;
     std::printf("%d of %d healthy trials are undone\n", undone, trials);
     EXPECT_LE(undone, trials / 400);
 }

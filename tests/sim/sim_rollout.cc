@@ -82,6 +82,7 @@ class Service {
     };
     struct Operator : Client {
         std::optional<Coordinator> core;
+        bool voted = false;
         bool committed = false;
     };
 
@@ -163,6 +164,10 @@ class Service {
             one.committed |= commit;
             for (const std::string& canary : view.next->canaries)
                 trials_[{id, canary}] = &one;
+        }
+        for (Sidecar& sidecar : sidecars_) {
+            if (listed(view.next->canaries, sidecar.name) && one_in(4))
+                after(between(0s, 4s), [this, &sidecar] { harm(sidecar, random_.below(3)); });
         }
         if (commit) committed_.insert(id);
         summary_.commits += commit ? 1 : 0;
@@ -337,7 +342,8 @@ class Service {
         one.up = true;
         grant(one);
         Sidecar& picky = some_sidecar();
-        const std::string kinds[] = {"good", "good", "good", "fails", "crashes", "not for " + picky.name};
+        const std::string kinds[] = {
+            "good", "good", "good", "not for " + picky.name, "fails", "crashes", "not for " + picky.name};
         Plan plan;
         plan.keys = keys_;
         plan.by = one.name;
@@ -349,18 +355,22 @@ class Service {
         note(one.name, plan.undo ? "undoes" : "applies " + plan.text);
         one.core.emplace(std::move(plan), one.lease, random_.next(), now_);
         give(one, 0s, [] {});
-        after(between(0s, 2s), [this, &picky] { start(picky); });
+        latecomer_ = &picky;
         return one;
     }
 
     void step(Operator& one) {
-        for (const Coordinator::Line& line : one.core->take_lines())
+        for (const Coordinator::Line& line : one.core->take_lines()) {
             note(one.name, line.step + " " + line.text);
+            one.voted |= line.step == "check";
+        }
         if (one.core->ending()) {
             if (!cut(one)) revoke(one.lease);
             return one.stop(now_);
         }
         if (const auto txn = one.core->poll(now_)) {
+            // A sidecar that registers between the votes and the write is the hard case.
+            if (one.voted && !store::Store::read_only(*txn) && one_in(2)) start(*latecomer_);
             send(one, *txn, [this, &one](const Answer* answer) {
                 answer != nullptr ? one.core->on_answer(now_, *answer)
                                   : one.core->on_no_answer(now_, "no answer");
@@ -381,7 +391,7 @@ class Service {
 
     void harm() {
         if (!harming_) return;
-        after(between(0s, one_in(3) ? 100ms : 3s), [this] { harm(); });
+        after(between(0s, one_in(3) ? 100ms : pause_), [this] { harm(); });
         const std::uint64_t what = random_.below(20);
         if (what < 7) {
             operate();
@@ -400,6 +410,7 @@ class Service {
     }
 
     void harm(Sidecar& sidecar, std::uint64_t what) {
+        if (!harming_) return;
         note(sidecar.name, fmt::format("suffers {}", what));
         if (!sidecar.up) {
             if (what == 0) sidecar.disk = {};
@@ -426,6 +437,7 @@ class Service {
     }
 
     Random random_;
+    const Duration pause_ = between(2s, 10s);  // between harms, at most
     bool harming_;
     const bool trace_;
     const Keys keys_{"outrider/", "ledger"};
@@ -437,6 +449,7 @@ class Service {
     std::map<store::LeaseId, Instant> renewed_;
     std::int64_t last_lease_ = 0;
     std::deque<Sidecar> sidecars_;
+    Sidecar* latecomer_ = nullptr;
     std::deque<Operator> operators_;
     std::set<VersionId> committed_{VersionId{}};
     std::map<std::pair<VersionId, std::string>, const Operator*> trials_;  // by version and canary
