@@ -152,7 +152,7 @@ def test_the_caller_survives_forwarding_and_cannot_be_forged():
         assert b"tls_certificate_error" in get_as(WEB, other, **post()).one("proxy-status")
 
 
-def test_followers_ask_the_leader_for_its_position_by_tls():
+def test_followers_ask_the_leader_by_tls_and_an_expired_leader_steps_down():
     with tempfile.NamedTemporaryFile(prefix="journal-") as journal, \
             with_tls(Group(kind=lambda: SharedLedger(journal.name), reads="followers", max_staleness="2s"), "mutual") as group:
         follower = followers(group)[0]
@@ -160,3 +160,6 @@ def test_followers_ask_the_leader_for_its_position_by_tls():
                       fields=[("Content-Type", "application/json")]).status == 201
         wait_until(lambda: get_as(WEB, follower, "/accounts/1").status == 200 and by_itself(follower))
         assert scrape(group.leader()).sum("outrider_tls_handshakes_total", outcome="plain_text") == 0
+        leader, brief = group.leader(), ROOT.issue(LEDGER.name, lasts=3)
+        leader.reload(leader.body.replace(tls_section(LEDGER.directory), tls_section(brief.directory)))
+        group.leader(besides=[leader])

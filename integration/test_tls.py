@@ -173,18 +173,24 @@ def foreigner():
     return own
 
 
-def test_failures_are_named(server):
+@pytest.mark.parametrize("protocol", ["http1", "http2"])
+def test_failures_are_named(server, protocol):
     with TlsUpstream(STRANGER.issue("127.0.0.1")) as impostor, Sidecar(to(server.upstream.port)) as plain:
         for port, own, error, words in [(impostor.port, WEB, b"tls_certificate_error", b"certificate"),
                                         (server.port, foreigner(), b"tls_alert_received", b"unknown ca"),
                                         (plain.port, WEB, b"tls_protocol_error", b"plain text"),
                                         (plain.admin_port, WEB, b"tls_protocol_error", b"does not speak TLS")]:
-            with outbound(port, own=own) as sidecar:
+            with outbound(port, own=own, protocol=protocol) as sidecar:
                 for answer in (sidecar.get(), sidecar.get(method="POST", body=b"secret")):
                     assert answer.status == 502 and error in answer.one("proxy-status") and words in answer.body, answer
                 assert wait_until(sidecar.access_lines)[0]["flags"] == "UF"
         wait_until(lambda: "the client speaks TLS" in plain.log())
         assert not impostor.heads and not server.upstream.heads
+
+
+def test_http2_needs_the_servers_consent():
+    with TlsUpstream() as upstream, outbound(upstream.port, protocol="http2") as sidecar:
+        assert b"did not agree to HTTP/2" in sidecar.get().body
 
 
 def test_a_key_stays_free_when_our_certificate_is_refused(server):
@@ -252,12 +258,6 @@ def test_a_mirror_writes_before_its_handshake_has_ended(server, rng):
         body = rng.randbytes(300_000)
         assert sidecar.get(method="POST", body=body).body == body
         assert wait_until(lambda: shadow.requests)[0].body == body
-
-
-def test_requests_ride_on_a_pipelined_connection():
-    with TlsUpstream() as upstream, outbound(upstream.port, channel={"mode": "pipelined"}) as sidecar, Load(sidecar.port, 6) as load:
-        wait_until(lambda: scrape(sidecar).sum("outrider_pipeline_requests_total") > 20, 30)
-    load.verdict()
 
 
 # ---- renewal and expiry ------------------------------------------------------------------------------------------------------

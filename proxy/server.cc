@@ -252,6 +252,9 @@ void Server::check_leaders_health() {
         for (const RouteEntry& route : listener.routes) {
             if (route.settings->leader_guard.empty()) continue;
             bool& all = well.try_emplace(route.settings->leader_guard, true).first->second;
+            // No follower could reach a leader without a valid certificate.
+            const tls::Mode mode = listener.settings->tls;
+            all &= mode == tls::Mode::kOff || mode == tls::Mode::kOptional || certificates_.valid();
             for (const std::uint32_t cluster : route.clusters) {
                 const auto statuses = snapshot_->clusters[cluster].health->statuses();
                 all &= std::any_of(statuses.begin(), statuses.end(), [](const auto& v) { return v.usable; });

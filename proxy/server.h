@@ -134,7 +134,9 @@ class Server {
     std::string config_path_;
     std::string own_text_;  // as last accepted
     uv::Loop loop_;
-    uv::IdentityFiles certificates_{loop_};
+    uv::IdentityFiles certificates_{loop_, [this] {
+                                        if (!finishing_) check_leaders_health();
+                                    }};
     std::unique_ptr<Registry> metrics_;
     std::unique_ptr<AccessLogWriter> access_log_;
     std::unique_ptr<TraceExporter> traces_;

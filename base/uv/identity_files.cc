@@ -96,15 +96,23 @@ Result<std::shared_ptr<const tls::Identity>> read_identity(const tls::Files& pat
 
 void IdentityFiles::follow(const std::optional<tls::Files>& paths) {
     paths_ = paths;
-    if (paths_) return on_timeout(loop_.now());
+    if (paths_) return look();
     // The identity stays for requests that began under earlier settings.
     loop_.cancel(*this);
     problem_.clear();
 }
 
 void IdentityFiles::on_timeout(Instant) {
+    const bool before = valid_;
+    look();
+    if (valid_ != before) on_change_();
+}
+
+void IdentityFiles::look() {
     loop_.schedule(*this, kEvery);
-    const Result<void> renewed = renew();
+    Result<void> renewed = renew();
+    valid_ = !missing() && loop_.wall().unix_micros < chain_expiry(*identity_->context()).unix_micros;
+    if (renewed && !valid_) renewed = Error{"the certificate has expired"};
     if (!renewed && renewed.error() != problem_) {
         log_warning("[tls]: {}; {}", renewed.error(),
                     missing() ? "TLS connections are closed until the files are usable"
@@ -124,8 +132,6 @@ Result<void> IdentityFiles::renew() {
         log_info("[tls]: using the certificate {} of \"{}\", which is valid until {}",
                  (*context)->chain().front().serial, (*context)->caller(), utc_text(chain_expiry(**context)));
     }
-    if (loop_.wall().unix_micros >= chain_expiry(*identity_->context()).unix_micros)
-        return Error{"the certificate has expired"};
     return {};
 }
 

@@ -6,6 +6,7 @@
 // Invariant: new files are used together or not at all. Until usable ones come, the old certificates stay, even expired.
 #pragma once
 
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -23,7 +24,10 @@ class IdentityFiles final : private Timer {
   public:
     static constexpr Duration kEvery = std::chrono::seconds(5);
 
-    explicit IdentityFiles(Loop& loop) : loop_(loop) {}
+    // `on_change` is called when the timer finds that valid() has changed.
+    explicit IdentityFiles(
+        Loop& loop, std::function<void()> on_change = [] {})
+        : loop_(loop), on_change_(std::move(on_change)) {}
 
     // Reads the files now, and from now on. No value: the process has no [tls].
     void follow(const std::optional<tls::Files>& paths);
@@ -32,6 +36,8 @@ class IdentityFiles final : private Timer {
     std::shared_ptr<const tls::Identity> identity() const { return identity_; }
     // There are files to follow, and they have never been usable.
     bool missing() const { return paths_ && !identity_->context(); }
+    // At the last look there was a certificate that had not expired.
+    bool valid() const { return valid_; }
     // Why the files are not used as they are now. Empty when they are.
     const std::string& problem() const { return problem_; }
     // The page /certificates.
@@ -40,13 +46,16 @@ class IdentityFiles final : private Timer {
 
   private:
     void on_timeout(Instant now) override;
+    void look();
     Result<void> renew();
 
     Loop& loop_;
+    const std::function<void()> on_change_;
     const std::shared_ptr<tls::Identity> identity_ = std::make_shared<tls::Identity>();
     std::optional<tls::Files> paths_;
     tls::Files texts_;  // of the context in force
     std::string problem_;
+    bool valid_ = false;
 };
 
 }  // namespace outrider::uv

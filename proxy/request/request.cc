@@ -1,5 +1,6 @@
 #include "proxy/request/request.h"
 
+#include "base/tls/caller.h"
 #include "proxy/telemetry/trace_spans.h"
 #include "proxy/worker.h"
 
@@ -127,7 +128,9 @@ void Request::count() {
     const unsigned worker = worker_.index();
     if (context.key_outcome != filters::KeyOutcome::kNone)
         route->idempotency->cells[worker][static_cast<std::size_t>(context.key_outcome)]->add();
-    if (route != nullptr && !route->guard.empty()) {
+    // A caller that the route refuses never meets the guard.
+    if (route != nullptr && !route->guard.empty() &&
+        (route->settings->callers.empty() || tls::is_listed(route->settings->callers, context.caller))) {
         const GuardCells& guard = route->guard[worker];
         Counter* const outcome = context.flags.has(filters::Flag::kNL)   ? guard.no_leader
                                  : context.flags.has(filters::Flag::kLL) ? guard.lost
