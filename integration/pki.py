@@ -87,6 +87,14 @@ def client_context(own=None, version=None, alpn=None):
     return context
 
 
+def server_context(own, asks=True):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(own.certificate, own.key)
+    context.load_verify_locations(ROOT.ca)
+    context.verify_mode = ssl.CERT_REQUIRED if asks else ssl.CERT_OPTIONAL
+    return context
+
+
 class TlsClient(RawClient):
     """An end without close_notify counts as a reset."""
 
@@ -117,11 +125,8 @@ class TlsUpstream(ScriptedUpstream):
 
     def __init__(self, own=LEDGER, script=echo, asks=True):
         self.names = []
-        self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self.context = server_context(own, asks)
         self.context.sslsocket_class = WithoutPeek
-        self.context.load_cert_chain(own.certificate, own.key)
-        self.context.load_verify_locations(ROOT.ca)
-        self.context.verify_mode = ssl.CERT_REQUIRED if asks else ssl.CERT_OPTIONAL
         self.context.sni_callback = lambda _, name, __: self.names.append(name)
         super().__init__(script)
 

@@ -6,6 +6,7 @@ import json
 import tempfile
 import threading
 
+import grpc
 import pytest
 
 from exposition import scrape
@@ -103,6 +104,31 @@ def test_rate_limit_and_hash_by_caller():
                 assert len({ask(client).one("x-app") for _ in range(3)}) == 1
                 assert ask(client).status == 429
         assert a.requests and b.requests
+
+
+def test_grpcio_on_both_sides():
+    def who(_, context):
+        return dict(context.invocation_metadata())["outrider-caller"].encode()
+
+    def call(own):
+        credentials = grpc.ssl_channel_credentials(ROOT.root, own.key.read_bytes(), own.chain)
+        with grpc.secure_channel(f"127.0.0.1:{sidecar.port}", credentials, [("grpc.enable_http_proxy", 0)]) as channel:
+            try:
+                return channel.unary_unary("/test/Who")(b"", timeout=10, metadata=[("outrider-caller", "forged")])
+            except grpc.RpcError as error:
+                return error.code()
+
+    server = grpc.server(concurrent.futures.ThreadPoolExecutor(1),
+                         [grpc.method_handlers_generic_handler("test", {"Who": grpc.unary_unary_rpc_method_handler(who)})])
+    port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([(LEDGER.key.read_bytes(), LEDGER.chain)], ROOT.root, True))
+    server.start()
+    try:
+        with TlsSidecar(route(cluster="app", callers=[WEB.name]) + cluster("app", port, tls="mutual", server_name=LEDGER.name)) as sidecar:
+            assert [call(WEB), call(ADMIN)] == [WEB.name.encode(), grpc.StatusCode.PERMISSION_DENIED]
+            sidecar.reload(sidecar.body.replace(LEDGER.name, "other.internal"))
+            wait_until(lambda: call(WEB) == grpc.StatusCode.UNAVAILABLE)
+    finally:
+        server.stop(0).wait()
 
 
 def with_tls(group, mode):

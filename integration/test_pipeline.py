@@ -12,6 +12,7 @@ import time
 
 import pytest
 
+from pki import LEDGER, WEB, TlsSidecar, server_context
 from sidecar import RawClient, Sidecar, ask, cluster, request_bytes, route, wait_until
 from wire import ProtocolError
 
@@ -23,7 +24,8 @@ class PipeliningUpstream:
     """Answers GET /x with the body /x, in order, LATENCY after each request came. `hook(connection, target)` may return
     bytes to send instead, "reset", or seconds to be later."""
 
-    def __init__(self, hook=None):
+    def __init__(self, hook=None, tls=None):
+        self.tls = tls
         self.hook = hook or (lambda connection, target: None)
         self.waiting = {}      # by connection: requests behind the one that is being answered
         self.connections = []  # lists of targets, in the order of arrival
@@ -37,7 +39,7 @@ class PipeliningUpstream:
         self.thread.start()
 
         async def start():
-            self.server = await asyncio.start_server(self.serve, "127.0.0.1", 0)
+            self.server = await asyncio.start_server(self.serve, "127.0.0.1", 0, ssl=self.tls)
 
         asyncio.run_coroutine_threadsafe(start(), self.loop).result(5)
         self.port = self.server.sockets[0].getsockname()[1]
@@ -184,6 +186,13 @@ def test_many_requests_share_a_socket_and_nobody_gets_anothers_answer():
         endpoint = sidecar.json("/clusters")["clusters"][0]["endpoints"][0]
         assert endpoint["channels"] >= 1 and "channel_depth" in endpoint and "stalls" in endpoint
         assert "pooled_because" not in endpoint
+    assert set(clients.statuses) == {200}
+
+
+def test_requests_ride_inside_tls():
+    with PipeliningUpstream(tls=server_context(LEDGER)) as upstream, TlsSidecar(pipelined(upstream.port) + 'tls = "mutual"\n', WEB, "off") as sidecar, \
+            Clients(sidecar.port) as clients:
+        wait_until(lambda: upstream.most >= 3, 60, "requests that wait behind others")
     assert set(clients.statuses) == {200}
 
 

@@ -51,6 +51,7 @@ def sidecar(served, report, request):
 class Bytes:
     """A TLS client whose ciphertext the test carries."""
     context = client_context()
+    context.set_ecdh_curve("prime256v1")  # a system may prefer a costly group
 
     def __init__(self):
         self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()

@@ -169,6 +169,8 @@ def check_toml(root: str, outrider: str) -> Iterator[Violation]:
             run = subprocess.run([outrider, "validate", "-c", file.name], capture_output=True, text=True, check=False,
                                  timeout=30)
             output = (run.stdout + run.stderr).replace(file.name, "block").strip()
+        # The certificates that a page names are on the reader's machine.
+        output = output.removesuffix("\nblock: warning: tls: the certificate file cannot be read: no such file or directory")
         if run.returncode != 0 or output != "OK":
             yield Violation(path, line, "toml", output)
     if found < 3:
