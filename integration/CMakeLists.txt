@@ -37,6 +37,8 @@ else()
   endforeach()
   # About a minute of waiting, and a load of its own: not beside others.
   set_tests_properties(integration.slow PROPERTIES LABELS "release;slow" RUN_SERIAL TRUE)
+  # Half a minute of waiting.
+  set_tests_properties(integration.http2_patience PROPERTIES LABELS "release;slow")
   # Minutes of waiting for leases.
   set_tests_properties(integration.leadership_faults PROPERTIES LABELS "release;slow")
   set_tests_properties(integration.grpc_slow PROPERTIES LABELS "release;slow")

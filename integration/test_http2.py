@@ -65,7 +65,12 @@ def test_a_request_becomes_one_of_http1(sidecar, upstream, client):
         b"test", b"a=1; b=2", b"1", b"http", None, None]
     assert request.framing == "none" and request.one("via").startswith(b"2 ")
     assert line_of(sidecar, "/first?q=1")["protocol"] == "HTTP/2"
-    assert client.settings == {f.MAX_CONCURRENT_STREAMS: 100, 9: 1} and client.streams[0].window == 1 << 20
+    assert client.settings == {f.MAX_CONCURRENT_STREAMS: 100, f.MAX_HEADER_LIST_SIZE: 32768, f.NO_RFC7540_PRIORITIES: 1}
+    assert client.streams[0].window == 1 << 20
+
+
+def test_a_post_without_a_body_says_its_length(upstream, client):
+    assert client.get("/", "POST").status == 200 and upstream.requests[0].one("content-length") == b"0"
 
 
 def test_the_preface_may_come_byte_by_byte(sidecar):
@@ -274,6 +279,15 @@ def test_alpn_decides_and_each_stream_has_the_caller(upstream):
             assert client.end() == f.PROTOCOL_ERROR
         with pki.TlsClient(sidecar.port, alpn=["http/1.1"]) as client:
             assert client.request(f.PREFACE).status == 505
+
+
+def test_a_connection_is_drained_when_its_listener_comes_to_require_a_certificate(upstream):
+    with pki.TlsSidecar(plain(upstream), tls="public") as sidecar, secure(sidecar) as client:
+        assert client.get().status == 200
+        sidecar.inbound = {"tls": "mutual"}
+        assert sidecar.reload()[0] == 200
+        wait_until(lambda: client.goaways or client.get().status == 400)
+        assert client.end() == f.NO_ERROR
 
 
 def test_a_connection_is_drained_when_the_certificate_of_its_client_expires(upstream):

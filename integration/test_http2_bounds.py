@@ -12,7 +12,7 @@ import pytest
 import frames as f
 from frames import ENHANCE_YOUR_CALM, FrameClient
 from resilience import Gate, calm, echo, scrape
-from sidecar import Sidecar, cluster, route, wait_until
+from sidecar import Sidecar, cluster, keeps_what_it_frees, route, wait_until
 from upstream import ScriptedUpstream
 
 PROBE_P99_MAX = 1.0  # seconds; wide enough for a sanitizer on a busy machine
@@ -179,9 +179,9 @@ def test_responses_to_pings_that_are_not_read_end_the_connection(scene):
 # ---- heads -------------------------------------------------------------------------------------------------------------------
 
 
-def bomb(times):
+def bomb(times, path="/"):
     """One field of 4,000 bytes enters HPACK's table. Each further byte repeats it."""
-    return f.block(f.head()) + b"\x40" + f.literal("a") + f.literal("b" * 4000) + b"\xbe" * (times - 1)
+    return f.block(f.head(path)) + b"\x40" + f.literal("a") + f.literal("b" * 4000) + b"\xbe" * (times - 1)
 
 
 @pytest.mark.parametrize("fits, large, hopeless", [(bomb(8), bomb(9), bomb(10000)), [f.head(more=[("a", "")] * n) for n in (99, 100, 400)]],
@@ -194,6 +194,15 @@ def test_a_large_head_gets_431_and_a_bomb_ends_the_connection(scene, fits, large
             client.send(f.headers(5, hopeless))
             assert client.end() == ENHANCE_YOUR_CALM
     assert scene.saw("large_head")
+
+
+def test_large_heads_count_as_waiting_bytes(scene):
+    repeated = f.block(f.head("/wait")) + b"\xbe" * 8
+    for _ in range(40):
+        client = scene.client()
+        client.send(f.headers(1, bomb(8, "/wait")) + b"".join(f.headers(n, repeated) for n in range(3, 200, 2)))
+        client.fence()
+    assert client.response(199).status == 503 and scene.saw("no_memory")
 
 
 def test_large_trailers_and_a_large_body_end_their_stream(scene):
@@ -256,6 +265,18 @@ def test_a_client_that_does_not_read_its_socket_is_closed(scene):
     client = scene.client(receive_buffer=4096)
     client.request()
     assert scene.saw("slow_reader") and client.end() is None and not scene.upstream.errors
+
+
+@pytest.mark.skipif(keeps_what_it_frees(), reason="a sanitizer keeps freed memory")
+def test_a_response_that_waits_for_its_last_byte_keeps_neither_body_nor_head():
+    with Sidecar(route(respond={"body": "x" * 60000})) as sidecar, contextlib.ExitStack() as clients:
+        before = scrape(sidecar).sum("process_resident_memory_bytes")
+        for _ in range(15):
+            client = clients.enter_context(FrameClient(sidecar.port, stream_window=59999))
+            for stream in range(1, 200, 2):
+                client.send(f.headers(stream, bomb(8)))
+                client.until(lambda: len(client.streams[stream].body) == 59999)
+        assert 0 < scrape(sidecar).sum("process_resident_memory_bytes") - before < 25e6, "bodies are 90 MB, heads 48 MB"
 
 
 def test_waiting_bytes_are_bounded_and_then_slow_windows_are_reset(scene):

@@ -21,10 +21,12 @@ namespace outrider::http {
 // Why a response cannot be delivered any more.
 enum class AbortReason : std::uint8_t { kClientGone, kBodyTimeout, kReadTimeout, kShutdown };
 
-// Which bounds do not hold for a request's body.
+// Which bounds do not hold for a request.
 struct BodyRest {
     bool silent = true;  // body_idle_timeout
     bool slow = true;    // body_rate_min
+    // In HTTP/2 the client may keep the response's window closed for longer than body_idle_timeout.
+    bool unread = false;
 };
 
 // Hears one request.
@@ -112,7 +114,7 @@ class ServerStream {
     }
     // The response cannot be completed: the client must see that it is cut.
     virtual void cut() = 0;
-    // The client's next request takes another connection, if this one could spoil its framing.
+    // The client's next request takes another connection.
     virtual void close_after() = 0;
     // After a 101: bytes pass both ways as bodies without framing; finish() ends our direction, on_request_end() theirs.
     // What the client sent already is handed on from within.

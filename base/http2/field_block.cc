@@ -89,6 +89,10 @@ std::optional<BadHead> FieldBlock::parse(bool more, http::Http1Parser& parser, h
     start();
     if (!cookies_.empty()) add_line("cookie", cookies_);
     if (more && !facts_.has_length) add_line("transfer-encoding", "chunked");
+    // Some servers of HTTP/1.1 answer 411 without it (RFC 9110 section 8.6).
+    const std::string_view method = part(facts_.method);
+    if (!more && !facts_.has_length && (method == "POST" || method == "PUT" || method == "PATCH"))
+        add_line("content-length", "0");
     text_ += "\r\n";
     const std::string_view text = std::string_view(text_).substr(facts_.head_begin);
     const http::Step step = parser.step(text);

@@ -4,7 +4,7 @@
 // Invariants:
 //   * REFUSED_STREAM, and an id above GOAWAY's last one, mean that no handler has heard of the request (RFC 9113 section 8.7)
 //   * a request that is reset in the read that brought it never starts
-//   * the owner's newest limits hold, since such a connection may never be between two requests
+//   * the owner's new limits apply at once, since the connection may never be idle
 #pragma once
 
 #include "base/http/accepted_connection.h"

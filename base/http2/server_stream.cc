@@ -6,8 +6,9 @@
 namespace outrider::http2 {
 
 namespace {
-constexpr std::size_t kHeadKept = 4096;  // in the pool
-}
+constexpr std::size_t kHeadKept = 4096;  // in the pool, and uncounted
+constexpr BadHead kNoMemory{503, "too many bytes of requests wait for their upstreams"};
+}  // namespace
 
 void ServerStream::open(ServerConnection& connection, std::uint32_t number) {
     connection_ = &connection;
@@ -41,7 +42,10 @@ void ServerStream::tell_handler(F&& f) {
     const bool nested = std::exchange(state_.telling, true);
     f(*handler_);
     state_.telling = nested;
-    if (response_finished_ && !nested) std::exchange(handler_, nullptr)->on_over();
+    if (!response_finished_ || nested) return;
+    std::exchange(handler_, nullptr)->on_over();
+    storage_.clear_if_larger_than(kHeadKept);
+    state_.field_bytes = 0;
 }
 
 // ---- the request ------------------------------------------------------------------------------------------------------
@@ -49,7 +53,10 @@ void ServerStream::tell_handler(F&& f) {
 void ServerStream::on_stream_head(FieldBlock& head, bool more) {
     ServerHandler& owner = connection_->owner();
     const http::ParserLimits& limits = owner.limits()->parser;
-    const std::optional<BadHead> bad = head.to_request(more, limits, owner.scratch());
+    std::optional<BadHead> bad = head.to_request(more, limits, owner.scratch());
+    // With HPACK a large head costs the client only a few bytes.
+    if (!bad) state_.field_bytes = owner.scratch().request.bytes_size;
+    if (state_.field_bytes > kHeadKept && !count_memory()) bad = kNoMemory;
     request_ = bad ? http::RequestHead() : owner.scratch().request;
     request_.http2 = true;
     storage_.keep(request_);
@@ -78,6 +85,10 @@ void ServerStream::on_stream_body(std::span<const std::string_view> slices, std:
 void ServerStream::on_stream_end(std::span<const http::Field> trailers) {
     if (!std::exchange(state_.receiving, false)) return;
     request_complete_ = true;
+    for (const http::Field& f : trailers)
+        state_.field_bytes += f.name.size() + f.value.size();
+    if (!trailers.empty()) check_memory();
+    if (stream_closed()) return;
     tell_handler([&](http::RequestHandler& handler) { handler.on_request_end(trailers); });
 }
 
@@ -127,7 +138,7 @@ http::HeadWriter ServerStream::begin_head(int status, std::string_view, http::Fr
     status_ = status;
     state_.bodiless = body == http::Framing::kNone || request_.method == http::Method::kHead ||
                       status == 204 || status == 304;
-    // Nobody resumes a body that is whole. It waits no longer, since somebody has answered it.
+    // Stops counting the withheld bytes of a complete request, which no handler resumes.
     if (request_complete_) resume_request();
     return begin_status(status, fields_bound);
 }
@@ -162,6 +173,10 @@ void ServerStream::finish(std::span<const http::Field> trailers) {
 void ServerStream::cut() {
     send_cut();
     end_response();
+}
+
+void ServerStream::close_after() {
+    connection_->drain();
 }
 
 void ServerStream::end_response() {
@@ -203,15 +218,21 @@ Instant ServerStream::check(Instant now) {
     return std::min(body, check_reader(now));
 }
 
-void ServerStream::check_memory() {
-    const std::size_t waiting = withheld_bytes() + unsent_bytes();
+bool ServerStream::count_memory() {
+    const std::size_t waiting =
+        withheld_bytes() + shrink_output() + std::max(state_.field_bytes, kHeadKept) - kHeadKept;
     if (connection_->count_waiting(state_.counted, waiting)) {
         state_.counted = waiting;
-        return;
+        return true;
     }
     connection_->owner().on_trouble(Trouble::kNoMemory);
+    return false;
+}
+
+void ServerStream::check_memory() {
+    if (count_memory()) return;
     if (response_started_) return abort(http::AbortReason::kReadTimeout);
-    reject(503, "too many bytes of requests wait for their upstreams");
+    reject(kNoMemory.status, kNoMemory.reason);
 }
 
 Instant ServerStream::check_body(Instant now) {
@@ -233,7 +254,8 @@ Instant ServerStream::check_reader(Instant now) {
     // While only the socket holds a stream back, the connection is judged as a whole.
     if (!waits || connection_->window_is_open(*this)) reader_pace_.rest();
     if (!waits) return Instant::max();
-    const Pace::Rule rule = connection_->pace_rule(&http::ServerLimits::read_rate_min);
+    Pace::Rule rule = connection_->pace_rule(&http::ServerLimits::read_rate_min);
+    if (state_.rest.unread) rule.idle_max.reset();
     if (const auto next = reader_pace_.judge(now, payload_sent(), rule)) return *next;
     connection_->owner().on_trouble(Trouble::kSlowReader);
     abort(http::AbortReason::kReadTimeout);

@@ -37,8 +37,7 @@ class ServerStream final : public http::ServerStream, public Stream {
     void write_body(std::span<const std::string_view> slices, bool stable) override;
     void finish(std::span<const http::Field> trailers) override;
     void cut() override;
-    // No request can spoil the framing of the next one.
-    void close_after() override {}
+    void close_after() override;
     // A request of HTTP/2 cannot ask for an upgrade.
     void start_tunnel() override { cut(); }
     bool blocked() const override { return send_blocked() || stream_closed(); }
@@ -61,6 +60,7 @@ class ServerStream final : public http::ServerStream, public Stream {
     void end_response();
     void reject(int status, const char* reason);
     void abort(http::AbortReason reason);
+    bool count_memory();
     void check_memory();
     Instant check_body(Instant now);
     Instant check_reader(Instant now);
@@ -68,6 +68,7 @@ class ServerStream final : public http::ServerStream, public Stream {
     struct State {
         std::uint64_t body_bytes_max = 0;  // 0 = none
         std::size_t counted = 0;           // waiting bytes
+        std::size_t field_bytes = 0;       // of head and trailers
         std::uint32_t number = 0;
         std::optional<http::AbortReason> aborted;
         http::BodyRest rest{false, false};

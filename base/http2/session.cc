@@ -47,10 +47,12 @@ Session::~Session() {
 
 void Session::begin() {
     using Setting = nghttp2_settings_entry;
-    const std::array<Setting, 2> settings = {
+    const std::array<Setting, 3> settings = {
         side_ == Side::kServer ? Setting{NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, kStreamsMax}
                                : Setting{NGHTTP2_SETTINGS_ENABLE_PUSH, 0},
-        Setting{NGHTTP2_SETTINGS_NO_RFC7540_PRIORITIES, 1}};
+        Setting{NGHTTP2_SETTINGS_NO_RFC7540_PRIORITIES, 1},
+        Setting{NGHTTP2_SETTINGS_MAX_HEADER_LIST_SIZE,
+                static_cast<std::uint32_t>(head_limits().head_bytes_max)}};
     nghttp2_submit_settings(session_.get(), NGHTTP2_FLAG_NONE, settings.data(), settings.size());
     nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, 0, kConnectionWindow);
     begun_ = true;
@@ -121,6 +123,7 @@ void Session::submit(Stream& stream) {
     }
     if (is.head_ready && !std::exchange(is.head_submitted, true)) {
         submit_head(stream);
+        clear_buffer(stream.wire().head_out);
     } else if (is.deferred && (stream.wire().unsent() != 0 || is.end_ready || is.cut)) {
         is.deferred = false;
         nghttp2_session_resume_data(session_.get(), is.id);

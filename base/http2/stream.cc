@@ -8,6 +8,7 @@ namespace outrider::http2 {
 
 namespace {
 constexpr std::size_t kBlockedAt = 32 * 1024;  // unsent bytes
+constexpr std::size_t kSlack = 4096;
 constexpr std::size_t kSlicesKept = 64;
 }  // namespace
 
@@ -38,7 +39,10 @@ void Stream::tell(std::vector<http::Field>& trailers) {
     }
     wire_.body_in.clear();
     if (wire_.body_in.capacity() > kSlicesKept) std::vector<std::string_view>().swap(wire_.body_in);
-    if (!is.muted && is.end_came && !std::exchange(is.end_told, true)) on_stream_end(trailers);
+    if (!is.muted && is.end_came && !std::exchange(is.end_told, true)) {
+        on_stream_end(trailers);
+        wire_.trailers_in.clear();
+    }
     if (!is.closed && is.blocked && wire_.unsent() == 0) {
         is.blocked = false;
         // A stream may be silent for hours behind one large message.
@@ -82,6 +86,12 @@ std::size_t Stream::send_body(std::span<const std::string_view> slices) {
     if (wire_.unsent() >= kBlockedAt) wire_.is.blocked = true;
     wire_.is.session->note(*this);
     return wire_.unsent() - before;
+}
+
+std::size_t Stream::shrink_output() {
+    if (wire_.body_out.capacity() > 2 * wire_.unsent() + kSlack)
+        wire_.body_out.substr(std::exchange(wire_.is.body_begin, 0)).swap(wire_.body_out);
+    return wire_.unsent() == 0 ? 0 : wire_.body_out.size();
 }
 
 void Stream::send_end(std::span<const http::Field> trailers) {

@@ -108,6 +108,8 @@ class Stream : public Linked {
     // The producer should pause until on_stream_drained(). Only send_body() makes it true.
     bool send_blocked() const { return wire_.is.blocked; }
     std::size_t unsent_bytes() const { return wire_.unsent(); }
+    // Frees the sent part of the body once it is the larger part. Returns how many bytes of the body stay in memory.
+    std::size_t shrink_output();
     std::uint64_t payload_sent() const { return wire_.is.payload_sent; }
     // The head was given to the socket.
     bool head_sent() const { return wire_.is.head_sent; }

@@ -124,7 +124,7 @@ void Exchange::on_request() {
     prepare_context();
     if (context().listener->tls != tls::Mode::kOff && !check_transport()) return;
     if (request_->head().method == http::Method::kConnect) {
-        client_->close_after();  // what follows is meant for a tunnel
+        if (!request_->head().http2) client_->close_after();  // what follows is meant for a tunnel
         fail(Failure::kConnectMethod);
         return;
     }
@@ -159,7 +159,7 @@ bool Exchange::normalize_path() {
     if (!request_->listener->settings->normalize_path || is_plain_path(path)) return true;
     const Result<std::string> normal = normal_path(path);
     if (!normal) {
-        client_->close_after();  // as for every request that is not valid HTTP
+        if (!request_->head().http2) client_->close_after();  // as for every invalid request
         fail(Failure::kBadRequest, normal.error());
         return false;
     }
@@ -194,10 +194,11 @@ void Exchange::run_filters() {
         }
         worker_.loop().schedule(*this, *left);
     }
-    if (context().may_be_silent() && !client_->request_complete()) {
+    if (context().may_be_silent()) {
         const config::ListenerSettings& listener = *context().listener;
-        client_->let_body_rest(
-            {.silent = !listener.body_idle_timeout_given, .slow = !listener.min_body_rate_given});
+        client_->let_body_rest({.silent = !listener.body_idle_timeout_given,
+                                .slow = !listener.min_body_rate_given,
+                                .unread = !listener.body_idle_timeout_given});
     }
     pending_ = request_->configuration->routes[request_->route->index].stack->ask(request_, *this);
     pending_->start();  // last: this exchange may be gone
