@@ -1,4 +1,5 @@
 """gRPC calls between grpcio's client and grpcio's server (docs/grpc.md)."""
+import concurrent.futures
 import os
 import queue
 import signal
@@ -55,7 +56,7 @@ def fails_late(code):
 
 def with_metadata(requests, context):
     context.send_initial_metadata([("first", "1")])
-    context.set_trailing_metadata([("last-bin", b"\0\xff")])
+    context.set_trailing_metadata([("last-bin", b"\0\xff"), ("accepted-rows", "2"), ("x-request-id", "3")])
     yield from requests
 
 
@@ -81,6 +82,7 @@ def test_the_four_kinds_of_calls(subject):
         with channel(subject.serve(server.port).port) as through:
             answer, done = through.unary_unary("/t.T/M").with_call(large, timeout=20, metadata=[("mine-bin", b"\1")])
             assert answer == large and ("first", "1") in done.initial_metadata() and ("last-bin", b"\0\xff") in done.trailing_metadata()
+            assert {"accepted-rows", "x-request-id"} <= set(dict(done.trailing_metadata()))
             assert server.calls[0].metadata["mine-bin"] == b"\1"
             assert result(begin(through, b"y" * 1000))[:2] == (0, [b"y" * 1000] * 300)
             assert through.stream_unary("/t.T/M")(iter([b"z" * 1000] * 300), timeout=20) == b"z" * 300_000
@@ -177,8 +179,7 @@ def test_failures_in_trailers_eject_an_endpoint_and_short_deadlines_do_not(subje
     with Http2Upstream(at_the_deadline) as server, Http2Upstream(lambda s: s.head(200, [("grpc-status", "0")], end=True)) as other:
         sidecar = subject.serve(server.port, other.port, cluster_keys=STRICT)
         for _ in range(10):
-            fields = [("Content-Type", "application/grpc"), ("grpc-timeout", "20m")]
-            assert sidecar.get("/t.T/M", method="POST", body=bytes(5), fields=fields).one("grpc-status") in (b"0", b"4")
+            assert raw_call(sidecar, ("grpc-timeout", "20m")).one("grpc-status") in (b"0", b"4")
         assert endpoint_of(sidecar, server.port)["state"] == "healthy"
         server.script = lambda stream: stream.grpc_reply(b"part", 13)
         assert sorted(call(sidecar).code for _ in range(4)) == [0, 0, 13, 13]
@@ -194,6 +195,41 @@ def test_own_failures_are_trailers_only(subject, keys, code):
     got = call(sidecar)
     assert (got.code, got.head, "grpc-retry-pushback-ms" in got.trailers) == (code, {}, code == 8)
     assert got.details and "error=" in got.trailers["proxy-status"]
+
+
+def raw_call(sidecar, *fields):
+    return sidecar.get("/t.T/M", method="POST", body=bytes(5), fields=[("Content-Type", "application/grpc"), *fields])
+
+
+def test_bad_metadata_of_one_client_does_not_end_the_stream_of_another(subject):
+    with GrpcServer() as server, channel((sidecar := subject.serve(server.port)).port) as through:
+        (talk := Talk(through)).say(b"a")
+        for value in ("!!!", "Q", "QR", "QUJ", "QQ,QQ", "Q=Q="):
+            assert raw_call(sidecar, ("X-Bin", value)).one("grpc-status") == b"3"
+        for value in ("", "QQ", "QQ==", "QUI=", "QUJD"):
+            assert (b"grpc-status", b"0") in raw_call(sidecar, ("X-Bin", value)).trailers
+        answer = raw_call(sidecar, ("x", "a" * 20_000))
+        assert answer.one("grpc-status") == b"8" and answer.one("proxy-status")
+        talk.say(b"b")
+        assert talk.end().code == 0
+
+
+def test_calls_to_a_page_eject_no_endpoint(subject):
+    with Http2Upstream() as one, Http2Upstream() as other:
+        sidecar = subject.serve(one.port, other.port, cluster_keys=STRICT)
+        assert all((b"grpc-status", b"13") in raw_call(sidecar).trailers for _ in range(6))
+        assert {endpoint_of(sidecar, upstream.port)["state"] for upstream in (one, other)} == {"healthy"}
+
+
+def test_short_deadlines_do_not_lower_the_adaptive_limit(subject):
+    with Http2Upstream(lambda stream: None) as upstream, concurrent.futures.ThreadPoolExecutor(12) as threads:
+        sidecar = subject.serve(upstream.port, concurrency={})
+
+        def limit_after(count):
+            list(threads.map(lambda _: raw_call(sidecar, ("grpc-timeout", "30m")), range(count)))
+            return subject.counted("outrider_concurrency_limit")
+
+        assert limit_after(1) == limit_after(300) > 0
 
 
 def begun(stream):

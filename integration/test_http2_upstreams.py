@@ -9,7 +9,7 @@ from harness import Process, accepts
 from http2_upstream import CANCEL, INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, NO_ERROR, REFUSED_STREAM, Http2Upstream, Stream, frames
 from keyed import fresh_key
 from resilience import AMPLE, Subject, Turns, Waiting, calm, cluster_of, endpoint_of, wait_for_state
-from sidecar import Load, app, cluster, free_port, request_bytes, wait_until
+from sidecar import Load, Sidecar, app, cluster, free_port, request_bytes, route, wait_until
 from wire import Truncated, chunked
 
 
@@ -22,8 +22,8 @@ def subject():
 
 @pytest.fixture
 def serve(subject):
-    yield lambda *upstreams, keys=None, **route: subject.serve(*(one.port for one in upstreams),
-                                                              cluster_keys={"protocol": "http2", **(keys or {})}, **route)
+    yield lambda *upstreams, keys=None, **more: subject.serve(*(one.port for one in upstreams),
+                                                              cluster_keys={"protocol": "http2", **(keys or {})}, **more)
     calm(subject.sidecar)
 
 
@@ -180,16 +180,18 @@ def test_losers_of_hedges_are_reset(serve):
         wait_until(lambda: upstream.streams[0].reset_with == CANCEL)
 
 
-def test_after_500_resets_a_connection_takes_no_request(serve):
-    with Http2Upstream(silent) as upstream:
-        sidecar = serve(upstream)
-        for count in range(50, 501, 50):
-            with Waiting(sidecar.port) as waiting:
+def test_many_resets_neither_end_a_long_request_at_the_next_sidecar_nor_block_the_cluster(serve):
+    with Http2Upstream(silent) as upstream, Sidecar(route(cluster="app") + cluster("app", upstream.port, protocol="http2")) as far:
+        with Waiting(serve(far, keys={"limits": {"max_connections": 1}}).port) as waiting:
+            lasting = waiting.send("/", "POST")
+            wait_until(lambda: upstream.streams)
+            for count in range(51, 552, 50):
                 clients = [waiting.send("/") for _ in range(50)]
                 wait_until(lambda: len(upstream.streams) == count)
                 for client in clients:
                     client.reset()
-        assert len(upstream.connections) == 1
+            upstream.streams[0].reply()
+            assert waiting.answer(lasting).status == 200
         wait_until(lambda: upstream.connections[0].closed)
 
 

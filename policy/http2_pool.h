@@ -11,8 +11,9 @@ namespace outrider::policy {
 
 // A lost connection fails at most so many requests, whatever the peer allows.
 inline constexpr std::uint32_t kHttp2StreamsMax = 100;
-// Servers take many resets for an attack (CVE-2023-44487). Node ends a connection after 1,000, with all its streams.
-inline constexpr std::uint32_t kHttp2ResetsMax = 500;
+// Servers take many resets for an attack (CVE-2023-44487). Another outrider ends a connection at 500 (http2::EarlyResets), and Node at
+// 1,000. The streams that are open at our limit may be reset, too.
+inline constexpr std::uint32_t kHttp2ResetsMax = 500 - kHttp2StreamsMax;
 
 struct Http2Load {
     std::uint32_t streams = 0;

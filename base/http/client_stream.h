@@ -27,6 +27,7 @@ enum class ClientError : std::uint8_t {
     kProtocol,        // not a response we accept
     kReadTimeout,
     kWriteTimeout,  // what was written did not leave for so long as read_timeout
+    kHeadTooLarge,  // for this upstream; nothing was sent
 };
 
 struct ClientFailure {

@@ -20,7 +20,23 @@ constexpr TimeUnit kTimeUnits[] = {{'n', 1ns}, {'u', 1us}, {'m', 1ms}, {'S', 1s}
 constexpr std::int64_t kTimeoutCountMax = 99'999'999;
 constexpr Duration kTimeoutMax = 10 * 365 * 24h;
 
+bool is_base64(std::string_view text) {
+    constexpr std::string_view kAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    text = text.substr(0, text.find_last_not_of('=') + 1);
+    const std::size_t rest = text.size() % 4;
+    if (rest == 1 || text.find_first_not_of(kAlphabet) != std::string_view::npos) return false;
+    // Bits that belong to no byte are zero (RFC 4648 section 3.5).
+    return rest == 0 || kAlphabet.find(text.back()) % (rest == 2 ? 16 : 4) == 0;
+}
+
 }  // namespace
+
+bool has_bad_binary_field(const http::Head& head) {
+    return std::any_of(head.all().begin(), head.all().end(), [&](const http::FieldRef& f) {
+        const std::string_view name = head.name(f);
+        return name.size() >= 4 && iequals(name.substr(name.size() - 4), "-bin") && !is_base64(head.value(f));
+    });
+}
 
 bool is_content_type(std::string_view content_type) {
     if (!iequals(content_type.substr(0, kContentType.size()), kContentType)) return false;

@@ -25,6 +25,10 @@ inline bool is_call(const http::RequestHead& head) {
            is_content_type(head.value_of(http::FieldId::kContentType));
 }
 
+// True when a field whose name ends in "-bin" is not canonical base64, with or without padding. Some servers end the whole
+// connection for such a value, also for a list with commas.
+bool has_bad_binary_field(const http::Head& head);
+
 // The values are those of grpc-status.
 enum class Code : std::uint8_t {
     kOk,

@@ -62,6 +62,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         Duration read_timeout{};
         bool connected = false;
         bool to_head = false;
+        bool too_large = false;
         bool finished = false;
         bool response_begun = false;
         std::uint8_t informational = 0;
@@ -89,7 +90,9 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
             out.text("\r\n");
         }
         state_.to_head = head.method == http::Method::kHead;
-        send_head(out, bodiless);
+        // Some servers end the connection for such a head, and with it the requests of other clients.
+        state_.too_large = fields_exceed(out, connection_->peer_head_bytes_max());
+        state_.too_large ? reset(ErrorCode::kCancel) : send_head(out, bodiless);
     }
 
     void on_stream_head(FieldBlock& block, bool more) override;
@@ -103,6 +106,8 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         handler_->on_request_drained();
     }
     void on_stream_closed(ErrorCode code) override {
+        if (handler_ != nullptr && state_.too_large)
+            let_go().on_failed({.error = http::ClientError::kHeadTooLarge, .unprocessed = true});
         if (handler_ != nullptr)
             let_go().on_failed(connection_->failure_of(code, head_sent(), state_.response_begun));
         connection_->scratch_.requests.give(this);
@@ -161,7 +166,7 @@ void ClientConnection::Request::on_timeout(Instant now) {
     // A large body is still leaving, window by window.
     if (unsent_bytes() != 0 && payload_sent() != state_.sent_before) return await_peer();
     // Further requests must not follow into a connection that may be dead.
-    if (now - connection_->last_read_ >= state_.read_timeout / 2) connection_->retired_ = true;
+    if (now - connection_->last_read_ >= state_.read_timeout / 2) connection_->stop_accepting();
     if (unsent_bytes() != 0 && !state_.response_begun) {
         fail(http::ClientError::kWriteTimeout, "the upstream did not take the request in time");
     } else {
@@ -206,8 +211,12 @@ http::ClientStream& ClientConnection::begin_request(http::ClientHandler& handler
     return request;
 }
 
+void ClientConnection::stop_accepting() {
+    if (!std::exchange(retired_, true)) on_retired();
+}
+
 void ClientConnection::retire() {
-    retired_ = true;
+    stop_accepting();
     if (requests_ != 0) return;
     if (!std::exchange(gone_, true)) on_gone();
     end_with(ErrorCode::kNoError);
@@ -283,7 +292,7 @@ void ClientConnection::on_error(int) {
 // Responses and a GOAWAY may still wait to be read. They say which requests were not processed.
 void ClientConnection::on_write_error(int os_error) {
     if (!connected_) return on_error(os_error);
-    retired_ = true;
+    stop_accepting();
     loop().schedule(*this, http::kLastWords);
 }
 
@@ -301,6 +310,7 @@ void ClientConnection::on_timeout(Instant) {
 }
 
 void ClientConnection::on_ended() {
+    stop_accepting();
     loop().cancel(*this);
     if (!std::exchange(gone_, true)) on_gone();
     close();

@@ -48,6 +48,8 @@ class ClientConnection : public Session, private Timer {
 
     // A request may have ended, or the peer may allow another number of streams.
     virtual void on_room() {}
+    // The connection takes no new request any more. Called once, and before on_gone().
+    virtual void on_retired() {}
     // The connection is closing. Called once.
     virtual void on_gone() {}
 
@@ -63,6 +65,7 @@ class ClientConnection : public Session, private Timer {
     void on_closed() override { delete this; }
     void on_timeout(Instant now) override;
 
+    void stop_accepting();
     void start_waiting_requests();
     http::ClientFailure failure_of(ErrorCode code, bool head_sent, bool response_begun) const;
 

@@ -15,6 +15,11 @@ http::ParserLimits without_head_limits(http::ParserLimits limits) {
     limits.head_bytes_max = limits.fields_max = INT32_MAX;
     return limits;
 }
+
+// nghttp2 has refused the fields of a connection already.
+bool may_be_metadata(std::string_view name) {
+    return name != "content-length" && name != "trailer" && name != "te" && !name.starts_with("outrider-");
+}
 }  // namespace
 
 bool FieldBlock::add(std::string_view name, std::string_view value, const http::ParserLimits& limits) {
@@ -128,9 +133,12 @@ std::optional<BadHead> FieldBlock::to_response(bool more, bool to_head, http::Pa
     return bad;
 }
 
-void FieldBlock::to_trailers(std::vector<http::Field>& out) const {
+void FieldBlock::to_trailers(const FieldBlock& head, std::vector<http::Field>& out) const {
+    // The trailers of a gRPC response are the application's metadata, which no client takes for fields of the head.
+    const bool metadata = head.facts_.status.size != 0 && (text_.starts_with("grpc-status:") ||
+                                                           text_.find("\ngrpc-status:") != std::string::npos);
     for_each_line(text_, [&](std::string_view name, std::string_view value) {
-        if (name == "grpc-status" || http::may_be_trailer(name)) out.push_back({name, value});
+        if (metadata ? may_be_metadata(name) : http::may_be_trailer(name)) out.push_back({name, value});
     });
 }
 

@@ -37,8 +37,8 @@ class FieldBlock {
                                       http::ParserScratch& scratch);
     // Fills `scratch.response` in the same way. `to_head`: the request's method was HEAD.
     std::optional<BadHead> to_response(bool more, bool to_head, http::ParserScratch& scratch);
-    // Appends the fields that may be forwarded as trailers.
-    void to_trailers(std::vector<http::Field>& out) const;
+    // Appends the fields that may be forwarded as trailers behind `head`.
+    void to_trailers(const FieldBlock& head, std::vector<http::Field>& out) const;
 
     // Keeps a small buffer for the next use.
     void clear();

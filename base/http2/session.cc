@@ -64,6 +64,10 @@ std::uint32_t Session::peer_streams_max() const {
     return nghttp2_session_get_remote_settings(session_.get(), NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS);
 }
 
+std::uint32_t Session::peer_head_bytes_max() const {
+    return nghttp2_session_get_remote_settings(session_.get(), NGHTTP2_SETTINGS_MAX_HEADER_LIST_SIZE);
+}
+
 bool Session::takes_requests() const {
     return !ended_ && nghttp2_session_check_request_allowed(session_.get()) != 0;
 }

@@ -82,6 +82,8 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     bool ping_answered() const { return ping_answered_; }
     // The peer's SETTINGS_MAX_CONCURRENT_STREAMS.
     std::uint32_t peer_streams_max() const;
+    // The peer's SETTINGS_MAX_HEADER_LIST_SIZE.
+    std::uint32_t peer_head_bytes_max() const;
     // False after a GOAWAY, when the ids are used up, and after the end.
     bool takes_requests() const;
     // Returns how many HEADERS, and DATA with payload, both sides have sent since the last call.

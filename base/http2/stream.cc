@@ -26,7 +26,7 @@ void Stream::tell(std::vector<http::Field>& trailers) {
     }
     wire_.interim_in.clear();
     trailers.clear();
-    if (is.end_came && !is.end_told) wire_.trailers_in.to_trailers(trailers);
+    if (is.end_came && !is.end_told) wire_.trailers_in.to_trailers(wire_.head_in, trailers);
     if (!is.muted && is.head_came && !std::exchange(is.head_told, true))
         on_stream_head(wire_.head_in, !is.end_came || !wire_.body_in.empty() || !trailers.empty());
     if (!is.muted && !wire_.body_in.empty()) {
@@ -64,6 +64,15 @@ void Stream::tell_closed() {
 http::HeadWriter Stream::begin_fields(std::size_t bound) {
     wire_.head_out.resize(bound);
     return http::HeadWriter(wire_.head_out.data());
+}
+
+bool Stream::fields_exceed(const http::HeadWriter& fields, std::size_t bytes_max) const {
+    if (8 * fields.size() < bytes_max) return false;  // even with the shortest lines
+    std::size_t bytes = 0;
+    for_each_line({wire_.head_out.data(), fields.size()}, [&](std::string_view name, std::string_view value) {
+        bytes += name.size() + value.size() + 32;
+    });
+    return bytes > bytes_max;
 }
 
 void Stream::send_head(const http::HeadWriter& fields, bool bodiless) {

@@ -93,6 +93,8 @@ class Stream : public Linked {
     // Returns room for `bound` bytes of lines. Pseudo-fields come first: field(":status", "200"). Names may have any case. Fields of
     // the connection are left out when the head is sent, but "te" is not.
     http::HeadWriter begin_fields(std::size_t bound);
+    // Counts as RFC 9113 section 6.5.2 does.
+    bool fields_exceed(const http::HeadWriter& fields, std::size_t bytes_max) const;
     // `bodiless`: the head waits for send_end(), so that both are one frame. Any other head does so until the turn's end.
     void send_head(const http::HeadWriter& fields, bool bodiless);
     // Sends the fields as a 1xx response.

@@ -23,6 +23,8 @@ Counter* outcome_for(const ClusterCells& cells, http::ClientError error) {
             return cells.reset;
         case http::ClientError::kIncomplete:
             return cells.incomplete;
+        case http::ClientError::kHeadTooLarge:
+            return cells.refused;
         case http::ClientError::kProtocol:
             return cells.protocol_error;
         case http::ClientError::kReadTimeout:
@@ -63,6 +65,8 @@ std::string_view words_for(http::ClientError error) {
             return "connection closed before the response";
         case http::ClientError::kIncomplete:
             return "response broke off";
+        case http::ClientError::kHeadTooLarge:
+            return "request head too large";
         case http::ClientError::kProtocol:
             return "response is not valid HTTP";
         case http::ClientError::kReadTimeout:
@@ -215,6 +219,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
 
 // True when the failure of a connection that stood says something about the endpoint's health.
 bool Attempt::at_fault(const http::ClientFailure& failure) const {
+    if (failure.error == http::ClientError::kHeadTooLarge) return false;
     // Upstreams close kept connections when they like.
     if (failure.reused && failure.error == http::ClientError::kReset) return false;
     const Request& request = call_.request();

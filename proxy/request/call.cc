@@ -54,6 +54,8 @@ Failure failure_for(http::ClientError error) {
             return Failure::kUpstreamReset;
         case http::ClientError::kIncomplete:
             return Failure::kUpstreamIncomplete;
+        case http::ClientError::kHeadTooLarge:
+            return Failure::kHeadTooLarge;
         case http::ClientError::kProtocol:
             return Failure::kUpstreamProtocol;
         case http::ClientError::kReadTimeout:
@@ -78,6 +80,7 @@ policy::AttemptEnd end_for(http::ClientError error) {
         case http::ClientError::kLocal:
         case http::ClientError::kConnectTimeout:
         case http::ClientError::kIncomplete:
+        case http::ClientError::kHeadTooLarge:
         case http::ClientError::kProtocol:
             break;
     }
@@ -438,6 +441,7 @@ bool Call::connect_again(const http::ClientFailure& failure) {
 // A stream above GOAWAY's last id, or with REFUSED_STREAM, had no effect (RFC 9113 section 8.7). It costs the retry budget nothing.
 bool Call::send_elsewhere(const Attempt& attempt, const http::ClientFailure& failure) {
     if (!failure.unprocessed || request_->body.gone() || unprocessed_ == kUnprocessedMax) return false;
+    if (failure.error == http::ClientError::kHeadTooLarge) return false;
     // An endpoint that does not speak HTTP/2, or not in time, does no better at once.
     if (failure.error != http::ClientError::kReset && !cluster_->has_other(*attempt.endpoint())) return false;
     if (failure.request_sent && std::exchange(was_refused_, true)) return false;
@@ -531,7 +535,7 @@ void Call::expire() {
     for (const Attempt* attempt : {&first_, second_ ? &*second_ : nullptr}) {
         if (winner_ == nullptr && attempt != nullptr && attempt->active() && request_->body.complete() &&
             attempt->head_sent() && loop.now() - attempt->began() >= route().timeout / 2 &&
-            (!request_->context.grpc || route().timeout != Duration(0)))
+            !client_set_deadline())
             cluster_->judge_failure(*attempt->endpoint(), "no answer within the route's timeout",
                                     loop.wall());
     }
@@ -543,11 +547,13 @@ void Call::expire() {
 void Call::fail(Failure failure, std::string_view detail, Duration retry_after) {
     worker_.guarded().erase(this);
     give_up(false);
-    if (forwards() && failure != Failure::kRouteTimeout && (request_->sent || !is_of_tls(failure))) {
+    if (forwards() && failure != Failure::kRouteTimeout && failure != Failure::kHeadTooLarge &&
+        (request_->sent || !is_of_tls(failure))) {
         failure = request_->sent ? Failure::kLeaderLost : Failure::kNoLeader;
         detail = {};
     }
-    timed_out_ = problem_for(failure).status == 504;
+    timed_out_ =
+        problem_for(failure).status == 504 && !(failure == Failure::kRouteTimeout && client_set_deadline());
     give_place_back();
     sink_.on_failed({failure, std::string(detail), retry_after, request_->sent});
 }

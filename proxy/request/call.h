@@ -100,6 +100,10 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
 
     // A follower's read waits for no endpoint: the leader answers it.
     Duration hold() const { return request_->needed ? Duration(0) : request_->cluster().limits.hold; }
+    // Any client may send grpc-timeout, so its end says nothing about the upstream's health or load.
+    bool client_set_deadline() const {
+        return request_->context.grpc && request_->context.time_left != route().timeout;
+    }
     bool guarded() const { return request_->pass || forwards(); }
     bool forwards() const { return !route().forwards.empty(); }
     const config::RouteSettings& route() const { return *request_->route->settings; }
@@ -131,6 +135,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     bool shook_again_ = false;  // after a failed TLS handshake
     bool fresh_ = false;        // the next attempt takes a new connection
     bool tunnel_ = false;
+    bool speaks_grpc_ = false;      // by the response's content type
     bool grpc_status_due_ = false;  // in the trailers
     bool timed_out_ = false;        // no response, or no whole one, for want of time
 };

@@ -78,7 +78,9 @@ void Call::start_request(http::ClientStream& stream, Duration attempt_time) cons
 }
 
 void Call::finish_request(Attempt& attempt) const {
-    attempt.stream().finish(request_->body.trailers());
+    // A gRPC request has no trailers.
+    attempt.stream().finish(request_->context.grpc ? std::span<const http::Field>()
+                                                   : request_->body.trailers());
     attempt.request_sent();
 }
 
@@ -134,6 +136,7 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
     if (repeats_answer(attempt, head)) return;
     accept(attempt, head.status);
     grpc_status_due_ = request_->context.grpc && !code && head.status == 200;
+    speaks_grpc_ = grpc_status_due_ && grpc::is_content_type(head.value_of(http::FieldId::kContentType));
     if (grpc_status_due_ && head.framing == http::Framing::kNone) return;  // attempt_end() fails the call
     sink_.on_head(head);
 }
@@ -179,7 +182,11 @@ void Call::begin_tunnel(Attempt& attempt, http::ResponseHead& head) {
 void Call::attempt_end(Attempt& attempt, std::span<const http::Field> trailers) {
     if (grpc_status_due_) {
         const std::optional<grpc::Code> code = grpc::code_of(trailers);
-        if (!code) return attempt.ended_badly(kNoGrpcStatus);
+        if (!code && speaks_grpc_) return attempt.ended_badly(kNoGrpcStatus);
+        if (!code) {  // the client called a page
+            attempt.succeeded();
+            return fail(Failure::kUpstreamProtocol, kNoGrpcStatus);
+        }
         attempt.judge_result(grpc::status_for(*code));
     }
     worker_.guarded().erase(this);

@@ -322,7 +322,7 @@ void KeyedLayer::Keyed::on_end(std::span<const http::Field> trailers) {
             policy::StoredResponse{std::move(head_), std::move(body_)});
         if (!head_too_large_) answered.answer.response = record_;
     }
-    // A replay needs the status of the head. Without a replay, the store hears as what a gRPC call counts.
+    // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
     const int counted = code_ ? grpc::status_for(*code_) : status_;
     if (!answered.answer.response || (counted >= 500 && answered.record == policy::RecordAnswers::kBelow500))
         answered.answer.status = static_cast<std::uint16_t>(counted);

@@ -77,6 +77,9 @@ Problem problem_for(Failure failure) {
         case Failure::kWriteTimeout:
             return {504, "connection_write_timeout", "The upstream did not take the request in time.",
                     Flag::kUT};
+        case Failure::kHeadTooLarge:
+            return {431, "http_request_error", "The header fields are larger than the upstream accepts.",
+                    Flag::kDPE};
         case Failure::kNotHere:
             return {421, "destination_unavailable", "This member of the group does not lead.", Flag::kNL};
         case Failure::kNotLeading:

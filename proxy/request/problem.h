@@ -37,6 +37,7 @@ enum class Failure : std::uint8_t {
     kDeadlinePassed,
     kLoop,
     kWriteTimeout,  // the upstream takes no more of the request
+    kHeadTooLarge,  // for the upstream
     // Guarded routes:
     kNotLeading,  // nothing of the request has left, and this process does not lead any more
     kNotHere,     // another member forwarded the request to this process, which does not lead

@@ -36,6 +36,8 @@ const char* probe_words_for(http::ClientError error) {
             return "closed before the response";
         case http::ClientError::kIncomplete:
             return "the response broke off";
+        case http::ClientError::kHeadTooLarge:
+            return "the head of the check is too large";
         case http::ClientError::kProtocol:
             return "the response is not valid HTTP";
     }

@@ -183,7 +183,7 @@ class WorkerCluster final : public RefCounted,
     // release_waiting() from the loop, soon.
     void release_soon() { loop_.schedule(*this, Duration(0)); }
 
-    void on_http2_gone(Endpoint& endpoint);
+    void on_http2_retired();
     // See PooledConnection::cancel().
     void cancel(PooledConnection& connection);
     // Closes what is idle; the rest closes when its exchange ends.

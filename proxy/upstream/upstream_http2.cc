@@ -23,9 +23,11 @@ class Http2Upstream final : public http2::ClientConnection {
         if (load().spent()) retire();
         if (cluster_->waiting() != 0) cluster_->release_soon();
     }
+    void on_retired() override { cluster_->on_http2_retired(); }
     void on_gone() override {
         std::erase(endpoint_->http2, this);
-        cluster_->on_http2_gone(*endpoint_);
+        --endpoint_->connections;
+        cluster_->cells().connections->add(-1);
     }
 
     const Ref<WorkerCluster> cluster_;
@@ -64,7 +66,7 @@ bool WorkerCluster::find_stream(Ref<Endpoint>& endpoint, bool any) {
 bool WorkerCluster::close_idle_http2() {
     for (const Ref<Endpoint>& endpoint : list_) {
         for (Http2Upstream* const connection : endpoint->http2) {
-            if (connection->requests() != 0) continue;
+            if (connection->requests() != 0 || !connection->accepting()) continue;
             connection->retire();
             return true;
         }
@@ -106,10 +108,9 @@ Http2Upstream& WorkerCluster::open_http2(const Ref<Endpoint>& endpoint, Duration
     return *connection;
 }
 
-void WorkerCluster::on_http2_gone(Endpoint& endpoint) {
-    --endpoint.connections;
+// Its last stream may last for hours, so the connection gives its place under max_connections back at once.
+void WorkerCluster::on_http2_retired() {
     --open_;
-    cells_.connections->add(-1);
     if (waiting_count_ != 0) release_soon();
 }
 

@@ -28,9 +28,9 @@ TEST(Http2Pool, KeepsOurLimitAndThePeers) {
     EXPECT_EQ(chosen({{.allowed = 0}}), "none");
 }
 
-TEST(Http2Pool, AvoidsAConnectionAfter500Resets) {
-    EXPECT_EQ(chosen({{.resets = 499}}), "take 0");
-    EXPECT_EQ(chosen({{.resets = 500}}), "none");
+TEST(Http2Pool, AvoidsAConnectionAfter400Resets) {
+    EXPECT_EQ(chosen({{.resets = 399}}), "take 0");
+    EXPECT_EQ(chosen({{.resets = 400}}), "none");
 }
 
 TEST(Http2Pool, RequestsThatCameBackShareOneNewConnection) {

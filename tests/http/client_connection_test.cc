@@ -73,6 +73,8 @@ class Caller final : public ClientHandler {
             case ClientError::kReadTimeout:
                 heard += "read timeout;";
                 break;
+            case ClientError::kHeadTooLarge:
+                return "head too large";
             case ClientError::kWriteTimeout:
                 heard += "write timeout;";
                 break;
