@@ -11,9 +11,10 @@ import time
 import pytest
 
 import mesh_scenes
+from coordination import KINDS
 from exposition import scrape
 from gossip_group import KEY, Member, agree, running
-from sidecar import app, cluster, run, wait_until
+from sidecar import app, cluster, route, run, toml_table, wait_until
 
 
 @pytest.fixture
@@ -192,6 +193,43 @@ def test_one_prober_checks_for_all_and_a_bad_one_does_no_harm(start):
         wait_until(lambda: {"a", "b"} <= set(asked[-4:]), what="checks by all")
         members[0].kill()
         only("a")
+
+
+def test_a_text_comes_from_a_neighbour_and_else_from_the_quorum(tmp_path):
+    with KINDS["outrider"](size=1) as quorum, running() as start:
+        def member(name, join=()):
+            one = Member(name, join, more=toml_table("[control]", {"endpoints": quorum.endpoints.split(",")}))
+            one.node["state"] = str(one.directory / "state")
+            return start(one)
+
+        a = member("a")
+        file = tmp_path / "next.toml"
+        file.write_text(route(respond={"body": "new"}) + cluster("ledger", discover="gossip:ledger") + "# a long text\n" * 20000)
+        wait_until(lambda: run("ctl", "--endpoints", quorum.endpoints, "kv", "get", "outrider/registry/ledger/a").stdout.count("process"))
+        done = run("ctl", "--endpoints", quorum.endpoints, "rollout", "apply", file, "--service", "ledger", "--now")
+        assert done.returncode == 0, done.stdout + done.stderr
+
+        def given():
+            # On a busy machine a newcomer may turn to the quorum before it has joined.
+            b = member("b", [a])
+            wait_until(lambda: b.get().body == b"new" and a.endpoint in b.endpoints())
+            b.stop()
+            return scrape(a).value("outrider_gossip_texts_given_total")
+        wait_until(given, 20)
+        without = start(Member("without"))
+        c = member("c", [without])
+        wait_until(lambda: c.get().body == b"new")
+
+
+@pytest.mark.parametrize("section, change, said", [
+    ("gossip", {"keys": ["short"]}, "must have 32 to 256"), ("gossip", {"keys": []}, "gossip.keys"),
+    ("node", {"address": "a.example"}, "needs the IP address"), ("gossip", {"join": ["10.0.0.1:7946"]}, "cannot reach this sidecar")])
+def test_mistakes_in_the_file_are_named(section, change, said):
+    member = Member("a")
+    getattr(member, section).update(change)
+    member.write()
+    done = run("validate", "-c", member.config)
+    assert said in done.stdout + done.stderr
 
 
 def test_gossip_begins_with_a_start_and_needs_its_port(start):

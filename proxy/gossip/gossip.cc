@@ -287,6 +287,13 @@ void Gossip::ask_text(const std::string& sha256, std::function<void(Text)> done)
 }
 
 void Gossip::ask_text_until(Instant until, const std::string& sha256, std::function<void(Text)> done) {
+    const auto again = [=, this] {
+        loop_.after(kNeighbourPause, [=, this, alive = std::weak_ptr(alive_)] {
+            if (alive.lock()) ask_text_until(until, sha256, done);
+        });
+    };
+    // A sidecar that starts mostly hears from the quorum a moment before it has joined.
+    if (joining_until_ && swim_->self().joined == 0 && loop_.now() + kNeighbourWithin < until) return again();
     std::size_t others = 0;
     std::string chosen;
     swim_->living().for_each([&](const swim::Member& member) {
@@ -298,9 +305,7 @@ void Gossip::ask_text_until(Instant until, const std::string& sha256, std::funct
     port_.call(*to, kAsksText + sha256, kNeighbourWithin, [=, this](const mesh::Port::Outcome& outcome) {
         if (outcome.answer && !outcome.answer->empty()) return done(outcome.answer);
         if (random_.below(others) < kFirstReaders) return done(std::nullopt);
-        loop_.after(kNeighbourPause, [=, this, alive = std::weak_ptr(alive_)] {
-            if (alive.lock()) ask_text_until(until, sha256, done);
-        });
+        again();
     });
 }
 

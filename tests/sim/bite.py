@@ -22,11 +22,11 @@ RECORD = os.path.join(HERE, "bite.txt")
 BUG = re.compile(r"^\s*k(\w+) =\s+(\d+),", re.M)
 FOUND = re.compile(r"^seed (\d+): .*$", re.M)
 # By the hundreds of their bugs' numbers.
-PROGRAMS = ("sim_raft_bugs", "sim_store_bugs", "sim_paxos_bugs", "sim_leader_keys_bugs", "sim_rollout_bugs")
+PROGRAMS = ("sim_raft_bugs", "sim_store_bugs", "sim_paxos_bugs", "sim_leader_keys_bugs", "sim_rollout_bugs", "sim_swim_bugs")
 
 
 def bugs():
-    for core in ("leadership", "raft", "rollout", "store"):
+    for core in ("leadership", "raft", "rollout", "store", "swim"):
         with open(os.path.join(ROOT, "control", core, "bugs.h"), encoding="utf-8") as header:
             for name, number in BUG.findall(header.read()):
                 if number != "0":
