@@ -119,6 +119,11 @@ int mark_endpoint(const SidecarCommand& command, bool avoid) {
                                              "; marks remove at most half of a cluster"
                                        : "members may use " + command.endpoint + " again";
     std::puts((command.options->json ? answer->dump() : sentence).c_str());
+    if (avoid && answer->at("avoided_in").empty())
+        std::fputs(
+            "warning: the mark has no effect on this sidecar: no cluster has that endpoint, or too few "
+            "others\n",
+            stderr);
     return 0;
 }
 

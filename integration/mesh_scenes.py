@@ -1,5 +1,7 @@
 """Scenes of test_gossip.py that need a machine for each sidecar: `mesh_scenes.py SCENE`. Exit 3: there are no network namespaces."""
+import socketserver
 import sys
+import threading
 import time
 
 import links
@@ -34,6 +36,44 @@ def a_cut_network_heals(network, start):
         wait_until(lambda: member.endpoints().get(c.endpoint) == "avoided")
     e.admin(f"/members/allow?endpoint={c.endpoint}", "POST")
     wait_until(lambda: all(member.endpoints()[c.endpoint] == "healthy" for member in members[1:]), 30)
+
+
+def one_prober_checks_for_all_and_a_bad_one_does_no_harm(network, start):
+    asked, failing = [], set()
+    names = {links.address(number): name for number, name in enumerate("zab", 1)}
+
+    class Application(socketserver.BaseRequestHandler):
+        def handle(self):
+            self.request.recv(4096)
+            asked.append(names[self.client_address[0]])
+            self.request.sendall(b"HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n" % (503 if asked[-1] in failing else 200))
+
+    def only(name):
+        asked.clear()
+        wait_until(lambda: asked[-4:] == [name] * 4, 30, f"checks by {name} alone")
+
+    def states(*wanted):
+        wait_until(lambda: tuple(state for one in members for state in one.endpoints("app").values()) == wanted, 30, wanted)
+
+    threading.Thread(target=socketserver.TCPServer(("", 3000), Application).serve_forever, daemon=True).start()
+    checked = cluster("app", f"{links.address(0)}:3000", health={"interval": "200ms", "timeout": "200ms", "prober": "emergent-leader"})
+    members = []
+    for name, machine in zip("zab", network.ports[1:]):
+        members.append(start(Member(name, members[:1], machine=machine, more=checked)))
+        agree(members)
+    assert {one.json("/members")["prober"] for one in members} == {"z"}
+    only("z")
+    failing.update("zab")
+    states("unhealthy", "unhealthy", "unhealthy")
+    only("z")
+    failing.difference_update("ab")
+    states("unhealthy", "healthy", "healthy")
+    failing.clear()
+    only("z")
+    cut(network, members[:1], members[1:])
+    wait_until(lambda: {"a", "b"} <= set(asked[-4:]), what="checks by all")
+    members[0].kill()
+    only("a")
 
 
 class Voter(OnMachine):
@@ -78,7 +118,8 @@ def two_processes_of_one_name_never_both_lead(network, start):
     wait_until(lambda: any(one.alive() and one.token() for one in voters), 60, "a leader with the vote of that name")
 
 
-SCENES = {scene.__name__: scene for scene in (a_cut_network_heals, two_processes_of_one_name_never_both_lead)}
+SCENES = {scene.__name__: scene for scene in (a_cut_network_heals, one_prober_checks_for_all_and_a_bad_one_does_no_harm,
+                                              two_processes_of_one_name_never_both_lead)}
 
 
 def main():

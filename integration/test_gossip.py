@@ -159,40 +159,38 @@ def test_marks_take_endpoints_out_for_all_but_never_more_than_half(start):
     assert a.admin("/members/avoid", "POST").status == 400
 
 
-def test_one_prober_checks_for_all_and_a_bad_one_does_no_harm(start):
-    asked, failing = [], set()
+def test_the_oldest_mark_counts_and_none_while_all_others_are_unhealthy(start):
+    with app() as one, app() as two:
+        low, high = sorted((one, two), key=lambda upstream: str(upstream.port))
+        a = start(Member("a", more=cluster("app", one.port, two.port, health={"interval": "500ms", "unhealthy_after": 1})))
+        first, second = (f"127.0.0.1:{upstream.port}" for upstream in (high, low))
+        assert not a.ctl("avoid", first).stderr
+        assert "no effect" in a.ctl("avoid", second).stderr
+        assert a.endpoints("app") == {first: "avoided", second: "healthy"}
+        low.stop()
+        wait_until(lambda: a.endpoints("app") == {first: "healthy", second: "unhealthy"})
 
-    def script(exchange):
-        who = exchange.request.target[1:].decode()
-        asked.append(who)
-        exchange.reply(503 if who in failing else 200, body=b"")
 
-    def only(name):
-        asked.clear()
-        wait_until(lambda: asked[-4:] == [name] * 4, 20, f"checks by {name} alone")
+def test_another_service_at_a_dead_members_address_gets_no_requests(start):
+    a = start(Member("a"))
+    caller = start(Member("caller", [a], service="s" * 253))
+    agree([a, caller])
+    a.kill()
+    wait_until(lambda: caller.members("dead"))
+    assert list(caller.endpoints()) == [a.endpoint]
+    billing = Member("billing", [caller], service="billing")
+    billing.port = a.port
+    start(billing)
+    wait_until(lambda: not caller.endpoints())
 
-    def states(*wanted):
-        wait_until(lambda: tuple(state for one in members for state in one.endpoints("app").values()) == wanted, 20, wanted)
 
-    with app(script=script) as upstream:
-        members = []
-        for name in "zab":
-            health = {"path": f"/{name}", "interval": "200ms", "timeout": "200ms", "prober": "emergent-leader"}
-            members.append(start(Member(name, members[:1], more=cluster("app", upstream.port, health=health))))
-            agree(members)
-        assert {one.json("/members")["prober"] for one in members} == {"z"}
-        only("z")
-        failing.update("zab")
-        states("unhealthy", "unhealthy", "unhealthy")
-        only("z")
-        failing.difference_update("ab")
-        states("unhealthy", "healthy", "healthy")
-        failing.clear()
-        only("z")
-        members[0].signal(signal.SIGSTOP)
-        wait_until(lambda: {"a", "b"} <= set(asked[-4:]), what="checks by all")
-        members[0].kill()
-        only("a")
+def test_a_verdict_counts_only_for_the_same_check(start):
+    with app(script=lambda exchange: exchange.reply(200 if exchange.request.target == b"/well" else 404, body=b"")) as upstream:
+        health = {"path": "/well", "interval": "200ms", "timeout": "200ms", "prober": "emergent-leader"}
+        _, b = group(start, "ab", more=cluster("app", upstream.port, health=health))
+        time.sleep(0.5)  # verdicts arrive
+        assert b.reload(b.body.replace("/well", "/typo"))[0] == 200
+        wait_until(lambda: set(b.endpoints("app").values()) == {"unhealthy"})
 
 
 def test_a_text_comes_from_a_neighbour_and_else_from_the_quorum(tmp_path):

@@ -27,7 +27,7 @@ void Roster::update(Instant now, const Instances& listed, const std::set<std::st
         bool& is_spared = endpoints_[address];
         const bool allowed = removed_.size() < half && (!is_spared || replaced);
         is_spared = true;
-        if (endpoints_.size() == 1 || !(allowed || failing.contains(address))) continue;
+        if (!allowed && !failing.contains(address)) continue;
         endpoints_.erase(address);
         removed_[address] = now;
     }

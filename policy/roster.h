@@ -6,7 +6,7 @@
 // Invariants:
 //   * Within a minute, losses alone remove at most half of the endpoints
 //   * The other lost endpoints stay until they fail, or until as many ready instances have taken their place
-//   * No loss removes the last endpoint
+//   * A lost endpoint that fails goes even if it is the last one: another service may get its address
 #pragma once
 
 #include <map>

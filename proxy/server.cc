@@ -353,7 +353,8 @@ std::string Server::not_ready_reason() const {
     if (health_failing_) return "failed by an operator (POST /health/ok mends it)";
     if (certificates_.missing()) return "waiting for usable certificates: " + certificates_.problem();
     if (std::string why = rollouts_ ? rollouts_->participant().not_ready() : ""; !why.empty()) return why;
-    if (!settled_ && !discovery_->settled()) return "waiting for the first DNS answers";
+    if (!settled_ && !discovery_->settled())
+        return "waiting for the first DNS answers, the registry or gossip";
     if (!settled_ && !stores_settled()) return "waiting for the stores of idempotency keys";
     if (!settled_ && !health_->settled()) return "waiting for the first health checks";
     if (std::string why = leadership_->waits_for(); !settled_ && !why.empty()) return why;

@@ -29,7 +29,7 @@ std::vector<std::string> needs_restart(const config::Settings& now, const config
     };
     note(now.runtime.workers != next.runtime.workers, "runtime.workers");
     note(now.gossip != next.gossip, "gossip");
-    note(now.gossip && now.node != next.node, "node, as gossip tells it,");
+    note(now.gossip && now.node != next.node, "node");
     note(now.admin != next.admin, "admin");
     note(now.control != next.control, "control");
     note(now.control && std::tie(now.node.name, now.node.service, now.node.state) !=

@@ -17,6 +17,7 @@ class Port::Connection final : public uv::TcpStream, private Timer {
         loop().schedule(*this, timeout);
     }
     bool calls() const { return done_ != nullptr; }
+    bool greeted() const { return conversation_.process().has_value(); }
     void accept(int fd) { adopt(fd) ? start_reading() : close(); }
     void call(const uv::SocketAddress& to, std::optional<std::string> question) {
         question_ = std::move(question);
@@ -33,7 +34,7 @@ class Port::Connection final : public uv::TcpStream, private Timer {
         write_copy(conversation_.greet(port_->id()));
     }
     void on_read(std::string_view data) override {
-        const bool was_greeted = conversation_.process().has_value();
+        const bool was_greeted = greeted();
         const bool was_whole = conversation_.message() != nullptr;
         if (const std::string_view why = conversation_.read(data); !why.empty()) {
             port_->drop(why);
@@ -113,7 +114,10 @@ Port::Connection& Port::add_connection(Done done, Duration timeout) {
         return !other->closing() && other->calls() == added->calls();
     };
     if (std::count_if(connections_.begin(), connections_.end(), alike) >= std::ptrdiff_t{kConnectionsMax}) {
-        (*std::find_if(connections_.begin(), connections_.end(), alike))->close();
+        const auto goes_first = [&](const Connection* a, const Connection* b) {
+            return std::pair(!alike(a), a->greeted()) < std::pair(!alike(b), b->greeted());
+        };
+        (*std::min_element(connections_.begin(), connections_.end(), goes_first))->close();
         drop("busy");
     }
     return *connections_.emplace_back(added);

@@ -18,7 +18,7 @@ namespace outrider::mesh {
 
 class Port {
   public:
-    // A further connection ends the oldest one of its direction. So idle strangers cannot keep members out.
+    // A further connection ends the oldest one of its direction, strangers first. So they cannot keep members out.
     static constexpr std::size_t kConnectionsMax = 128;
     static constexpr Duration kAnswerWithin = std::chrono::seconds(10);
 

@@ -1,6 +1,7 @@
 #include "control/swim/marks.h"
 
 #include <algorithm>
+#include <set>
 
 #include "base/random.h"
 
@@ -55,11 +56,14 @@ void Marks::forget_old(Instant now) {
     std::erase_if(marks_, [&](const Mark& mark) { return mark.kept_until <= now; });
 }
 
-std::set<std::string> Marks::avoided(Instant now) const {
-    std::set<std::string> out;
+std::vector<std::string> Marks::avoided(Instant now) const {
+    std::set<std::pair<std::uint64_t, std::string_view>> by_age;
     for (const Mark& mark : marks_) {
-        if (mark.avoid && now < mark.until) out.insert(mark.endpoint);
+        if (mark.avoid && now < mark.until) by_age.emplace(mark.versions.front().count, mark.endpoint);
     }
+    std::vector<std::string> out;
+    for (const auto& [count, endpoint] : by_age)
+        out.emplace_back(endpoint);
     return out;
 }
 

@@ -8,7 +8,6 @@
 //   * A mark is kept as long as those that it replaced, so a member that was cut off cannot bring them back
 #pragma once
 
-#include <set>
 #include <string>
 #include <vector>
 
@@ -25,7 +24,8 @@ class Marks {
     void forget_old(Instant now);
 
     const std::vector<Mark>& all() const { return marks_; }
-    std::set<std::string> avoided(Instant now) const;
+    // Lists the endpoints by the age of their marks, oldest first. The order is the same for all members.
+    std::vector<std::string> avoided(Instant now) const;
     std::uint64_t digest() const;
 
   private:

@@ -10,7 +10,7 @@ namespace {
 namespace pb = control::swim;
 
 constexpr std::size_t kNameBytesMax = 253;
-constexpr std::size_t kWordBytesMax = 64;  // services and addresses
+constexpr std::size_t kWordBytesMax = 64;  // addresses
 
 bool is_printable(const std::string& text, std::size_t most) {
     return text.size() <= most &&
@@ -39,7 +39,7 @@ bool read_member(const pb::Member& in, Member& out) {
            in.joined(),    in.name(),        in.service(),
            in.address(),   in.endpoint(),    in.ready()};
     return out.id != Id{} && is_printable(out.name, kNameBytesMax) &&
-           is_printable(out.service, kWordBytesMax) && is_printable(out.address, kWordBytesMax) &&
+           is_printable(out.service, kNameBytesMax) && is_printable(out.address, kWordBytesMax) &&
            is_printable(out.endpoint, kWordBytesMax);
 }
 
@@ -112,7 +112,7 @@ std::optional<Message> decode(std::string_view bytes, Instant now) {
 }
 
 std::size_t bytes_max(const Member& member) {
-    return 56 + member.name.size() + member.service.size() + member.address.size() + member.endpoint.size();
+    return 57 + member.name.size() + member.service.size() + member.address.size() + member.endpoint.size();
 }
 
 std::size_t bytes_max(const Mark& mark) {

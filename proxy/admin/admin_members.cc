@@ -35,11 +35,12 @@ Json members_json(const Gossip& gossip) {
 }
 
 Json marks_json(const swim::Marks& marks, Instant now) {
-    const std::set<std::string> avoided = marks.avoided(now);
+    const std::vector<std::string> avoided = marks.avoided(now);
     Json out = Json::array();
     for (const swim::Mark& mark : marks.all()) {
         // An `allow` is of interest only while an `avoid` overrules it.
-        if (mark.avoid ? now >= mark.until : !avoided.contains(mark.endpoint)) continue;
+        if (mark.avoid ? now >= mark.until : std::count(avoided.begin(), avoided.end(), mark.endpoint) == 0)
+            continue;
         Json versions = Json::object();
         for (const swim::Mark::Version& version : mark.versions)
             versions[fmt::format("{:016x}", version.author)] = version.count;
@@ -52,7 +53,18 @@ Json marks_json(const swim::Marks& marks, Instant now) {
     return out;
 }
 
-AdminReply set_mark(Gossip& gossip, const AdminRequest& request) {
+Json clusters_avoiding(const Snapshot& snapshot, const std::string& endpoint) {
+    Json out = Json::array();
+    for (const ClusterEntry& cluster : snapshot.clusters) {
+        for (const EndpointStatus& status : cluster.health->statuses()) {
+            if (status.id == endpoint && status.state == std::string_view("avoided"))
+                out.push_back(cluster.settings->name);
+        }
+    }
+    return out;
+}
+
+AdminReply set_mark(Gossip& gossip, const Snapshot& snapshot, const AdminRequest& request) {
     const auto given =
         config::parse_host_port(percent_decoded(query_parameter(request.query, "endpoint")).value_or(""));
     const auto address = uv::SocketAddress::parse(given ? given->host : "", given ? given->port : 0);
@@ -69,7 +81,9 @@ AdminReply set_mark(Gossip& gossip, const AdminRequest& request) {
     if (!gossip.mark(address->text(), avoid_for))
         return admin_problem(507, "there are too many marks; each is kept for an hour after its end");
     log_info("gossip: an operator {} {}", avoid_for ? "avoids" : "allows", address->text());
-    return json_reply({{"endpoint", address->text()}, {"mark", avoid_for ? "avoid" : "allow"}});
+    return json_reply({{"endpoint", address->text()},
+                       {"mark", avoid_for ? "avoid" : "allow"},
+                       {"avoided_in", clusters_avoiding(snapshot, address->text())}});
 }
 
 }  // namespace
@@ -77,7 +91,7 @@ AdminReply set_mark(Gossip& gossip, const AdminRequest& request) {
 AdminReply Admin::members(const AdminRequest& request) {
     Gossip* const gossip = server_.gossip();
     if (request.method == "POST")
-        return gossip != nullptr ? set_mark(*gossip, request)
+        return gossip != nullptr ? set_mark(*gossip, server_.snapshot(), request)
                                  : admin_problem(409, "this sidecar has no [gossip]");
     if (gossip == nullptr) return json_reply({{"members", Json::array()}, {"marks", Json::array()}});
     const swim::Swim& core = gossip->core();

@@ -89,12 +89,11 @@ Result<void> Gossip::open() {
             changed_[service];
         publish();
     });
-    health_.share(
-        {[this](const std::string& cluster, const EndpointAddress& e) { return subject(cluster, e); },
-         [this](std::uint64_t checked, bool healthy) {
-             swim_->tell_verdict(checked, healthy);
-             if (swim_->wake_at() < deadline()) refresh();
-         }});
+    health_.share({[this](const std::string& check, const EndpointAddress& e) { return subject(check, e); },
+                   [this](std::uint64_t checked, bool healthy) {
+                       swim_->tell_verdict(checked, healthy);
+                       if (swim_->wake_at() < deadline()) refresh();
+                   }});
     refresh();
     return {};
 }
@@ -109,7 +108,7 @@ void Gossip::on_timeout(Instant now) {
         joining_until_.reset();
     }
     publish();
-    if (std::set<std::string> avoided = swim_->marks().avoided(now); avoided != avoided_) {
+    if (std::vector<std::string> avoided = swim_->marks().avoided(now); avoided != avoided_) {
         avoided_ = std::move(avoided);
         health_.avoid(avoided_);
     }
@@ -248,9 +247,21 @@ void Gossip::on_note(const swim::Effects::Note& note) {
         case swim::Effects::Note::Kind::kDetails:
             break;
     }
-    if (!wanted_.contains(member.service)) return;
-    policy::Instances& withdrawn = changed_[member.service];
-    if (!member.ready) withdrawn[member.endpoint] = false;
+    note_endpoint(member);
+}
+
+// A cluster may spare a dead member's endpoint. It must not once a member of another service has that address.
+void Gossip::note_endpoint(const swim::Member& member) {
+    if (member.state == swim::State::kAlive) {
+        for (const std::string& service : wanted_)
+            changed_[service][member.endpoint] = false;
+    } else if (wanted_.contains(member.service)) {
+        policy::Instances& withdrawn = changed_[member.service];
+        bool taken = false;
+        swim_->living().for_each(
+            [&](const swim::Member& other) { taken |= other.endpoint == member.endpoint; });
+        if (taken || !member.ready) withdrawn[member.endpoint] = false;
+    }
 }
 
 void Gossip::publish() {
@@ -272,11 +283,11 @@ bool Gossip::mark(const std::string& endpoint, std::optional<Duration> avoid_for
     return true;
 }
 
-std::uint64_t Gossip::subject(const std::string& cluster, const EndpointAddress& endpoint) const {
+std::uint64_t Gossip::subject(const std::string& check, const EndpointAddress& endpoint) const {
     // On another machine 127.0.0.1:8080 is another application.
     const bool local = endpoint.address.is_unix() || config::is_loopback(endpoint.address.ip());
     Sha256 hash;
-    hash.add(cluster + " " + endpoint.id + " " +
+    hash.add(check + " " + endpoint.id + " " +
              (local && !config::is_loopback(node_.address) ? node_.address : ""));
     const Sha256::Digest digest = hash.finish();
     return mesh::read_number({reinterpret_cast<const char*>(digest.data()), 8});

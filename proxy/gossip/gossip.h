@@ -59,8 +59,9 @@ class Gossip final : private Timer {
     void send(const swim::Effects::Datagram& datagram);
     void probe(const swim::Effects::Probe& probe);
     void on_note(const swim::Effects::Note& note);
+    void note_endpoint(const swim::Member& member);
     void publish();
-    std::uint64_t subject(const std::string& cluster, const EndpointAddress& endpoint) const;
+    std::uint64_t subject(const std::string& check, const EndpointAddress& endpoint) const;
 
     uv::Loop& loop_;
     const config::NodeSettings node_;
@@ -79,9 +80,9 @@ class Gossip final : private Timer {
     Instant resolve_at_{};
     std::optional<Instant> joining_until_;  // clusters wait so long
     std::set<std::string> wanted_;          // services that clusters name
-    // Holds the services whose members have changed, each with the endpoints that were withdrawn in order.
+    // Holds the services whose members have changed, each with the endpoints that leave unless a ready member of it has them.
     std::map<std::string, policy::Instances> changed_;
-    std::set<std::string> avoided_;
+    std::vector<std::string> avoided_;
     std::map<std::string, Instant> warned_;  // the last minute's warnings
     std::uint64_t texts_given_ = 0;
 };

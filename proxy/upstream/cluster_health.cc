@@ -1,7 +1,6 @@
 #include "proxy/upstream/cluster_health.h"
 
 #include <algorithm>
-#include <map>
 #include <string_view>
 #include <unordered_map>
 #include <unordered_set>
@@ -91,18 +90,23 @@ void ClusterHealth::set_checked(EndpointHealth& endpoint, bool healthy, std::str
     on_changed_(name_);
 }
 
-void ClusterHealth::avoid(const std::set<std::string>& marked, Instant now) {
+void ClusterHealth::avoid(const std::vector<std::string>& marked, Instant now) {
     {
         const std::lock_guard lock(mutex_);
-        // The order makes all sidecars choose the same half.
-        std::map<std::string_view, EndpointHealth*> sorted;
+        std::unordered_map<std::string_view, EndpointHealth*> all;
         for (const auto& member : members_)
-            sorted[member->id_] = member.get();
-        std::size_t room = sorted.size() / 2;
+            all[member->id_] = member.get();
+        std::unordered_set<std::string_view> chosen;
+        for (const std::string& id : marked) {
+            if (chosen.size() < all.size() / 2 && all.contains(id)) chosen.insert(id);
+        }
+        const auto is_out = [&](const auto& one) {
+            return chosen.contains(one.first) || one.second->unhealthy();
+        };
+        if (std::all_of(all.begin(), all.end(), is_out)) chosen.clear();
         bool any = false;
-        for (const auto& [id, member] : sorted) {
-            const bool avoided = room > 0 && marked.contains(member->id_);
-            if (avoided) --room;
+        for (const auto& [id, member] : all) {
+            const bool avoided = chosen.contains(id);
             if (avoided == member->avoided()) continue;
             log_info("cluster {}: {} is {}", name_, id, avoided ? "avoided" : "no longer avoided");
             avoided ? member->set(EndpointHealth::kAvoided) : member->clear(EndpointHealth::kAvoided);

@@ -7,7 +7,7 @@
 //   * an endpoint is usable when it is not new, unhealthy, ejected or avoided. New: a check has yet to pass. Unhealthy: a check failed, or
 //     a request's connection was refused; HealthChecker asks until a check passes
 //   * no endpoint stays ejected, and none is ejected, while no other one is usable: a doubtful endpoint beats none
-//   * at most half of the endpoints are avoided, whatever operators have marked
+//   * at most half of the endpoints are avoided, and none while all others are unhealthy
 //   * version() grows with each change of usability, after it (release): a worker compares one number for a pick
 //   * on_changed is called after the change, from whichever thread made it, without the lock
 #pragma once
@@ -17,7 +17,6 @@
 #include <memory>
 #include <mutex>
 #include <optional>
-#include <set>
 #include <string>
 #include <vector>
 
@@ -78,8 +77,8 @@ class ClusterHealth {
     // The endpoints there are now; those that stay keep their state.
     std::vector<std::shared_ptr<EndpointHealth>> set_members(const std::vector<std::string>& ids);
     void set_checked(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now, WallTime wall);
-    // Takes the endpoints that operators have marked, of any cluster. Call it after set_members(), too.
-    void avoid(const std::set<std::string>& marked, Instant now);
+    // Takes the endpoints that operators have marked, oldest first. Call it again when endpoints or their health change.
+    void avoid(const std::vector<std::string>& marked, Instant now);
     // Ejections that are over end; when the next one does.
     std::optional<Instant> end_ejections(Instant now);
     std::vector<EndpointStatus> statuses() const;

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/log.h"
 #include "base/uv/acceptor.h"
 #include "policy/health_detector.h"
 
@@ -51,6 +52,7 @@ class HealthChecker::Check final : private Timer {
     void on_timeout(Instant now) override;
     void ask();
     bool shared() const;
+    void name_subject();
     bool prober_says(bool healthy) const;
     void on_result(Probe::Result result, const std::string& reason);
     Duration wait() const;
@@ -92,6 +94,10 @@ class HealthChecker::Cluster final : private Timer {
         checked_ = settings.health.has_value();
         settings_ = settings.health.value_or(connecting());
         protocol = settings.protocol;
+        wording =
+            fmt::format("{} {} {} {} {} {} {} {} {}", name_, static_cast<int>(settings_.kind), settings_.path,
+                        settings_.host, settings_.service, settings_.timeout.count(),
+                        static_cast<int>(protocol), static_cast<int>(settings.tls), settings.server_name);
         health_->configure(settings);
         for (const auto& [id, check] : checks_)
             check->configure();
@@ -122,6 +128,7 @@ class HealthChecker::Cluster final : private Timer {
 
     // Some endpoint is out, or back.
     void changed() {
+        if (!checker_.marked_.empty()) health_->avoid(checker_.marked_, checker_.loop_.now());
         if (!checked_) check_members();
         for (const auto& [id, check] : checks_)
             check->look();
@@ -141,6 +148,8 @@ class HealthChecker::Cluster final : private Timer {
     const config::HealthSettings& settings() const { return settings_; }
     const std::shared_ptr<ClusterHealth>& health() const { return health_; }
     CheckReport count;
+    // Names all settings that decide whether a check passes. A verdict counts only for the same check.
+    std::string wording;
     config::Protocol protocol{};
 
   private:
@@ -177,13 +186,14 @@ HealthChecker::Check::Check(HealthChecker& checker, Cluster& cluster, const Endp
       endpoint_(endpoint),
       health_(std::move(health)),
       detector_(detector_limits(cluster.settings())) {
-    if (checker_.sharing_.subject) subject_ = checker_.sharing_.subject(cluster_.name(), endpoint_);
+    name_subject();
     out_since_ = checker_.loop_.now();
     next_ask_ = out_since_ + policy::first_probe_wait(cluster_.settings().interval, checker_.random_);
     arm();
 }
 
 void HealthChecker::Check::configure() {
+    name_subject();
     detector_.configure(detector_limits(cluster_.settings()));
     next_ask_ = std::min(next_ask_, checker_.loop_.now() + cluster_.settings().interval);
     arm();
@@ -199,6 +209,12 @@ void HealthChecker::Check::look() {
 
 bool HealthChecker::Check::shared() const {
     return checker_.sharing_.tell && cluster_.settings().prober == config::Prober::kEmergentLeader;
+}
+
+void HealthChecker::Check::name_subject() {
+    const std::uint64_t subject = shared() ? checker_.sharing_.subject(cluster_.wording, endpoint_) : 0;
+    if (subject != subject_) verdict_until_ = {};
+    subject_ = subject;
 }
 
 bool HealthChecker::Check::prober_says(bool healthy) const {
@@ -345,7 +361,7 @@ void HealthChecker::hear(const std::map<std::uint64_t, bool>& verdicts) {
         cluster->hear(verdicts);
 }
 
-void HealthChecker::avoid(std::set<std::string> marked) {
+void HealthChecker::avoid(std::vector<std::string> marked) {
     marked_ = std::move(marked);
     for (const auto& [name, cluster] : clusters_)
         cluster->health()->avoid(marked_, loop_.now());

@@ -58,8 +58,8 @@ class HealthChecker {
 
     // --- for gossip
     struct Sharing {
-        // Returns the number under which all callers know the checks of this endpoint.
-        std::function<std::uint64_t(const std::string& cluster, const EndpointAddress& endpoint)> subject;
+        // Returns the number under which all callers know this check of this endpoint.
+        std::function<std::uint64_t(const std::string& check, const EndpointAddress& endpoint)> subject;
         // Gets the verdict after each check that this sidecar made.
         std::function<void(std::uint64_t subject, bool healthy)> tell;
     };
@@ -67,8 +67,8 @@ class HealthChecker {
     void share(Sharing sharing) { sharing_ = std::move(sharing); }
     // Takes the prober's verdicts, by subject.
     void hear(const std::map<std::uint64_t, bool>& verdicts);
-    // Takes all endpoints that operators have marked.
-    void avoid(std::set<std::string> marked);
+    // Takes all endpoints that operators have marked, oldest first.
+    void avoid(std::vector<std::string> marked);
 
     // Ends every check under way; the loop has to turn once more.
     void close();
@@ -82,7 +82,7 @@ class HealthChecker {
     std::function<void(const std::string&)> on_changed_;
     std::function<void(const std::string&, const std::string&)> on_applied_;
     Sharing sharing_;  // empty without gossip
-    std::set<std::string> marked_;
+    std::vector<std::string> marked_;
     Random random_;
     http::ParserScratch scratch_;
     std::unordered_map<std::string, std::unique_ptr<Cluster>> clusters_;

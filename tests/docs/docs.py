@@ -167,7 +167,7 @@ def check_toml(root: str, outrider: str) -> Iterator[Violation]:
             file.write(text)
             file.flush()
             run = subprocess.run([outrider, "validate", "-c", file.name], capture_output=True, text=True, check=False,
-                                 timeout=30)
+                                 timeout=30, env={**os.environ, "OUTRIDER_KEY": "k" * 32})
             output = (run.stdout + run.stderr).replace(file.name, "block").strip()
         # The certificates that a page names are on the reader's machine.
         output = output.removesuffix("\nblock: warning: tls: the certificate file cannot be read: no such file or directory")

@@ -36,14 +36,14 @@ TEST(Roster, LossesOneByOneRemoveHalfWithinAMinute) {
     EXPECT_EQ(update(roster, 62, "ef"), "ef");
 }
 
-TEST(Roster, SparedEndpointsGoWhenTheyFailButNeverTheLast) {
+TEST(Roster, SparedEndpointsGoWhenTheyFail) {
     Roster roster;
     update(roster, 0, "abcdef");
     EXPECT_EQ(update(roster, 1, ""), "def");
     EXPECT_EQ(update(roster, 600, ""), "def");
     EXPECT_EQ(roster.spared(), 3u);
     EXPECT_EQ(update(roster, 601, "", "e"), "df");
-    EXPECT_EQ(update(roster, 602, "", "df"), "f");
+    EXPECT_EQ(update(roster, 602, "", "df"), "");
     EXPECT_EQ(update(roster, 603, "a", "f"), "a");
 }
 

@@ -147,7 +147,7 @@ TEST(Marks, AFullVectorStillReplacesTheMarkBefore) {
 TEST(SwimWire, TheLargestItemsFitADatagramAndLargerOnesAreRefused) {
     constexpr std::uint64_t kMost = UINT64_MAX;
     const std::string name(253, 'n'), word(64, 'w');
-    const Member large{{kMost, kMost}, kMost, State::kLeft, kMost, name, word, word, word, true};
+    const Member large{{kMost, kMost}, kMost, State::kLeft, kMost, name, name, word, word, true};
     const Mark mark{word,
                     name,
                     true,
