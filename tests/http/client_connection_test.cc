@@ -74,7 +74,8 @@ class Caller final : public ClientHandler {
                 heard += "read timeout;";
                 break;
             case ClientError::kHeadTooLarge:
-                return "head too large";
+                heard += "head too large;";
+                break;
             case ClientError::kWriteTimeout:
                 heard += "write timeout;";
                 break;
