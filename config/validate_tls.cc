@@ -19,14 +19,26 @@ bool has_host_names(const ClusterSettings& cluster) {
                         [](const HostPort& endpoint) { return is_unix_socket(endpoint.host); });
 }
 
+bool names_callers(tls::Mode listener) {
+    return listener == tls::Mode::kMutual || listener == tls::Mode::kOptional;
+}
+
+bool scoped_by_caller_alone(const RouteSettings& route) {
+    return route.idempotency && route.idempotency->scope.size() == 1 &&
+           route.idempotency->scope[0].kind == ScopeKind::kCaller;
+}
+
+constexpr auto names_caller_field = [](const auto& entry) {
+    return equal_to_cgi(entry.name, "Outrider-Caller");
+};
+
 // These settings read the head as the client wrote it.
 bool believes_caller_field(const RouteSettings& route) {
-    const auto names_it = [](const auto& entry) { return equal_to_cgi(entry.name, "Outrider-Caller"); };
-    return std::any_of(route.match.headers.begin(), route.match.headers.end(), names_it) ||
-           (route.rate_limit && names_it(route.rate_limit->key)) ||
-           (route.ranges && names_it(route.ranges->key)) ||
-           (route.idempotency &&
-            std::any_of(route.idempotency->scope.begin(), route.idempotency->scope.end(), names_it));
+    return std::any_of(route.match.headers.begin(), route.match.headers.end(), names_caller_field) ||
+           (route.rate_limit && names_caller_field(route.rate_limit->key)) ||
+           (route.ranges && names_caller_field(route.ranges->key)) ||
+           (route.idempotency && std::any_of(route.idempotency->scope.begin(), route.idempotency->scope.end(),
+                                             names_caller_field));
 }
 
 }  // namespace
@@ -54,23 +66,55 @@ void check_tls(const Settings& settings, Diagnostics& diagnostics) {
                   "needs server_name, because the cluster's endpoints have no host name");
     }
     if (settings.control) check_files("control.tls", settings.control->tls);
+    constexpr std::string_view kForgeable =
+        "reads the field Outrider-Caller, which any client can send; use callers = [...] or the key "
+        "\"caller\"";
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
-        if (believes_caller_field(settings.routes[i]))
-            error(indexed("route", i),
-                  "reads the field Outrider-Caller, which any client can send; use callers = [...] or the "
-                  "key \"caller\"");
+        const RouteSettings& route = settings.routes[i];
+        if (believes_caller_field(route)) error(indexed("route", i), kForgeable);
+        if (scoped_by_caller_alone(route) && !names_callers(listener_tls(settings, route)))
+            error(key_of("route", i, "idempotency.scope"),
+                  "all clients would share their keys, because the listener asks for no certificate; add "
+                  "\"credentials\"");
+    }
+    for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
+        if (const auto& key = settings.clusters[i].hash_key; key && names_caller_field(*key))
+            error(key_of("cluster", i, "hash_key"), kForgeable);
+    }
+    for (const LeadershipSettings& group : settings.leadership) {
+        if (group.partition_by && names_caller_field(*group.partition_by))
+            error("leadership." + key_text(group.name) + ".partition_by",
+                  "reads the field Outrider-Caller, which any client can send");
     }
 }
 
 void warn_of_tls(const Settings& settings, Diagnostics& diagnostics) {
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
-        if (settings.routes[i].callers.empty()) continue;
-        const tls::Mode mode = listener_tls(settings, settings.routes[i]);
-        if (mode == tls::Mode::kMutual || mode == tls::Mode::kOptional) continue;
-        const std::string key = key_of("route", i, "callers");
-        diagnostics.warning(
-            diagnostics.position_of(key), key,
-            "every request gets 403, because the listener asks for no certificate; set its tls = \"mutual\"");
+        const RouteSettings& route = settings.routes[i];
+        const auto warn = [&](std::string_view key, std::string_view reason) {
+            const std::string path = key_of("route", i, key);
+            diagnostics.warning(diagnostics.position_of(path), path, reason);
+        };
+        const auto listener = std::find_if(settings.listeners.begin(), settings.listeners.end(),
+                                           [&](const auto& one) { return one.name == route.listener; });
+        if (listener == settings.listeners.end()) continue;
+        if (route.rate_limit && route.rate_limit->key.kind == RateKeyKind::kCaller &&
+            !names_callers(listener->tls))
+            warn("rate_limit.key",
+                 "all clients share one bucket, because the listener asks for no certificate");
+        if (route.callers.empty()) {
+            if (scoped_by_caller_alone(route) && listener->tls == tls::Mode::kOptional)
+                warn("idempotency.scope",
+                     "clients in plain text share their keys; add \"credentials\", or callers = [\"*\"]");
+        } else if (!names_callers(listener->tls)) {
+            warn("callers",
+                 "every request gets 403, because the listener asks for no certificate; set its tls = "
+                 "\"mutual\"");
+        } else if (!listener->normalize_path &&
+                   (!route.match.path.empty() || !route.match.path_prefix.empty())) {
+            warn("callers",
+                 "with normalize_path = false, another spelling of the path reaches a later route instead");
+        }
     }
 }
 

@@ -77,13 +77,19 @@ def test_only_operators_change_rollouts_and_members(node, monkeypatch):
     key = text("outrider/rollouts/a/next")
     lease = node.call("/lease/grant", {"TTL": 600})["ID"]
     node.put("outrider/rollouts/a/next", "1", lease=lease)
+    session = node.call("/session/open")["session"]
     monkeypatch.setattr(node, "caller", WEB)
+    assert refused(node.call, "/kv/txn", session=(session, 1)) == DENIED
+    with TlsClient(node.port) as client:
+        assert b"permission denied" in ask(client, "/v3/lease/keepalive", method="POST", body=b'{"ID":"%s"}' % lease.encode()).body
+    node.call("/lease/revoke", {"ID": node.call("/lease/grant", {"TTL": 600})["ID"]}, session=(node.call("/session/open")["session"], 1))
     for path, body in [("/kv/put", {"key": key}), ("/kv/put", {"key": text("outrider/versions/a/1")}), ("/kv/deleterange", {"key": key}),
                        ("/kv/deleterange", {"key": text("\0"), "range_end": text("\0")}),
                        ("/kv/deleterange", {"key": text("outrider/s"), "range_end": text("outrider/w")}),
                        ("/kv/txn", {"failure": [{"request_txn": {"success": [{"request_put": {"key": key}}]}}]}),
                        ("/lease/revoke", {"ID": lease}), ("/lock/unlock", {"key": key}), ("/lock/lock", {"name": text("outrider/versions")}),
                        ("/election/proclaim", {"leader": {"key": key, "name": text("a"), "rev": 2, "lease": lease}, "value": text("2")}),
+                       ("/session/close", {"session": session}), ("/kv/compaction", {"revision": 1}), ("/maintenance/snapshot", {}),
                        ("/cluster/member/add", {"peerURLs": ["https://web.internal:1"]})]:
         assert refused(node.call, path, body)[1] == DENIED[1], path
     assert refused(node.put, "outrider/rollouts/a/next", "2") == DENIED
@@ -91,6 +97,31 @@ def test_only_operators_change_rollouts_and_members(node, monkeypatch):
     node.call("/kv/txn", {"success": [{"request_range": {"key": key}},
                                       {"request_delete_range": {"key": text("outrider/registry/"), "range_end": text("outrider/rollouts/")}}]})
     assert node.range("outrider/rollouts/a/next") == {"outrider/rollouts/a/next": "1"}
+
+
+def test_an_operators_session_survives_a_snapshot():
+    with running(Quorum(1, TlsNode, tls="mutual", operators=[ADMIN.name], snapshot_entries=100)) as quorum:
+        one = quorum.nodes[0]
+        session = (one.call("/session/open")["session"], 1)
+        first = one.call("/kv/put", {"key": text("a")}, session=session)
+        with TlsClient(one.port) as client:
+            wait_for("a snapshot", lambda: ask(client, "/v3/kv/put", method="POST", body=b'{"key":"Yg=="}') and list(one.data.rglob("*.snap")))
+        one.stop_keeping_data()
+        quorum.start()
+        assert one.call("/kv/put", {"key": text("a")}, session=session)["header"]["revision"] == first["header"]["revision"]
+
+
+def test_an_operator_rolls_out_to_a_sidecar(node, tmp_path):
+    (version := tmp_path / "next.toml").write_text(route(respond={"body": "new"}))
+    with TlsSidecar(toml_table("[node]", {"name": "a", "service": "shop", "state": str(tmp_path / "state")})
+                    + toml_table("[control]", {"endpoints": [f"localhost:{node.port}"], "tls": "mutual"})
+                    + route(respond={"body": "own"})) as sidecar, TlsClient(sidecar.port) as client:
+        wait_for("its report", lambda: node.range("outrider/reports/shop/a"))
+        words = ["rollout", "apply", version, "--now", "--service", "shop"]
+        assert "permission denied" in ctl(node, *words, own=WEB).stderr
+        assert ask(client).body == b"own"
+        assert ctl(node, *words).returncode == 0
+        wait_for("the version", lambda: ask(client).body == b"new")
 
 
 def test_sidecars_elect_and_hand_over_by_tls(node):
@@ -130,6 +161,16 @@ def test_two_rolling_restarts_move_a_quorum():
         quorum.nodes.append(TlsNode("core-3", free_port(), port, {**quorum.peers, "core-3": f"127.0.0.1:{port}"}, join=True, tls="mutual"))
         quorum.nodes[3].start()
         wait_for("the new member", lambda: whole(quorum))
+
+
+@pytest.mark.parametrize("name, accepted", [("core-0.shop.test", False), ("*.shop.test", True)])
+def test_a_wildcard_names_a_peer_only_if_this_node_has_it_too(name, accepted):
+    peers = {f"core-{i}.shop.test": f"127.0.0.1:{free_port()}" for i in range(2)}
+    first, second = (TlsNode(key, free_port(), address.split(":")[1], peers, tls="mutual") for key, address in peers.items())
+    first.own, second.own = ROOT.issue(name), ROOT.issue(WEB.name, "*.shop.test")
+    with first, second:
+        words = ["joining consensus"] if accepted else ["neither this node's SPIFFE id", "not valid for the server's name"]
+        wait_for("the verdict", lambda: all(word in first.log(None) for word in words))
 
 
 def test_a_service_cannot_be_a_peer():

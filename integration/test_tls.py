@@ -11,7 +11,7 @@ import pytest
 from cryptography import x509
 
 from exposition import scrape
-from pki import DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, TlsUpstream, client_context, echo, get_as
+from pki import DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, TlsUpstream, client_context, echo, get_as, tls_section
 from sidecar import Load, Sidecar, app, ask, cluster, request_bytes, route, run, toml_table, wait_until
 from wire import RawClient, Truncated
 
@@ -281,10 +281,17 @@ def test_without_files_a_sidecar_waits_and_finds_them_by_itself(server):
         assert get_as(WEB, sidecar).status == 200
 
 
+def test_a_reload_cannot_add_unusable_files(server):
+    with Sidecar(to(server.upstream.port)) as sidecar:
+        status, answer = sidecar.reload(sidecar.body + tls_section("/nowhere"))
+        assert status != 200 and "cannot be read" in str(answer) and sidecar.ready()
+
+
 def test_new_files_are_used_together_or_not_at_all(server):
     damages = [("does not fit", {}, lambda new: new.key.write_bytes(WEB.key.read_bytes())),
                ("has expired", {"lasts": -5}, lambda new: None),
                ("not valid yet", {"begins": 3600}, lambda new: None),
+               ("intermediate", {}, lambda new: new.certificate.write_bytes(new.chain + ROOT.issue(signs=True, lasts=-5).chain)),
                ("key file cannot be read", {}, lambda new: new.key.unlink()),
                ("key file is empty", {}, lambda new: (new.key.unlink(), os.mkfifo(new.key))),
                ("no private key", {}, lambda new: new.key.write_bytes(new.key.read_bytes()[:100])),
@@ -316,15 +323,25 @@ def test_new_files_are_used_together_or_not_at_all(server):
 
 def test_when_a_peer_expires_its_connections_finish_and_take_nothing_new(server):
     def answer(exchange):
+        if exchange.request.target == b"/across":  # its head promises to keep the connection
+            exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n")
+            wait_until(lambda: time.time() > brief.expires + 0.2)
+            return exchange.send(b"x")
         if exchange.request.target == b"/late":
             wait_until(lambda: time.time() > brief.expires + 0.2)
         echo(exchange)
 
     server.upstream.clear(answer)
-    with outbound(server.port) as outer, TlsSidecar(to(server.upstream.port)) as inner:
+    with outbound(server.port) as outer, TlsSidecar(to(server.upstream.port)) as inner, \
+            outbound(server.port) as renewed, RawClient(renewed.port) as across:
         brief = ROOT.issue(WEB.name, "127.0.0.1", lasts=5)
-        inner.mount(brief)
-        inner.reload()
+        for sidecar in (inner, renewed):
+            sidecar.mount(brief)
+            sidecar.reload()
+        across.send(request_bytes("/across") + request_bytes(method="POST", body=b"next"))
+        assert across.wire.fill()
+        renewed.mount(WEB)
+        renewed.reload()
         outer.reload(to(inner.port, tls="mutual"))
         with TlsClient(server.port, brief) as idle, TlsClient(server.port, brief) as busy, TlsClient(server.port, brief) as sly:
             assert ask(idle).status == ask(sly).status == 200
@@ -335,6 +352,7 @@ def test_when_a_peer_expires_its_connections_finish_and_take_nothing_new(server)
             sly.send(b"\n")
             for client in (idle, busy, sly):
                 client.assert_closed()
+        assert [across.response().body for _ in range(2)] == [b"x", b"next"]
         assert b"certificate has expired" in outer.get("/expired").body
         assert b"/expired" not in [request.target for request in server.upstream.heads]
 

@@ -178,6 +178,13 @@ ReloadResult Server::use(config::LoadResult& loaded, bool dry_run) {
         result.messages.emplace_back("control: a running sidecar cannot join the registry; restart it");
         loaded.settings.reset();
     }
+    // A mistyped path must not take a serving sidecar out.
+    if (loaded.settings && loaded.settings->tls && !snapshot_->settings.tls) {
+        if (const auto identity = uv::read_identity(*loaded.settings->tls); !identity) {
+            result.messages.push_back("tls: " + identity.error());
+            loaded.settings.reset();
+        }
+    }
     OpenSockets opened;
     const auto bound_before = bound_;
     if (loaded.settings && !dry_run) {

@@ -399,6 +399,7 @@ void ServerConnection::advance_queue() {
         if (front_ == nullptr) {
             phase_began_ = loop().now();
             window_open_ = false;
+            if (drain_ && peer_expired()) failed_ = true;
             break;
         }
         front_->front_ = true;

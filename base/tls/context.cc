@@ -159,8 +159,13 @@ Result<void> Context::use_certificate(const Files& texts, WallTime now) {
     for (const OwnedX509& certificate : all)
         chain_.push_back(describe(certificate.get()));
     const Certificate& leaf = chain_.front();
-    if (now.unix_micros < leaf.not_before.unix_micros) return Error{"the certificate is not valid yet"};
-    if (now.unix_micros >= leaf.not_after.unix_micros) return Error{"the certificate has expired"};
+    for (const Certificate& one : chain_) {
+        const std::string which =
+            &one == &leaf ? "the certificate" : "the intermediate certificate " + one.subject;
+        if (now.unix_micros < one.not_before.unix_micros) return Error{which + " is not valid yet"};
+        if (now.unix_micros >= one.not_after.unix_micros) return Error{which + " has expired"};
+        if (one.not_after.unix_micros < expiry_.unix_micros) expiry_ = one.not_after;
+    }
     Named named = caller_of(leaf.names.uris, leaf.names.dns, {});
     if (named.refusal != nullptr) return Error{named.refusal};
     caller_ = std::move(named.caller);

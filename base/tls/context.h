@@ -40,7 +40,7 @@ struct Certificate {
 
 class Context {
   public:
-    // Fails unless every text is whole, the key fits, and the leaf is valid at `now`. An error never quotes a text.
+    // Fails unless every text is whole, the key fits, and the chain is valid at `now`. An error never quotes a text.
     static Result<std::shared_ptr<const Context>> make(const Files& texts, WallTime now);
     // Trusts the system's roots and has no certificate. The first call reads them from the disk, so the main thread makes it.
     static const Context& system();
@@ -53,6 +53,8 @@ class Context {
     const std::string& caller() const { return caller_; }
     const std::vector<Certificate>& chain() const { return chain_; }  // the leaf first
     const std::vector<Certificate>& roots() const { return roots_; }
+    // When the first certificate of the chain expires. Without one it is the end of time.
+    WallTime expiry() const { return expiry_; }
     ssl_ctx_st* raw() const { return raw_; }
 
   private:
@@ -62,6 +64,7 @@ class Context {
 
     ssl_ctx_st* const raw_;
     std::string caller_;
+    WallTime expiry_{INT64_MAX};
     std::vector<Certificate> chain_;
     std::vector<Certificate> roots_;
 };

@@ -29,8 +29,8 @@ struct Options {
     Offer offer = Offer::kHttp1;
     // A client requires this DNS name, IP address or SPIFFE id. If it is empty, the server must be the same caller as this process.
     std::string server_name{};
-    // A server with this process's SPIFFE id is accepted, too.
-    bool or_own_id = false;
+    // The server is another node of this quorum. Our own SPIFFE id is accepted, too. A wildcard counts only if we have the same one.
+    bool to_member = false;
     friend bool operator==(const Options&, const Options&) = default;
 };
 

@@ -44,14 +44,24 @@ std::string without_root(const std::string& host) {
     return host.ends_with('.') ? host.substr(0, host.size() - 1) : host;
 }
 
-bool has_host(X509* certificate, const std::string& host) {
+bool has_host(X509* certificate, const std::string& host, bool wildcards) {
     if (is_ip_address(host)) return X509_check_ip_asc(certificate, host.c_str(), 0) == 1;
     const std::string name = without_root(host);
     // To OpenSSL a leading dot means every name below.
     if (name.empty() || name.front() == '.') return false;
     return X509_check_host(certificate, name.data(), name.size(),
-                           X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS | X509_CHECK_FLAG_NEVER_CHECK_SUBJECT,
+                           (wildcards ? X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS : X509_CHECK_FLAG_NO_WILDCARDS) |
+                               X509_CHECK_FLAG_NEVER_CHECK_SUBJECT,
                            nullptr) == 1;
+}
+
+// An ingress with "*.internal" is no member. But the pods of one set may share a wildcard.
+bool has_member_host(const SSL* ssl, X509* certificate, const std::string& host) {
+    X509* const own = SSL_get_certificate(ssl);
+    const std::size_t dot = host.find('.');
+    const bool shared =
+        own != nullptr && dot != std::string::npos && has_host(own, '*' + host.substr(dot), false);
+    return has_host(certificate, host, shared);
 }
 
 // These alerts are sent only in a handshake (RFC 8446 section 6.2).
@@ -128,13 +138,16 @@ struct Session::Callbacks {
         Named named = caller_of(names.uris, names.dns, trust_domain(session.own_caller_));
         if (named.refusal != nullptr && session.options_.mode != Mode::kPublic) return named.refusal;
         session.caller_ = std::move(named.caller);
-        if (session.end_ == End::kServer || (session.options_.or_own_id && session.peer_has_own_id()))
+        if (session.end_ == End::kServer || (session.options_.to_member && session.peer_has_own_id()))
             return nullptr;
         const std::string& wanted = session.options_.server_name;
         if (wanted.empty())
-            return session.peer_is_twin() ? nullptr
-                                          : "the certificate names another caller than this process's does";
-        const bool fits = wanted.starts_with(kSpiffe) ? session.caller_ == wanted : has_host(leaf, wanted);
+            return session.peer_is_twin()
+                       ? nullptr
+                       : "the server must have the same SPIFFE id or first DNS name as this process";
+        const bool fits = wanted.starts_with(kSpiffe)  ? session.caller_ == wanted
+                          : session.options_.to_member ? has_member_host(session.ssl_, leaf, wanted)
+                                                       : has_host(leaf, wanted, true);
         return fits ? nullptr : "the certificate is not valid for the server's name";
     }
 
@@ -164,6 +177,7 @@ Session::Session(Options options, End end, WallTime now) : options_(std::move(op
         fail(Trouble::kNoIdentity, "this process has no usable certificate");
         return;
     }
+    own_expiry_ = context->expiry();
     ssl_ = SSL_new(context->raw());
     BIO* const bio = BIO_new(Callbacks::method());
     require(ssl_ != nullptr && bio != nullptr, "memory for a TLS session");
@@ -293,7 +307,7 @@ bool Session::peer_has_own_id() const {
 }
 
 bool Session::peer_has_host(const std::string& host) const {
-    return verified_ && has_host(SSL_get0_peer_certificate(ssl_), host);
+    return verified_ && has_member_host(ssl_, SSL_get0_peer_certificate(ssl_), host);
 }
 
 }  // namespace outrider::tls

@@ -56,10 +56,12 @@ class Session {
     // The peer is the same caller as this process.
     bool peer_is_twin() const { return !caller_.empty() && caller_ == own_caller_; }
     bool peer_has_own_id() const;
-    // The peer's certificate is valid for this DNS name or IP address.
+    // The peer's certificate is valid for this DNS name or IP address. A wildcard counts only if ours has the same one.
     bool peer_has_host(const std::string& host) const;
     // When the first certificate of the peer's chain expires. Without a certificate it is the end of time.
     WallTime peer_expiry() const { return expiry_; }
+    // The same for the chain that this end showed.
+    WallTime own_expiry() const { return own_expiry_; }
 
     // A Context calls this once.
     static void install_callbacks(ssl_ctx_st* context);
@@ -77,6 +79,7 @@ class Session {
     std::string own_caller_;
     std::string caller_;
     WallTime expiry_{INT64_MAX};
+    WallTime own_expiry_;
     Failure failure_;
     Instant minute_began_{};
     unsigned key_updates_ = 0;

@@ -1,6 +1,5 @@
 #include "base/uv/identity_files.h"
 
-#include <algorithm>
 #include <array>
 #include <ctime>
 
@@ -74,14 +73,6 @@ std::string json_of(const tls::Certificate& c) {
         utc_text(c.not_before), utc_text(c.not_after));
 }
 
-// A chain is as valid as its shortest-lived certificate.
-WallTime chain_expiry(const tls::Context& context) {
-    WallTime first{INT64_MAX};
-    for (const tls::Certificate& certificate : context.chain())
-        first.unix_micros = std::min(first.unix_micros, certificate.not_after.unix_micros);
-    return first;
-}
-
 }  // namespace
 
 Result<std::shared_ptr<const tls::Identity>> read_identity(const tls::Files& paths) {
@@ -111,7 +102,7 @@ void IdentityFiles::on_timeout(Instant) {
 void IdentityFiles::look() {
     loop_.schedule(*this, kEvery);
     Result<void> renewed = renew();
-    valid_ = !missing() && loop_.wall().unix_micros < chain_expiry(*identity_->context()).unix_micros;
+    valid_ = !missing() && loop_.wall().unix_micros < identity_->context()->expiry().unix_micros;
     if (renewed && !valid_) renewed = Error{"the certificate has expired"};
     if (!renewed && renewed.error() != problem_) {
         log_warning("[tls]: {}; {}", renewed.error(),
@@ -130,7 +121,7 @@ Result<void> IdentityFiles::renew() {
         texts_ = std::move(*texts);
         identity_->renew(*context);
         log_info("[tls]: using the certificate {} of \"{}\", which is valid until {}",
-                 (*context)->chain().front().serial, (*context)->caller(), utc_text(chain_expiry(**context)));
+                 (*context)->chain().front().serial, (*context)->caller(), utc_text((*context)->expiry()));
     }
     return {};
 }
@@ -148,10 +139,9 @@ void IdentityFiles::collect(Samples& samples) const {
     samples.gauge("tls_files_refused", "1 while the files of [tls] cannot be used as they are.",
                   problem_.empty() ? 0 : 1, {{"reason", problem_}});
     if (const auto context = identity_->context()) {
-        samples.gauge(
-            "tls_certificate_expiry_seconds",
-            "Time until the certificate in use expires; below zero afterwards.",
-            static_cast<double>(chain_expiry(*context).unix_seconds() - loop_.wall().unix_seconds()));
+        samples.gauge("tls_certificate_expiry_seconds",
+                      "Time until the certificate in use expires; below zero afterwards.",
+                      static_cast<double>(context->expiry().unix_seconds() - loop_.wall().unix_seconds()));
     }
 }
 

@@ -10,6 +10,8 @@ namespace outrider::uv {
 namespace {
 // A busy connection ends in order during this time, so that no request meets the expiry itself.
 constexpr std::chrono::microseconds kExpiryNotice = std::chrono::seconds(1);
+// A client leaves before the server closes under its next request, also if their clocks differ a little.
+constexpr std::chrono::microseconds kOwnExpiryNotice = std::chrono::seconds(3);
 // The wall clock may be set meanwhile.
 constexpr std::chrono::microseconds kExpiryLook = std::chrono::minutes(1);
 }  // namespace
@@ -127,6 +129,8 @@ void TcpStream::Secure::ask_to_shake(std::string_view data) {
 }
 
 void TcpStream::Secure::resume() {
+    // Under overload the turn's budget would go to clients that have given up.
+    if (!session_ && stream_->peer_gone(true)) return stream_->tell_end(0);
     stream_->poll_input(true);
     shake(std::exchange(waiting_input_, {}));
 }
@@ -247,9 +251,12 @@ void TcpStream::Secure::on_close(bool reset) {
 }
 
 Duration TcpStream::Secure::until_notice() const {
-    const std::chrono::microseconds left(session_->peer_expiry().unix_micros -
-                                         stream_->loop_.wall().unix_micros);
-    return std::clamp(left - kExpiryNotice, std::chrono::microseconds(0), kExpiryLook);
+    const auto until = [&](WallTime time) {
+        return std::chrono::microseconds(time.unix_micros - stream_->loop_.wall().unix_micros);
+    };
+    auto wait = until(session_->peer_expiry()) - kExpiryNotice;
+    if (end_ == tls::End::kClient) wait = std::min(wait, until(session_->own_expiry()) - kOwnExpiryNotice);
+    return std::clamp(wait, std::chrono::microseconds(0), kExpiryLook);
 }
 
 void TcpStream::Secure::on_timeout(Instant) {

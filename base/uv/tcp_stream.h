@@ -142,7 +142,7 @@ class TcpStream {
 
     virtual void on_connected() {}
     virtual void on_secured() {}
-    // The peer's certificate expires within a second: take no new work, and close after the last.
+    // The peer's certificate is about to expire, or the one that a client showed: take no new work, and close after the last.
     virtual void on_peer_expiring() {}
     virtual void on_read(std::string_view data) = 0;
     virtual void on_eof() = 0;                // the peer sent FIN

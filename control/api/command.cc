@@ -27,7 +27,9 @@ struct CommandWriter {
             out.mutable_lease_revoke()->set_id(in.id.value);
         }
     }
-    void operator()(const store::SessionOpenRequest&) const { out.mutable_session_open(); }
+    void operator()(const store::SessionOpenRequest& open) const {
+        out.mutable_session_open()->set_reserved(open.reserved);
+    }
     void operator()(const store::SessionCloseRequest& in) const {
         out.mutable_session_close()->set_id(in.id.value);
     }
@@ -79,7 +81,7 @@ Result<store::Command> decode_command(std::string_view bytes) {
                 store::LeaseRevokeRequest{{in.lease_expire().id()}, true, in.lease_expire().granted()};
             break;
         case v3::Command::kSessionOpen:
-            out.request = store::SessionOpenRequest{};
+            out.request = store::SessionOpenRequest{in.session_open().reserved()};
             break;
         case v3::Command::kSessionClose:
             out.request = store::SessionCloseRequest{{in.session_close().id()}};

@@ -5,6 +5,9 @@
 namespace outrider::api {
 namespace {
 
+template <typename T, typename... Listed>
+constexpr bool kAmong = (std::is_same_v<T, Listed> || ...);
+
 struct NeedsOperator {
     std::span<const std::string> prefixes;
     const store::LeaseTable& leases;
@@ -24,15 +27,18 @@ struct NeedsOperator {
     bool operator()(const Candidate& candidate) const { return (*this)(candidate.key()); }
     bool operator()(const store::Op& op) const { return std::visit(*this, op.request); }
     bool operator()(const store::TxnRequest& txn) const { return any(txn.success) || any(txn.failure); }
-    bool operator()(const store::LeaseRevokeRequest& revoke) const {
-        return leases.find(revoke.id) != nullptr && any(leases.keys(revoke.id));
+    bool operator()(store::LeaseId id) const { return leases.find(id) != nullptr && any(leases.keys(id)); }
+    bool operator()(const store::LeaseRevokeRequest& revoke) const { return (*this)(revoke.id); }
+    // A trial must end with the command that leads it.
+    bool operator()(const LeaseKeepAlive& keep) const { return (*this)(keep.id); }
+    // A new kind of request is the operators' until it is listed.
+    template <typename T>
+    bool operator()(const T&) const {
+        return !kAmong<T, std::monostate, store::RangeRequest, store::LeaseGrantRequest, LeaseTimeToLive,
+                       LeaseLeases, WatchCreate, WatchCancel, WatchProgress, WatchNothing, StatusCall,
+                       HashCall, DefragmentCall, AlarmCall, MemberList, SessionOpen, SessionClose,
+                       Authenticate>;
     }
-    bool operator()(const MemberAdd&) const { return true; }
-    bool operator()(const MemberRemove&) const { return true; }
-    bool operator()(const MemberUpdate&) const { return true; }
-    bool operator()(const MemberPromote&) const { return true; }
-    bool operator()(const MoveLeader&) const { return true; }
-    bool operator()(const auto&) const { return false; }
 
     bool any(const auto& all) const { return std::any_of(all.begin(), all.end(), *this); }
 };

@@ -1,4 +1,4 @@
-// What only the `operators` of a quorum may do: change the configuration of services, and the quorum's members. Pure.
+// What only the `operators` of a quorum may do: change the configuration of services, and the quorum's members; compact; take a backup. Pure.
 //
 // Members count because a member can write every key.
 #pragma once
@@ -13,7 +13,7 @@ namespace outrider::api {
 
 inline constexpr Problem kPermissionDenied{Code::kPermissionDenied, "etcdserver: permission denied"};
 
-// True if the request may change members, or a key below "versions/" or "rollouts/" behind one of `prefixes`. Both branches of a
+// The configuration is every key below "versions/" or "rollouts/" behind one of `prefixes`. Both branches of a
 // transaction count. A lease counts by the keys that `leases` shows now.
 bool needs_operator(const Request& request, std::span<const std::string> prefixes,
                     const store::LeaseTable& leases);

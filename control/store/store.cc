@@ -68,7 +68,7 @@ Response Store::execute(std::uint64_t index, const Command& command) {
         return refuse(Status::kOk);
     }
     Response response = refuse(Status::kOk);
-    response.session = {index};
+    response.session = {index | (std::get<SessionOpenRequest>(request).reserved ? SessionId::kReserved : 0)};
     if (!sessions_.open(response.session, time_millis_)) return refuse(Status::kSessionsFull);
     return response;
 }

@@ -30,6 +30,10 @@ struct LeaseId {
 
 // The index in the replicated log of the command that opened the session, hence never used again. 0: none.
 struct SessionId {
+    // This bit is added for an operator's session. So every member can refuse other callers by the id alone.
+    static constexpr std::uint64_t kReserved = std::uint64_t{1} << 62;
+    bool reserved() const { return (value & kReserved) != 0; }
+
     std::uint64_t value = 0;
     friend constexpr auto operator<=>(const SessionId&, const SessionId&) = default;
 };
@@ -183,7 +187,9 @@ struct LeaseRevokeRequest {
 };
 
 // Answers with the session's id (Response::session).
-struct SessionOpenRequest {};
+struct SessionOpenRequest {
+    bool reserved = false;  // see SessionId::kReserved
+};
 struct SessionCloseRequest {
     SessionId id;
 };

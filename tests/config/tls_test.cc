@@ -34,6 +34,29 @@ TEST(ConfigTls, CallersComeFromCertificatesAlone) {
                             {to + "match.headers = { outrider-caller = 'a' }", "any client can send"}});
 }
 
+TEST(ConfigTls, KeysByCallerNeedCallers) {
+    const auto keyed = [](std::string_view listener) {
+        return kFiles + "[store.s]\nkind = 'memory'\n" +
+               file_with(listener, "cluster = 'app'\nidempotency = { store = 's', scope = ['caller'] }",
+                         "endpoints = ['a:1']");
+    };
+    check(keyed, {{"tls = 'mutual'", ""},
+                  {"tls = 'optional'", "in plain text share"},
+                  {"tls = 'public'", "all clients would share"}});
+    check(file_with_route,
+          {{"cluster = 'app'\nrate_limit = { rate = 1, key = 'caller' }", "share one bucket"}});
+    check(file_with_cluster, {{"endpoints = ['a:1']\nbalance = 'maglev'\nhash_key = 'header:Outrider-Caller'",
+                               "any client can send"}});
+}
+
+TEST(ConfigTls, APathThatIsNotNormalisedGuardsNothing) {
+    const auto guarded = [](std::string_view listener) {
+        return kFiles + file_with(listener, "cluster = 'app'\ncallers = ['a']\nmatch.path = '/a'",
+                                  "endpoints = ['a:1']");
+    };
+    check(guarded, {{"tls = 'mutual'", ""}, {"tls = 'mutual'\nnormalize_path = false", "another spelling"}});
+}
+
 TEST(ConfigTls, EverythingReadsBack) {
     const LoadResult first = parse_text(
         kFiles +

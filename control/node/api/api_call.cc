@@ -205,7 +205,7 @@ void ApiCall::run() {
         return;
     }
     request_ = std::move(std::get<api::Request>(parsed));
-    if (!server_.allows(client_.transport().caller(), *request_)) return refuse(api::kPermissionDenied);
+    if (!allowed(*request_)) return refuse(api::kPermissionDenied);
     Node& node = server_.node();
     const auto command = [&](auto& what) {
         begin_command({session_.session, session_.sequence, std::move(what)});
@@ -231,7 +231,7 @@ void ApiCall::run() {
             command(std::get<store::LeaseGrantRequest>(*request_));
             break;
         case api::Call::kLeaseRevoke:
-            command(std::get<store::LeaseRevokeRequest>(*request_));
+            restricted() ? node.read(*this) : begin_revoke();
             break;
         case api::Call::kLeaseTimeToLive:
             node.ask_lease(*this, std::get<api::LeaseTimeToLive>(*request_).id, false);
@@ -268,7 +268,7 @@ void ApiCall::run() {
             begin_backup();
             break;
         case api::Call::kSessionOpen:
-            begin_command({{}, 0, store::SessionOpenRequest{}});
+            begin_command({{}, 0, store::SessionOpenRequest{is_operator()}});
             break;
         case api::Call::kSessionClose:
             begin_command({{},
@@ -383,6 +383,8 @@ void ApiCall::on_readable() {
         confirm_turn();
     } else if (without_space_) {
         answer_without_space();
+    } else if (call_ == api::Call::kLeaseRevoke) {
+        begin_revoke();
     } else if (call_ == api::Call::kLeader) {
         answer_leader();
     } else if (call_ == api::Call::kObserve) {

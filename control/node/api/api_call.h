@@ -85,6 +85,12 @@ class ApiCall final : public http::RequestHandler, public Request, private Timer
     void look_at_move();
     void on_timeout(Instant now) override;
 
+    // api_operators.cc
+    bool is_operator() const;
+    bool restricted() const;
+    bool allowed(const api::Request& request) const;
+    void begin_revoke();
+
     // api_members.cc
     void begin_member_change();
 

@@ -4,8 +4,6 @@
 #include <utility>
 
 #include "base/log.h"
-#include "base/tls/caller.h"
-#include "control/api/operators.h"
 #include "control/node/api/api_call.h"
 #include "control/node/identity.h"
 
@@ -122,11 +120,6 @@ void ApiServer::port_drained() {
 api::Responder ApiServer::responder(api::Encoding encoding) const {
     return api::Responder(
         {node_.identity().cluster_id, node_.identity().node.value, node_.core().term().value}, encoding);
-}
-
-bool ApiServer::allows(std::string_view caller, const api::Request& request) const {
-    return settings_.operators.empty() || tls::is_listed(settings_.operators, caller) ||
-           !api::needs_operator(request, settings_.prefixes, node_.store().leases());
 }
 
 std::vector<api::Member> ApiServer::members() const {

@@ -59,7 +59,7 @@ class ApiServer final : private WatchSink {
     Node& node() { return node_; }
     api::Responder responder(api::Encoding encoding) const;
     const uv::IdentityFiles& certificates() const { return certificates_; }
-    bool allows(std::string_view caller, const api::Request& request) const;
+    const config::ControlSettings& settings() const { return settings_; }
     Registry& metrics() { return metrics_; }
     std::string_view date() { return http::http_date(loop_.wall().unix_seconds()); }
     void count(int status) { answers_.add(status); }

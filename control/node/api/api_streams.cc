@@ -2,6 +2,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "control/api/operators.h"
 #include "control/node/api/api_backup.h"
 #include "control/node/api/api_call.h"
 
@@ -52,6 +53,7 @@ void ApiCall::take_message(std::string_view message) {
     auto parsed = api::parse_request(call_, message, encoding_);
     if (const auto* answer = std::get_if<api::Answer>(&parsed)) return end_stream(*answer);
     api::Request& request = std::get<api::Request>(parsed);
+    if (!allowed(request)) return fail_stream(api::kPermissionDenied);
     if (const auto* keep = std::get_if<api::LeaseKeepAlive>(&request)) {
         lease_ = keep->id;
         server_.node().ask_lease(*this, keep->id, true);

@@ -119,7 +119,7 @@ class Peers::Channel final : public uv::TcpStream {
         end_of_nonsense("the certificate of \"" + std::string(caller()) +
                         "\" has neither this node's SPIFFE id nor a DNS name of control.peers");
     }
-    void on_peer_expiring() override { end("the peer's certificate expires"); }
+    void on_peer_expiring() override { end("a certificate of the connection expires"); }
     void on_read(std::string_view data) override {
         if (open_) heard_ = loop().now();  // before, whatever comes: the handshake has its time
         const bool like_tls = !open_ && data.starts_with("\x16\x03");
