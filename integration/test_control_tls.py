@@ -118,7 +118,7 @@ def test_an_operator_rolls_out_to_a_sidecar(node, tmp_path):
                     + route(respond={"body": "own"})) as sidecar, TlsClient(sidecar.port) as client:
         wait_for("its report", lambda: node.range("outrider/reports/shop/a"))
         words = ["rollout", "apply", version, "--now", "--service", "shop"]
-        assert "permission denied" in ctl(node, *words, own=WEB).stderr
+        assert "permission denied" in ctl(node, *words, own=WEB).stdout
         assert ask(client).body == b"own"
         assert ctl(node, *words).returncode == 0
         wait_for("the version", lambda: ask(client).body == b"new")
