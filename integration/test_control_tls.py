@@ -140,6 +140,19 @@ def test_sidecars_elect_and_hand_over_by_tls(node):
             wait_for("the next leader", lambda: second.admin("/leader/ledger").status == 200)
 
 
+def test_an_operator_rolls_a_version_out_by_tls(node, tmp_path):
+    (tmp_path / "next.toml").write_text(route(respond={"body": "new"}))
+    words = ["rollout", "apply", tmp_path / "next.toml", "--service", "shop"]
+    with TlsSidecar(toml_table("[node]", {"service": "shop"}) + route(respond={"body": "own"})
+                    + toml_table("[control]", {"endpoints": [f"127.0.0.1:{node.port}"], "tls": "mutual", "server_name": CORE.name})) as sidecar:
+        wait_for("the registration", lambda: sidecar.json("/rollout")["registered"])
+        denied = ctl(node, *words, own=WEB)
+        assert denied.returncode == 1 and "permission denied" in denied.stdout, denied
+        assert ctl(node, *words).returncode == 0
+        with TlsClient(sidecar.port) as client:
+            assert ask(client).body == b"new"
+
+
 def whole(quorum):
     return all(node.metric("outrider_control_peers_connected") == len(quorum.nodes) - 1 for node in quorum.nodes)
 

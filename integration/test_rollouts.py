@@ -147,6 +147,16 @@ def a_quorum_that_stood_still_ends_no_registration(service):
 
 
 @scene
+def a_node_that_stands_still_silences_no_sidecar(service):
+    relays = service.start()[0].relays
+    used = max(range(3), key=lambda index: relays[index].requests)
+    service.quorum.members[used].signal(signal.SIGSTOP)
+    other = service.quorum.members[used - 1]
+    eventually(lambda: service.quorum.serves(other), "a leader")
+    service.apply(says("one"), "--now").ends(0, f"{service.size} of {service.size}")
+
+
+@scene
 def the_judge_undoes_a_version_that_fails_now_and_then(service):
     service.start()
     with service.traffic():
@@ -367,7 +377,7 @@ def whatever_happens_nobody_serves_a_refused_version(service):
 def play(name, kind):
     if missing := KINDS[kind].missing():
         pytest.skip(missing)
-    with Service(KINDS[kind](3 if name.startswith("whatever") else 1)) as service:
+    with Service(KINDS[kind](3 if name.startswith(("whatever", "a_node")) else 1)) as service:
         SCENES[name](service)
 
 
@@ -418,6 +428,8 @@ def test_new_names_are_looked_up_before_the_switch(tmp_path):
         slow.signal(signal.SIGCONT)
         command.ends(0, "typo.test:80: ")
         assert sidecar.word() == "app"
+        service.apply(route(cluster="app") + cluster("app", "typo.test:80", limits={"hold": "0s"}), "--now").ends(0)
+        assert sidecar.fetch("/", sidecar.port)[0] == 503, "the former endpoints must not hide a wrong name"
     namespace.close()
 
 

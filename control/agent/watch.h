@@ -39,6 +39,7 @@ class Watch final : private Timer {
 
     store::Revision seen() const { return cursor_.seen(); }
     bool streaming() const { return created_; }
+    std::size_t endpoint() const { return endpoint_; }  // while streaming()
     bool ever_streamed() const { return ever_created_; }
     // Times a stream was opened.
     std::uint64_t streams() const { return streams_; }

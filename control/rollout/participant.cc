@@ -39,6 +39,7 @@ std::optional<Participant::Effect> Participant::poll(Instant now, const Conditio
     draining_ = condition.draining || leaving_;
     if (!leaving_) {
         list_candidates(now);
+        overdue_ |= now >= start_by_;
         for (auto& [id, candidate] : candidates_) {
             if (auto effect = examine(now, candidate)) return effect;
         }
@@ -263,12 +264,15 @@ const Saved& Participant::leave() {
 
 bool Participant::busy() const {
     const Candidate* const committed = current();
-    return next() != nullptr ||
+    return !started_ || next() != nullptr ||
            (committed != nullptr && committed->why.empty() && committed->version != serving_);
 }
 
 std::string Participant::not_ready() const {
-    return started_ ? unfit_ : "waiting for the service's version from the quorum";
+    if (!started_) return "waiting for the service's version from the quorum";
+    // A rollout that follows a deploy must find each ready sidecar in the registry.
+    if (unfit_.empty() && !presence_.was_registered() && !overdue_) return "waiting for its registration";
+    return unfit_;
 }
 
 Report Participant::report() const {

@@ -149,6 +149,7 @@ class Participant {
     std::uint64_t round_ = 0;
     bool informed_ = false;
     bool started_ = false;
+    bool overdue_ = false;  // the start waits no longer
     bool draining_ = false;
     bool leaving_ = false;
 };

@@ -36,6 +36,7 @@ class Presence {
     bool registered() const { return leased() && own_.registration.lease == lease_; }
     // The last write got no answer.
     bool in_doubt() const { return in_doubt_; }
+    bool was_registered() const { return was_registered_; }
     bool asking() const { return asking_; }
     // Returns the newer process that has this name, or null.
     const Registration* successor() const;

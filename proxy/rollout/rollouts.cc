@@ -75,6 +75,8 @@ void Rollouts::on_timeout(Instant now) {
         condition = hooks_.condition();
     }
     tell_news(condition.address);
+    // Renewals notice a node that stands still within seconds, long before the watch's own check.
+    if (watch_ && watch_->streaming() && watch_->endpoint() != quorum_.choice().pick(now).index) watch();
     if (!participant_->busy()) discovery_.forget_prepared();
     const Duration look = condition.ready && lookups_.empty() ? kIdleLook : kEagerLook;
     loop_.timers().schedule(*this, std::min(participant_->wake_at(now), now + look));
@@ -175,9 +177,9 @@ void Rollouts::fetch_from_quorum(const rollout::VersionId& id) {
 
 void Rollouts::carry_out(const Participant::Check& check) {
     Findings found = hooks_.check(check);
+    if (found.why.empty()) discovery_.prepare(found.clusters);
     if (!found.why.empty() || !check.look_up)
         return participant_->on_checked(check.round, std::move(found.why), std::move(found.warnings));
-    discovery_.prepare(found.clusters);
     lookups_.push_back({check.round, std::move(found.warnings), loop_.now() + kNamesPatience});
     end_lookups(loop_.now());
 }

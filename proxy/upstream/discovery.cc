@@ -356,9 +356,9 @@ void Discovery::start_clusters() {
         }
         fresh.push_back(std::make_shared<Cluster>(*this, settings));
         if (known != clusters_.end()) fresh.back()->inherit(known->second->set());
+        // A version gets only what its own sources gave. With the former endpoints, a wrong name would pass its trial.
         const auto ahead = clusters_.find(stand_in(settings));
-        if (ahead != clusters_.end() && !ahead->second->set()->empty())
-            fresh.back()->inherit(ahead->second->set());
+        if (ahead != clusters_.end()) fresh.back()->inherit(ahead->second->set());
         next[settings.name] = fresh.back();
     }
     for (const auto& [name, cluster] : clusters_) {
