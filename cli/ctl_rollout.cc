@@ -165,7 +165,8 @@ std::string why_it_serves(const rollout::View& view, const rollout::View::Sideca
     if (view.next && report.serves == view.next->id.number) return "canary";
     if (report.serves > current)
         return fmt::format(
-            "keeps version {}, since the current version {} is older; the next apply ends that",
+            "keeps version {}, since the current version {} is older; the next apply brings all to one "
+            "version",
             report.serves, current);
     return report.serves == current ? "current" : fmt::format("has not switched to version {} yet", current);
 }

@@ -3,7 +3,11 @@
 #include <algorithm>
 #include <map>
 #include <set>
+#include <tuple>
 
+#include <arpa/inet.h>
+
+#include "base/bytes.h"
 #include "config/environment.h"
 #include "config/forwarding.h"
 #include "config/hidden.h"
@@ -92,7 +96,21 @@ void check_other_sections(const Value& own, const Value& version, std::vector<st
     }
 }
 
-// Maps each endpoint to the routes that reach it, in their order. All spellings of this machine are one endpoint.
+// Gives each address and name one spelling. All addresses of this machine become 127.0.0.1.
+std::string plain_host(const std::string& written, const NodeSettings& node) {
+    if (is_unix_socket(written)) return written;
+    std::string host = to_lower(written);
+    if (host.ends_with('.')) host.pop_back();
+    char text[INET6_ADDRSTRLEN];
+    if (in6_addr address{}; inet_pton(AF_INET6, host.c_str(), &address) == 1)
+        host = inet_ntop(AF_INET6, &address, text, sizeof text);
+    if (host.starts_with("::ffff:")) host.erase(0, 7);
+    const bool local = is_loopback(host) || host.ends_with(".localhost") || host == "0.0.0.0" ||
+                       host == "::" || iequals(host, node.address) || iequals(host, node.name);
+    return local ? "127.0.0.1" : host;
+}
+
+// Maps each endpoint to the routes that reach it, in their order.
 using RoutesByEndpoint = std::map<std::string, std::set<const RouteSettings*>>;
 
 RoutesByEndpoint routes_by_endpoint(const Settings& settings) {
@@ -107,9 +125,7 @@ RoutesByEndpoint routes_by_endpoint(const Settings& settings) {
         std::vector<HostPort> endpoints = cluster.endpoints;
         if (cluster.discover) endpoints.push_back({cluster.discover->name, cluster.discover->port});
         for (HostPort& endpoint : endpoints) {
-            const std::string& host = endpoint.host;
-            if (is_loopback(host) || host == settings.node.address || host == "0.0.0.0" || host == "::")
-                endpoint.host = "127.0.0.1";
+            endpoint.host = plain_host(endpoint.host, settings.node);
             out[to_string(endpoint)].insert(users[cluster.name].begin(), users[cluster.name].end());
         }
     }
@@ -156,6 +172,44 @@ void check_guards(const Settings& own, const Settings& version, Diagnostics& dia
     }
 }
 
+// Returns whether `route` may match a request whose key `keyed` looks at. In doubt it does.
+bool competes(const RouteSettings& route, const RouteSettings& keyed) {
+    const MatchSettings &a = route.match, &b = keyed.match;
+    const auto takes = [](const MatchSettings& match, const std::string& method) {
+        return match.methods.empty() || std::count(match.methods.begin(), match.methods.end(), method) != 0;
+    };
+    const auto covers = [](const MatchSettings& wide, const MatchSettings& narrow) {
+        const std::string& path = narrow.path.empty() ? narrow.path_prefix : narrow.path;
+        return wide.path.empty() ? prefix_holds(wide.path_prefix, path) : wide.path == path;
+    };
+    const auto any_host = [](const MatchSettings& match) {
+        return match.host.empty() || match.host.front() == '*';
+    };
+    const std::vector<std::string>& methods = keyed.idempotency->methods;
+    return route.listener == keyed.listener && (covers(a, b) || covers(b, a)) &&
+           (any_host(a) || any_host(b) || a.host == b.host) &&
+           std::any_of(methods.begin(), methods.end(),
+                       [&](const std::string& m) { return takes(a, m) && takes(b, m); });
+}
+
+// Returns whether each request that has a key on the route `before` has the same key on the route `after`.
+bool keeps_keys(const Settings& beside, const RouteSettings& before, const Settings& version,
+                const RouteSettings& after) {
+    const auto identity = [](const RouteSettings& route) {
+        const IdempotencySettings& keys = *route.idempotency;
+        return std::tie(route.listener, keys.scope, keys.store, keys.header, keys.methods);
+    };
+    if (!after.idempotency || identity(before) != identity(after) || !hides(after.match, before.match))
+        return false;
+    // A new route in front of it would rename a part of it.
+    return std::all_of(version.routes.data(), &after, [&](const RouteSettings& front) {
+        return !competes(front, before) ||
+               std::any_of(beside.routes.data(), &before, [&](const RouteSettings& old) {
+                   return old.listener == front.listener && hides(old.match, front.match);
+               });
+    });
+}
+
 void check_keyed_routes(const Settings& beside, const Settings& version, Diagnostics& diagnostics) {
     for (const RouteSettings& before : beside.routes) {
         if (!before.idempotency) continue;
@@ -163,18 +217,16 @@ void check_keyed_routes(const Settings& beside, const Settings& version, Diagnos
             std::find_if(version.routes.begin(), version.routes.end(),
                          [&](const RouteSettings& route) { return route.name == before.name; });
         const bool found = after != version.routes.end();
-        if (found && after->idempotency && after->idempotency->scope == before.idempotency->scope &&
-            after->idempotency->store == before.idempotency->store)
-            continue;
+        if (found && keeps_keys(beside, before, version, *after)) continue;
         const std::string key =
             found
                 ? indexed("route", static_cast<std::size_t>(after - version.routes.begin())) + ".idempotency"
                 : "route";
-        diagnostics.error(diagnostics.position_of(key), key,
-                          "route " + in_quotes(before.name) +
-                              " has idempotency keys and must keep its name, scope and store during a trial, "
-                              "or a retry could run "
-                              "twice; --now allows the change");
+        diagnostics.error(
+            diagnostics.position_of(key), key,
+            "route " + in_quotes(before.name) +
+                " has idempotency keys, so a trial may not change its name, scope, store, header or methods, "
+                "or take requests from it. A retry could run twice; --now allows the change");
     }
 }
 

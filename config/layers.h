@@ -4,7 +4,8 @@
 // Beside the mistakes that `validate` finds, these are errors:
 //   * The version reads an environment variable that the file's own routes and clusters do not read. It could send a secret away.
 //   * A route reaches a guarded endpoint without its leader_guard, for requests with which the file does not. A follower would write.
-//   * During a trial, a route with idempotency keys changes its name, scope or store. A retry could run twice.
+//   * During a trial, a route with idempotency keys changes its name, scope, store, header or methods, or loses requests to another
+//     route. A retry could run twice.
 #pragma once
 
 #include <string>

@@ -282,6 +282,21 @@ def a_trial_has_one_operator_and_ends_with_ctrl_c_or_undo(service):
 
 
 @scene
+def undo_ends_a_bad_text_also_after_two_applies_and_beside_another_undo(service):
+    hung = service.start()[0]
+    for text, code in ((says("good"), 0), (KEYED, 1), (says("bad"), 0), (says("bad"), 0)):
+        service.apply(text, "--now").ends(code)
+    service.ctl("undo", "--to", 2).ends(1, "never in use")
+    hung.signal(signal.SIGSTOP)
+    first = service.ctl("undo")
+    eventually(lambda: "next" in service.keys("rollouts"), "the proposal")
+    service.ctl("undo", "--without", hung.member).ends(0)
+    hung.signal(signal.SIGCONT)
+    first.ends(1)
+    service.all_say("good")
+
+
+@scene
 def a_version_that_crashed_a_sidecar_is_not_loaded_again(service):
     service.start()
     service.apply(says("one"), "--now").ends(0)
@@ -352,7 +367,7 @@ def whatever_happens_nobody_serves_a_refused_version(service):
     service.new("picky").start()
     eventually(lambda: "picky" in service.keys("registry"), "its registration")
     refused = set()
-    for turn in range(200 if LONG else 8):
+    for turn in range(200 if LONG else 10):
         command = service.apply(rng.choice(("", "", KEYED)) + says(str(turn)), *rng.choice(((), ("--now",))))
         time.sleep(rng.uniform(0, 0.3))  # any moment
         victim, node = rng.choice(sidecars), rng.randrange(3)

@@ -158,14 +158,20 @@ void Coordinator::look() {
 
 // Ends a rollout that is under way, or finds the text to restore. Returns whether a proposal is to follow now.
 bool Coordinator::prepare_undo() {
-    if (view_.next && foreign_.value_or(view_.next->id) == view_.next->id) {
-        foreign_ = view_.next->id;
+    if (view_.next && (!foreign_ || foreign_->id == view_.next->id)) {
+        foreign_ = view_.next.value;
         write_ = {{unchanged(plan_.keys.next(), view_.next.modified)}, {drop(plan_.keys.next())}, {}};
         return false;
     }
-    // If the trial was committed meanwhile, the operator still wants its version gone.
-    if (foreign_ && !plan_.to && view_.current->id != *foreign_) {
-        result_ = {"done", fmt::format("the trial of version {} is undone", foreign_->number), std::nullopt};
+    // A trial that was committed meanwhile must still go. Another undo that was ended has left its work to this one.
+    if (foreign_ && !plan_.to && foreign_->undo == (view_.current->id == foreign_->id)) {
+        if (foreign_->undo) {
+            finish(Ending::kDone, "done",
+                   fmt::format("{} was first: version {} undoes it", foreign_->by, foreign_->id.number));
+            return false;
+        }
+        result_ = {"done", fmt::format("the trial of version {} is undone", foreign_->id.number),
+                   std::nullopt};
         enter(Stage::kReturn);
         return false;
     }
@@ -180,6 +186,13 @@ bool Coordinator::prepare_undo() {
         return false;
     }
     if (number != 0 && std::exchange(wanted_text_, number) != number) return false;
+    if (number != 0 && view_.versions[number]->result != kInUse) {
+        finish(Ending::kFailed, "refused",
+               fmt::format(
+                   "version {} was never in use; `rollout history {}` prints its text for `rollout apply`",
+                   number, number));
+        return false;
+    }
     plan_.text = number == 0 ? "" : view_.versions[number]->text;
     plan_.file = fmt::format("version {}", number);
     plan_.trial = false;
@@ -197,7 +210,7 @@ void Coordinator::propose() {
     if (highest >= kNumberMax)
         return finish(Ending::kFailed, "refused",
                       "a key of the service holds an impossible version number; delete that key");
-    next_ = {{highest + 1, sha256_of(plan_.text)}, plan_.by, plan_.file, plan_.trial, {}, {}};
+    next_ = {{highest + 1, sha256_of(plan_.text)}, plan_.by, plan_.file, plan_.trial, {}, {}, plan_.undo};
     store::TxnRequest& txn = write_.emplace();
     txn.compare = {unchanged(keys.next(), {}), unchanged(keys.current(), view_.current.modified),
                    unchanged(keys.version(next_.id.number), {})};
@@ -224,6 +237,7 @@ void Coordinator::confirm_proposal() {
                                   view_.next ? view_.next->by : taken->by,
                                   view_.next ? view_.next->id.number : next_.id.number));
     }
+    next_ = {};
     enter(Stage::kLook);
 }
 
@@ -250,10 +264,14 @@ store::TxnRequest Coordinator::if_votes_hold() const {
 }
 
 void Coordinator::commit() {
+    // After the same file was applied twice, `undo` must still bring another text.
+    const Current& before = view_.current.value;
+    const bool repeated = before.id.sha256 == next_.id.sha256;
     write_ = if_votes_hold();
     if (bug(Bug::kCommitUncompared)) write_->compare.clear();
-    write_->success = {put(plan_.keys.current(), encode(Current{next_.id, view_.current->id.number})),
-                       drop(plan_.keys.next()), record(kInUse)};
+    write_->success = {
+        put(plan_.keys.current(), encode(Current{next_.id, repeated ? before.previous : before.id.number})),
+        drop(plan_.keys.next()), record(kInUse)};
     commit_sent_ = true;
 }
 
@@ -276,14 +294,14 @@ void Coordinator::withdraw() {
 
 // The decision stands. The command waits a moment for the sidecars, so that a script finds them changed.
 void Coordinator::await_sidecars() {
-    const std::uint64_t number = next_.id.number != 0 ? next_.id.number : foreign_->number;
+    const std::uint64_t number = next_.id.number != 0 ? next_.id.number : foreign_->id.number;
     std::size_t serving = 0;
     std::vector<std::string> behind;
     bool expected = false;
     for (const auto& [name, sidecar] : view_.sidecars) {
         const Report& report = sidecar.report.value;
         if (report.draining) continue;
-        if (report.serves >= number) {
+        if (report.serves == number || (report.serves > number && stage_ == Stage::kSpread)) {
             ++serving;
             continue;
         }

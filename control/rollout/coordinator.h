@@ -114,7 +114,7 @@ class Coordinator {
     Next next_;
     std::optional<store::TxnRequest> write_;  // leaves before the next read
     std::optional<std::uint64_t> wanted_text_;
-    std::optional<VersionId> foreign_;  // the trial that `undo` ends
+    std::optional<Next> foreign_;  // the rollout that `undo` ends
     store::Revision proposed_at_;
     std::map<std::string, Instant> awaited_;  // votes, and since when
     std::vector<std::string> accepting_;
@@ -131,7 +131,7 @@ class Coordinator {
     bool writing_ = false;
     bool read_record_ = false;  // the view has the proposal's record
     bool commit_sent_ = false;
-    bool said_waiting_ = false;
+    std::set<Judge::Verdict> said_waiting_;
 };
 
 // Returns "a, b, c", or "a, b, c, d, e and 25 more".

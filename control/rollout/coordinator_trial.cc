@@ -62,8 +62,8 @@ bool Coordinator::count_votes() {
         if (now_ - since >= kSilence) silent.push_back(name);
     }
     if (!silent.empty()) {
-        stop(step, fmt::format("{}: silent for 10 s; `--without {}` goes on without that vote",
-                               some_names(silent), silent.front()));
+        stop(step, fmt::format("{}: silent for 10 s; `--without {}` goes on regardless", some_names(silent),
+                               fmt::join(silent, ",")));
     }
     return awaited_.empty();
 }
@@ -82,7 +82,7 @@ void Coordinator::end_check() {
     for (std::string& line : remark_lines(warnings))
         say("warning", std::move(line));
     if (plan_.trial && count == 1)
-        say("try", "skipped: a service with one sidecar has no other to compare it with");
+        say("try", "skipped: only one sidecar takes part, and a trial needs another for the comparison");
     if (!plan_.trial || count == 1) return enter(Stage::kCommit);
     const auto share = static_cast<std::size_t>(std::lround(plan_.canary_share * static_cast<double>(count)));
     canaries_wanted_ = std::clamp<std::size_t>(plan_.canary_count != 0 ? plan_.canary_count : share, 1,
@@ -125,9 +125,9 @@ void Coordinator::draw() {
     for (const auto& [name, canary] : canaries_)
         chosen.push_back(name);
     if (chosen.empty()) return stop("undone", "all canaries have drained, and no other sidecar is left");
+    const std::string time = next_.canaries.empty() ? to_string(plan_.watch) : "the rest of the trial";
     if (std::exchange(next_.canaries, chosen) != chosen)
-        say("try", fmt::format("{}: version {} for {}", some_names(chosen), next_.id.number,
-                               to_string(plan_.watch)));
+        say("try", fmt::format("{}: version {} for {}", some_names(chosen), next_.id.number, time));
 }
 
 // Returns false if a canary has ended the trial.
@@ -189,9 +189,11 @@ void Coordinator::try_version(bool agreed) {
     } else if (verdict == Judge::Verdict::kGood) {
         say("try", figures, true);
         enter(Stage::kCommit);
-    } else if (verdict == Judge::Verdict::kTooFew && !std::exchange(said_waiting_, true)) {
+    } else if (said_waiting_.insert(verdict).second) {
         say("try",
-            "the canaries had fewer than 50 requests; waiting for more. A quiet service can use --now");
+            verdict == Judge::Verdict::kSuspect
+                ? "the canaries look worse than the others; waiting for further reports"
+                : "the canaries had fewer than 50 requests; waiting for more. A quiet service can use --now");
     }
 }
 

@@ -13,6 +13,7 @@ constexpr double kMoreErrors = 0.01;
 constexpr double kMoreRejections = 0.05;
 constexpr double kFarMore = 0.5;
 constexpr double kStarved = 0.2;
+constexpr double kFailuresMin = 3;
 constexpr unsigned kStreak = 3;
 constexpr Duration kStragglers = 1s;  // a round awaits late reports
 constexpr std::size_t kKindsMax = 1000;
@@ -81,6 +82,21 @@ Judge::Verdict Judge::weigh(Instant now, const std::map<std::string, Counts>& re
     return verdict_;
 }
 
+// Returns whether the canary looks worse. Ten requests without a failure prove nothing, and neither does one failure. So the
+// windows of a quiet canary add up before they count for its streak.
+bool Judge::compare(Witness& canary) {
+    const Sum &own = canary.open, &other = canary.beside;
+    const bool more =
+        own.requests > 0 &&
+        (fails_more(own.share(own.errors), other.share(other.errors), own.requests, kMoreErrors) ||
+         fails_more(own.share(own.rejections), other.share(other.rejections), own.requests, kMoreRejections));
+    if (own.requests >= kRequestsMin || (more && own.errors + own.rejections >= kFailuresMin)) {
+        canary.streak = more ? canary.streak + 1 : 0;
+        canary.open = canary.beside = {};
+    }
+    return more || canary.streak > 0;
+}
+
 Judge::Verdict Judge::close_round(Instant now) {
     Sum tried, elsewhere;
     for (const auto& [name, witness] : witnesses_)
@@ -89,16 +105,12 @@ Judge::Verdict Judge::close_round(Instant now) {
     for (auto& [name, witness] : witnesses_) {
         const bool fresh = std::exchange(witness.fresh, false);
         if (!witness.counts.canary || witness.counts.requests == 0) continue;
-        const Sum& own = witness.window;
-        if (fresh && own.requests > 0) {
-            const bool more = fails_more(own.share(own.errors), elsewhere.share(elsewhere.errors),
-                                         own.requests, kMoreErrors) ||
-                              fails_more(own.share(own.rejections), elsewhere.share(elsewhere.rejections),
-                                         own.requests, kMoreRejections);
-            witness.streak = more ? witness.streak + 1 : 0;
+        if (fresh) {
+            witness.open.add(witness.window);
+            witness.beside.add(elsewhere);
         }
         ++busy;
-        worse += witness.streak > 0 ? 1 : 0;
+        worse += compare(witness) ? 1 : 0;
         bad += witness.streak >= kStreak ? 1 : 0;
     }
     const bool enough = canaries_.all.requests >= kRequestsMin;

@@ -39,6 +39,7 @@ class Judge {
     struct Witness {
         Counts counts;
         Sum window;
+        Sum open, beside;     // unjudged windows, and the others'
         bool fresh = false;   // the window is not weighed
         unsigned streak = 0;  // worse windows in a row
     };
@@ -48,6 +49,7 @@ class Judge {
     };
 
     void take(Witness& witness, const Counts& counts);
+    static bool compare(Witness& canary);
     Verdict close_round(Instant now);
     Verdict weigh_traffic(Instant now, const Sum& tried, const Sum& elsewhere);
     Verdict condemn(const std::string& finding);

@@ -78,6 +78,7 @@ struct Next {
     bool trial = false;  // false with --now
     std::vector<std::string> canaries;
     std::vector<std::string> others;
+    bool undo = false;
     friend bool operator==(const Next&, const Next&) = default;
 };
 

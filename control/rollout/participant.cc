@@ -94,8 +94,14 @@ void Participant::list_candidates(Instant now) {
     std::erase_if(candidates_, [&](const auto& known) {
         return std::find(needed.begin(), needed.end(), known.first) == needed.end();
     });
-    for (const VersionId& id : needed)
-        candidates_[id].version.id = id;
+    for (const VersionId& id : needed) {
+        Candidate& candidate = candidates_[id];
+        // The disk and the rules of a trial can cost a yes, and neither counts against a committed version.
+        if (candidate.proposed && id == view.current->id && id != view.next->id && !candidate.good())
+            candidate = {};
+        candidate.version.id = id;
+        candidate.proposed = id.number != 0 && id == view.next->id;
+    }
 }
 
 std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& candidate) {
@@ -115,7 +121,7 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
         }
     }
     // A vote compares the proposal with what is served, so it waits for the start.
-    const bool proposed = &candidate == next();
+    const bool proposed = candidate.proposed;
     if (candidate.stage != Stage::kFetched || (proposed && !started_ && version != saved_.served))
         return std::nullopt;
     candidate.stage = Stage::kChecking;
@@ -175,6 +181,9 @@ void Participant::vote() {
     if (proposed == nullptr) {
         const Candidate* const committed = current();
         if (committed != nullptr && !committed->why.empty()) verdict_ = *committed;
+        if (committed != nullptr && committed->good() && committed->version == verdict_.version &&
+            !verdict_.good())
+            verdict_ = {};
         return;
     }
     if (proposed->good()) saved_.accepted = proposed->version;
@@ -227,7 +236,8 @@ std::optional<Participant::Serve> Participant::follow(Instant now) {
     if (started_ && *committed == serving_) settle(serving_);
     const Version target = may_try(now) ? next()->version : *committed;
     const bool arrived = started_ && target == serving_;
-    if (saved_.trying != target.id || (arrived && now >= proven_at_)) saved_.trying = {};
+    // A SIGKILL that ends a long drain is not the version's fault.
+    if (saved_.trying != target.id || (arrived && (now >= proven_at_ || draining_))) saved_.trying = {};
     if (arrived) return std::nullopt;
     if (canary()) return Serve{home_};
     if (!target.text || target == saved_.served) return Serve{target};

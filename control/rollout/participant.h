@@ -117,6 +117,7 @@ class Participant {
         Instant fetch_at{};
         std::uint64_t round = 0;
         Lines why, warnings;
+        bool proposed = false;  // it is `next`
         bool good() const { return stage == Stage::kChecked && why.empty(); }
         void refuse(std::string reason);
     };

@@ -332,7 +332,7 @@ void Exchange::answer_problem(const Problem& problem, int status, std::string_vi
 }
 
 void Exchange::answer_locally(const filters::LocalResponse& response) {
-    if (response.status >= 400) request_->own_error = "a route responds so";
+    if (response.status >= 400) request_->own_error = "the route's `respond`";
     const std::string via = proxy_status(context().node->name, {}, {});
     filters::Additions& fields = context().response_fields;
     if (!response.location.empty()) fields.add("Location", response.location);

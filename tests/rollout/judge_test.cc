@@ -100,6 +100,16 @@ TEST(Judge, UndoesAVersionUnderWhichOnlyTheCanariesLoseTheirRequests) {
     EXPECT_EQ(trial(canaries_have({0, 0, "", 1}, {}, 30)).verdict, Verdict::kGood);
 }
 
+TEST(Judge, AFewGoodRequestsDoNotClearAQuietCanary) {
+    const Pattern now_and_then = [](int sidecar, int second) {
+        return Traffic{sidecar < 3 && second > 0 && second % 15 < 3 ? 1.0 : 0.0, 500, "", 2};
+    };
+    EXPECT_EQ(trial(now_and_then).verdict, Verdict::kBad);
+    for (std::uint64_t seed = 0; seed < 50; ++seed)
+        EXPECT_NE(trial(canaries_have({0.01, 500, "", 2}, {0.01, 500, "", 2}), seed, 6).verdict,
+                  Verdict::kBad);
+}
+
 TEST(Judge, WaitsForFiftyRequests) {
     EXPECT_EQ(trial([](int, int second) {
                   return Traffic{0, 0, "", second % 5 == 0 ? 1 : 0};

@@ -68,7 +68,10 @@ TEST(Layers, AGuardedEndpointStaysGuarded) {
     EXPECT_EQ(errors(kGroup + health + guarded, health + writes + guarded + kApp), "");
     EXPECT_EQ(errors(kGroup + writes + route(), writes + health + kApp), "");
     EXPECT_THAT(errors(kGroup + guarded, health + guarded + kApp), unguarded);
-    EXPECT_THAT(errors(kGroup + guarded, alias + guarded + kApp), unguarded);
+    for (const char* const host : {"localhost", "LOCALHOST.", "[::ffff:7f00:1]", "[0:0::1]"})
+        EXPECT_THAT(errors(kGroup + guarded,
+                           std::string(alias).replace(alias.find("localhost"), 9, host) + guarded + kApp),
+                    unguarded);
     EXPECT_THAT(errors(kGroup + health + guarded, writes + route() + kApp), unguarded);
     EXPECT_THAT(errors(kGroup + writes + route(), route() + writes + kApp), unguarded);
     EXPECT_THAT(errors(kGroup + writes + route(),
@@ -87,6 +90,21 @@ TEST(Layers, ARouteWithKeysKeepsItsIdentityDuringATrial) {
         EXPECT_THAT(errors(own, route(keys) + kApp, true), HasSubstr("--now allows the change"));
         EXPECT_EQ(errors(own, route(keys) + kApp), "");
     }
+}
+
+TEST(Layers, ARouteWithKeysLosesNoRequestDuringATrial) {
+    const std::string keys = "name = 'pay'\nidempotency.store = 'a'\nmatch.path_prefix = '/pay'\n";
+    const std::string old = route("match.path = '/pay/old'");
+    const std::string own = "[store.a]\nkind = 'memory'\n" + old + route(keys);
+    EXPECT_EQ(errors(own,
+                     old + route("match.path = '/new'") + route("match.methods = ['GET']") + route(keys) +
+                         route() + kApp,
+                     true),
+              "");
+    for (const std::string& routes :
+         {route("match.path = '/pay/fast'") + route(keys), route() + route(keys),
+          route(keys + "match.host = 'a'"), route(keys + "idempotency.header = 'Key'")})
+        EXPECT_THAT(errors(own, routes + kApp, true), HasSubstr("--now allows the change"));
 }
 
 TEST(Layers, TheQuorumRequiresAService) {

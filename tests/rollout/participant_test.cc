@@ -13,7 +13,7 @@ class Shell : public testing::Test {
   protected:
     void run(Duration since_start) {
         const Instant now{1h + since_start};
-        while (const auto effect = core.poll(now, {})) {
+        while (const auto effect = core.poll(now, condition)) {
             std::visit(
                 Overloaded{
                     [&](const Participant::Ask&) {
@@ -36,6 +36,7 @@ class Shell : public testing::Test {
     VersionId id{17, sha256_of(text)};
     std::string disk_error;
     Saved disk;
+    Participant::Condition condition;
     Participant core{{keys, "a", "1", "0"}, {}, Instant{1h}};
 };
 
@@ -49,11 +50,23 @@ TEST_F(Shell, AVersionIsOnProbationForAMinute) {
     EXPECT_EQ(disk.served.id, id);
 }
 
-TEST_F(Shell, ABrokenDiskCostsTheYes) {
+TEST_F(Shell, ADrainEndsTheProbation) {
+    run(0s);
+    condition.draining = true;
+    run(1s);
+    EXPECT_EQ(disk.trying, VersionId{});
+}
+
+TEST_F(Shell, ABrokenDiskCostsTheYesAndNothingElse) {
     key = keys.next();
     disk_error = "no space";
     run(0s);
     EXPECT_EQ(core.report().why, Lines{"no space"});
+    key = keys.current();
+    core.presence().on_changed();
+    run(1s);
+    EXPECT_EQ(core.serving().id, id);
+    EXPECT_EQ(core.report().why, Lines{});
 }
 
 TEST_F(Shell, ABrokenDiskDoesNotStopACommittedVersion) {
