@@ -338,7 +338,7 @@ def test_when_a_peer_expires_its_connections_finish_and_take_nothing_new(server)
         for sidecar in (inner, renewed):
             sidecar.mount(brief)
             sidecar.reload()
-        across.send(request_bytes("/across") + request_bytes(method="POST", body=b"next"))
+        across.send(request_bytes("/across"))
         assert across.wire.fill()
         renewed.mount(WEB)
         renewed.reload()
@@ -349,10 +349,11 @@ def test_when_a_peer_expires_its_connections_finish_and_take_nothing_new(server)
             sly.send(request_bytes("/expired")[:-1])
             last = ask(busy, "/late")
             assert (last.body, last.closes) == (b"/late", True)
+            assert across.response().body == b"x"
+            assert ask(across, method="POST", body=b"next").body == b"next"
             sly.send(b"\n")
             for client in (idle, busy, sly):
                 client.assert_closed()
-        assert [across.response().body for _ in range(2)] == [b"x", b"next"]
         assert b"certificate has expired" in outer.get("/expired").body
         assert b"/expired" not in [request.target for request in server.upstream.heads]
 

@@ -37,7 +37,8 @@ TEST(ConfigTls, CallersComeFromCertificatesAlone) {
 TEST(ConfigTls, KeysByCallerNeedCallers) {
     const auto keyed = [](std::string_view listener) {
         return kFiles + "[store.s]\nkind = 'memory'\n" +
-               file_with(listener, "cluster = 'app'\nidempotency = { store = 's', scope = ['caller'] }",
+               file_with(listener,
+                         "name = 'a'\ncluster = 'app'\nidempotency = { store = 's', scope = ['caller'] }",
                          "endpoints = ['a:1']");
     };
     check(keyed, {{"tls = 'mutual'", ""},
