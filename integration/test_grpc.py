@@ -319,6 +319,7 @@ def test_a_stream_outlives_a_reload_and_ends_whole_in_a_drain():
         with channel(sidecar.port) as through:
             (talk := Talk(through)).say(b"a")
             assert sidecar.reload(route(cluster="new") + cluster("new", new.port))[0] == 200
+            sidecar.json("/clusters")  # the worker answers this behind its new configuration
             assert (result(begin(through)).code, len(new.calls)) == (0, 1)
             sidecar.signal(signal.SIGTERM)
             wait_until(lambda: call(sidecar).code == 14)
