@@ -15,6 +15,12 @@ import frames as f
 NOT_SENT = {b"host", b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"}
 
 
+def has_input(sock, milliseconds):
+    poll = select.poll()  # select() ends at descriptor 1023
+    poll.register(sock, select.POLLIN)
+    return bool(poll.poll(milliseconds))
+
+
 def lines_of(fields):
     return b"".join(b"%s: %s\r\n" % pair for pair in fields if not pair[0].startswith(b":"))
 
@@ -117,11 +123,11 @@ class Http2Socket:
             if not self._read():
                 if time.monotonic() >= deadline:
                     raise TimeoutError()
-                select.select([self.sock], [], [], 0.02)  # another thread may read meanwhile
+                has_input(self.sock, 20)  # another thread may read meanwhile
 
     def _read(self):
         with self.reading:
-            if self.ended or not select.select([self.sock], [], [], 0)[0]:
+            if self.ended or not has_input(self.sock, 0):
                 return False
             try:
                 received = self.sock.recv(1 << 17)
