@@ -45,10 +45,11 @@ bool Call::concerned(const std::string& group, Cut which) const {
     // A pass that is not closed is of a newer lead.
     if (request_->pass)
         return request_->pass.closed() && (which == Cut::kAll || !request_->sent || request_->pass.over());
-    // A response that has begun comes to its end, or breaks off by itself.
+    // A response that has begun comes to its end, or breaks off by itself. But no time limit would end a gRPC stream from
+    // a former leader that stands still.
+    const bool waits = winner_ == nullptr || request_->context.grpc;
     const Attempt* const attempt = running();
-    const bool stray =
-        winner_ == nullptr && attempt != nullptr && attempt->endpoint()->index == Endpoint::kRemoved;
+    const bool stray = waits && attempt != nullptr && attempt->endpoint()->index == Endpoint::kRemoved;
     return stray && (which != Cut::kUnsent || !request_->sent);
 }
 

@@ -1,7 +1,22 @@
 // What an exchange does for a gRPC call, whose result is grpc-status and not the status of HTTP (docs/grpc.md).
+#include <algorithm>
+
 #include "proxy/request/exchange.h"
 
 namespace outrider::proxy {
+
+namespace {
+// A follower passes a key on without claiming it. Every leader looks it up in the store that the group shares.
+bool leader_keeps_key(const Request& request) {
+    for (const RouteEntry& guarded : request.listener->routes) {
+        const auto& keys = guarded.settings->idempotency;
+        if (guarded.to_leader != request.route || !keys) continue;
+        return request.head().find(keys->header) != nullptr &&
+               std::count(keys->methods.begin(), keys->methods.end(), "POST") != 0;
+    }
+    return false;
+}
+}  // namespace
 
 void Exchange::begin_grpc_response(http::ResponseHead& head) {
     note_grpc(grpc::code_of(head));
@@ -16,7 +31,8 @@ void Exchange::note_grpc(std::optional<grpc::Code> code) {
 void Exchange::fail_grpc(const Problem& problem, int status, std::string_view detail, Duration retry_after) {
     grpc::Code code = problem.code.value_or(grpc::code_for(status));
     // Clients repeat a call that was UNAVAILABLE.
-    if (code == grpc::Code::kUnavailable && request_->sent && !request_->safe_to_repeat())
+    if (code == grpc::Code::kUnavailable && request_->sent && !request_->safe_to_repeat() &&
+        !leader_keeps_key(*request_))
         code = grpc::Code::kInternal;
     if (client_->response_finished()) return client_->cut();
     request_->grpc_result = Request::GrpcResult{code, status};
