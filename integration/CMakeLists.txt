@@ -51,6 +51,8 @@ else()
   set_tests_properties(integration.clients_view integration.quorum_view PROPERTIES LABELS release PROCESSORS 2 COST 200)
   # It runs ten services at once.
   set_tests_properties(integration.rollouts PROPERTIES PROCESSORS 2 COST 200)
+  # Four sidecars, a quorum and Redis.
+  set_tests_properties(integration.everything PROPERTIES PROCESSORS 2)
   # Three PostgreSQL beside three nodes.
   set_tests_properties(integration.patroni PROPERTIES LABELS release PROCESSORS 2 COST 200)
   # It keeps every core busy: a quorum beside it would lose its leader.
