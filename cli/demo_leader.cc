@@ -226,7 +226,8 @@ std::string LeaderDemo::writes_per_second() const {
 std::string LeaderDemo::pause_and_losses(Instant since) const {
     const auto all = writers_->acknowledged();
     const Booked booked(journal_);
-    Duration longest{};
+    // The pause may not be over yet.
+    Duration longest = all.empty() ? Duration{} : uv::read_clock() - all.back().at;
     std::size_t lost = 0;
     for (std::size_t i = 0; i < all.size(); ++i) {
         if (i > 0 && all[i].at > since) longest = std::max(longest, all[i].at - all[i - 1].at);

@@ -4,16 +4,23 @@
 #include "config/syntax.h"
 
 namespace outrider::config {
+namespace {
+
+Result<std::string> pem_path(std::string_view text) {
+    return parse_file_path((text.find('/') == std::string_view::npos ? "./" : "") + std::string(text));
+}
+
+}  // namespace
 
 void read_tls(TableReader& root, std::optional<tls::Files>& out) {
     auto table = root.table("tls");
     if (!table) return;
     out.emplace();
     if (table->require_key("certificate", "certificate = \"/run/identity/tls.crt\""))
-        table->parsed("certificate", out->certificate, parse_file_path);
+        table->parsed("certificate", out->certificate, pem_path);
     if (table->require_key("key", "key = \"/run/identity/tls.key\""))
-        table->parsed("key", out->key, parse_file_path);
-    table->parsed("ca", out->ca, parse_file_path);
+        table->parsed("key", out->key, pem_path);
+    table->parsed("ca", out->ca, pem_path);
     table->finish();
 }
 

@@ -152,6 +152,14 @@ def test_time_limits_of_the_file_end_a_call_with_deadline_exceeded(subject, keys
         assert call(subject.serve(server.port, **keys), timeout=None).code == 4
 
 
+@pytest.mark.parametrize("code", [1, 4])
+def test_a_key_is_unknown_after_the_server_gave_its_call_up(subject, code):
+    with GrpcServer(fails(code)) as server:
+        sidecar, key = subject.serve(server.port, idempotency={"store": "keys", "record": "2xx-4xx"}, more=STORE), fresh_key()
+        assert [call(sidecar, key=key).code for _ in range(2)] == [code, 9]
+    assert len(server.calls) == 1
+
+
 def test_a_request_that_does_not_end_meets_the_body_idle_timeout_of_the_file(subject):
     subject.sidecar.inbound = {"body_idle_timeout": "200ms"}
     with GrpcServer() as server, channel(subject.serve(server.port).port) as through:

@@ -179,7 +179,7 @@ ReloadResult Server::use(config::LoadResult& loaded, bool dry_run) {
         loaded.settings.reset();
     }
     // A mistyped path must not take a serving sidecar out.
-    if (loaded.settings && loaded.settings->tls && !snapshot_->settings.tls) {
+    if (loaded.settings && loaded.settings->tls && loaded.settings->tls != snapshot_->settings.tls) {
         if (const auto identity = uv::read_identity(*loaded.settings->tls); !identity) {
             result.messages.push_back("tls: " + identity.error());
             loaded.settings.reset();

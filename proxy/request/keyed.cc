@@ -322,6 +322,9 @@ void KeyedLayer::Keyed::on_end(std::span<const http::Field> trailers) {
             policy::StoredResponse{std::move(head_), std::move(body_)});
         if (!head_too_large_) answered.answer.response = record_;
     }
+    // A server's library sends these two codes while its handler may still be at work.
+    if (code_ == grpc::Code::kDeadlineExceeded || code_ == grpc::Code::kCanceled)
+        return report(idempotency::Cut{});
     // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
     const int counted = code_ ? grpc::status_for(*code_) : status_;
     if (!answered.answer.response || (counted >= 500 && answered.record == policy::RecordAnswers::kBelow500))

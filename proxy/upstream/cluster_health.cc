@@ -72,6 +72,8 @@ void ClusterHealth::set_checked(EndpointHealth& endpoint, bool healthy, std::str
     {
         const std::lock_guard lock(mutex_);
         if (endpoint.removed_) return;
+        if (!healthy && endpoint.unhealthy() && !endpoint.refused() && reason != endpoint.unhealthy_reason_)
+            log_info("cluster {}: {} is still unhealthy: {}", name_, endpoint.id_, reason);
         if (!healthy) endpoint.unhealthy_reason_ = std::move(reason);
         const bool was_new = (endpoint.bits_.load(std::memory_order_relaxed) & EndpointHealth::kNew) != 0;
         endpoint.clear(EndpointHealth::kRefused | EndpointHealth::kNew);

@@ -102,6 +102,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
             take_given(it->second);
         take_instances();
         rebuild();
+        if (inherited_ && !inherited_->empty()) warn_if_still_inherited();
         for (std::size_t i = 0; i < sources_.size(); ++i)
             ask(i);
     }
@@ -235,6 +236,17 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         }
         owner_->loop_.after(step.next - now, [self = shared_from_this(), i] {
             if (self->owner_ != nullptr) self->ask(i);
+        });
+    }
+
+    // Without this warning a mistyped name would show only at the next start.
+    void warn_if_still_inherited() {
+        owner_->loop_.after(std::chrono::seconds(2), [self = shared_from_this()] {
+            if (self->owner_ == nullptr || !self->inherited_) return;
+            log_warning(
+                "cluster {}: the new configuration finds no endpoint, so requests still go to the former "
+                "endpoints; check the names in `discover` and `endpoints`",
+                self->settings_.name);
         });
     }
 

@@ -205,10 +205,25 @@ TEST(AccessLine, NeverExceedsItsBound) {
     const std::string monster(5000, '\n');
     const std::string plain(5000, 'x');
     for (const std::string& value : {monster, plain}) {
-        AccessEntry entry{
-            {INT64_MAX}, value,      value,      value,           value,           value,      2147483647,
-            {},          UINT64_MAX, UINT64_MAX, Duration::max(), Duration::max(), UINT32_MAX, value,
-            value,       value,      value};
+        AccessEntry entry{{INT64_MAX},
+                          value,
+                          value,
+                          value,
+                          value,
+                          value,
+                          2147483647,
+                          {},
+                          16,
+                          UINT64_MAX,
+                          UINT64_MAX,
+                          Duration::max(),
+                          Duration::max(),
+                          UINT32_MAX,
+                          value,
+                          value,
+                          value,
+                          value,
+                          value};
         for (std::size_t i = 0; i < filters::kFlagNames.size(); ++i) {
             entry.flags.set(static_cast<Flag>(i));
         }
