@@ -156,7 +156,7 @@ def test_time_limits_of_the_file_end_a_call_with_deadline_exceeded(subject, keys
 def test_a_key_is_unknown_after_the_server_gave_its_call_up(subject, code):
     with GrpcServer(fails(code)) as server:
         sidecar, key = subject.serve(server.port, idempotency={"store": "keys", "record": "2xx-4xx"}, more=STORE), fresh_key()
-        assert [call(sidecar, key=key).code for _ in range(2)] == [code, 9]
+        assert [call(sidecar, idempotency_key=key).code for _ in range(2)] == [code, 9]
     assert len(server.calls) == 1
 
 
