@@ -7,7 +7,7 @@
 #include "base/log.h"
 #include "config/syntax.h"
 #include "control/node/identity.h"
-#include "control/node/peers/peer_channel.h"
+#include "control/node/peers/peer_link.h"
 
 namespace outrider::node {
 namespace {
@@ -88,7 +88,7 @@ void Peers::follow(const raft::Configuration& members) {
 }
 
 void Peers::dial_later(Peer& peer, bool at_once) {
-    if (closing_ || !peer.listed || peer.channel != nullptr || peer.dialling != nullptr) return;
+    if (closing_ || !peer.listed || peer.link != nullptr || peer.dialling != nullptr) return;
     Duration wait = at_once ? Duration(0) : backoff(peer.failures, kReconnectMin, kReconnectMax, random_);
     if (self_.id > peer.id) wait += kOtherWaits;
     loop_.schedule(*peer.redial, wait);
@@ -97,7 +97,7 @@ void Peers::dial_later(Peer& peer, bool at_once) {
 void Peers::dial(raft::NodeId id) {
     Peer* peer = find(id);
     if (closing_ || peer == nullptr || !peer->listed || peer->resolving) return;
-    if (peer->channel != nullptr || peer->dialling != nullptr) return;
+    if (peer->link != nullptr || peer->dialling != nullptr) return;
     if (config::is_ip_literal(peer->address.host)) {
         connect(*peer, peer->address.host);
         return;
@@ -108,7 +108,7 @@ void Peers::dial(raft::NodeId id) {
                                     Peer* resolved = find(id);
                                     if (resolved == nullptr) return;
                                     resolved->resolving = false;
-                                    if (closing_ || resolved->channel != nullptr) return;
+                                    if (closing_ || resolved->link != nullptr) return;
                                     if (const auto* error = std::get_if<uv::ResolveError>(&result)) {
                                         dial_failed(id, error->message);
                                         return;
@@ -124,12 +124,12 @@ void Peers::connect(Peer& peer, const std::string& ip) {
         dial_failed(peer.id, address.error());
         return;
     }
-    auto* channel = new Channel(*this, peer.id);
-    channels_.push_back(channel);
-    peer.dialling = channel;
-    channel->watch();
-    if (const int error = channel->connect(*address); error != 0) return channel->end(uv::error_text(error));
-    if (!std::exchange(peer.plain_next, false)) channel->secure(self_.tls.to_dial(peer.address));
+    auto* link = new Link(*this, peer.id);
+    links_.push_back(link);
+    peer.dialling = link;
+    link->watch();
+    if (const int error = link->connect(*address); error != 0) return link->end(uv::error_text(error));
+    if (!std::exchange(peer.plain_next, false)) link->secure(self_.tls.to_dial(peer.address));
 }
 
 void Peers::dial_failed(raft::NodeId id, const std::string& why) {
@@ -159,18 +159,18 @@ void Peers::note_stranger(const std::string& address, const std::string& why) {
 }
 
 void Peers::accept(int fd) {
-    const auto strangers = std::count_if(channels_.begin(), channels_.end(),
-                                         [](const Channel* c) { return !c->open() && !c->dialled(); });
-    auto* channel = new Channel(*this);
-    channels_.push_back(channel);
+    const auto strangers = std::count_if(links_.begin(), links_.end(),
+                                         [](const Link* c) { return !c->open() && !c->dialled(); });
+    auto* link = new Link(*this);
+    links_.push_back(link);
     const uv::Loop::Event event(loop_);
-    if (!channel->adopt(fd) || closing_ || static_cast<std::size_t>(strangers) >= kStrangersMax) {
-        channel->close();
+    if (!link->adopt(fd) || closing_ || static_cast<std::size_t>(strangers) >= kStrangersMax) {
+        link->close();
         return;
     }
-    channel->secure(self_.tls.to_accept());
-    channel->start_reading();
-    channel->watch();
+    link->secure(self_.tls.to_accept());
+    link->start_reading();
+    link->watch();
 }
 
 // Members that were added later count like those of control.peers.
@@ -185,52 +185,52 @@ bool Peers::is_node(const tls::Session& session) const {
                        [&](const auto& one) { return one.second.listed && shows(one.second.address); });
 }
 
-void Peers::ended(Channel& channel, const std::string& why) {
-    Peer* known = find(channel.peer());
+void Peers::ended(Link& link, const std::string& why) {
+    Peer* known = find(link.peer());
     if (known == nullptr) return;
-    if (known->dialling == &channel) {
+    if (known->dialling == &link) {
         known->dialling = nullptr;
         // This must not count as "not reached": the peer is there, and may remember this node's log.
-        known->plain_next = self_.tls.falls_back() && channel.tls_failure() && known->channel == nullptr;
+        known->plain_next = self_.tls.falls_back() && link.tls_failure() && known->link == nullptr;
         known->plain_next ? dial(known->id) : dial_failed(known->id, why);
-    } else if (known->channel == &channel) {
-        known->channel = nullptr;
+    } else if (known->link == &link) {
+        known->link = nullptr;
         if (!closing_) log_info("peer {} disconnected: {}", known->name, why);
         dial_later(*known, false);
         const raft::NodeId id = known->id;
         handler_->on_peer_lost(id, false);
         // Forgets a peer that is not a member once its connection has ended.
         known = find(id);
-        if (known != nullptr && !known->listed && known->channel == nullptr && !known->resolving)
+        if (known != nullptr && !known->listed && known->link == nullptr && !known->resolving)
             peers_.erase(id);
     }
 }
 
-void Peers::gone(Channel& channel) {
-    std::erase(channels_, &channel);
-    std::erase(unsent_, &channel);
-    if (closing_ && channels_.empty() && closed_) std::exchange(closed_, nullptr)();
+void Peers::gone(Link& link) {
+    std::erase(links_, &link);
+    std::erase(unsent_, &link);
+    if (closing_ && links_.empty() && closed_) std::exchange(closed_, nullptr)();
 }
 
 bool Peers::connected(raft::NodeId id) const {
     const Peer* known = find(id);
-    return known != nullptr && known->channel != nullptr;
+    return known != nullptr && known->link != nullptr;
 }
 
 bool Peers::send(raft::NodeId to, const proto::Frame& frame) {
     Peer* known = find(to);
-    if (known == nullptr || known->channel == nullptr) return false;
-    known->channel->queue(frame);
+    if (known == nullptr || known->link == nullptr) return false;
+    known->link->queue(frame);
     return true;
 }
 
 void Peers::flush() {
     // Ending one may queue for others.
     while (!unsent_.empty()) {
-        std::vector<Channel*> now;
+        std::vector<Link*> now;
         now.swap(unsent_);
-        for (Channel* channel : now)
-            channel->send_queued();
+        for (Link* link : now)
+            link->send_queued();
     }
 }
 
@@ -238,7 +238,7 @@ Peers::Status Peers::status(raft::NodeId id) const {
     if (id == self_.id) return {self_.name, self_.api_address, true};
     const Peer* known = find(id);
     if (known == nullptr) return {};
-    return {known->name, known->api_address, known->channel != nullptr};
+    return {known->name, known->api_address, known->link != nullptr};
 }
 
 void Peers::close(std::function<void()> done) {
@@ -247,15 +247,15 @@ void Peers::close(std::function<void()> done) {
     if (acceptor_ != nullptr) uv::Acceptor::close(std::exchange(acceptor_, nullptr));
     for (auto& [id, peer] : peers_)
         loop_.cancel(*peer.redial);
-    if (channels_.empty()) {
+    if (links_.empty()) {
         done();
         return;
     }
     closed_ = std::move(done);
     const uv::Loop::Event event(loop_);
-    for (Channel* channel : std::vector<Channel*>(channels_)) {
-        channel->send_queued();
-        channel->end("this node is stopping");
+    for (Link* link : std::vector<Link*>(links_)) {
+        link->send_queued();
+        link->end("this node is stopping");
     }
 }
 

@@ -1,4 +1,4 @@
-// The connections to the other nodes: one TCP connection a pair (single-socket channel), frames in order in both directions.
+// The connections to the other nodes: one TCP connection a pair (single-socket link), frames in order in both directions.
 //
 // The node with the lower id dials; the other dials as well when nothing has come for kOtherWaits, because a node that
 // was cut off may not know that a new one exists. When both have, the newer connection stays; when each holds another for the
@@ -9,10 +9,10 @@
 // the one it was met with (known_logs.h): on_log_lost() tells it there.
 //
 // Invariants
-//   * A peer has at most one open channel. Frames handed to send() leave in order, in one system call a turn, or are lost
-//     together with the channel; on_peer_lost() says so.
+//   * A peer has at most one open link. Frames handed to send() leave in order, in one system call a turn, or are lost
+//     together with the link; on_peer_lost() says so.
 //   * Nothing that a member says is handed on before the log it has is remembered durably: until then it is set aside.
-//   * A channel on which nothing was heard for the patience is closed: both ends ping three times as often. TCP alone would
+//   * A link on which nothing was heard for the patience is closed: both ends ping three times as often. TCP alone would
 //     go on for minutes after a partition has healed.
 //   * What waits for a slow peer is bounded (kQueuedBytesMax), connections that have not said Hello are (kStrangersMax).
 //   * A hang-up at any moment, also while it is being written to, is an event like another.
@@ -85,16 +85,16 @@ class Peers final : public NodePeers {
     void close(std::function<void()> done) override;
 
   private:
-    class Channel;
-    friend class Channel;
+    class Link;
+    friend class Link;
     struct Peer {
         raft::NodeId id;
         bool listed = false;  // in the configuration
         config::HostPort address;
         std::string name;
         std::string api_address;
-        Channel* channel = nullptr;  // open
-        Channel* dialling = nullptr;
+        Link* link = nullptr;  // open
+        Link* dialling = nullptr;
         bool resolving = false;
         bool plain_next = false;  // PeerTls::falls_back()
         unsigned failures = 0;
@@ -115,22 +115,22 @@ class Peers final : public NodePeers {
     void accept(int fd);
     bool is_node(const tls::Session& session) const;
 
-    // The steps of a channel.
-    void greet(Channel& channel);
-    bool on_first_frame(Channel& channel, proto::Frame& frame);
-    bool on_hello(Channel& channel, const proto::Hello& hello);
+    // The steps of a link.
+    void greet(Link& link);
+    bool on_first_frame(Link& link, proto::Frame& frame);
+    bool on_hello(Link& link, const proto::Hello& hello);
     std::size_t unlisted_open() const;
-    void reject(Channel& channel, const std::string& why, proto::Reject::Cause cause = proto::Reject::OTHER);
-    void on_reject(Channel& channel, const proto::Reject& reject);
-    bool may_end_this_node(const Channel& channel) const;
-    void admit(Channel& channel);
+    void reject(Link& link, const std::string& why, proto::Reject::Cause cause = proto::Reject::OTHER);
+    void on_reject(Link& link, const proto::Reject& reject);
+    bool may_end_this_node(const Link& link) const;
+    void admit(Link& link);
     void admit_held();
     void keep_logs();
     void hold_new_member(Peer& peer);
-    void opened(Channel& channel, const proto::Hello& hello);
-    void ended(Channel& channel, const std::string& why);
+    void opened(Link& link, const proto::Hello& hello);
+    void ended(Link& link, const std::string& why);
     void note_stranger(const std::string& address, const std::string& why);
-    void gone(Channel& channel);
+    void gone(Link& link);
     proto::Hello hello(raft::NodeId to) const;
 
     uv::Loop& loop_;
@@ -145,8 +145,8 @@ class Peers final : public NodePeers {
     uv::Acceptor* acceptor_ = nullptr;
     std::map<raft::NodeId, Peer> peers_;
     Complaints refusals_;  // of who dialled, members or not
-    std::vector<Channel*> channels_;
-    std::vector<Channel*> unsent_;  // with frames of this turn
+    std::vector<Link*> links_;
+    std::vector<Link*> unsent_;  // with frames of this turn
     proto::Frame incoming_;
     std::optional<Instant> stranger_told_;
     std::function<void()> closed_;

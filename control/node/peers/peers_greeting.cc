@@ -6,7 +6,7 @@
 
 #include "base/bytes.h"
 #include "base/log.h"
-#include "control/node/peers/peer_channel.h"
+#include "control/node/peers/peer_link.h"
 #include "control/node/peers/peers.h"
 
 namespace outrider::node {
@@ -34,31 +34,31 @@ proto::Hello Peers::hello(raft::NodeId to) const {
     return out;
 }
 
-void Peers::greet(Channel& channel) {
+void Peers::greet(Link& link) {
     proto::Frame frame;
-    *frame.mutable_hello() = hello(channel.peer());
-    channel.queue(frame);
-    channel.send_queued();
+    *frame.mutable_hello() = hello(link.peer());
+    link.queue(frame);
+    link.send_queued();
 }
 
-bool Peers::on_first_frame(Channel& channel, proto::Frame& frame) {
+bool Peers::on_first_frame(Link& link, proto::Frame& frame) {
     if (frame.has_reject()) {
-        on_reject(channel, frame.reject());
+        on_reject(link, frame.reject());
         return false;
     }
-    if (frame.has_hello()) return on_hello(channel, frame.hello());
-    if (frame.has_join_ask() && !channel.dialled()) {
+    if (frame.has_hello()) return on_hello(link, frame.hello());
+    if (frame.has_join_ask() && !link.dialled()) {
         proto::Frame answer;
         handler_->on_join_ask(frame.join_ask(), *answer.mutable_join_tell());
-        channel.queue(answer);
-        channel.send_queued();
+        link.queue(answer);
+        link.send_queued();
         return true;
     }
-    channel.end("the first message was not a greeting");
+    link.end("the first message was not a greeting");
     return false;
 }
 
-bool Peers::on_hello(Channel& channel, const proto::Hello& hello) {
+bool Peers::on_hello(Link& link, const proto::Hello& hello) {
     std::string why;
     auto cause = proto::Reject::OTHER;
     const raft::NodeId from{hello.node_id()};
@@ -83,45 +83,45 @@ bool Peers::on_hello(Channel& channel, const proto::Hello& hello) {
         why =
             fmt::format("node {} has the same id as {}: two processes must not run with the data of one node",
                         hello.name(), self_.name);
-    } else if (channel.dialled() ? from != channel.peer()
-                                 : hello.to() != 0 && raft::NodeId{hello.to()} != self_.id) {
+    } else if (link.dialled() ? from != link.peer()
+                              : hello.to() != 0 && raft::NodeId{hello.to()} != self_.id) {
         why = fmt::format("the address belongs to another node: {} reached {}", hello.name(), self_.name);
     }
     if (why.empty() && !listed && unlisted_open() >= kStrangersMax)
         why = fmt::format("{} nodes that are not members are already connected", kStrangersMax);
     // A node that is not a member may connect, too: it is told so, or this node has not heard yet that it was added.
     if (!why.empty()) {
-        reject(channel, why, cause);
+        reject(link, why, cause);
         return false;
     }
-    channel.hold(hello);
-    admit(channel);
-    if (channel.closing()) return false;
-    if (channel.dialled()) handler_->on_peer_taken(from);  // it has answered this node's greeting
+    link.hold(hello);
+    admit(link);
+    if (link.closing()) return false;
+    if (link.dialled()) handler_->on_peer_taken(from);  // it has answered this node's greeting
     return true;
 }
 
 // ---- of the log that a member has (known_logs.h) --------------------------------------------------------------------
 
-// Lets a held channel go on when its node's log is remembered, or need not be.
-void Peers::admit(Channel& channel) {
-    const raft::NodeId id{channel.greeting().node_id()};
-    const std::uint64_t log = channel.greeting().log_id();
+// Lets a held link go on when its node's log is remembered, or need not be.
+void Peers::admit(Link& link) {
+    const raft::NodeId id{link.greeting().node_id()};
+    const std::uint64_t log = link.greeting().log_id();
     const Peer* known = find(id);
     if (known != nullptr && known->listed) {
         switch (logs_.judge(id, log)) {
             case KnownLogs::Verdict::kAnother:
-                reject(channel,
+                reject(link,
                        fmt::format("node {} has a new log ({:016x}), but {} remembers another one ({:016x}): "
                                    "the node lost its data, with its votes and acknowledged writes. Restore "
                                    "the data, or remove the member and add it again with an empty directory "
                                    "(outrider ctl member remove, member add)",
-                                   channel.greeting().name(), log, self_.name, logs_.of(id)),
+                                   link.greeting().name(), log, self_.name, logs_.of(id)),
                        proto::Reject::LOST_LOG);
                 return;
             case KnownLogs::Verdict::kNew:
                 logs_.remember(id, log);
-                logs_.learn(id, channel.greeting().knows());
+                logs_.learn(id, link.greeting().knows());
                 keep_logs();
                 return;
             case KnownLogs::Verdict::kKnown:
@@ -131,15 +131,15 @@ void Peers::admit(Channel& channel) {
                 break;
         }
         // True now, whether or not it is on the disk yet.
-        if (logs_.learn(id, channel.greeting().knows())) keep_logs();
+        if (logs_.learn(id, link.greeting().knows())) keep_logs();
     }
-    if (!channel.open()) opened(channel, channel.greeting());
-    channel.go_on();
+    if (!link.open()) opened(link, link.greeting());
+    link.go_on();
 }
 
 void Peers::admit_held() {
-    for (Channel* channel : std::vector<Channel*>(channels_)) {
-        if (channel->held() && !channel->closing()) admit(*channel);
+    for (Link* link : std::vector<Link*>(links_)) {
+        if (link->held() && !link->closing()) admit(*link);
     }
 }
 
@@ -157,11 +157,11 @@ void Peers::forget_others(const raft::Configuration& members) {
 
 // One that was connected as a stranger has become a member.
 void Peers::hold_new_member(Peer& peer) {
-    Channel* channel = peer.channel;
-    if (channel == nullptr || channel->held()) return;
-    const auto verdict = kept_logs_.judge(peer.id, channel->greeting().log_id());
+    Link* link = peer.link;
+    if (link == nullptr || link->held()) return;
+    const auto verdict = kept_logs_.judge(peer.id, link->greeting().log_id());
     if (verdict == KnownLogs::Verdict::kKnown || verdict == KnownLogs::Verdict::kUntold) return;
-    channel->hold(proto::Hello(channel->greeting()));
+    link->hold(proto::Hello(link->greeting()));
     loop_.post([this] {
         if (!closing_) admit_held();
     });
@@ -169,77 +169,75 @@ void Peers::hold_new_member(Peer& peer) {
 
 // It is where that member is expected, or it has the log that this node has met. Who only says that it is the member is not
 // believed: if it is true, this node hears so when it dials. One that joins knows no members yet, and dials nobody.
-bool Peers::may_end_this_node(const Channel& channel) const {
+bool Peers::may_end_this_node(const Link& link) const {
     const bool joins =
         std::none_of(peers_.begin(), peers_.end(), [](const auto& p) { return p.second.listed; });
-    const Peer* peer = find(channel.peer());
+    const Peer* peer = find(link.peer());
     const bool member = peer != nullptr && peer->listed;
-    return joins ||
-           (member && (channel.dialled() || logs_.judge(channel.peer(), channel.greeting().log_id()) ==
-                                                KnownLogs::Verdict::kKnown));
+    return joins || (member && (link.dialled() || logs_.judge(link.peer(), link.greeting().log_id()) ==
+                                                      KnownLogs::Verdict::kKnown));
 }
 
-void Peers::on_reject(Channel& channel, const proto::Reject& reject) {
+void Peers::on_reject(Link& link, const proto::Reject& reject) {
     const std::string reason = escaped(reject.reason().substr(0, 500));
-    const Peer* known = find(channel.peer());  // none: whoever connected has said nothing but this
-    if (reject.cause() == proto::Reject::LOST_LOG && known != nullptr && may_end_this_node(channel) &&
-        !closing_)
+    const Peer* known = find(link.peer());  // none: whoever connected has said nothing but this
+    if (reject.cause() == proto::Reject::LOST_LOG && known != nullptr && may_end_this_node(link) && !closing_)
         handler_->on_log_lost(fmt::format("{} refuses this node: {}", known->name, reason));
-    if (reject.cause() == proto::Reject::OTHER_CLUSTER && channel.dialled() && known != nullptr &&
+    if (reject.cause() == proto::Reject::OTHER_CLUSTER && link.dialled() && known != nullptr &&
         known->listed && !closing_)
         handler_->on_other_cluster(known->id, reason);
-    channel.end("the peer refuses this node: " + reason);
+    link.end("the peer refuses this node: " + reason);
 }
 
 std::size_t Peers::unlisted_open() const {
     return static_cast<std::size_t>(std::count_if(peers_.begin(), peers_.end(), [](const auto& entry) {
-        return !entry.second.listed && entry.second.channel != nullptr;
+        return !entry.second.listed && entry.second.link != nullptr;
     }));
 }
 
-void Peers::reject(Channel& channel, const std::string& why, proto::Reject::Cause cause) {
+void Peers::reject(Link& link, const std::string& why, proto::Reject::Cause cause) {
     proto::Frame frame;
     frame.mutable_reject()->set_reason(why);
     frame.mutable_reject()->set_cause(cause);
-    channel.queue(frame);
-    channel.send_queued();
+    link.queue(frame);
+    link.send_queued();
     bool say = false;
     if (cause == proto::Reject::LOST_LOG) {
-        Peer& member = peer({channel.greeting().node_id()});
+        Peer& member = peer({link.greeting().node_id()});
         say = member.lost_log.due("", loop_.now());  // the log's id may be another each time
         member.last_problem = why;                   // no other word of it, if this node dialled
     } else {
-        say = !channel.dialled() && refusals_.due(why, loop_.now());
+        say = !link.dialled() && refusals_.due(why, loop_.now());
     }
     if (say) log_warning("refused a peer: {}", why);
-    channel.end(why);
+    link.end(why);
 }
 
-void Peers::opened(Channel& channel, const proto::Hello& greeting) {
+void Peers::opened(Link& link, const proto::Hello& greeting) {
     const raft::NodeId id{greeting.node_id()};
     Peer& known = peer(id);
-    if (known.dialling == &channel) known.dialling = nullptr;
-    if (known.channel != nullptr) {
-        Channel* const old = std::exchange(known.channel, nullptr);
+    if (known.dialling == &link) known.dialling = nullptr;
+    if (known.link != nullptr) {
+        Link* const old = std::exchange(known.link, nullptr);
         old->end("replaced by a newer connection");
         handler_->on_peer_lost(id, true);
     }
-    known.channel = &channel;
+    known.link = &link;
     known.name = greeting.name();
     known.api_address = greeting.api_address();
     known.failures = 0;
     known.last_problem.clear();
     known.problems.clear();
     loop_.cancel(*known.redial);
-    channel.become_open(id);
+    link.become_open(id);
     proto::Frame frame;
-    if (channel.dialled()) {
+    if (link.dialled()) {
         frame.mutable_ping();  // tells at once that the answer to the greeting was right
     } else {
         *frame.mutable_hello() = hello({});
     }
-    channel.queue(frame);
-    channel.send_queued();
+    link.queue(frame);
+    link.send_queued();
     log_info("peer {} is connected", known.name);
     handler_->on_peer_connected(id);
 }

@@ -16,15 +16,15 @@
 namespace outrider::node {
 
 // At most so many queued bytes are collected in a turn before they go to the kernel.
-inline constexpr std::size_t kChannelBufferKept = std::size_t{1} << 20;
+inline constexpr std::size_t kLinkBufferKept = std::size_t{1} << 20;
 
-class Peers::Channel final : public uv::TcpStream {
+class Peers::Link final : public uv::TcpStream {
   public:
     // Dialled, to `peer`.
-    Channel(Peers& owner, raft::NodeId peer)
+    Link(Peers& owner, raft::NodeId peer)
         : TcpStream(owner.loop_), owner_(owner), peer_(peer), dialled_(true), watch_(make_watch()) {}
     // Accepted, from nobody known.
-    explicit Channel(Peers& owner) : TcpStream(owner.loop_), owner_(owner), watch_(make_watch()) {}
+    explicit Link(Peers& owner) : TcpStream(owner.loop_), owner_(owner), watch_(make_watch()) {}
 
     raft::NodeId peer() const { return peer_; }
     bool dialled() const { return dialled_; }
@@ -43,7 +43,7 @@ class Peers::Channel final : public uv::TcpStream {
     }
     bool held() const { return held_; }
     const proto::Hello& greeting() const { return greeting_; }
-    // Takes what was set aside. The channel is open.
+    // Takes what was set aside. The link is open.
     void go_on() {
         held_ = false;
         std::vector<std::string> aside;
@@ -65,7 +65,7 @@ class Peers::Channel final : public uv::TcpStream {
         outgoing_.resize(at + kPeerFrameHeaderBytes);
         frame.AppendToString(&outgoing_);
         seal_frame(outgoing_, at);
-        if (outgoing_.size() > kChannelBufferKept) send_queued();
+        if (outgoing_.size() > kLinkBufferKept) send_queued();
     }
     void send_queued() {
         if (outgoing_.empty()) return;
@@ -74,7 +74,7 @@ class Peers::Channel final : public uv::TcpStream {
             loop().flush();
         }
         outgoing_.clear();
-        if (outgoing_.capacity() > 4 * kChannelBufferKept) std::string().swap(outgoing_);
+        if (outgoing_.capacity() > 4 * kLinkBufferKept) std::string().swap(outgoing_);
         if (!closing() && queued() > kQueuedBytesMax) end("the peer does not read what this node sends");
     }
     void end(const std::string& why) {
@@ -85,7 +85,7 @@ class Peers::Channel final : public uv::TcpStream {
     }
 
   private:
-    ~Channel() override = default;
+    ~Link() override = default;
 
     std::unique_ptr<Alarm> make_watch() {
         return std::make_unique<Alarm>([this](Instant now) { on_watch(now); });
