@@ -14,9 +14,10 @@ from sidecar import (Load, RawClient, Sidecar, accepts, app, ask, cluster, free_
                      request_bytes, route, run, wait_until)
 
 GETS = ["/", "/overview", "/help", "/ready", "/live", "/metrics", "/config", "/config?format=toml", "/clusters", "/listeners", "/routes",
-        "/leader", "/members", "/rollout", "/idempotency", "/server_info", "/certificates"]
+        "/leader", "/members", "/idempotency", "/server_info", "/certificates"]
 WITH_NAMES = ["/idempotency/{store}/{key}", "/idempotency/{store}/{key}/forget",  # test_idempotency.py
               "/members/avoid", "/members/allow",  # test_gossip.py
+              "/rollout",  # test_rollouts.py
               "/leader/{group}", "/leader/{group}/transfer",
               "/leader/{group}/{partition}", "/leader/{group}/{partition}/transfer"]  # test_leadership.py
 POSTS = ["/reload", "/reload?dry_run", "/drain", "/logging?level=info", "/health/fail", "/health/ok", "/shutdown"]

@@ -72,7 +72,7 @@ def test_usage_errors_exit_with_2_and_say_why(words):
 
 
 @pytest.mark.parametrize("words, said", [
-    (["frobnicate"], '"frobnicate" is not a command of outrider ctl; there are kv, watch, lease, member, status, snapshot, leadership\n'),
+    (["frobnicate"], '"frobnicate" is not a command of outrider ctl; there are kv, watch, lease, member, status, rollout, snapshot, leadership, gossip\n'),
     (["kv", "ls", "x", "--prefix"], '"ls" is not a command of outrider ctl kv; there are get, put, create, cas, del, compact\n'),
     (["member", "rm"], '"rm" is not a command of outrider ctl member; there are list, add, remove, promote, update\n'),
     (["lease", "grant", "60s"], 'ttl: "60s" is not a number of seconds, at least 1 and without a unit\n'),

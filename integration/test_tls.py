@@ -178,7 +178,7 @@ def test_failures_are_named(server, protocol):
     with TlsUpstream(STRANGER.issue("127.0.0.1")) as impostor, Sidecar(to(server.upstream.port)) as plain:
         for port, own, error, words in [(impostor.port, WEB, b"tls_certificate_error", b"certificate"),
                                         (server.port, foreigner(), b"tls_alert_received", b"unknown ca"),
-                                        (plain.port, WEB, b"tls_protocol_error", b"plain text"),
+                                        (plain.port, WEB, b"tls_protocol_error", b"does not speak TLS"),
                                         (plain.admin_port, WEB, b"tls_protocol_error", b"does not speak TLS")]:
             with outbound(port, own=own, protocol=protocol) as sidecar:
                 for answer in (sidecar.get(), sidecar.get(method="POST", body=b"secret")):

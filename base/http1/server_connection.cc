@@ -56,7 +56,7 @@ void ServerConnection::on_read(std::string_view data) {
     renew_limits();
     if (!served_ && !head_begun_ && data.front() == tls::kHandshakeRecord && limits_->tls.identity &&
         !secured())
-        return refuse_tls();
+        warn_of_tls();
     if (!is_http1_ && hand_over(data)) [[unlikely]]
         return;
     if (tunnel_) {
@@ -74,8 +74,8 @@ void ServerConnection::on_read(std::string_view data) {
     if (!closing()) arm();
 }
 
-// This port could speak TLS, and does not. The client could not read a response, so only the log tells.
-void ServerConnection::refuse_tls() {
+// The parser answers 400 and closes. A TLS client cannot read that response, so the log tells the reason.
+void ServerConnection::warn_of_tls() {
     thread_local Instant quiet_until{};
     if (loop().now() >= quiet_until) {
         quiet_until = loop().now() + 10s;
@@ -83,7 +83,6 @@ void ServerConnection::refuse_tls() {
             "closed the connection from {}: the client speaks TLS, and {} speaks plain text (tls = \"off\")",
             peer_ip_, local().text());
     }
-    close();
 }
 
 // ALPN decides, and without it the first bytes (RFC 9113 sections 3.2 and 3.3). Until they do, the parser reads them as well.

@@ -150,7 +150,7 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     std::size_t large_read_limit() override;
 
     // Input.
-    void refuse_tls();
+    void warn_of_tls();
     bool hand_over(std::string_view data);
     void process(std::string_view input);
     bool handle_step(const Step& step);

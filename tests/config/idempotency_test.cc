@@ -126,7 +126,7 @@ TEST(ConfigIdempotency, Values) {
              "\"query:9\"]",
              "scope: has more than 8 elements"},
             {"scope = [\"source\", \"cookie:sid\"]",
-             "scope[2]: 'cookie:sid' does not say who the caller is (credentials, header:NAME"},
+             "scope[2]: 'cookie:sid' does not say who the caller is (credentials, caller, header:NAME"},
             {"scope = [\"header:\"]", "'header:' does not say who"},
             {"scope = [\"query:a=b\"]", "'query:a=b' does not say who"},
             {"scope = [\"source:x\"]", "'source:x' does not say who"},

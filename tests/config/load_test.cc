@@ -153,7 +153,7 @@ TEST(ConfigLoad, KeysOfPartsThatDoNotExistYetAreUnknown) {
         ASSERT_THAT(result.diagnostics, SizeIs(1)) << lines;
         EXPECT_THAT(result.diagnostics[0].reason, testing::StartsWith("unknown key")) << lines;
     }
-    const LoadResult result = parse_text(smallest_file() + "[gossip]\nx = 1\n");
+    const LoadResult result = parse_text(smallest_file() + "[http3]\nx = 1\n");
     EXPECT_THAT(lines_of(result), ElementsAre(HasSubstr("unknown key")));
 }
 

@@ -61,12 +61,12 @@ TEST_F(RangesFilter, ByAHeaderField) {
 
 TEST_F(RangesFilter, ByAQueryParameterInAnySpelling) {
     by({Kind::kQuery, "account"});
-    for (const char* target :
-         {"/?account=d", "/?x=a&account=%64&account=a", "/?account=d+1", "/?account=%64%201"})
+    for (const char* target : {"/?account=d", "/?x=a&account=%64&y=a", "/?account=d+1", "/?account=%64%201"})
         EXPECT_EQ(choice(target), "2") << target;
     for (const char* target : {"/", "/?account=", "/?account", "/?Account=d"})
         EXPECT_EQ(choice(target), "The request lacks the query parameter account, which this route requires.")
             << target;
+    EXPECT_TRUE(choice("/?account=d&account=a").ends_with("Send it once."));
     EXPECT_EQ(choice("/?account=b%zz"), "1");
 }
 

@@ -75,10 +75,10 @@ std::size_t json_string_end(std::string_view s, std::size_t at) {
 
 // Whether the line is one flat object of seventeen members, each a string, a number or null, and a
 // newline.
-bool json_line_ok(std::string_view s) {
+bool json_line_ok(std::string_view s, int members = 17) {
     if (!s.starts_with("{") || !s.ends_with("}\n")) return false;
     std::size_t at = 1;
-    for (int member = 0; member < 17; ++member) {
+    for (int member = 0; member < members; ++member) {
         at = json_string_end(s, at);
         if (at == std::string_view::npos || s[at] != ':') return false;
         ++at;
@@ -92,7 +92,7 @@ bool json_line_ok(std::string_view s) {
                 return false;
             at = end;
         }
-        if (s[at] != (member == 16 ? '}' : ',')) return false;
+        if (s[at] != (member == members - 1 ? '}' : ',')) return false;
         ++at;
     }
     return at == s.size() - 1;
@@ -230,7 +230,7 @@ TEST(AccessLine, NeverExceedsItsBound) {
         const std::string text = text_of(entry);
         EXPECT_TRUE(text_line_ok(text)) << text;
         EXPECT_LT(text.size(), kAccessLineMax);
-        EXPECT_TRUE(json_line_ok(json_of(entry))) << json_of(entry);
+        EXPECT_TRUE(json_line_ok(json_of(entry), 19)) << json_of(entry);
         EXPECT_THAT(text, HasSubstr(" flags=UH,UF,UO,UT,UC,UR,URX,RL,NR,DC,DPE,UPE,OM,FI,DI,IR,IC,"
                                     "IM,NL,CL,BT,IS,LL "));
     }
