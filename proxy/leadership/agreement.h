@@ -53,6 +53,8 @@ struct AgreementParts {
 std::unique_ptr<Agreement> agree_by_votes(AgreementParts parts, TokenFiles& files, std::uint64_t known_token);
 // `keys`: what stands before the keys of this lead, PREFIXleadership/ledger/ or PREFIXleadership/ledger/7/. A partition leads only after
 // set_patience().
-std::unique_ptr<Agreement> agree_by_keys(AgreementParts parts, agent::Client& quorum, std::string keys);
+// The partitions of a group share `trying`, which counts their requests in flight for leads that they do not have.
+std::unique_ptr<Agreement> agree_by_keys(AgreementParts parts, agent::Client& quorum, std::string keys,
+                                         std::shared_ptr<unsigned> trying);
 
 }  // namespace outrider::proxy

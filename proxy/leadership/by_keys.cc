@@ -25,6 +25,9 @@ namespace v3 = agent::v3;
 
 constexpr Duration kTimeoutLeast = 500ms;  // of a request to the quorum
 constexpr Duration kNever = 24h * 365;
+// Bounds the requests in flight for new leads. If all members tried all free partitions at once, renewals would time out behind
+// those requests and free further partitions: the group would never recover.
+constexpr unsigned kTryingMax = 8;
 
 leadership::KeyElection::Settings key_election_settings(const AgreementParts& parts) {
     leadership::KeyElection::Settings out;
@@ -73,7 +76,7 @@ leadership::Leader leader_from(const std::string& text) {
 
 class ByKeys final : public Agreement {
   public:
-    ByKeys(AgreementParts parts, agent::Client& quorum, std::string keys)
+    ByKeys(AgreementParts parts, agent::Client& quorum, std::string keys, std::shared_ptr<unsigned> trying)
         : loop_(parts.loop),
           group_(parts.part),
           name_(parts.node.name),
@@ -82,6 +85,7 @@ class ByKeys final : public Agreement {
           watches_(parts.group.partitions == 0),
           keys_(std::move(keys)),
           quorum_(quorum),
+          trying_(std::move(trying)),
           election_(key_election_settings(parts), uv::random_seed(), uv::read_boot_clock()),
           changed_(std::move(parts.changed)) {}
 
@@ -138,6 +142,7 @@ class ByKeys final : public Agreement {
         changed_();
     }
     void set_patience(Duration patience) override {
+        preferred_ = patience == Duration(0);
         election_.set_patience(patience, uv::read_boot_clock());
         changed_();
     }
@@ -146,6 +151,9 @@ class ByKeys final : public Agreement {
     void send(const leadership::Request& request) {
         switch (request.kind) {
             case Kind::kRead:
+                // A round without a lease has not begun yet. The election tries again after its back-off.
+                if (request.lease == 0 && *trying_ >= (preferred_ ? kTryingMax : 1))
+                    return election_.on_failed(request.round, uv::read_boot_clock());
                 return read(request);
             case Kind::kGrant: {
                 v3::LeaseGrantRequest grant;
@@ -174,11 +182,19 @@ class ByKeys final : public Agreement {
         out.lane = agent::Lane::kLeases;
         return out;
     }
+    // Returns what the request added to `trying_`.
+    unsigned count_try() {
+        const unsigned count = election_.lead(uv::read_boot_clock()) ? 0 : 1;
+        *trying_ += count;
+        return count;
+    }
     // `good` says whether an answered request had its effect.
     template <typename Call, typename Good>
     void call(const leadership::Request& request, const Call& body, Good good) {
         quorum_.call(body, options(),
-                     [this, round = request.round, kind = request.kind, good](const auto& reply) {
+                     [this, round = request.round, kind = request.kind, good,
+                      counted = count_try()](const auto& reply) {
+                         *trying_ -= counted;
                          if (closed_) return;
                          const Instant now = uv::read_boot_clock();
                          if (!reply.ok()) {
@@ -201,18 +217,21 @@ class ByKeys final : public Agreement {
         v3::RangeRequest range;
         range.set_key(keys_);
         range.set_range_end(agent::prefix_end(keys_));
-        quorum_.call(
-            range, options(), [this, round = request.round](const agent::Reply<v3::RangeResponse>& reply) {
-                if (closed_) return;
-                if (!reply.ok()) {
-                    fail(round, reply.reason);
-                } else {
-                    if (!failure_.empty()) log_info("{}: the quorum answers again", group_);
-                    failure_.clear();
-                    election_.on_keys(round, keys_from(reply.body), uv::read_boot_clock(), loop_.wall());
-                }
-                changed_();
-            });
+        quorum_.call(range, options(),
+                     [this, round = request.round,
+                      counted = count_try()](const agent::Reply<v3::RangeResponse>& reply) {
+                         *trying_ -= counted;
+                         if (closed_) return;
+                         if (!reply.ok()) {
+                             fail(round, reply.reason);
+                         } else {
+                             if (!failure_.empty()) log_info("{}: the quorum answers again", group_);
+                             failure_.clear();
+                             election_.on_keys(round, keys_from(reply.body), uv::read_boot_clock(),
+                                               loop_.wall());
+                         }
+                         changed_();
+                     });
     }
     leadership::Keys keys_from(const v3::RangeResponse& response) const {
         leadership::Keys out;
@@ -256,17 +275,20 @@ class ByKeys final : public Agreement {
     const bool watches_;      // false: somebody calls leader_told()
     const std::string keys_;  // what stands before `leader` and `token`
     agent::Client& quorum_;
+    const std::shared_ptr<unsigned> trying_;
     leadership::KeyElection election_;
     const std::function<void()> changed_;
     std::optional<agent::Watch> watch_;
     std::string failure_;
+    bool preferred_ = true;  // no other member comes first
     bool closed_ = false;
 };
 
 }  // namespace
 
-std::unique_ptr<Agreement> agree_by_keys(AgreementParts parts, agent::Client& quorum, std::string keys) {
-    return std::make_unique<ByKeys>(std::move(parts), quorum, std::move(keys));
+std::unique_ptr<Agreement> agree_by_keys(AgreementParts parts, agent::Client& quorum, std::string keys,
+                                         std::shared_ptr<unsigned> trying) {
+    return std::make_unique<ByKeys>(std::move(parts), quorum, std::move(keys), std::move(trying));
 }
 
 }  // namespace outrider::proxy

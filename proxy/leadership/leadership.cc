@@ -233,6 +233,7 @@ Result<void> Leadership::start(const config::Settings& settings,
         if (listener == listeners.end()) continue;  // it guards no route; validate has warned
         const std::string keys = settings.control ? settings.control->prefix + "leadership/" : "";
         std::vector<Partitions::Seat*> seats;
+        const auto trying = std::make_shared<unsigned>(0);
         for (const std::string& part : config::led_parts(group)) {
             auto& made = groups_[group.name].emplace_back(
                 std::make_unique<Group>(*this, group, part, settings.node.name));
@@ -245,7 +246,7 @@ Result<void> Leadership::start(const config::Settings& settings,
                 if (!known) return Error{known.error()};
                 agreement = agree_by_votes(std::move(parts), files_, *known);
             } else {
-                agreement = agree_by_keys(std::move(parts), *quorum, keys + part + "/");
+                agreement = agree_by_keys(std::move(parts), *quorum, keys + part + "/", trying);
             }
             if (auto opened = made->open(std::move(agreement)); !opened)
                 return Error{"leadership." + group.name + ": " + opened.error()};
