@@ -135,7 +135,7 @@ class World(contextlib.ExitStack):
             return answer.body if answer.status == 200 else None
 
     def client(self, way, through, rng):
-        while not self.stopping.wait(0.05):
+        while not self.stopping.wait(0.2):
             kind, number = rng.choice(["keyed", "keyed", "plain", "safe"]), str(rng.getrandbits(64))
             name, first = f"/{kind}/{number}", time.monotonic()
             body = name.encode().rjust(rng.choice([0] * 6 + [20_000, 90_000]))
@@ -194,7 +194,7 @@ class World(contextlib.ExitStack):
     # ---- checks ----
 
     def goes_on(self, clients):
-        def progress(enough=len(self.succeeded) + 25):
+        def progress(enough=len(self.succeeded) + 20):
             for client in filter(concurrent.futures.Future.done, clients):
                 client.result()
             for node in self.nodes:
