@@ -1,5 +1,5 @@
 // What a cluster does with a great many endpoints: an answer of the DNS must not hold a thread, or take all memory.
-#include <chrono>
+#include <ctime>
 #include <set>
 
 #include <gtest/gtest.h>
@@ -27,8 +27,9 @@ EndpointSet set_of(std::size_t first, std::size_t count) {
     return set;
 }
 
-double seconds_since(std::chrono::steady_clock::time_point begin) {
-    return std::chrono::duration<double>(std::chrono::steady_clock::now() - begin).count();
+// Seconds of CPU: other tests run beside this one.
+double seconds_since(std::clock_t begin) {
+    return static_cast<double>(std::clock() - begin) / CLOCKS_PER_SEC;
 }
 
 TEST(JoinEndpoints, KeepsLiteralsAndTakesEachAddressOnce) {
@@ -53,7 +54,7 @@ TEST(JoinEndpoints, LeavesOutWhatIsTooMuch) {
     for (std::size_t i = 0; i < 500'000; ++i)
         many.push_back({ip(i) + ":80", 1});
     const std::vector<policy::BalancerEndpoint>* const found[] = {&many, &many};
-    const auto begin = std::chrono::steady_clock::now();
+    const auto begin = std::clock();
     const JoinedEndpoints joined = join_endpoints({address("192.0.2.1")}, found);
     EXPECT_LT(seconds_since(begin), 10) << "a part of a second is usual";
     EXPECT_EQ(joined.endpoints.size(), config::kEndpointsMax);
@@ -80,7 +81,7 @@ TEST(ClusterHealthAtScale, ManyMembersTakeNoTime) {
     std::vector<std::string> ids;
     for (std::size_t i = 0; i < 100'000; ++i)
         ids.push_back(ip(i));
-    const auto begin = std::chrono::steady_clock::now();
+    const auto begin = std::clock();
     const auto before = health.set_members(ids);
     ids.insert(ids.begin(), "new");
     const auto after = health.set_members(ids);
@@ -115,7 +116,7 @@ TEST_F(WorkerClusterTest, KeepsTheEndpointsThatStayEachTwinItsOwn) {
 }
 
 TEST_F(WorkerClusterTest, ManyEndpointsTakeNoTime) {
-    const auto begin = std::chrono::steady_clock::now();
+    const auto begin = std::clock();
     cluster_->set_endpoints(set_of(0, 100'000));
     const Ref<Endpoint> last = cluster_->all().back();
     cluster_->set_endpoints(set_of(50'000, 100'000));
