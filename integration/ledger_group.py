@@ -1,6 +1,9 @@
 """A group of [leadership] for tests and measurements: three sidecars, a ledger behind each, and clients that write."""
 import concurrent.futures
 import contextlib
+import pathlib
+import platform
+import signal
 import threading
 import time
 
@@ -99,6 +102,30 @@ class Group:
         bodies = [body for _, body in self.written]
         assert len(bodies) == len(set(bodies)), "a write was executed twice"
         assert set(acknowledged) <= set(bodies)
+
+
+# epoll, poll and futex, by their numbers.
+WAITING_CALLS = {"x86_64": {"232", "281", "7", "202"}, "aarch64": {"22", "73", "98"}}.get(platform.machine(), set())
+
+
+def freeze(sidecar):
+    """Sends SIGSTOP and waits for its effect. Returns the folders of the sidecar's threads."""
+    sidecar.signal(signal.SIGSTOP)
+    threads = list(pathlib.Path(f"/proc/{sidecar.child.pid}/task").iterdir())
+    wait_until(lambda: all(") T " in (thread / "stat").read_text() for thread in threads))
+    return threads
+
+
+def freeze_between_events(sidecar):
+    """A thread that stops between its look at the clock and its write sends that write when it wakes. No process can prevent this
+    (docs/leadership.md), and `bench/failover --how stop` counts it. Anywhere else a stop must let no write through."""
+    with contextlib.suppress(OSError):  # the kernel does not tell
+        for _ in range(100):
+            if all((thread / "syscall").read_text().split()[0] in WAITING_CALLS for thread in freeze(sidecar)):
+                return
+            sidecar.signal(signal.SIGCONT)
+            time.sleep(0.002)
+    sidecar.signal(signal.SIGSTOP)
 
 
 def post(sidecar, body, **keys):

@@ -11,7 +11,7 @@ import pytest
 import faulty_clock
 from faulty_clock import FaultyClock
 from keyed import StoreKind, assert_replay, fresh_key, keyed_body, post, sidecar_with
-from ledger_group import Group, Writers
+from ledger_group import Group, Writers, freeze_between_events
 from quorum import Quorum, free_port, text, wait_for
 from quorum_torture import Node
 from resilience import echo, endpoints
@@ -139,7 +139,7 @@ def test_a_leader_whose_clock_runs_at_another_speed(tmp_path, error):
         for _ in range(3):
             while group.leader() is not wrong:
                 group.leader().admin("/leader/ledger/transfer", "POST")
-            wrong.signal(signal.SIGSTOP)
+            freeze_between_events(wrong)
             group.leader(besides=(wrong,))
             wrong.signal(signal.SIGCONT)
         count = len(writers.acknowledged())

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from ledger_group import LEASE, SECRET, Group, Writers, post
+from ledger_group import LEASE, SECRET, Group, Writers, freeze_between_events, post
 from sidecar import RawClient, namespace_or_skip, wait_until
 
 
@@ -117,7 +117,7 @@ def test_a_leader_that_was_stopped_wakes_to_a_closed_gate():
         old = group.leader()
         with Writers(group, each=8) as writers:
             wait_until(lambda: len(writers.answers) > 200)
-            old.signal(signal.SIGSTOP)
+            freeze_between_events(old)
             new = group.leader(besides=(old,))
             wait_until(lambda: len(new.ledger.writes) > 100)
             old.signal(signal.SIGCONT)
@@ -194,7 +194,7 @@ def test_whatever_happens_there_is_one_writer_at_a_time():
             group.start(sidecar)
 
         def stop(sidecar):
-            sidecar.signal(signal.SIGSTOP)
+            freeze_between_events(sidecar)
             time.sleep(draw.uniform(0.1, 1.5 * LEASE))  # what is tested: a pause of this length
             sidecar.signal(signal.SIGCONT)
 
