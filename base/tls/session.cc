@@ -155,7 +155,7 @@ struct Session::Callbacks {
 
     // Sees each message after the handshake. OpenSSL alone would go on answering both kinds for ever.
     static void watch(int sent, int, int type, const void* data, std::size_t size, SSL* ssl, void*) {
-        if (sent != 0 || size == 0) return;
+        if (sent != 0 || size == 0 || !of(ssl).established_) return;
         const char first = *static_cast<const char*>(data);
         if (type == SSL3_RT_HEADER && first == kHandshakeRecord)
             of(ssl).fail(Trouble::kRenegotiation, "the peer tried to renegotiate");
@@ -187,6 +187,8 @@ Session::Session(Options options, End end, WallTime now) : options_(std::move(op
     BIO_set_init(bio, 1);
     SSL_set_bio(ssl_, bio, bio);
     SSL_set_ex_data(ssl_, 0, this);
+    // OpenSSL 3.5 shows no record headers to a callback that is set after the handshake.
+    SSL_set_msg_callback(ssl_, Callbacks::watch);
     X509_VERIFY_PARAM_set_time(SSL_get0_param(ssl_), now.unix_seconds());
     if (end == End::kServer) {
         SSL_set_accept_state(ssl_);
@@ -231,7 +233,6 @@ std::string_view Session::shake(std::string_view in, std::string& out) {
         return {};
     }
     established_ = true;
-    SSL_set_msg_callback(ssl_, Callbacks::watch);
     return in_;
 }
 
