@@ -100,7 +100,7 @@ def two_processes_of_one_name_never_both_lead(network, start):
     twin = start(Voter(first.member, network.ports[4]))
 
     def leader():
-        # Who has the same token in two rounds has led all the time between them.
+        # A member with the same token in two rounds has led all the time between them.
         rounds = [{(one, token) for one in (*voters, twin) if (token := one.token())} for _ in range(2)]
         steady = rounds[0] & rounds[1]
         assert len(steady) <= 1, "two processes lead"

@@ -1,4 +1,4 @@
-"""Who may call, what the application reads, and what two callers never share (docs/tls.md)."""
+"""Tests which callers a route accepts, what the application reads, and what two callers never share (docs/tls.md)."""
 import concurrent.futures
 import contextlib
 import hmac
@@ -163,7 +163,7 @@ def test_the_caller_survives_forwarding_and_cannot_be_forged():
         assert seen(get_as(WEB, follower, **post())) == (WEB.name, b"https")
         assert seen(get_as(ROOT.issue(), follower, **post())) == ("", b"https")
         assert seen(get_as(LEDGER, leader, **post()))[0] == LEDGER.name
-        # Who has read the password from the network is believed about addresses, as before, but not about callers.
+        # An attacker with the members' password can forge a client's address, but not a caller.
         stolen = [("Outrider-Member", PASSWORD), ("X-Forwarded-For", "10.0.0.1")]
         assert seen(leader.get(**post(stolen)))[0] == ""
         assert seen(get_as(WEB, leader, **post(stolen)))[0] == WEB.name

@@ -1,4 +1,4 @@
-// Who a certificate says that its owner is, and the lists that name such callers. Pure.
+// Reads a caller's name from the names in a certificate, and looks it up in lists of callers. Pure.
 //
 // Source: the SPIFFE standards "SPIFFE-ID" (section 2) and "X509-SVID" (section 2).
 #pragma once

@@ -49,7 +49,7 @@ class Context {
     Context(const Context&) = delete;
     Context& operator=(const Context&) = delete;
 
-    // Who this process is to its peers (caller.h).
+    // Peers know this process by this name (caller.h).
     const std::string& caller() const { return caller_; }
     const std::vector<Certificate>& chain() const { return chain_; }  // the leaf first
     const std::vector<Certificate>& roots() const { return roots_; }

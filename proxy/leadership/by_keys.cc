@@ -46,7 +46,7 @@ std::uint64_t token_of(std::string_view text) {
     std::uint64_t token = 0;
     const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), token);
     const bool whole = error == std::errc() && end == text.data() + text.size();
-    // No sidecar wrote a token so near the end, and no token could rise above it.
+    // A token near the maximum counts as garbage, because later tokens could not rise above it.
     return whole && token < leadership::kTokenMost / 4 * 3 ? token : 0;
 }
 

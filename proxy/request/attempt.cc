@@ -217,7 +217,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
     call_.attempt_failed(*this, failure);
 }
 
-// True when the failure of a connection that stood says something about the endpoint's health.
+// True when the failure of an established connection says something about the endpoint's health.
 bool Attempt::at_fault(const http::ClientFailure& failure) const {
     if (failure.error == http::ClientError::kHeadTooLarge) return false;
     // Upstreams close kept connections when they like.

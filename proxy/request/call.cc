@@ -423,7 +423,7 @@ bool Call::connect_again(const http::ClientFailure& failure) {
     if (held_until_ == Instant{}) held_until_ = now + hold();
     const bool another = unconnected_ < cluster_->all().size() && cluster_->has_other(*request_->endpoint);
     if (failure.of_tls() && !another) {
-        // To wait mends no certificate. But an upstream may have died in the handshake, which one more connection shows.
+        // Waiting does not mend a certificate. But an upstream may have died in the handshake, which one more connection shows.
         if (failure.error != http::ClientError::kTlsProtocol || std::exchange(shook_again_, true))
             return false;
         enter(Phase::kBackoff, kDyingPause);

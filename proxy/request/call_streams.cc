@@ -183,7 +183,7 @@ void Call::attempt_end(Attempt& attempt, std::span<const http::Field> trailers) 
     if (grpc_status_due_) {
         const std::optional<grpc::Code> code = grpc::code_of(trailers);
         if (!code && speaks_grpc_) return attempt.ended_badly(kNoGrpcStatus);
-        if (!code) {  // the client called a page
+        if (!code) {  // not a gRPC server
             attempt.succeeded();
             return fail(Failure::kUpstreamProtocol, kNoGrpcStatus);
         }

@@ -270,7 +270,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         set_ = std::move(set);
     }
 
-    // Whoever connects to an endpoint finds the cluster's demands there: requests, health checks and pipelined connections.
+    // Each endpoint carries the cluster's TLS options, so requests, health checks and pipelined connections all use them.
     void add_tls(std::vector<EndpointAddress>& endpoints) const {
         std::unordered_map<std::string_view, std::string_view> hosts;  // by id
         for (const Source& source : sources_) {
