@@ -392,7 +392,7 @@ def mixed_connection(port, rng):
             if b"/cut/" in target:
                 assert response.status == 502 or (response.reset == f.INTERNAL_ERROR and body_for(target).startswith(response.body)), target
             else:
-                assert (response.status, response.ended) == (200, True) and response.body == body_for(target), (target, response.heads)
+                assert (response.status, response.ended) == (200, True) and response.body == body_for(target), f"{target} {response.heads} {response.body[:400]}"
         return len(wanted)
 
 
@@ -406,7 +406,8 @@ def test_a_random_mix_gives_each_stream_its_own_response(rng):
             whole += mixed_connection(sidecar.port, own)
 
     with ScriptedUpstream(mixed_upstream) as upstream, contextlib.ExitStack() as last:
-        with Sidecar(plain(upstream), workers=2, drain={"timeout": "200ms"}) as sidecar, ThreadPoolExecutor() as pool:
+        roomy = plain(upstream) + 'max_memory = "4GiB"\n'  # a long run fills the default store
+        with Sidecar(roomy, workers=2, drain={"timeout": "200ms"}) as sidecar, ThreadPoolExecutor() as pool:
             clients = [pool.submit(run, random.Random(rng.random())) for _ in range(3)]
             while not all(one.done() for one in clients):
                 sidecar.inbound = {"max_headers": rng.randint(50, 100)}
