@@ -41,6 +41,8 @@ void EndpointChoice::failed(std::size_t index, Instant now) {
     Endpoint& endpoint = endpoints_[index];
     if (endpoint.not_before > now) return;
     endpoint.not_before = now + endpoint.backoff.next(random_);
+    // Move on now, or a call after the back-off would try this endpoint first.
+    if (index == current_) current_ = (current_ + 1) % endpoints_.size();
 }
 
 }  // namespace outrider::agent

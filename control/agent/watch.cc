@@ -7,6 +7,7 @@ namespace outrider::agent {
 namespace {
 
 constexpr std::size_t kRefusalBytesMax = 64 * 1024;
+constexpr Duration kConfirmedWithin = std::chrono::seconds(2);  // includes TCP's and TLS's handshakes
 
 }  // namespace
 
@@ -116,7 +117,7 @@ void Watch::on_timeout(Instant) {
             step();
             break;
         case Doing::kStreaming:
-            check();
+            created_ ? check() : on_stream_over("the watch was not answered");
             break;
         case Doing::kReading:
         case Doing::kFinding:
@@ -208,7 +209,7 @@ void Watch::connect(const Result<uv::SocketAddress>& address) {
         body;
     stream_ = new Stream(*this);
     stream_->open(*address, client_.options().connect_timeout, std::move(request));
-    client_.loop().schedule(*this, options_.check_interval);
+    client_.loop().schedule(*this, kConfirmedWithin);
 }
 
 void Watch::drop_stream() {
@@ -267,8 +268,8 @@ void Watch::check() {
 }
 
 void Watch::on_checked(const Reply<v3::RangeResponse>& reply) {
-    if (!reply.ok() || !created_) {
-        on_stream_over(reply.ok() ? "the watch was not answered" : reply.reason);
+    if (!reply.ok()) {
+        on_stream_over(reply.reason);
         return;
     }
     went_well();

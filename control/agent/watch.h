@@ -3,6 +3,7 @@
 //
 // A stream that is silent may be one whose server has stopped, or is cut off from the others. So after check_interval without a
 // message the same endpoint is asked for a linearizable read: no answer, and the watch moves to another endpoint.
+// It also moves if the endpoint does not confirm a new stream within 2 s.
 //
 // Invariants
 //   * on_update() comes from the loop, never from within the constructor; none after the destructor

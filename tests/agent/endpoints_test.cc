@@ -35,6 +35,13 @@ TEST(EndpointChoice, MovesWhenItFailsAndDoesNotComeBackByItself) {
     EXPECT_EQ(choice.pick(t0 + 10s).index, second);  // the first has rested, and the second works
 }
 
+TEST(EndpointChoice, MovesAlsoWhenTheNextCallComesAfterTheRest) {
+    EndpointChoice choice(3, kBackoff, 1);
+    const std::size_t first = choice.pick(t0).index;
+    choice.failed(first, t0);
+    EXPECT_NE(choice.pick(t0 + 10s).index, first);
+}
+
 TEST(EndpointChoice, OneRequestThatLooksElsewhereMovesNobody) {
     EndpointChoice choice(3, kBackoff, 1);
     const std::size_t first = choice.pick(t0).index;

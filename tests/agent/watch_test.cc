@@ -61,6 +61,22 @@ TEST(Watch, LosesNothingWhenItsEndpointIsKilledOrStops) {
     EXPECT_EQ(seen.resyncs, 1);
 }
 
+TEST(Watch, LeavesAnEndpointThatStoodStillBeforeTheStreamBegan) {
+    ServerCluster cluster(3);
+    Bench bench(cluster.endpoints());
+    const std::size_t victim = bench.current(cluster);
+    cluster.pause(victim);
+    WatchOptions options;
+    options.cursor.range = {"w/", prefix_end("w/")};
+    options.cursor.first = WatchCursor::First::kRevision;
+    options.cursor.revision = {1};
+    options.check_interval = 1h;
+    const Watch watch(*bench.client, options, [](const WatchUpdate&) {});
+    EXPECT_TRUE(bench.run.until([&] { return watch.streaming(); }));
+    EXPECT_GT(watch.streams(), 1u);
+    cluster.resume(victim);
+}
+
 TEST(Watch, BridgesACompactionWithWhatDiffers) {
     ServerCluster cluster(1);
     Bench bench(cluster.endpoints());
