@@ -211,7 +211,8 @@ void Coordinator::propose() {
         return finish(Ending::kFailed, "refused",
                       "a key of the service holds an impossible version number; delete that key");
     next_ = {{highest + 1, sha256_of(plan_.text)}, plan_.by, plan_.file, plan_.trial, {}, {}, plan_.undo};
-    store::TxnRequest& txn = write_.emplace();
+    current_before_ = view_.current.modified;
+    store::TxnRequest& txn = proposal_;
     txn.compare = {unchanged(keys.next(), {}), unchanged(keys.current(), view_.current.modified),
                    unchanged(keys.version(next_.id.number), {})};
     txn.success = {record(kProposed), put(keys.next(), encode(next_), lease_)};
@@ -222,6 +223,7 @@ void Coordinator::propose() {
         if (number != view_.current->id.number && number != view_.current->previous)
             txn.success.push_back(drop(keys.version(number)));
     }
+    write_ = proposal_;
     enter(Stage::kPropose);
 }
 
@@ -236,6 +238,11 @@ void Coordinator::confirm_proposal() {
                       fmt::format("{} was first, with version {}; see `rollout status`",
                                   view_.next ? view_.next->by : taken->by,
                                   view_.next ? view_.next->id.number : next_.id.number));
+    }
+    // The first write may still arrive. Repeat it, because a fresh start would mistake it for a rival's.
+    if (view_.current.modified == current_before_) {
+        write_ = proposal_;
+        return;
     }
     next_ = {};
     enter(Stage::kLook);

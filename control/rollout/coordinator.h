@@ -115,6 +115,8 @@ class Coordinator {
     std::optional<store::TxnRequest> write_;  // leaves before the next read
     std::optional<std::uint64_t> wanted_text_;
     std::optional<Next> foreign_;  // the rollout that `undo` ends
+    store::TxnRequest proposal_;
+    store::Revision current_before_;  // the proposal holds only while `current` has this revision
     store::Revision proposed_at_;
     std::map<std::string, Instant> awaited_;  // votes, and since when
     std::vector<std::string> accepting_;
