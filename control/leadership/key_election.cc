@@ -32,7 +32,8 @@ void KeyElection::on_time(Instant now, WallTime wall) {
 }
 
 Instant KeyElection::wake_at() const {
-    const Instant at = step_ == Step::kNone && renews_ ? try_at_ : now_ + settings_.lease;
+    Instant at = step_ == Step::kNone && renews_ ? try_at_ : now_ + settings_.lease;
+    if (aside_until_ > now_) at = std::min(at, aside_until_);  // state() changes then
     return lead_ ? std::min(at, lead_->until) : at;
 }
 
@@ -92,7 +93,8 @@ void KeyElection::on_keys(std::uint64_t round, const Keys& keys, Instant now, Wa
     if (!expects(round, now)) return;
     wall_ = wall;
     informed_ = true;
-    failures_ = 0;
+    // A quorum may answer reads and refuse writes, so the back-off grows until somebody leads.
+    if (keys.leader) failures_ = 0;
     seen_ = std::max(seen_, keys.token);
     if (keys.leader) seen_ = std::max(seen_, keys.leader->token);
     const bool own =
@@ -161,6 +163,11 @@ void KeyElection::on_failed(std::uint64_t round, Instant now) {
     if (step_ == Step::kGranting) drop_lease();
     rest(10ms * (1 << failures_), 50ms * (1 << failures_));
     failures_ = std::min(failures_ + 1, kFailuresMost);
+}
+
+void KeyElection::on_refused(std::uint64_t round, Instant now) {
+    if (expects(round, now) && !lead_) drop_lease();
+    on_failed(round, now);
 }
 
 void KeyElection::set_patience(Duration patience, Instant now) {

@@ -68,8 +68,10 @@ class KeyElection final : public Candidacy {
     void on_leased(std::uint64_t round, bool held, Instant now);
     // False: the keys were not as they had been read.
     void on_taken(std::uint64_t round, bool written, Instant now);
-    // The quorum did not answer, or refused. What was asked may have taken effect, or may do so later.
+    // The quorum did not answer. What was asked may have taken effect, or may do so later.
     void on_failed(std::uint64_t round, Instant now);
+    // The quorum refused a write. The lease may be the reason, so the next try for the lead has a new one.
+    void on_refused(std::uint64_t round, Instant now);
 
     std::optional<Leader> leader(Instant now) const override;
     // The quorum has answered at least once.

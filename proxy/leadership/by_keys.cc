@@ -12,6 +12,7 @@
 #include "base/uv/acceptor.h"
 #include "config/syntax.h"
 #include "control/agent/watch.h"
+#include "control/api/errors.h"
 #include "control/leadership/key_election.h"
 #include "proxy/leadership/agreement.h"
 
@@ -107,6 +108,7 @@ class ByKeys final : public Agreement {
     }
     leadership::Candidacy& candidacy() override { return election_; }
     void carry_out() override {
+        if (!refusal_.empty() && election_.leader(uv::read_boot_clock())) refusal_.clear();
         for (const leadership::Request& request : election_.take_requests())
             send(request);
     }
@@ -120,6 +122,9 @@ class ByKeys final : public Agreement {
     std::string trouble() const override {
         const Instant now = uv::read_boot_clock();
         const std::optional<leadership::Leader> leader = election_.leader(now);
+        if (!leader && !refusal_.empty())
+            return fmt::format("the quorum refuses to write {}leader, so this sidecar cannot lead: {}", keys_,
+                               refusal_);
         if (leader && leader->host.empty())
             return "no sidecar wrote the quorum's key " + keys_ +
                    "leader: delete that key, or no member can lead";
@@ -197,7 +202,12 @@ class ByKeys final : public Agreement {
                          *trying_ -= counted;
                          if (closed_) return;
                          const Instant now = uv::read_boot_clock();
-                         if (!reply.ok()) {
+                         if (reply.outcome == agent::Outcome::kRefused) {
+                             // A lease that has run out needs no person.
+                             if (reply.code != static_cast<int>(api::Code::kNotFound))
+                                 refusal_ = reply.reason;
+                             election_.on_refused(round, now);
+                         } else if (!reply.ok()) {
                              fail(round, reply.reason);
                          } else if (kind == Kind::kTake) {
                              election_.on_taken(round, good(reply.body), now);
@@ -280,6 +290,7 @@ class ByKeys final : public Agreement {
     const std::function<void()> changed_;
     std::optional<agent::Watch> watch_;
     std::string failure_;
+    std::string refusal_;    // of the latest write, while nobody leads
     bool preferred_ = true;  // no other member comes first
     bool closed_ = false;
 };

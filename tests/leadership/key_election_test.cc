@@ -53,6 +53,7 @@ class Group {
     }
 
     Instant now{100s};
+    bool refuses_writes = false;
     std::map<std::string, std::vector<std::string>> asked;
 
   private:
@@ -66,6 +67,7 @@ class Group {
             case Kind::kRenew:
                 return to.on_leased(request.round, true, now);
             case Kind::kTake: {
+                if (refuses_writes) return to.on_refused(request.round, now);
                 const bool written = !keys_.leader && keys_.token_revision == request.token_revision;
                 if (written)
                     change({request.leader, request.lease, request.leader.token, keys_.token_revision + 1});
@@ -174,6 +176,16 @@ TEST(KeyElection, AnAnswerDoesNotReviveALeadThatHasEnded) {
     ASSERT_EQ(requests.size(), 1u);
     EXPECT_EQ(requests[0].kind, Kind::kRevoke);
     EXPECT_EQ(requests[0].lease, renewal.lease);
+}
+
+TEST(KeyElection, BacksOffWhileTheQuorumAnswersReadsAndRefusesWrites) {
+    Group group;
+    group.refuses_writes = true;
+    group.run(10s);
+    EXPECT_LT(std::count(group.asked["a"].begin(), group.asked["a"].end(), "take"), 40);
+    EXPECT_EQ(std::count(group.asked["a"].begin(), group.asked["a"].end(), "renew"), 0);
+    group.refuses_writes = false;
+    EXPECT_NE(group.await_leader(1s), "nobody");
 }
 
 }  // namespace
