@@ -6,6 +6,7 @@ import platform
 import signal
 import threading
 import time
+import uuid
 
 from sidecar import Sidecar, ask, cluster, free_port, route, toml_table, wait_until
 from upstream import ScriptedUpstream
@@ -32,6 +33,10 @@ class Ledger(ScriptedUpstream):
         if exchange.request.target == b"/healthz":
             exchange.reply(200 if self.well else 503, body=b"")
             return
+        if exchange.request.all("upgrade"):
+            exchange.send(b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: echo\r\nConnection: Upgrade\r\n\r\n")
+            exchange.connection.wait_closed(30)
+            return
         token = int(exchange.request.one("outrider-fencing-token"))
         if partition := exchange.request.all("outrider-partition"):
             self.partitions.append((int(partition[0]), token))
@@ -49,6 +54,7 @@ class Group:
     def __init__(self, lease=LEASE, hold="2s", prefix=(), kind=Ledger, **leadership):
         self.ledgers = [kind() for _ in NAMES]
         self.written, self.partitions = [], []
+        self.keys = f"{uuid.uuid4()}/"  # the prefix in a quorum that earlier groups have used
         for ledger in self.ledgers:
             ledger.everywhere = self.written
             ledger.all_partitions = self.partitions
@@ -61,7 +67,7 @@ class Group:
             agreement = {"backend": "control"} if self.quorum else {"members": members}
             sidecar.body = (
                 toml_table("[node]", {"name": name, "state": str(sidecar.directory / "state")})
-                + (toml_table("[control]", {"endpoints": self.quorum.endpoints.split(","), "prefix": f"{id(self)}/"}) if self.quorum else "")
+                + (toml_table("[control]", {"endpoints": self.quorum.endpoints.split(","), "prefix": self.keys}) if self.quorum else "")
                 + toml_table("[leadership.ledger]", {"secret": SECRET, "lease": f"{lease:g}s", "hold": hold, **leadership, **agreement})
                 + route("ledger", cluster="app", leader_guard="ledger")
                 + cluster("app", ledger.port, health={"path": "/healthz", "interval": "200ms", "timeout": "200ms", "healthy_after": 1,
@@ -80,6 +86,8 @@ class Group:
             for ledger in self.ledgers:
                 stack.callback(ledger.stop)
             for sidecar in self.sidecars:
+                if failure[1]:
+                    failure[1].add_note(f"--- {sidecar.member}\n{sidecar.log(2000)}")
                 if sidecar.alive():
                     stack.callback(sidecar.__exit__, *failure)
 

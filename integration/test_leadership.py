@@ -9,7 +9,7 @@ import time
 import pytest
 
 from ledger_group import LEASE, SECRET, Group, Writers, freeze_between_events, post
-from sidecar import RawClient, namespace_or_skip, wait_until
+from sidecar import RawClient, accepts, ask, namespace_or_skip, wait_until
 
 
 @pytest.fixture(scope="module")
@@ -37,11 +37,15 @@ def test_every_member_takes_writes_and_one_application_gets_them(group):
 def test_an_orderly_change_costs_nobody_a_request(group):
     with Writers(group) as writers:
         for _ in range(3):
+            # A member stands aside for a second after its transfer, and so does one that an earlier test made sick.
+            wait_until(lambda: any(sidecar.json("/leader/ledger")["state"] == "following" for sidecar in group.sidecars))
             old = group.leader()
             assert old.admin("/leader/ledger/transfer", "POST").status == 200
-            group.leader(besides=(old,))
+            new = group.leader(besides=(old,))
+            count = len(new.ledger.writes)
+            wait_until(lambda: len(new.ledger.writes) > count + 3)  # else the pauses of several changes would count as one
     assert not writers.refused()
-    assert writers.longest_gap() < 1.5  # two of three stand aside for a second after a transfer
+    assert writers.longest_gap() < 1.5
     group.check(writers.acknowledged())
 
 
@@ -52,6 +56,17 @@ def test_an_application_that_is_not_well_does_not_lead(group):
     assert post(old, b"through the old one").status == 200
     assert new.ledger.writes[-1][1] == b"through the old one"
     old.ledger.well = True
+
+
+def test_a_leader_that_drains_listens_until_the_others_have_heard_of_it():
+    with Group() as group:
+        old = group.leader()
+        began = time.monotonic()
+        old.signal(signal.SIGTERM)
+        wait_until(lambda: not accepts(old.port))
+        assert time.monotonic() - began > 0.49, "also with drain.delay = 0s"
+        old.wait()
+        old.stop()
 
 
 def test_a_dead_leader_is_replaced():
@@ -129,6 +144,17 @@ def test_a_leader_that_was_stopped_wakes_to_a_closed_gate():
         assert all(later >= token for later, _ in old.ledger.writes[before:]), "it may lead again, and never as before"
         group.check(writers.acknowledged())
         assert {status for _, status, _ in writers.refused()} <= {502, 503}
+
+
+@pytest.mark.http1_only("HTTP/2 has no Upgrade")
+def test_a_tunnel_to_a_leader_that_stands_still_is_cut():
+    with Group() as group:
+        old = group.leader()
+        with RawClient(next(sidecar for sidecar in group.sidecars if sidecar is not old).port, patience=15) as client:
+            assert ask(client, fields=[("Upgrade", "echo"), ("Connection", "Upgrade")]).status == 101
+            old.signal(signal.SIGSTOP)
+            client.assert_closed()
+        old.signal(signal.SIGCONT)
 
 
 def test_a_leader_that_hears_nobody_is_replaced():

@@ -1,10 +1,12 @@
 """Leadership with leases of a quorum: the tests of test_leadership.py, once with Debian's etcd-server and once with outrider's."""
 import re
+import signal
+import time
 
 import pytest
 
-from coordination import KINDS
-from ledger_group import Group, post
+from coordination import KINDS, key
+from ledger_group import Group, freeze, post
 from sidecar import wait_until
 from test_leadership import (  # noqa: F401 pytest runs them with the quorum below
     test_a_dead_leader_is_replaced,
@@ -33,6 +35,25 @@ def group(quorum):  # pylint: disable=unused-argument
     with Group() as one:
         one.leader()
         yield one
+
+
+def test_quick_changes_leave_a_former_leader_a_second_for_its_last_responses(quorum):
+    with Group(lease=10) as group:
+        first = group.leader()
+        assert first.admin("/leader/ledger/transfer", "POST").status == 200
+        second = group.leader(besides=(first,))
+        assert post(first, b"finds the second leader").status == 200
+        freeze(second)
+        next(third for third in group.sidecars if third not in (first, second)).kill()
+        with first.client() as client:
+            client.send(b"POST /append HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n")
+            time.sleep(0.5)  # what is tested: the next change follows in less than a second
+            changed = time.monotonic()
+            quorum.ok("/v3/kv/deleterange", key(f"{group.keys}leadership/ledger/leader"))
+            wait_until(lambda: first.admin("/leader/ledger/transfer", "POST").status == 200, what="the end of its own next lead")
+            assert client.response(b"POST").status == 502
+            assert time.monotonic() - changed > 0.99
+        second.signal(signal.SIGCONT)
 
 
 def test_of_two_processes_with_one_name_one_leads_and_the_other_says_so():

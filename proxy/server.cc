@@ -20,6 +20,8 @@ namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
+// Members forward requests until they hear of the hand-over. A listener that closes meanwhile may reset their new connections.
+constexpr Duration kLeaderDelayLeast = std::chrono::milliseconds(500);
 constexpr Duration kDrainPoll = 50ms;
 constexpr Duration kMemoryLook = 10s;
 constexpr Duration kLastSpans = 2s;                 // so long a collector may take at the end
@@ -372,8 +374,11 @@ void Server::begin_drain() {
     draining_ = true;
     if (gossip_) gossip_->refresh();
     if (rollouts_) rollouts_->refresh();
-    leadership_->drain([this] {
-        const Duration delay = snapshot_->settings.drain.delay;
+    const std::vector<Leadership::View> groups = leadership_->view();
+    const bool led = std::any_of(groups.begin(), groups.end(), [](const auto& group) { return group.leads; });
+    leadership_->drain([this, led] {
+        const Duration delay =
+            std::max(snapshot_->settings.drain.delay, led ? kLeaderDelayLeast : Duration(0));
         log_info("draining: not ready any more, listeners close in {}", to_string(delay));
         loop_.after(delay, [this] { close_listeners(); });
     });

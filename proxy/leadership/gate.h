@@ -24,8 +24,8 @@ namespace outrider::proxy {
 // Says which requests of a group are taken from where they are.
 enum class Cut : std::uint8_t {
     kUnsent,  // those of which nothing has left yet: they go to the next leader
-    kStray,   // also those that wait for the response of another sidecar that does not lead any more
-    kAll,     // also those that this process let through in a lead that ends
+    kStray,   // kUnsent, and those that wait for the response of another sidecar that does not lead any more
+    kPassed,  // kUnsent, and those that this process let through in a lead that ends
 };
 
 // One time that this process leads.

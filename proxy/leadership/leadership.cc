@@ -119,7 +119,7 @@ class Leadership::Group final : public Partitions::Seat, private Timer {
             trouble_ = said;
             log_error("{}: {}", name_, said);
         }
-        Duration wait = candidacy().wake_at() - now;
+        Duration wait = std::min(candidacy().wake_at(), strays_at_) - now;
         if (catches_up_ || candidacy().state() == leadership::State::kReleasing)
             wait = std::min(wait, kQuietPoll);
         owner_.loop_.schedule(*this, std::clamp(wait, Duration(0), Duration(std::chrono::seconds(1))));
@@ -138,8 +138,12 @@ class Leadership::Group final : public Partitions::Seat, private Timer {
                 candidacy().on_stuck(now);
             } else if (now >= cut_at_) {
                 cut_at_ = Instant::max();
-                owner_.hooks_.cut(name_, Cut::kAll);
+                owner_.hooks_.cut(name_, Cut::kPassed);
             }
+        }
+        if (now >= strays_at_) {
+            strays_at_ = Instant::max();
+            owner_.hooks_.cut(name_, Cut::kStray);
         }
         if (now >= candidacy().wake_at()) candidacy().on_time(now, owner_.loop_.wall());
         settle();
@@ -173,7 +177,7 @@ class Leadership::Group final : public Partitions::Seat, private Timer {
             log_info("{}: this sidecar {}", name_,
                      lead ? "hands over the lead" : "has lost the lead: its lease has ended");
         }
-        if (!lead && had_lead_) owner_.hooks_.cut(name_, Cut::kAll);
+        if (!lead && had_lead_) owner_.hooks_.cut(name_, Cut::kPassed);
         had_lead_ = lead.has_value();
         leads_ = open;
         owner_.check_drained();
@@ -190,12 +194,10 @@ class Leadership::Group final : public Partitions::Seat, private Timer {
         if (leader && leader->name != self_)
             log_info("{}: {} leads, with token {}", name_, leader->name, leader->token);
         owner_.hooks_.leader_changed(name_, address);
-        if (!address) return;
-        owner_.hooks_.cut(name_, Cut::kUnsent);
-        // After an orderly change the former leader's last responses are still on their way.
-        owner_.loop_.after(kLastResponses, [this] {
-            if (!closed_) owner_.hooks_.cut(name_, Cut::kStray);
-        });
+        if (address) owner_.hooks_.cut(name_, Cut::kUnsent);
+        // After an orderly change the former leader's last responses are still on their way. Each change starts this wait anew.
+        // Without a successor the former leader may still work, so it gets `hold`, too.
+        strays_at_ = now + kLastResponses + (address ? Duration(0) : hold_);
     }
 
     Leadership& owner_;
@@ -207,6 +209,8 @@ class Leadership::Group final : public Partitions::Seat, private Timer {
     std::optional<config::HostPort> leader_address_;
     std::string trouble_;  // as the log has it
     std::map<std::string, std::uint64_t> changes_;
+    // Requests that wait for a former leader are cut.
+    Instant strays_at_ = Instant::max();
     Instant cut_at_{};       // requests under way are cut
     Instant stuck_at_{};     // the lease is left to end
     bool leads_ = false;     // and lets new requests through

@@ -44,13 +44,13 @@ bool Call::concerned(const std::string& group, Cut which) const {
     if (request_->gate().group() != group) return false;
     // A pass that is not closed is of a newer lead.
     if (request_->pass)
-        return request_->pass.closed() && (which == Cut::kAll || !request_->sent || request_->pass.over());
-    // A response that has begun comes to its end, or breaks off by itself. But no time limit would end a gRPC stream from
-    // a former leader that stands still.
-    const bool waits = winner_ == nullptr || request_->context.grpc;
+        return request_->pass.closed() && (which == Cut::kPassed || !request_->sent || request_->pass.over());
+    // A response that has begun comes to its end, or breaks off by itself. But no time limit would end a tunnel or a gRPC stream
+    // from a former leader that stands still.
+    const bool waits = winner_ == nullptr || tunnel_ || request_->context.grpc;
     const Attempt* const attempt = running();
     const bool stray = waits && attempt != nullptr && attempt->endpoint()->index == Endpoint::kRemoved;
-    return stray && (which != Cut::kUnsent || !request_->sent);
+    return stray && (which == Cut::kStray || !request_->sent);
 }
 
 void Call::cut() {
