@@ -40,6 +40,8 @@ struct ControlSettings {
     tls::Mode tls = tls::Mode::kOff;                 // of the API and the peers
     std::vector<std::string> operators{};            // base/tls/caller.h; empty: everybody
     std::vector<std::string> prefixes{"outrider/"};  // of the sidecars; for `operators`
+    // The callers that write the keys of each service or leadership group. Empty: everybody writes them.
+    std::map<std::string, std::vector<std::string>> services{};
 
     // The members that found a new cluster: the peers, or this node alone.
     std::map<std::string, HostPort> founders() const;

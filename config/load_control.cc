@@ -72,6 +72,16 @@ void read_node_tls(TableReader& control, const std::optional<tls::Files>& files,
     const auto as_it_is = [](std::string_view text) { return Result<std::string>(std::string(text)); };
     if (std::vector<std::string> given; control.list("prefixes", given, +as_it_is, {1, kPrefixesMax}))
         out.prefixes = std::move(given);
+    constexpr std::size_t kServicesMax = 4096;
+    control.for_each_key("services", kServicesMax, [&](TableReader& services, const std::string& name) {
+        read_callers(services, name, out.services[name]);
+        if (const auto ok = parse_node_name(name); !ok) services.error(name, ok.error());
+    });
+    if (control.has("services") && out.services.empty())
+        control.error("services",
+                      "lists no service. Without this key every caller writes every service's keys");
+    if (!out.services.empty() && out.operators.empty())
+        control.error("services", "needs control.operators: without that list every caller is an operator");
     // Peers show certificates to each other in every mode.
     if (out.tls != tls::Mode::kOff && (!files || files->ca.empty()))
         control.error("tls", "needs a [tls] section with certificate, key and ca");

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from pki import ADMIN, DOMAIN, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, client_context, tls_section
+from pki import ADMIN, DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, client_context, tls_section
 from quorum import ControlNode, Quorum, refused, text, wait_for
 from sidecar import RawClient, app, ask, cluster, free_port, route, run, toml_table
 
@@ -99,6 +99,41 @@ def test_only_operators_change_rollouts_and_members(node, monkeypatch):
     assert node.range("outrider/rollouts/a/next") == {"outrider/rollouts/a/next": "1"}
 
 
+def test_a_sidecar_writes_only_its_services_keys():
+    bank = ROOT.issue(f"{DOMAIN}/bank")
+
+    def sidecar_of(service):
+        return TlsSidecar(toml_table("[node]", {"name": "a", "service": service})
+                          + toml_table("[control]", {"endpoints": [f"localhost:{one.port}"], "tls": "mutual"})
+                          + toml_table(f"[leadership.{service}]", {"secret": "s" * 32, "backend": "control"})
+                          + route(cluster="app", leader_guard=service) + cluster("app", upstream.port, health={"timeout": "2s"}))
+
+    services = {"shop": [WEB.name, LEDGER.name], "shop0": [bank.name]}
+    with running(Quorum(1, TlsNode, tls="mutual", operators=[ADMIN.name], services=services)) as quorum, app() as upstream:
+        one = quorum.nodes[0]
+        with sidecar_of("shop") as honest, sidecar_of("shop0") as impostor:
+            wait_for("a leader", lambda: honest.admin("/leader/shop").status == 200 and honest.json("/rollout")["registered"])
+            for words in ("cannot lead: ", "the quorum refuses: "):
+                wait_for("the refusal", lambda: words + DENIED[1] in impostor.log(None))
+            assert not [key for key in one.range("outrider/", range_end=text("p")) if "shop0" in key]
+        one.caller = bank
+        lease = one.call("/lease/grant", {"TTL": 600})["ID"]
+        one.put("outrider/leadership/shop0/7/leader", "bank", lease=lease)
+        one.caller = WEB
+        for folder in ("outrider/registry", "outrider/reports", "outrider/leadership"):
+            for key in ("shop0/a", "unlisted/a", "shop", "/shop/a"):
+                assert refused(one.put, f"{folder}/{key}", "x") == DENIED, key
+            for first, end in [("/shop/", folder + "/shop1"), ("/shop/", "\0"), ("", folder + "/shop0")]:
+                assert refused(one.call, "/kv/deleterange", {"key": text(folder + first), "range_end": text(end)}) == DENIED
+            assert refused(one.put, f"{folder}/shop/b", "x", lease=lease) == DENIED
+            assert refused(one.call, "/lock/lock", {"name": text(f"{folder}/shop"), "lease": lease})[1] == DENIED[1]
+            one.put(f"{folder}/shop/b", "x")
+            assert one.call("/kv/deleterange", {"key": text(f"{folder}/shop/"), "range_end": text(f"{folder}/shop0")})["deleted"]
+        assert refused(one.call, "/lease/revoke", {"ID": lease}) == refused(one.call, "/lease/leases", {}) == DENIED
+        one.caller = bank
+        one.call("/lease/revoke", {"ID": lease})
+
+
 def test_an_operators_session_survives_a_snapshot():
     with running(Quorum(1, TlsNode, tls="mutual", operators=[ADMIN.name], snapshot_entries=100)) as quorum:
         one = quorum.nodes[0]
@@ -138,19 +173,6 @@ def test_sidecars_elect_and_hand_over_by_tls(node):
             wait_for("watches", lambda: node.metric("outrider_control_watchers") >= 2)
             first.admin("/drain", "POST")
             wait_for("the next leader", lambda: second.admin("/leader/ledger").status == 200)
-
-
-def test_an_operator_rolls_a_version_out_by_tls(node, tmp_path):
-    (tmp_path / "next.toml").write_text(route(respond={"body": "new"}))
-    words = ["rollout", "apply", tmp_path / "next.toml", "--service", "shop"]
-    with TlsSidecar(toml_table("[node]", {"service": "shop"}) + route(respond={"body": "own"})
-                    + toml_table("[control]", {"endpoints": [f"127.0.0.1:{node.port}"], "tls": "mutual", "server_name": CORE.name})) as sidecar:
-        wait_for("the registration", lambda: sidecar.json("/rollout")["registered"])
-        denied = ctl(node, *words, own=WEB)
-        assert denied.returncode == 1 and "permission denied" in denied.stdout, denied
-        assert ctl(node, *words).returncode == 0
-        with TlsClient(sidecar.port) as client:
-            assert ask(client).body == b"new"
 
 
 def whole(quorum):

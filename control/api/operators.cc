@@ -8,36 +8,61 @@ namespace {
 template <typename T, typename... Listed>
 constexpr bool kAmong = (std::is_same_v<T, Listed> || ...);
 
+constexpr const char* kConfigurationFolders[] = {"versions/", "rollouts/"};
+constexpr const char* kServiceFolders[] = {"registry/", "reports/", "leadership/"};
+
+bool reaches_into(const store::KeyRange& range, const std::string& folder) {
+    return range.key.starts_with(folder) || range.contains(folder);
+}
+
+// Returns NAME if the whole range lies below FOLDER/NAME/, and else the empty name.
+std::string service_of(const store::KeyRange& range, const std::string& folder) {
+    const std::size_t slash = range.key.find('/', folder.size());
+    if (!range.key.starts_with(folder) || slash == std::string::npos) return {};
+    const std::string own = range.key.substr(0, slash);
+    const std::string first_key_behind = own + char{'/' + 1};
+    return range.contains(first_key_behind) ? "" : own.substr(folder.size());
+}
+
 struct NeedsOperator {
     std::span<const std::string> prefixes;
     const store::LeaseTable& leases;
+    const BelongsTo& belongs_to;
 
-    bool operator()(const store::KeyRange& range) const {
+    // `lease` is the one to which the key is to be attached.
+    bool operator()(const store::KeyRange& range, store::LeaseId lease = {}) const {
         for (const std::string& prefix : prefixes) {
-            for (const char* const folder : {"versions/", "rollouts/"}) {
-                const std::string first = prefix + folder;
-                if (range.key.starts_with(first) || range.contains(first)) return true;
+            for (const char* const folder : kConfigurationFolders) {
+                if (reaches_into(range, prefix + folder)) return true;
+            }
+            for (const char* const folder : kServiceFolders) {
+                if (!belongs_to || !reaches_into(range, prefix + folder)) continue;
+                // Refuse another service's lease, too: with this key on it, its owner could not renew it.
+                if (!belongs_to(service_of(range, prefix + folder)) || (*this)(lease)) return true;
             }
         }
         return false;
     }
     bool operator()(const std::string& key) const { return (*this)(store::KeyRange{key, {}}); }
-    bool operator()(const store::PutRequest& put) const { return (*this)(put.key); }
+    bool operator()(const store::PutRequest& put) const { return (*this)({put.key, {}}, put.lease); }
     bool operator()(const store::DeleteRequest& erase) const { return (*this)(erase.range); }
-    bool operator()(const Candidate& candidate) const { return (*this)(candidate.key()); }
+    bool operator()(const Candidate& candidate) const {
+        return (*this)({candidate.key(), {}}, candidate.lease);
+    }
     bool operator()(const store::Op& op) const { return std::visit(*this, op.request); }
     bool operator()(const store::TxnRequest& txn) const { return any(txn.success) || any(txn.failure); }
     bool operator()(store::LeaseId id) const { return leases.find(id) != nullptr && any(leases.keys(id)); }
     bool operator()(const store::LeaseRevokeRequest& revoke) const { return (*this)(revoke.id); }
     // A trial must end with the command that leads it.
     bool operator()(const LeaseKeepAlive& keep) const { return (*this)(keep.id); }
+    // Until a lease has a key, only its unknown id protects it from other services.
+    bool operator()(const LeaseLeases&) const { return belongs_to != nullptr; }
     // A new kind of request is the operators' until it is listed.
     template <typename T>
     bool operator()(const T&) const {
         return !kAmong<T, std::monostate, store::RangeRequest, store::LeaseGrantRequest, LeaseTimeToLive,
-                       LeaseLeases, WatchCreate, WatchCancel, WatchProgress, WatchNothing, StatusCall,
-                       HashCall, DefragmentCall, AlarmCall, MemberList, SessionOpen, SessionClose,
-                       Authenticate>;
+                       WatchCreate, WatchCancel, WatchProgress, WatchNothing, StatusCall, HashCall,
+                       DefragmentCall, AlarmCall, MemberList, SessionOpen, SessionClose, Authenticate>;
     }
 
     bool any(const auto& all) const { return std::any_of(all.begin(), all.end(), *this); }
@@ -46,8 +71,8 @@ struct NeedsOperator {
 }  // namespace
 
 bool needs_operator(const Request& request, std::span<const std::string> prefixes,
-                    const store::LeaseTable& leases) {
-    return std::visit(NeedsOperator{prefixes, leases}, request);
+                    const store::LeaseTable& leases, const BelongsTo& belongs_to) {
+    return std::visit(NeedsOperator{prefixes, leases, belongs_to}, request);
 }
 
 }  // namespace outrider::api

@@ -80,6 +80,9 @@ TEST(ConfigTls, OperatorsNeedCertificates) {
     };
     EXPECT_FALSE(node("operators = ['a']\n" + kFiles));
     EXPECT_FALSE(node("tls = 'mutual'\n"));
+    EXPECT_FALSE(node("tls = 'mutual'\nservices = { shop = ['b'] }\n" + kFiles));
+    for (const std::string services : {"{}", "{ shop = [] }", "{ 'a/b' = ['b'] }"})
+        EXPECT_FALSE(node("tls = 'mutual'\noperators = ['a']\nservices = " + services + "\n" + kFiles));
     const auto right = node("tls = 'mutual'\noperators = ['a']\nprefixes = ['test/']\n" + kFiles);
     ASSERT_TRUE(right);
     EXPECT_THAT(right->control.prefixes, testing::ElementsAre("test/"));

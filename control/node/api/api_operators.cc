@@ -20,8 +20,14 @@ bool ApiCall::allowed(const api::Request& request) const {
     const store::SessionId session =
         close != nullptr ? api::session_named(close->name, server_.node().identity().cluster_id)
                          : session_.session;
+    const auto& services = server_.settings().services;
+    const api::BelongsTo belongs_to = [&](const std::string& name) {
+        const auto found = services.find(name);
+        return found != services.end() && tls::is_listed(found->second, client_.transport().caller());
+    };
     return !session.reserved() &&
-           !api::needs_operator(request, server_.settings().prefixes, server_.node().store().leases());
+           !api::needs_operator(request, server_.settings().prefixes, server_.node().store().leases(),
+                                services.empty() ? nullptr : belongs_to);
 }
 
 // For a restricted caller this follows a read, because a node that lags may not know the lease's keys yet.
