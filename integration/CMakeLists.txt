@@ -49,7 +49,7 @@ else()
   set_tests_properties(integration.page PROPERTIES LABELS release)
   # Processes that are killed under load: each takes the place of two tests.
   set_tests_properties(integration.clients_view integration.quorum_view PROPERTIES LABELS release PROCESSORS 2 COST 200)
-  # It runs ten services at once.
+  # It runs several services at once.
   set_tests_properties(integration.rollouts PROPERTIES PROCESSORS 2 COST 200)
   # Four sidecars, a quorum and Redis.
   set_tests_properties(integration.everything PROPERTIES PROCESSORS 2)

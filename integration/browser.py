@@ -24,7 +24,7 @@ class Browser:
     def __init__(self, width=1200, height=900, scripts=True, dark=False):
         self.port = free_port()
         self.home = tempfile.TemporaryDirectory(prefix="outrider-browser-", ignore_cleanup_errors=True)
-        self.driver = subprocess.Popen(["chromedriver", f"--port={self.port}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True,
+        self.driver = subprocess.Popen(["chromedriver", f"--port={self.port}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, process_group=0,
                                        env={"HOME": self.home.name, "PATH": "/usr/bin:/bin", "TMPDIR": self.home.name})
         self.session = ""
         try:

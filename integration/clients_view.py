@@ -58,7 +58,7 @@ class JournalledLedger:
         command = [os.environ["OUTRIDER_BIN"], "ledger", "--listen", f"127.0.0.1:{self.port}", "--quiet", "--accounts", str(ACCOUNTS), "--initial",
                    "1000000000", "--latency", "3ms", "--journal", str(self.journal)]
         self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *command], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-                                      stderr=subprocess.DEVNULL, start_new_session=True)
+                                      stderr=subprocess.DEVNULL, process_group=0)
         wait_until(lambda: accepts(self.port), 20, "the ledger's start")
         return self
 

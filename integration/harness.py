@@ -1,6 +1,8 @@
 """Processes under test: outrider, and haproxy and nginx as the peers it is compared with.
 
 Every process has its own group, its own directory and ports, is waited for with a deadline and is ended by its pid.
+No process gets a session of its own. Linux shares the CPU evenly among sessions (sched(7), "The autogroup feature"), so thirty busy
+children would starve the one session that holds all clients and applications of the tests.
 Nothing here sleeps in the hope that something has happened: readiness is asked for until it is there.
 
   OUTRIDER_BIN   the program (ctest sets it)
@@ -103,7 +105,7 @@ class Process:
             # The child dies with the test, also when ctest kills that for its timeout.
             command = ["setpriv", "--pdeathsig", "KILL", *self.command()]
             self.child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                          cwd=self.directory, env=environment, start_new_session=True)
+                                          cwd=self.directory, env=environment, process_group=0)
         RUNNING.append(self)
         deadline = time.monotonic() + START_PATIENCE
         while not self.ready():

@@ -54,7 +54,7 @@ class Redis:
         self.child = subprocess.Popen(
             ["setpriv", "--pdeathsig", "KILL", REDIS, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.directory,
              "--save", "", "--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"],
-            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True)
+            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, process_group=0)
         wait_until(self.answers, 20, "the start of Redis")
         return self
 

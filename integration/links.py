@@ -199,7 +199,7 @@ class Network:
         self.ports = [Port(number) for number in range(nodes + 1)]
         taps = [port.tap for port in self.ports]
         self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", sys.executable, "-B", __file__, json.dumps([taps, seed])],
-                                      stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, pass_fds=taps, start_new_session=True)
+                                      stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, pass_fds=taps, process_group=0)
 
     def _say(self, line):
         self.child.stdin.write(line + "\n")

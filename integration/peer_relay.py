@@ -219,7 +219,7 @@ class PeerRelay:
 
     def __init__(self, targets):
         self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", sys.executable, "-B", __file__, json.dumps(targets)],
-                                      stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True)
+                                      stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, process_group=0)
         ports = json.loads(self.child.stdout.readline())
         self.peers = {name: f"127.0.0.1:{port}" for name, port in ports.items()}
 

@@ -26,7 +26,7 @@ def pay(port):
 def test_an_early_end_leaves_nothing(tmp_path, line, signum):
     """At any moment: as soon as its folder is there, under load while the application is away, after that."""
     command = [os.environ["OUTRIDER_BIN"], "demo", "--port", str(free_port()), "--admin-port", str(free_port())]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True,
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0,
                           env={**os.environ, "TMPDIR": str(tmp_path)}) as demo:
         try:
             wait_until(lambda: list(tmp_path.iterdir()))
@@ -44,7 +44,7 @@ def test_an_early_end_leaves_nothing(tmp_path, line, signum):
 
 def test_a_payment_with_a_key_takes_effect_once():
     command = [os.environ["OUTRIDER_BIN"], "demo", "--port", str(free_port()), "--admin-port", str(free_port())]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True) as demo:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0) as demo:
         try:
             said = ""
             while "Ctrl-C ends everything" not in said:
@@ -67,7 +67,7 @@ def test_a_payment_with_a_key_takes_effect_once():
 
 def leader_demo(tmp_path):
     command = [os.environ["OUTRIDER_BIN"], "demo", "leader", "--lease", "2s", "--port", str(free_port()), "--admin-port", str(free_port())]
-    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True,
+    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0,
                             env={**os.environ, "TMPDIR": str(tmp_path)})
 
 

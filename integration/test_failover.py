@@ -37,7 +37,7 @@ class Ledger:
     def start(self):
         self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", os.environ["OUTRIDER_BIN"], "ledger", "--listen", f"127.0.0.1:{self.port}", "--quiet"],
                                       stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-                                      start_new_session=True)
+                                      process_group=0)
         wait_until(lambda: accepts(self.port), 10, "the ledger's start")
 
     def kill(self):

@@ -25,7 +25,7 @@ class Ledger:
     def __init__(self, *options):
         self.log_file = tempfile.TemporaryFile("w+b")
         self.child = subprocess.Popen([os.environ["OUTRIDER_BIN"], "ledger", "--listen", "127.0.0.1:0", *options], stdin=subprocess.DEVNULL,
-                                      stdout=subprocess.PIPE, stderr=self.log_file, start_new_session=True)
+                                      stdout=subprocess.PIPE, stderr=self.log_file, process_group=0)
         line = self.child.stdout.readline().decode()  # the end of the process ends the line too
         match = re.fullmatch(r"listening on http://127\.0\.0\.1:(\d+)\n", line)
         assert match, f"started with {line!r}, log: {self.log()}"

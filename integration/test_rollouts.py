@@ -31,6 +31,8 @@ from sidecar import PROGRAM, cluster, free_port, keeps_what_it_frees, namespace_
 
 LONG = "OUTRIDER_LONG" in os.environ
 SCENES = {}
+# A sanitizer learns nothing new from the second kind of quorum, and its processes need several times the CPU.
+QUORUMS, SCENES_AT_ONCE = (["outrider"], 4) if keeps_what_it_frees() else (sorted(KINDS), 8)
 STORE = '[store.keys]\nkind = "memory"\n'
 KEYED = route("pay", match={"path": "/pay"}, cluster="app", idempotency={"store": "keys"}) + cluster("app", 9)
 CALLER = route(cluster="ledger") + cluster("ledger", discover="registry:ledger", limits={"hold": "0s"})
@@ -199,18 +201,15 @@ def versions_come_and_go_without_a_lost_request(service):
     first = service.start()[0]
     assert service.keys("registry")["ledger-0"]["address"] == f"{first.host}:{first.port}"
     service.ctl("undo").ends(1, "nothing to undo")
-    large = says("two") + "#" + '"' * 500_000
     with service.traffic() as statuses:
         service.apply(says("one") + '[drain]\ndelay = "9s"\n', "--now", "--by", "ci").ends(
             0, f"check   {service.size} of {service.size} sidecars accept version 1", "[drain] differs")
-        service.apply(large, "--now").ends(0)
-        assert service.keys("rollouts")["current"]["sha256"] == hashlib.sha256(large.encode()).hexdigest()
+        service.apply(says("two"), "--now").ends(0)
         for words, word in (((), "one"), (("--to", 0), "own"), (("--to", 1), "one")):
             service.ctl("undo", *words).ends(0)
             assert set(service.words()) == {word}
     assert set(statuses) == {200}
     service.ctl("undo", "--to", 99).ends(1, "no version 99")
-    assert service.ctl("history", 2).ends(0) == large
     assert re.search(r"^1 .* ci +replaced$.*^5 .* in use$", service.ctl("history").ends(0), re.M | re.S)
     assert 'outrider_rollout_version{service="ledger"} 5' in first.page("/metrics")[1]
     assert service.new("late").start().word() == "one"
@@ -400,16 +399,30 @@ def play(name, kind):
 def plays(request):
     """Starts the selected scenes."""
     chosen = [item.callspec.params for item in request.session.items if item.function is test_scene]
-    with concurrent.futures.ThreadPoolExecutor(1 if Service.size > 3 or Service.network else 8) as pool:
+    with concurrent.futures.ThreadPoolExecutor(1 if Service.size > 3 or Service.network else SCENES_AT_ONCE) as pool:
         yield {(one["name"], one["kind"]): pool.submit(play, **one) for one in chosen}
         pool.shutdown(cancel_futures=True)
 
 
-# A sanitizer learns nothing new from the second kind of quorum.
-@pytest.mark.parametrize("kind", ["outrider"] if keeps_what_it_frees() else sorted(KINDS))
+@pytest.mark.parametrize("kind", QUORUMS)
 @pytest.mark.parametrize("name", SCENES)
 def test_scene(plays, name, kind):
     plays[name, kind].result()
+
+
+@pytest.mark.parametrize("kind", QUORUMS)
+def test_a_large_text_arrives_whole(kind):
+    """It is no scene, because under a sanitizer it needs the cores for itself: the text costs each process seconds of CPU."""
+    if missing := KINDS[kind].missing():
+        pytest.skip(missing)
+    large = says("large") + "#" + '"' * 500_000
+    with Service(KINDS[kind](1)) as service:
+        service.start()
+        with service.traffic() as statuses:
+            service.apply(large, "--now").ends(0)
+        assert set(statuses) == {200} and set(service.words()) == {"large"}
+        assert service.keys("rollouts")["current"]["sha256"] == hashlib.sha256(large.encode()).hexdigest()
+        assert service.ctl("history", 1).ends(0) == large
 
 
 def test_a_crowd_starts_at_once_and_takes_a_version():
@@ -460,7 +473,7 @@ def test_the_first_rollout_of_the_docs(tmp_path):
     ports = {}
     script = re.sub(r"\b(23(79|80)|808\d|990\d)\b", lambda found: ports.setdefault(found[0], str(free_port())),
                     "".join(re.findall(r"```sh\n(.*?)```", page, re.S)))
-    with subprocess.Popen(["bash", "-c", script], cwd=tmp_path, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True,
+    with subprocess.Popen(["bash", "-c", script], cwd=tmp_path, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, process_group=0,
                           env={**os.environ, "PATH": f"{os.path.dirname(PROGRAM)}:{os.environ['PATH']}", "no_proxy": "*"}) as shell:
         try:
             output = shell.communicate(timeout=2 * PATIENCE)[0]
