@@ -8,11 +8,11 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/http/grpc.h"
 #include "base/log.h"
 #include "base/uv/acceptor.h"
 #include "config/syntax.h"
 #include "control/agent/watch.h"
-#include "control/api/errors.h"
 #include "control/leadership/key_election.h"
 #include "proxy/leadership/agreement.h"
 
@@ -204,7 +204,7 @@ class ByKeys final : public Agreement {
                          const Instant now = uv::read_boot_clock();
                          if (reply.outcome == agent::Outcome::kRefused) {
                              // A lease that has run out needs no person.
-                             if (reply.code != static_cast<int>(api::Code::kNotFound))
+                             if (reply.code != static_cast<int>(grpc::Code::kNotFound))
                                  refusal_ = reply.reason;
                              election_.on_refused(round, now);
                          } else if (!reply.ok()) {
