@@ -124,7 +124,9 @@ void Attempt::trace(const Counter* outcome, bool failed) const {
     entry.outcome = outcome_name(cluster_->cells(), outcome);
     entry.status = status_;
     entry.failed = failed;
-    entry.ended = loop.wall();
+    // A request reads the wall clock once. With a second reading an attempt could seem to begin before its request.
+    entry.ended = {context.received.unix_micros +
+                   (loop.now() - call_.request().began) / std::chrono::microseconds(1)};
     entry.duration = loop.now() - began_;
     call_.worker().traces().add(attempt_span(entry, *context.trace));
 }
