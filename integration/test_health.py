@@ -71,11 +71,10 @@ def test_down_and_up_again(serve):
         assert abs(time.time() - time.mktime(time.strptime(one["since"], "%Y-%m-%dT%H:%M:%SZ")) + time.timezone) < 5
         assert healthy_metric(sidecar, a.port) == 0
         assert healthy_metric(sidecar, b.port) == 1
-        before = len(a.heads) - len(sick.asked)
         with sidecar.client() as client:
             for number in range(20):
                 assert ask(client, f"/{number}").status == 200
-        assert len([r for r in a.heads if r.target != b"/healthz"]) == before
+        assert not [r for r in a.heads if r.target != b"/healthz"]
         sick.health = status(204, b"")
         one = wait_for_state(sidecar, a.port, "healthy")
         assert "reason" not in one and one["since"]
@@ -289,7 +288,7 @@ def test_every_worker_follows_the_verdict():
             before = len([r for r in a.heads if r.target != b"/healthz"])
             for number in range(40):  # on connections of their own: any worker
                 assert sidecar.get(f"/{number}").status == 200
-            assert len([r for r in a.heads if r.target != b"/healthz"]) == before
+            assert not [r for r in a.heads if r.target != b"/healthz"]
             sick.health = status(200)
             wait_for_state(sidecar, a.port, "healthy")
             calm(sidecar)
