@@ -19,13 +19,13 @@ def subject():
 
 
 @contextlib.contextmanager
-def waiting(sidecar, gate, target="/first", count=1):
-    """Clients whose requests wait at the application."""
+def waiting(sidecar, gate, target="/first", count=1, besides=0):
+    """Clients whose requests wait at the application. `besides` counts the requests that wait there already."""
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(RawClient(sidecar.port)) for _ in range(count)]
         for client in clients:
             client.send(request_bytes(target))
-        wait_until(lambda: gate.waiting >= count)
+        wait_until(lambda: gate.waiting >= count + besides)
         yield clients
 
 
@@ -69,10 +69,10 @@ def test_a_place_under_a_limit_is_given_back_to_that_limit(subject):
             assert sidecar.get("/shed").status == 503
             subject.serve(app.port)
             subject.serve(app.port, **limit)
-            with waiting(sidecar, gate, count=4) as late:
+            with waiting(sidecar, gate, count=2, besides=2) as late:
                 assert sidecar.get("/shed").status == 503
                 gate.open()
-                assert [client.response().status for client in late[:2]] == [200, 200]
+                assert [client.response().status for client in late] == [200, 200]
         calm(sidecar)
 
 
