@@ -192,7 +192,10 @@ def test_without_a_leader_only_calls_that_require_one_end(cluster):
             member.signal(signal.SIGSTOP)
             later.callback(member.signal, signal.SIGCONT)
         assert failure(lambda: next(strict)) == (Code.UNAVAILABLE, "etcdserver: no leader")
-        assert failure(lambda: watch(connection, b"k", **required)) == (Code.UNAVAILABLE, "etcdserver: no leader")
+        status = connection.unary_unary("/etcdserverpb.Maintenance/Status")
+        assert failure(lambda: status(b"", timeout=PATIENCE, **required)) == (Code.UNAVAILABLE, "etcdserver: no leader")
+        late = watch(connection, b"k", **required)  # it may begin, since a leader usually comes within moments
+        assert failure(lambda: next(late)) == (Code.UNAVAILABLE, "etcdserver: no leader")
         assert health(b"", timeout=PATIENCE) == b"\x08\x02"  # NOT_SERVING
         later.close()
         wait_until(lambda: cluster.ask("/v3/kv/put", key("k"))[0] == 200, PATIENCE)

@@ -35,7 +35,8 @@ void ApiCall::send_grpc(const api::Answer& answer) {
 // etcd's clients send `hasleader` so that they do not wait at a node that is cut off. False: the call was refused.
 bool ApiCall::require_leader() {
     if (client_.request().value_of("hasleader") != "true") return true;
-    if (!server_.node().has_leader()) {
+    // A watch moves here just when its node stops and hands over the lead. etcd's clients give up a watch that is refused.
+    if (call_ != api::Call::kWatch && !server_.node().has_leader()) {
         refuse(api::kNoLeader);
         return false;
     }
