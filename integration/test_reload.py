@@ -29,6 +29,13 @@ def waiting(sidecar, gate, target="/first", count=1, besides=0):
         yield clients
 
 
+def is_left_alone(app):
+    """Closed connections alone do not show that the checks have ended: there is none between two checks, either."""
+    asked = len(app.heads)
+    time.sleep(0.5)  # ten intervals
+    return app.settled() and len(app.heads) == asked and all(c.closed_by_proxy.is_set() for c in app.connections)
+
+
 RATE = {"rate_limit": {"rate": 1000}}
 POLICIES = {
     "retry": {"retry": {**AMPLE, "attempts": 3}},
@@ -139,10 +146,7 @@ def test_requests_that_wait_for_a_cluster_that_is_gone(subject, after):
         assert [waiting.answer(client).status for client in clients] == [200] * 3
         assert time.monotonic() - began < 5
         assert sidecar.reload(gone)[0] == 200
-        wait_until(lambda: all(c.closed_by_proxy.is_set() for c in app.connections), what="the end of the last check")
-        asked = len(app.heads)
-        time.sleep(0.2)  # four intervals
-        assert len(app.heads) == asked, "nobody needs the cluster any more"
+        wait_until(lambda: is_left_alone(app), what="the end of the health checks")
         calm(sidecar)
 
 
@@ -178,7 +182,4 @@ def test_a_listener_that_is_gone_lets_its_clusters_go(way):
                 client.assert_closed()
             wait_until(lambda: not accepts(sidecar.status_port))
             wait_until(lambda: scrape(sidecar).sum("outrider_http_downstream_connections") == 0)
-            wait_until(lambda: all(c.closed_by_proxy.is_set() for c in app.connections), what="the end of the last check")
-            asked = len(app.heads)
-            time.sleep(0.2)  # four intervals
-            assert len(app.heads) == asked
+            wait_until(lambda: is_left_alone(app), what="the end of the health checks")
