@@ -19,9 +19,10 @@ set(OUTRIDER_SANITIZE "" CACHE STRING "Sanitizers, comma separated, as for -fsan
 
 find_program(CCACHE ccache)
 if(CCACHE)
-  set(CMAKE_C_COMPILER_LAUNCHER ${CCACHE})
-  set(CMAKE_CXX_COMPILER_LAUNCHER ${CCACHE})
+  set(CMAKE_CXX_COMPILER_LAUNCHER env CCACHE_BASEDIR=${CMAKE_SOURCE_DIR} CCACHE_NOHASHDIR=1 ${CCACHE})
 endif()
+# No object may contain the path of the clone. Then all clones share one compiler cache, and fuzzing finds the same everywhere.
+add_compile_options(-ffile-prefix-map=${CMAKE_SOURCE_DIR}/=)
 
 add_compile_options(-Wall -Wextra -Wpedantic -Wshadow -Wnon-virtual-dtor -Wold-style-cast
                     -fno-omit-frame-pointer -fstack-protector-strong)
@@ -30,10 +31,6 @@ if(OUTRIDER_WERROR)
 endif()
 if(NOT OUTRIDER_POOLS)
   add_compile_definitions(OUTRIDER_NO_POOLS)
-endif()
-if(OUTRIDER_FUZZ)
-  # The same program, wherever it is built: fuzzing then finds the same everywhere.
-  add_compile_options(-fmacro-prefix-map=${CMAKE_SOURCE_DIR}/=)
 endif()
 if(OUTRIDER_SANITIZE)
   # Build time is what CI has least of: only what loops is optimised (outrider_optimised).

@@ -18,6 +18,13 @@ function(outrider_layer name)
   if(sources)
     add_library(${name} STATIC ${sources})
     target_link_libraries(${name} PUBLIC ${ARGN})
+    # A unity build makes one object of each folder, so a change compiles only its own folder again.
+    set_target_properties(${name} PROPERTIES UNITY_BUILD_MODE GROUP)
+    foreach(source ${sources})
+      get_filename_component(folder ${source} DIRECTORY)
+      get_filename_component(folder ${folder} NAME)
+      set_source_files_properties(${source} PROPERTIES UNITY_GROUP ${folder})
+    endforeach()
   else()
     add_library(${name} INTERFACE)
     target_link_libraries(${name} INTERFACE ${ARGN})
@@ -52,7 +59,7 @@ endfunction()
 
 # outrider_test(NAME [THREADS] LINKS…): one GoogleTest program of every *_test.cc directly in this folder, each test
 # a ctest of its own. THREADS: its code runs on more than one thread, so CI runs it under ThreadSanitizer too
-# (target `threaded`, ctest label `threads`).
+# (target `threaded`, ctest label `threads`). Tests run in the top folder, and name their input files relative to it.
 function(outrider_test name)
   cmake_parse_arguments(PARSE_ARGV 1 TEST "THREADS" "" "")
   file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*_test.cc)
@@ -65,5 +72,6 @@ function(outrider_test name)
     set(labels LABELS threads)
     add_dependencies(threaded ${name})
   endif()
-  gtest_discover_tests(${name} DISCOVERY_TIMEOUT 60 PROPERTIES TIMEOUT 120 ${labels})
+  gtest_discover_tests(${name} DISCOVERY_TIMEOUT 60 WORKING_DIRECTORY ${CMAKE_SOURCE_DIR}
+                       PROPERTIES TIMEOUT 120 ${labels})
 endfunction()
