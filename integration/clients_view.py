@@ -405,7 +405,6 @@ def check(options):
             sidecar.signal(signal.SIGTERM)
         for sidecar in world.sidecars:
             sidecar.wait()
-            sidecar.stop_checks()
         # One connection more, behind all that the ledger has been sent: it has one loop, and answers after 3 ms.
         with RawClient(world.ledger.port) as client:
             client.request(b"GET /accounts/1 HTTP/1.1\r\nHost: ledger\r\nConnection: close\r\n\r\n")

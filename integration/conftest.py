@@ -1,17 +1,33 @@
-"""Shared fixtures, the processes' logs under a failed test, and the report lines of the comparison."""
+"""Shared fixtures, and the checks that every test gets: no child crashed, and CI skipped nothing."""
 import os
 import pathlib
 import random
 import sys
+import time
 
 import pytest
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent))
 
+import children  # noqa: E402
 import harness  # noqa: E402
 import wire  # noqa: E402
 
 REPORT = []
+BEGAN = time.monotonic()
+
+
+@pytest.fixture(autouse=True)
+def children_of_test():
+    yield
+    children.check()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def children_of_session():
+    """The processes of module fixtures end after the last test, and LeakSanitizer reports only then."""
+    yield
+    children.check()
 
 
 @pytest.fixture(scope="module")
@@ -30,9 +46,8 @@ def bench(bench_of_module):
 @pytest.fixture
 def rng(request):
     """Random numbers that can be had again: OUTRIDER_SEED=N replays a failure, which prints its seed."""
-    seed = int(os.environ.get("OUTRIDER_SEED") or random.SystemRandom().randrange(1 << 32))
-    print(f"OUTRIDER_SEED={seed}")
-    return random.Random(f"{seed}:{request.node.nodeid}")
+    print(f"OUTRIDER_SEED={harness.SEED}")
+    return random.Random(f"{harness.SEED}:{request.node.nodeid}")
 
 
 @pytest.fixture(scope="session")
@@ -55,18 +70,23 @@ def pytest_configure(config):
 
 def pytest_runtest_setup(item):
     if wire.OVER_HTTP2 and (mark := item.get_closest_marker("http1_only")):
-        pytest.skip(mark.args[0])
+        pytest.skip(harness.not_applicable(mark.args[0]))
 
 
 def pytest_terminal_summary(terminalreporter):
     for line in REPORT:
         terminalreporter.write_line(line)
+    # scripts/lib/run-tests collects this line. The CPU time includes all children that have ended.
+    terminalreporter.write_line(f"suite time: {time.monotonic() - BEGAN:.0f} {sum(os.times()[:4]):.0f}")
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item, call):
     outcome = yield
     result = outcome.get_result()
+    if result.skipped and os.environ.get("CI") and harness.NOT_APPLICABLE not in str(result.longrepr):
+        result.outcome = "failed"
+        result.longrepr = f"E   CI must not skip this test. {result.longrepr[-1]}"
     if result.failed:
         for process in harness.RUNNING:
             result.sections.append((f"log of {process.name} {process.child.pid}", process.log(3000)))

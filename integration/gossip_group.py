@@ -78,7 +78,7 @@ def running():
     """Gives a function that starts a sidecar. Those that were not killed must end in order."""
     with contextlib.ExitStack() as stack:
         def start(sidecar):
-            stack.push(lambda *failure: sidecar.stop_checks() if sidecar.child.poll() == -9 else sidecar.__exit__(*failure))
+            stack.push(lambda *failure: None if sidecar.child.poll() == -9 else sidecar.__exit__(*failure))
             return sidecar.start()
         yield start
 

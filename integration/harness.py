@@ -6,6 +6,7 @@ children would starve the one session that holds all clients and applications of
 Nothing here sleeps in the hope that something has happened: readiness is asked for until it is there.
 
   OUTRIDER_BIN   the program (ctest sets it)
+  OUTRIDER_SEED  the seed of every random choice (1); .ci/nightly draws a new one for each run
   OUTRIDER_AS    outrider (default) | haproxy | nginx: which proxy the tests are pointed at. The peers serve to check
                  the harness and to see where they differ; many expectations are outrider's own.
 """
@@ -14,7 +15,6 @@ import json
 import os
 import pathlib
 import random
-import re
 import shutil
 import signal
 import socket
@@ -22,13 +22,15 @@ import subprocess
 import tempfile
 import time
 
+import children
 from upstream import ScriptedUpstream
 from wire import LISTENER_PORTS, PATIENCE, ProtocolError, RawClient
 
 AS_PEER = os.environ.get("OUTRIDER_AS", "outrider") != "outrider"  # then any refusal is as good as outrider's own form
 START_PATIENCE = 20.0
 STOP_PATIENCE = 15.0
-SANITIZER_REPORT = re.compile(r"(AddressSanitizer|LeakSanitizer|ThreadSanitizer|MemorySanitizer|runtime error:)")
+SEED = int(os.environ.get("OUTRIDER_SEED") or 1)
+NOT_APPLICABLE = "not applicable: "
 RUNNING = []  # processes whose logs are worth reading when a test fails
 
 
@@ -54,6 +56,11 @@ def free_port():
                 continue
         LISTENER_PORTS.discard(port)
         return port
+
+
+def not_applicable(reason):
+    """The reason of a skip that no installation would cure. With CI set, every other skip fails (conftest.py)."""
+    return NOT_APPLICABLE + reason
 
 
 def json_lines(path):
@@ -97,20 +104,17 @@ class Process:
         raise NotImplementedError
 
     def start(self):
-        environment = dict(os.environ)
-        environment.setdefault("ASAN_OPTIONS", "abort_on_error=0:detect_leaks=1")
-        environment.setdefault("UBSAN_OPTIONS", "print_stacktrace=1")
-        environment.setdefault("TSAN_OPTIONS", "second_deadlock_stack=1")
         with open(self.log_path, "ab") as log:
             # The child dies with the test, also when ctest kills that for its timeout.
             command = ["setpriv", "--pdeathsig", "KILL", *self.command()]
-            self.child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                          cwd=self.directory, env=environment, process_group=0)
+            self.child = children.Child(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                                        cwd=self.directory, process_group=0)
+        self.child.read_log = self.log
         RUNNING.append(self)
         deadline = time.monotonic() + START_PATIENCE
         while not self.ready():
             if self.child.poll() is not None:
-                code = self.child.returncode
+                code = self.child.wait()
                 self._forget()
                 raise RuntimeError(f"{self.name} ended with {code} at its start:\n{self.log()}")
             if time.monotonic() > deadline:
@@ -131,7 +135,7 @@ class Process:
     def kill(self):
         if self.alive():
             os.killpg(self.child.pid, signal.SIGKILL)
-            self.child.wait(STOP_PATIENCE)
+            self.wait()
         self._forget()
 
     def _forget(self):
@@ -149,8 +153,6 @@ class Process:
                 self.kill()
                 raise AssertionError(f"{self.name} did not end {STOP_PATIENCE} s after SIGTERM:\n{self.log()}") from None
             assert code == 0, f"{self.name} ended with {code}:\n{self.log()}"
-            report = SANITIZER_REPORT.search(self.log(limit=None))
-            assert not report, f"a sanitizer reported:\n{self.log(limit=20000)}"
         finally:
             self._forget()
         shutil.rmtree(self.directory, ignore_errors=True)

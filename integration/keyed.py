@@ -124,16 +124,6 @@ class StoreKind:
         return toml_table(f"[store.{name}]", {"kind": self.kind, **where, **self.keys, **more})
 
 
-def start_or_skip(sidecar):
-    """A kind that this build does not have is not a failure of it."""
-    try:
-        return sidecar.start()
-    except RuntimeError as error:
-        if "not built in" in str(error):
-            pytest.skip("this build has no such store: " + str(error).strip().splitlines()[-1])
-        raise
-
-
 def warm_up_body():
     """A route whose requests claim a key and never leave: they tell whether the store answers, and leave nothing behind."""
     return (route("warm-up", match={"path_prefix": "/warm-up"}, cluster="nowhere", idempotency={"store": "keys"})
@@ -154,7 +144,7 @@ def wait_for_store(sidecar):
 def sidecar_with(store, body, **options):
     """A process of the test's own."""
     sidecar = Sidecar((warm_up_body() if store.redis else "") + body + store.table(), **options)
-    start_or_skip(sidecar)
+    sidecar.start()
     if store.redis:
         wait_for_store(sidecar)
     try:
@@ -173,7 +163,7 @@ class KeyedSubject(Subject):
         self.sidecar.body += store.table()
 
     def start(self):
-        start_or_skip(self.sidecar)
+        self.sidecar.start()
         if self.store.redis:
             self.sidecar.reload(warm_up_body() + self.store.table())
             wait_for_store(self.sidecar)
@@ -299,4 +289,4 @@ def digest_of(key, route="all", host="test", scope=(("credentials", None),)):
 
 __all__ = ["KINDS", "URN", "KeyedSubject", "Redis", "StoreKind", "assert_replay", "digest_of", "forget", "fresh_key", "key_fields",
            "key_path", "keyed_body", "keyed_route", "look", "own_fields", "post", "post_bytes", "posted", "problem_of", "sidecar_with",
-           "start_or_skip", "state_of", "store_page", "wait_for_store", "waiting"]
+           "state_of", "store_page", "wait_for_store", "waiting"]

@@ -59,6 +59,8 @@ class ControlNode(Process):
 
     name = "control"
     host = "127.0.0.1"  # of all its ports
+    # A busy machine must not cause an election. Tests about elections set a shorter time.
+    election_timeout = "2s"
 
     def __init__(self, name, api_port, peer_port, peers, **settings):
         super().__init__()
@@ -68,7 +70,7 @@ class ControlNode(Process):
         self.data = self.directory / "data"
         self.settings = {"name": name, "data": str(self.data), "api_listen": f"{self.host}:{api_port}",
                          "peer_listen": f"{self.host}:{peer_port}", "peers": peers, "heartbeat": "50ms",
-                         "election_timeout": "300ms", **settings}
+                         "election_timeout": self.election_timeout, **settings}
         self.config = self.directory / "control.toml"
 
     def command(self):

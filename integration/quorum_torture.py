@@ -24,6 +24,7 @@ RATE_ERROR = 0.05  # of monotonic clocks, where clocks are wrong
 class Node(ControlNode):
     """A node, perhaps on a disk that can fail, with a clock that can be wrong, behind a link of its own."""
 
+    election_timeout = "300ms"  # its faults are meant to cause elections
     disk = None
     clock = None
     link = None

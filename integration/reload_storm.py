@@ -296,7 +296,6 @@ def end(sidecar):
     sidecar.signal(signal.SIGTERM)
     code = sidecar.wait()
     assert code == 0, f"outrider ended with {code}:\n{sidecar.log()}"
-    sidecar.stop_checks()
 
 
 def storm(seconds, seed, clients=8, workers=2):

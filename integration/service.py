@@ -170,7 +170,6 @@ class Service:
             for sidecar in [] if kind else self.everybody:
                 if sidecar.alive():
                     sidecar.end()
-                sidecar.stop_checks()
         finally:
             for process in self.everybody + self.commands:
                 if kind:

@@ -7,6 +7,7 @@ import time
 import pytest
 
 from exposition import scrape
+from harness import not_applicable
 from resilience import Gate, cluster_of, line_of
 from sidecar import (Sidecar, app, ask, closed_already, cluster, keeps_what_it_frees, request_bytes, route,
                      wait_until)
@@ -208,7 +209,7 @@ def test_the_connection_idle_longest_makes_room_for_a_new_one(workers):
 def test_memory_of_a_burst_is_given_back():
     """The allocator would keep it."""
     if keeps_what_it_frees():
-        pytest.skip("resident memory says nothing under a sanitizer")
+        pytest.skip(not_applicable("resident memory says nothing under a sanitizer"))
     with Sidecar(route(respond={"body": "b" * 1_000_000}), inbound={"min_read_rate": "0"}) as big, contextlib.ExitStack() as stack:
         sidecar = stack.enter_context(Sidecar(route(cluster="app") + cluster("app", big.port), workers=2))
         memory = lambda: scrape(sidecar).value("process_resident_memory_bytes")  # noqa: E731

@@ -8,14 +8,7 @@ import keyed
 def run(rng, *arguments, seconds=5):
     """The summary and the violations of a run of about so long."""
     options = clients_view.parse(["--seed", str(rng.randrange(1 << 32)), "--seconds", str(seconds), "--clients", "6", *arguments])
-    if options.store == "redis":
-        built_in_or_skip()
     return clients_view.check(options)
-
-
-def built_in_or_skip():
-    with keyed.StoreKind("redis") as store, keyed.sidecar_with(store, keyed.keyed_body(1)):
-        pass
 
 
 @pytest.fixture(autouse=True)

@@ -16,7 +16,7 @@ import pytest
 
 from harness import free_port, toml_table
 from quorum import PATIENCE, ControlNode, Quorum, Refused, copied_data, raw, refused, text, wait_for
-from sidecar import run
+from sidecar import run, run_unprivileged
 
 
 @pytest.fixture(scope="module")
@@ -541,8 +541,7 @@ def test_data_that_may_not_be_written_is_named_with_its_reason():
         config.write_text(toml_table("[control]", {"name": "x", "data": f"{above}/deeper/data", "peers": {"x": f"127.0.0.1:{peer}"},
                                                    "peer_listen": f"127.0.0.1:{peer}", "api_listen": f"127.0.0.1:{free_port()}"}))
         os.chmod(above, 0o555)
-        done = subprocess.run([os.path.abspath(os.environ["OUTRIDER_BIN"]), "control", "-c", str(config)], capture_output=True, text=True,
-                              timeout=PATIENCE, user=65534 if os.geteuid() == 0 else None)
+        done = run_unprivileged("control", "-c", config)
         os.chmod(above, 0o755)
     assert done.returncode == 1
     assert f"control.data: cannot create the directory {above}/deeper/data: Permission denied. Let the user" in done.stderr

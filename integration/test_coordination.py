@@ -10,6 +10,7 @@ import uuid
 import pytest
 
 from coordination import ALL, KINDS, Stream, WebSocket, b64, compare, key, plain, put, under
+from harness import not_applicable
 from sidecar import wait_until
 
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
@@ -442,7 +443,7 @@ def test_a_watch_over_a_websocket(cluster, at):
 
 def test_a_page_of_another_origin_may_not_watch(cluster):
     if cluster.kind == "etcd":
-        pytest.skip("etcd lets it")
+        pytest.skip(not_applicable("etcd lets it"))
     port = cluster.members[0].port
     WebSocket(port, "/v3/watch", "Origin: http://x\r\n").socket.close()
     with pytest.raises(AssertionError, match="403"):

@@ -11,6 +11,7 @@ import uuid
 import pytest
 
 from coordination import KINDS, b64, closed_port, ctl, plain
+from harness import not_applicable
 from sidecar import PROGRAM, run, wait_until
 
 GROUPS = {"kv": ["get", "put", "create", "cas", "del", "compact"], "lease": ["grant", "revoke", "keepalive", "ttl", "list"],
@@ -286,7 +287,7 @@ def test_another_endpoint_is_asked_when_one_refuses_or_stops(cluster, at):
 def test_without_a_majority_it_tells_that_nothing_happened(cluster, at):
     """The two that are gone cannot be reached, which says less than the third one's answer."""
     if cluster.kind == "etcd":
-        pytest.skip("etcd leaves it open: request timed out")
+        pytest.skip(not_applicable("etcd leaves it open: request timed out"))
     for index in (1, 2):
         cluster.kill(index)
     try:

@@ -1,6 +1,6 @@
 """Calls with and without keys, while clients cancel, upstreams refuse and break, and the sidecar reloads, drains and is killed.
 
-No call takes effect twice, each success took effect, and each response is its own call's. OUTRIDER_MIX_SEED and OUTRIDER_MIX_ROUNDS
+No call takes effect twice, each success took effect, and each response is its own call's. OUTRIDER_SEED and OUTRIDER_MIX_ROUNDS
 make other and longer runs.
 """
 import collections
@@ -13,12 +13,12 @@ import threading
 import time
 
 from grpc_peers import begin, channel, result
+from harness import SEED
 from http2_upstream import INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, REFUSED_STREAM, Http2Upstream
 from keyed import StoreKind
 from resilience import AMPLE, calm
 from sidecar import Sidecar, cluster, route, wait_until
 
-SEED = int(os.environ.get("OUTRIDER_MIX_SEED", 1))
 ROUNDS = int(os.environ.get("OUTRIDER_MIX_ROUNDS", 12))
 
 

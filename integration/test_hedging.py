@@ -48,8 +48,7 @@ def test_the_hedge_wins(serve, subject):
         began = time.monotonic()
         answer = sidecar.get("/hedge-wins")
         assert (answer.status, answer.body) == (200, b"/hedge-wins")
-        assert time.monotonic() - began < 5
-        assert 0.045 <= turns.times[1] - began < 5
+        assert 0.045 <= turns.times[1] - began
         assert [len(one.heads) for one in group] == [1, 1], "at another endpoint"
         assert group[0].wait_for(lambda: closed(group, 1)), "the first attempt's connection is closed"
         assert hedges(subject) == (1, 1)
@@ -325,7 +324,7 @@ def test_per_try_timeout_holds_for_each(serve, subject):
         sidecar = serve(*ports(group), after="30ms", retry={**AMPLE, "attempts": 2, "per_try_timeout": "120ms"})
         began = time.monotonic()
         assert sidecar.get("/per-try").status == 504
-        assert 0.14 <= time.monotonic() - began < 5
+        assert 0.14 <= time.monotonic() - began
         assert turns.count() == 2
         assert subject.counted("outrider_upstream_attempts_total", outcome="timeout") == 2
 

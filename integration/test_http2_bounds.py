@@ -11,6 +11,7 @@ import pytest
 
 import frames as f
 from frames import ENHANCE_YOUR_CALM, FrameClient
+from harness import not_applicable
 from resilience import Gate, calm, echo, scrape
 from sidecar import Sidecar, cluster, keeps_what_it_frees, route, wait_until
 from upstream import ScriptedUpstream
@@ -267,7 +268,7 @@ def test_a_client_that_does_not_read_its_socket_is_closed(scene):
     assert scene.saw("slow_reader") and client.end() is None and not scene.upstream.errors
 
 
-@pytest.mark.skipif(keeps_what_it_frees(), reason="a sanitizer keeps freed memory")
+@pytest.mark.skipif(keeps_what_it_frees(), reason=not_applicable("a sanitizer keeps freed memory"))
 def test_a_response_that_waits_for_its_last_byte_keeps_neither_body_nor_head():
     with Sidecar(route(respond={"body": "x" * 60000})) as sidecar, contextlib.ExitStack() as clients:
         before = scrape(sidecar).sum("process_resident_memory_bytes")

@@ -490,7 +490,6 @@ def test_a_drain_waits_for_an_exchange_whose_client_has_left(store):
         assert sidecar.alive(), "an exchange is under way"
         gate.open()
         assert sidecar.wait() == 0, sidecar.log()
-        sidecar.stop_checks()
         sidecar.kill()
         start_again(sidecar)
         answer = post(sidecar, key)
@@ -507,7 +506,6 @@ def test_the_end_of_the_drains_time_leaves_the_outcome_unknown():
             wait_until(lambda: gate.waiting == 1 and waiting(sidecar) == 1)
             sidecar.signal(signal.SIGTERM)
             sidecar.wait()
-            sidecar.stop_checks()
         sidecar.kill()
         sidecar.start()
         gate.open()

@@ -8,6 +8,7 @@ import time
 
 import pytest
 
+from harness import SEED
 from ledger_group import LEASE, SECRET, Group, Writers, freeze_between_events, post
 from sidecar import RawClient, accepts, ask, namespace_or_skip, wait_until
 
@@ -205,8 +206,7 @@ def test_without_a_majority_nobody_leads():
         group.check()
 
 
-# OUTRIDER_LEADER_SEED and OUTRIDER_LEADER_STEPS: scripts/soak leader has others.
-SEED = int(os.environ.get("OUTRIDER_LEADER_SEED", "1"))
+# `scripts/soak leader` takes more steps.
 STEPS = int(os.environ.get("OUTRIDER_LEADER_STEPS", "12"))
 
 

@@ -15,6 +15,8 @@ import time
 
 import pytest
 
+from harness import not_applicable
+
 PATIENCE = 15.0
 LINE = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ-\n"
 
@@ -322,7 +324,7 @@ def test_a_half_closed_client_gets_all_answers_of_a_mixed_pipeline(ledger, reque
 
 def test_a_client_that_asks_without_reading_is_not_given_unbounded_memory(ledger):
     if any(name in pathlib.Path(os.environ["OUTRIDER_BIN"]).read_bytes() for name in (b"__asan_init", b"__tsan_init")):
-        pytest.skip("resident memory says nothing under a sanitizer")
+        pytest.skip(not_applicable("resident memory says nothing under a sanitizer"))
     before = resident_kib(ledger)
     requests = b"GET /accounts?limit=1000 HTTP/1.1\r\nHost: h\r\n\r\n" * 2000
     with ledger.raw() as sock:

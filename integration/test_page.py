@@ -6,6 +6,7 @@ import time
 import pytest
 
 from browser import MISSING, Browser
+from harness import not_applicable
 from on_call import EVIL, eject, evil_sidecar, half_well
 from sidecar import wait_until
 
@@ -35,7 +36,7 @@ def test_the_page_shows_an_ejected_endpoint_within_two_seconds(pair, browser):
     assert browser.complaints() == []
 
 
-@pytest.mark.skipif("OUTRIDER_MEASURE" not in os.environ, reason="a measurement for a quiet machine (OUTRIDER_MEASURE=1)")
+@pytest.mark.skipif("OUTRIDER_MEASURE" not in os.environ, reason=not_applicable("a measurement for a quiet machine (OUTRIDER_MEASURE=1)"))
 def test_the_first_paint_takes_less_than_100_ms(pair, browser):
     """Other work on the machine can only make it later, so one of several counts."""
     times = []

@@ -9,7 +9,7 @@ from quorum_torture import RelayedQuorum
 
 @pytest.fixture(scope="module")
 def cluster():
-    quorum = RelayedQuorum().start()
+    quorum = RelayedQuorum(election_timeout="300ms").start()
     yield quorum
     quorum.stop()
     quorum.relay.close()

@@ -13,7 +13,7 @@ import shutil
 import pytest
 
 from corpus import CASES, GET, SMUGGLED
-from harness import Haproxy, Nginx, subject
+from harness import Haproxy, Nginx, not_applicable, subject
 from upstream import ScriptedUpstream
 from wire import ProtocolError, RawClient, TimedOut
 
@@ -98,7 +98,7 @@ def test_nothing_is_accepted_that_both_peers_refuse(table, report):
 
 def test_outrider_refuses_the_whole_corpus(table):
     if os.environ.get("OUTRIDER_AS", "outrider") != "outrider":
-        pytest.skip("the peers are not held to this")
+        pytest.skip(not_applicable("the peers are not held to this"))
     loose = {str(case): word for case, (word, _) in table["subject"].items() if word != "refused"}
     assert not loose, loose
 

@@ -12,6 +12,7 @@ import time
 
 import pytest
 
+from harness import not_applicable
 from pki import LEDGER, WEB, TlsSidecar, server_context
 from sidecar import RawClient, Sidecar, ask, cluster, request_bytes, route, wait_until
 from wire import ProtocolError
@@ -176,7 +177,7 @@ def wait_or_skip(condition, patience, what, must=False):
     except AssertionError:
         if must:
             raise
-        pytest.skip("answers vary too much on this machine now for anything to ride")
+        pytest.skip(not_applicable("answers vary too much on this machine now for anything to ride"))
 
 
 def test_many_requests_share_a_socket_and_nobody_gets_anothers_answer():
@@ -256,7 +257,7 @@ def test_a_reset_after_each_number_of_answers_repeats_each_request_once_at_most(
             wait_until(lambda: len(done) == len(wanted), 60, "resets")
         except AssertionError:
             if not done:
-                pytest.skip("too busy a machine for requests to wait behind others")
+                pytest.skip(not_applicable("too busy a machine for requests to wait behind others"))
         assert counted(sidecar, "pipeline_replays_total") >= 1
         before = clients.answers
         wait_until(lambda: clients.answers > before + 200, 30, "more answers")

@@ -13,6 +13,7 @@ import time
 
 import pytest
 
+from harness import SEED
 from ledger_group import LEASE, Group
 from sidecar import PROGRAM, free_port, wait_until
 from wire import ProtocolError, Truncated
@@ -232,8 +233,7 @@ class SessionReader:
             known, session = max(known, seen), session_of(answer)
 
 
-# OUTRIDER_LEADER_SEED and OUTRIDER_LEADER_STEPS: scripts/soak leader has others.
-SEED = int(os.environ.get("OUTRIDER_LEADER_SEED", "1"))
+# `scripts/soak leader` takes more steps.
 STEPS = int(os.environ.get("OUTRIDER_LEADER_STEPS", "12"))
 
 

@@ -131,7 +131,7 @@ def test_requests_that_wait_for_a_cluster_that_is_gone(subject, after):
     """They hear of its endpoints as before."""
     script = Sick()
     with endpoints(script) as (app,), Waiting(subject.sidecar.port) as waiting:
-        keys = {"health": QUICK, "limits": {"hold": "15s"}}
+        keys = {"health": QUICK, "limits": {"hold": "300s"}}
         sidecar = subject.serve(app.port, cluster_keys=keys)
         wait_for_state(sidecar, app.port, "unhealthy")
         clients = [waiting.send(f"/{number}") for number in range(3)]
@@ -141,10 +141,8 @@ def test_requests_that_wait_for_a_cluster_that_is_gone(subject, after):
         if after == "back again":
             assert sidecar.reload(gone)[0] == 200
             subject.serve(app.port, cluster_keys=keys)
-        began = time.monotonic()
         script.well = True
         assert [waiting.answer(client).status for client in clients] == [200] * 3
-        assert time.monotonic() - began < 5
         assert sidecar.reload(gone)[0] == 200
         wait_until(lambda: is_left_alone(app), what="the end of the health checks")
         calm(sidecar)

@@ -8,6 +8,7 @@ import time
 
 import pytest
 
+from harness import not_applicable
 from resilience import calm, cluster_of, endpoint_of
 from restarts import Application, Requests, kill_and_start, lost
 from sidecar import Sidecar, cluster, free_port, route, wait_until
@@ -18,7 +19,7 @@ from upstream import ScriptedUpstream
 @pytest.mark.parametrize("threads", [True, False], ids=["threads", "one at a time"])
 def test_kill_9_and_a_start_two_seconds_later(threads, keep_alive):
     if keep_alive and not threads:
-        pytest.skip("an application that serves one kept connection at a time is stuck without a proxy, too")
+        pytest.skip(not_applicable("an application that serves one kept connection at a time is stuck without a proxy, too"))
     with Application(threads, keep_alive) as application:
         with Sidecar(route(cluster="app") + cluster("app", application.port), workers=2) as sidecar:
             requests = kill_and_start(sidecar.port, application)

@@ -26,6 +26,7 @@ import links
 from coordination import KINDS
 from crowd import Crowd
 from dns_server import DnsServer
+from harness import SEED, not_applicable
 from service import PATIENCE, Service, eventually, says
 from sidecar import PROGRAM, cluster, free_port, keeps_what_it_frees, namespace_or_skip, route, run
 
@@ -135,7 +136,7 @@ def expired_registrations_never_empty_a_cluster(service):
 @scene
 def a_quorum_that_stood_still_ends_no_registration(service):
     if service.quorum.kind == "etcd":
-        pytest.skip("etcd gives no time back")
+        pytest.skip(not_applicable("etcd gives no time back"))
     service.start()
     service.quorum.put("idle", "x", lease=service.quorum.ok("/v3/lease/grant", {"TTL": 9})["ID"])
     service.quorum.members[0].signal(signal.SIGSTOP)
@@ -359,9 +360,8 @@ def callers_leave_a_sidecar_that_drains(service):
 @scene
 def whatever_happens_nobody_serves_a_refused_version(service):
     """Kills `ctl` at any step, beside restarts, reloads and the loss of one of three nodes."""
-    seed = int(os.environ.get("OUTRIDER_SEED") or random.SystemRandom().randrange(1 << 32))
-    print(f"OUTRIDER_SEED={seed}")
-    rng = random.Random(seed)
+    print(f"OUTRIDER_SEED={SEED}")
+    rng = random.Random(SEED)
     sidecars = service.start(says("own") + STORE)
     service.new("picky").start()
     eventually(lambda: "picky" in service.keys("registry"), "its registration")

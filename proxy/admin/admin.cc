@@ -344,7 +344,10 @@ void Admin::reply_page(const AdminRequest& request, const Done& done) {
     }
     if (path == "/leader" || path.starts_with("/leader/")) return done(as_html(request, leader(request)));
     if (path.starts_with("/members")) return done(as_html(request, members(request)));
-    if (path == "/reload") return done(reload(request));
+    if (path == "/reload") {
+        // A worker handles its messages in order, so its report proves that it uses the new configuration.
+        return server_.collect_reports([reply = reload(request), done](const WorkerReport&) { done(reply); });
+    }
     if (path == "/logging") return done(logging(request));
     if (path == "/drain") {
         server_.begin_drain();

@@ -1,7 +1,7 @@
 // Everything at once, by chance: requests in several turns, answers in fragments, clients that leave, and an end of one kind or
 // another. Whatever happens, no answer is another's, what was answered is delivered once, and what was not is handed back.
 //
-// A failure prints its seed; OUTRIDER_SEED=N runs that one alone.
+// A failure prints its seed; OUTRIDER_CHANNEL_SEED=N runs that one alone.
 #include <cstdlib>
 #include <deque>
 #include <set>
@@ -169,11 +169,11 @@ class PipelinedChannelProperty : public PipelinedChannelTest {
 };
 
 TEST_F(PipelinedChannelProperty, WhateverHappensNoAnswerGoesAstray) {
-    const char* const one = std::getenv("OUTRIDER_SEED");
+    const char* const one = std::getenv("OUTRIDER_CHANNEL_SEED");
     const std::uint64_t first = one != nullptr ? std::strtoull(one, nullptr, 10) : 1;
     const std::uint64_t last = one != nullptr ? first : 150;
     for (std::uint64_t seed = first; seed <= last; ++seed) {
-        SCOPED_TRACE(testing::Message() << "OUTRIDER_SEED=" << seed);
+        SCOPED_TRACE(testing::Message() << "OUTRIDER_CHANNEL_SEED=" << seed);
         run_one(seed);
         if (HasFailure()) return;
     }

@@ -1,0 +1,112 @@
+"""Watches every child process of the tests, so that none can crash unseen.
+
+Importing this module replaces subprocess.Popen. `check` then fails for each of these:
+
+  * A child died of a signal that means a crash, such as SIGSEGV or SIGABRT.
+  * A child ended, and the test had not announced that. A test announces an exit by waiting for it, by sending a
+    signal that ends the child, or with `expect_exit`.
+  * A sanitizer wrote a report. Reports go to files of this module, so it also sees those of grandchildren, and of
+    children whose output a test discards.
+
+conftest.py calls `check` after each test. A script that imports the harness gets the same check when it ends.
+"""
+import atexit
+import os
+import pathlib
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+
+CRASH_SIGNALS = {signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV, signal.SIGSYS,
+                 signal.SIGTRAP}
+ENDING_SIGNALS = {signal.SIGINT, signal.SIGKILL, signal.SIGTERM}
+SANITIZER_REPORT = re.compile(r"(ERROR|WARNING|FATAL): \w+Sanitizer|runtime error:|CHECK failed")
+SANITIZER_OPTIONS = {
+    "ASAN_OPTIONS": "detect_leaks=1",
+    "UBSAN_OPTIONS": "print_stacktrace=1",
+    "TSAN_OPTIONS": "second_deadlock_stack=1",
+}
+
+_watched = []
+_reports = pathlib.Path(tempfile.mkdtemp(prefix="outrider-sanitizer-"))
+
+
+class Child(subprocess.Popen):
+    """A Popen that remembers whether the test announced its exit."""
+
+    def __init__(self, *arguments, **options):
+        self.exit_announced = False
+        self.read_log = lambda: ""  # its owner may replace this
+        super().__init__(*arguments, **options)
+        _watched.append(self)
+
+    def expect_exit(self):
+        """Announces that the child ends by itself, or has ended. A crash still fails the test."""
+        self.exit_announced = True
+
+    def send_signal(self, number):
+        if number in ENDING_SIGNALS and self.poll() is None:
+            self.expect_exit()
+        super().send_signal(number)
+
+    def wait(self, timeout=None):
+        code = super().wait(timeout)
+        self.expect_exit()
+        return code
+
+
+def _bad_exits():
+    for child in list(_watched):
+        code = child.poll()
+        if code is None:
+            continue
+        _watched.remove(child)
+        name = f"{child.pid} ({str(child.args)[:300]})"
+        if -code in CRASH_SIGNALS:
+            yield f"child {name} crashed with {signal.Signals(-code).name}\n{child.read_log()}"
+        elif not child.exit_announced:
+            yield f"child {name} ended with {code}, and the test did not announce that\n{child.read_log()}"
+
+
+def _sanitizer_reports():
+    for path in sorted(_reports.iterdir()):
+        text = path.read_text(errors="replace")
+        if SANITIZER_REPORT.search(text):
+            path.unlink()
+            yield f"a sanitizer reported in process {path.suffix[1:]}\n{text[:20000]}"
+
+
+def check():
+    """Raises AssertionError for each crash, unannounced exit and sanitizer report since the last call."""
+    found = [*_sanitizer_reports(), *_bad_exits()]
+    if found:
+        raise AssertionError("\n".join(found))
+
+
+def _check_at_exit():
+    try:
+        check()
+    except AssertionError as error:
+        print(error, file=sys.stderr)
+        failed = True
+    else:
+        failed = False
+    shutil.rmtree(_reports, ignore_errors=True)
+    if failed:
+        sys.stdout.flush()
+        os._exit(1)  # an exception in an exit handler would not change the status
+
+
+def _install():
+    subprocess.Popen = Child
+    _reports.chmod(0o1777)  # some children run as another user
+    for name, default in SANITIZER_OPTIONS.items():
+        # A process without a free descriptor cannot write its report; then the abort shows the failure.
+        os.environ[name] = f"{os.environ.get(name, default)}:abort_on_error=1:log_path={_reports}/report"
+    atexit.register(_check_at_exit)
+
+
+_install()
