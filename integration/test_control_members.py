@@ -177,6 +177,7 @@ def test_the_leader_can_be_removed(quorum):
     identity = members(leader)[leader.node_name]["ID"]
     others[0].call("/cluster/member/remove", {"ID": identity})
     wait_for("the removed node to end", lambda: not leader.alive())
+    assert leader.wait() == 3
     quorum.nodes.remove(leader)
     quorum.leader()
     others[1].put("after", "x")

@@ -211,7 +211,7 @@ def test_leases(cluster, at):
 
 def test_a_lease_is_kept_until_interrupted(cluster):
     """Longer than it lasts by itself."""
-    lease = cluster.ok("/v3/lease/grant", {"TTL": 2})["ID"]
+    lease = cluster.ok("/v3/lease/grant", {"TTL": 4})["ID"]
     with subprocess.Popen([PROGRAM, "ctl", "--endpoints", cluster.endpoints, "lease", "keepalive", lease], text=True,
                           stdout=subprocess.PIPE, stderr=subprocess.PIPE) as keeping:
         try:

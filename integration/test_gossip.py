@@ -280,9 +280,12 @@ def test_a_random_mix_ends_in_agreement(start, rng):
 def scenes():
     """They mostly wait, so they run side by side."""
     with contextlib.ExitStack() as stack:
-        yield {name: stack.enter_context(subprocess.Popen([sys.executable, "-B", mesh_scenes.__file__, name], text=True,
-                                                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT))
-               for name in mesh_scenes.SCENES}
+        started = {name: stack.enter_context(subprocess.Popen([sys.executable, "-B", mesh_scenes.__file__, name], text=True,
+                                                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT))
+                   for name in mesh_scenes.SCENES}
+        for child in started.values():
+            child.expect_exit()  # a later test checks its status
+        yield started
 
 
 @pytest.mark.parametrize("name", mesh_scenes.SCENES)

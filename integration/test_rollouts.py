@@ -385,7 +385,7 @@ def whatever_happens_nobody_serves_a_refused_version(service):
     service.registered()
     service.apply(says("last"), "--now").ends(0)
     service.all_say("last")
-    assert not refused & {number for one in sidecars for number in re.findall(r"serving version (\d+)", one.log(None))}, seed
+    assert not refused & {number for one in sidecars for number in re.findall(r"serving version (\d+)", one.log(None))}, SEED
 
 
 def play(name, kind):

@@ -168,7 +168,9 @@ void Overview::collect(std::int64_t after, const std::function<void(Json)>& done
 Json Overview::hour_json(std::int64_t after) const {
     const TrafficHour& all = hours_.at("");
     const std::int64_t last = all.last();
-    const std::int64_t from = std::max(std::min(after, last), last - TrafficHour::kPoints) + 1;
+    // Points are numbered from the machine's boot, so in its first hour the oldest number is negative.
+    const std::int64_t oldest = last - TrafficHour::kPoints + 1;
+    const std::int64_t from = after > 0 ? std::max(std::min(after, last) + 1, oldest) : oldest;
     const Duration age = server_.loop().now().time_since_epoch() - last * TrafficHour::kStep;
     Json reloads = Json::array();
     for (const Reload& reload : reloads_)

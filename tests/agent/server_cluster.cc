@@ -6,6 +6,7 @@
 #include <utility>
 
 #include <fcntl.h>
+#include <gtest/gtest.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -151,21 +152,28 @@ bool ServerCluster::wait_ready(Member& member) {
         if (size <= 0) return false;
         said.append(buffer, static_cast<std::size_t>(size));
     }
-    member.reader = std::thread([output = member.output] {
-        char ignored[4096];
-        while (::read(output, ignored, sizeof ignored) > 0) {
-        }
+    member.log = std::move(said);
+    member.reader = std::thread([&member] {
+        char more[4096];
+        for (ssize_t size = 0; (size = ::read(member.output, more, sizeof more)) > 0;)
+            member.log.append(more, static_cast<std::size_t>(size));
     });
     return true;
 }
 
 void ServerCluster::end(Member& member) {
+    int status = 0;
     if (member.pid > 0) {
         ::kill(member.pid, SIGKILL);
-        ::waitpid(member.pid, nullptr, 0);
+        ::waitpid(member.pid, &status, 0);
         member.pid = -1;
     }
-    if (member.reader.joinable()) member.reader.join();
+    if (member.reader.joinable()) {
+        member.reader.join();
+        EXPECT_TRUE(WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL)
+            << "a member had ended by itself, with wait status " << status << ":\n"
+            << member.log;
+    }
     if (member.output >= 0) ::close(std::exchange(member.output, -1));
 }
 

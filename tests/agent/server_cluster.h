@@ -35,7 +35,9 @@ class ServerCluster {
         std::uint16_t peer_port = 0;
         pid_t pid = -1;
         int output = -1;
-        std::thread reader;  // of what it goes on to print, so that it never waits for us
+        // Once the member serves, this thread copies its output to `log`. Read `log` only after the join.
+        std::thread reader;
+        std::string log;
     };
     void make(std::size_t size);
     void launch(Member& member);

@@ -1,0 +1,53 @@
+# What .ci/run and .ci/nightly share. Each defines functions named stage_NAME, and then calls run_stages.
+# shellcheck shell=bash
+set -euo pipefail
+exec </dev/null
+
+# A test that lacks its tool fails instead of being skipped.
+export CI=true
+
+export ASAN_OPTIONS=${ASAN_OPTIONS:-detect_stack_use_after_return=1:strict_string_checks=1:check_initialization_order=1}
+export UBSAN_OPTIONS=${UBSAN_OPTIONS:-print_stacktrace=1:halt_on_error=1}
+export TSAN_OPTIONS=${TSAN_OPTIONS:-halt_on_error=1:second_deadlock_stack=1:suppressions=$PWD/.ci/tsan.supp}
+
+# The sanitizers of g++ 12 and clang 14 sometimes hang at their start with the wide address randomisation of newer
+# kernels. A build needs this too, because it runs the test programs to list their tests.
+fixed_addresses() {
+    if setarch "$(uname -m)" -R true 2>/dev/null; then
+        setarch "$(uname -m)" -R "$@"
+    else
+        "$@"
+    fi
+}
+
+# run_stages stop|continue STAGE…: the first argument says what happens after a failed stage.
+run_stages() {
+    local on_failure=$1 stage began status failed='' summary=''
+    shift
+    for stage in "$@"; do
+        if ! declare -F "stage_$stage" >/dev/null; then
+            echo "ci: there is no stage '$stage'; the stages are: $(compgen -A function stage_ | sed 's/^stage_//' | xargs)" >&2
+            return 2
+        fi
+    done
+    for stage in "$@"; do
+        printf '\n=== %s ===\n' "$stage"
+        began=$SECONDS
+        # Inside an `if` or before `||`, bash would ignore `set -e` for the whole stage.
+        set +e
+        (set -e; "stage_$stage")
+        status=$?
+        set -e
+        summary+=$(printf '\nci: %-9s %5d s' "$stage" $((SECONDS - began)))
+        if [ $status -ne 0 ]; then
+            failed+=" $stage"
+            [ "$on_failure" = continue ] || break
+        fi
+    done
+    echo "$summary"
+    if [ -n "$failed" ]; then
+        echo "ci: FAILED in$failed after $SECONDS s"
+        return 1
+    fi
+    echo "ci: passed in $SECONDS s"
+}
