@@ -38,8 +38,8 @@ class JsonReader {
         }
         dom::element element;
         simdjson::error_code code = parser_.parse(held.data(), held.size(), false).get(element);
-        if (code == simdjson::NUMBER_ERROR || code == simdjson::STRING_ERROR)
-            code = parser_.parse(with_plain_values(held)).get(element);
+        // The codes for values beyond simdjson's limits differ between its versions, so every error counts.
+        if (code != simdjson::SUCCESS) code = parser_.parse(with_plain_values(held)).get(element);
         if (code == simdjson::SUCCESS) return element;
         error_ = sentence(code);
         return std::nullopt;

@@ -44,7 +44,8 @@ constexpr std::size_t kEscapeSize = 6;  // of "\ud83d"
 // Half of a character beyond U+FFFF: `first` is 'd' and one of 8 to b, `second` of c to f.
 bool is_half(std::string_view text, std::string_view digits) {
     return text.size() >= kEscapeSize && text[0] == '\\' && text[1] == 'u' && ascii_lower(text[2]) == 'd' &&
-           digits.find(ascii_lower(text[3])) != std::string_view::npos;
+           digits.find(ascii_lower(text[3])) != std::string_view::npos &&
+           text.substr(4, 2).find_first_not_of("0123456789abcdefABCDEF") == std::string_view::npos;
 }
 
 void add_plain_string(std::string& out, std::string_view text) {

@@ -98,6 +98,7 @@ TEST(BatchAdmission, AMemberIsExactlyOneJsonValue) {
         {"0100000000000000000000000", "a number in it is malformed"},
         {"1e", "a number in it is malformed"},
         {R"("\ud80")", "not one JSON value"},
+        {R"("\ud8zz")", "not one JSON value"},
         {R"("\ud800\x")", "not one JSON value"},
     };
     BatchAdmission admission({});
