@@ -8,6 +8,7 @@ import functools
 import http.client
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -154,6 +155,7 @@ class WebSocket:
 
 class Cluster:
     kind = "none"
+    api_version = (3, 4)  # the etcd whose JSON gateway it answers like
 
     def __init__(self, size=3):
         self.members = [Member(f"m{i}", self) for i in range(size)]
@@ -247,7 +249,11 @@ class Cluster:
     def refused(self, path, body, status, code, text):
         """A refusal in the gateway's form, with etcd's words."""
         answer = self.ask(path, body)
-        assert answer == (status, {"error": text, "message": text, "code": code}), (path, body, answer)
+        expected = (status, {"error": text, "message": text, "code": code})
+        if self.api_version >= (3, 5):
+            # The newer gateway has no member "error", and answers FAILED_PRECONDITION with 400.
+            expected = (400 if status == 412 else status, {"message": text, "code": code})
+        assert answer == expected, (path, body, answer)
 
     def watch(self, create, *more, member=None):
         """`more`: further messages in the same request."""
@@ -274,6 +280,11 @@ class Cluster:
 
 class EtcdCluster(Cluster):
     kind = "etcd"
+
+    @functools.cached_property
+    def api_version(self):
+        text = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True).stdout
+        return tuple(int(part) for part in re.match(r"etcd Version: (\d+)\.(\d+)", text).groups())
 
     @staticmethod
     def missing():

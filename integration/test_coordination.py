@@ -170,6 +170,8 @@ def test_refusals_have_etcds_status_code_and_words(cluster, path, body, status, 
     ("/v3/kv/put", {"key": "###"}, "POST", (400,)), ("/v3/kv/put", "[]", "POST", (400,)),
     ("/v3/kv/range", {"key": "YQ==", "limit": 1.5}, "POST", (400,))])
 def test_what_is_no_call_is_refused(cluster, path, body, method, statuses):
+    if method == "GET" and cluster.api_version >= (3, 5):
+        statuses = (501,)
     status, _ = cluster.ask(path, body, method=method)
     assert status in statuses
 
@@ -418,8 +420,17 @@ def test_a_watch_of_the_future_waits(cluster, at):
 def test_progress_can_be_asked_for(cluster, at):
     revision = cluster.put(at, "x")
     cluster.ok("/v3/kv/range", key(at), cluster.members[0])  # so that it has applied this: progress is the member's
-    with Stream(cluster.members[0].port, "/v3/watch", {"progress_request": {}}) as watch:
-        assert int(watch.line()["header"]["revision"]) >= revision - 1
+    if cluster.api_version < (3, 5):  # later versions do not answer on a stream without watches
+        with Stream(cluster.members[0].port, "/v3/watch", {"progress_request": {}}) as watch:
+            assert int(watch.line()["header"]["revision"]) >= revision - 1
+    with WebSocket(cluster.members[0].port, "/v3/watch") as watch:
+        watch.send({"create_request": key(at)})
+        assert watch.line()["created"]
+        # etcd 3.5 answers only when the store has reached the watch's first revision.
+        revision = int(cluster.ok("/v3/kv/put", put(at + "other"), cluster.members[0])["header"]["revision"])
+        watch.send({"progress_request": {}})
+        notice = watch.line()
+        assert notice["watch_id"] == "-1" and int(notice["header"]["revision"]) >= revision
 
 
 def test_a_watch_over_a_websocket(cluster, at):
@@ -458,7 +469,7 @@ def test_compaction(cluster, at):
     cluster.refused("/v3/kv/compaction", {"revision": second}, 400, 11, COMPACTED)
     for member in cluster.members:
         status, answer = cluster.ask("/v3/kv/range", key(at, revision=first), member)
-        assert (status, answer["code"], answer["error"]) == (400, 11, COMPACTED)
+        assert (status, answer["code"], answer["message"]) == (400, 11, COMPACTED)
         assert plain(cluster.body("/v3/kv/range", key(at, revision=second), member)["kvs"][0]["value"]) == "2"
     with cluster.watch(key(at, start_revision=first)) as watch:
         assert watch.line()["created"]

@@ -248,7 +248,8 @@ def test_status_asks_each_endpoint_for_itself(cluster):
     table = rows(done(ctl(cluster, "status")))
     assert [row["ENDPOINT"] for row in table] == cluster.endpoints.split(",")
     assert sorted(row["ROLE"] for row in table) == ["follower", "follower", "leader"]
-    version = run("--version").stdout.split()[-1] if cluster.kind == "outrider" else "etcd 3.4"
+    etcd = "etcd %d.%d." % cluster.api_version
+    version = run("--version").stdout.split()[-1] if cluster.kind == "outrider" else etcd
     assert all(row["VERSION"].startswith(version) for row in table)
     nobody = f"127.0.0.1:{closed_port()}"
     result = ctl(cluster, "status", endpoints=f"{cluster.endpoints},{nobody}")
