@@ -109,20 +109,26 @@ TEST_F(MeshTest, AnotherSecretIsCountedAndLoggedOnce) {
 
 // A restarted pod has a new address, and perhaps nobody to tell it.
 TEST_F(MeshTest, SilentMembersAreAskedAgainEveryFiveSeconds) {
-    int datagrams = 0;
-    const auto count = [&](const uv::SocketAddress&, std::string_view) { ++datagrams; };
-    const auto b = uv::UdpSocket::open(run_.loop(), members_["b"].port, count).value();
-    const auto c = uv::UdpSocket::open(run_.loop(), members_["c"].port, count).value();
+    // One ping goes to every address of a name, and newer versions of c-ares give "c.localhost" two.
+    std::set<std::string> to_b, to_c;
+    const auto listen = [&](const char* name, std::set<std::string>& pings) {
+        const auto keep = [&pings](const uv::SocketAddress&, std::string_view ping) { pings.emplace(ping); };
+        return uv::UdpSocket::open(run_.loop(), members_[name].port, keep).value();
+    };
+    const auto b = listen("b", to_b);
+    const auto c = listen("c", to_c);
+    const Instant before = run_.loop().now();
     start("a");
-    ASSERT_TRUE(run_.until([&] { return datagrams == 2; }));
-    const auto at = [&](Duration later) {
-        run_.in_event([&] { run_.loop().timers().advance(run_.loop().now() + later); });
+    ASSERT_TRUE(run_.until([&] { return !to_b.empty() && !to_c.empty(); }));
+    const auto advance_to = [&](Instant time) {
+        run_.in_event([&] { run_.loop().timers().advance(time); });
         run_.settle();
     };
-    at(std::chrono::milliseconds(4500));
-    EXPECT_EQ(datagrams, 2);
-    at(std::chrono::milliseconds(5010));
-    EXPECT_TRUE(run_.until([&] { return datagrams >= 4; }));
+    advance_to(before + std::chrono::milliseconds(4500));
+    EXPECT_EQ(to_b.size(), 1u);
+    EXPECT_EQ(to_c.size(), 1u);
+    advance_to(run_.loop().now() + std::chrono::milliseconds(5010));
+    EXPECT_TRUE(run_.until([&] { return to_b.size() >= 2 && to_c.size() >= 2; }));
 }
 
 TEST_F(MeshTest, AUsedPortIsAnError) {
