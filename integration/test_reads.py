@@ -274,6 +274,10 @@ def test_whatever_happens_a_session_never_goes_back():
             group.leader()
             count = sum(reader.writes for reader in readers)
             wait_until(lambda: sum(reader.writes for reader in readers) > count + 50)
+            # A restart resets a sidecar's counter, and a follower needs the new leader's position before it
+            # answers. So the readers go on until followers have answered after the last fault.
+            count = sum(map(by_itself, group.sidecars))
+            wait_until(lambda: sum(map(by_itself, group.sidecars)) > count + 20, what="reads by followers")
         finally:
             for reader in readers:
                 reader.stopping.set()
@@ -281,4 +285,3 @@ def test_whatever_happens_a_session_never_goes_back():
                 reader.thread.join()
         assert not [wrong for reader in readers for wrong in reader.wrong]
         print(sum(reader.reads for reader in readers), "reads,", [by_itself(sidecar) for sidecar in group.sidecars], "by followers")
-        assert sum(by_itself(sidecar) for sidecar in group.sidecars) > 0
