@@ -101,6 +101,8 @@ class WatchHub {
     void progress_round();
     // For one, as a client's progress_request wants: as soon as it is synced.
     void request_progress(WatchId id);
+    // Returns whether the watcher has got all its events up to the store's current revision.
+    bool synced(WatchId id) const { return watchers_.at(id.value).synced; }
 
   private:
     struct Watcher {

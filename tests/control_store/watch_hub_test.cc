@@ -215,6 +215,17 @@ TEST(WatchHub, OneThatIsBehindTellsItsProgressWhenItHasCaughtUp) {
     EXPECT_EQ(w.drain(), "11:a |progress:11|");
 }
 
+TEST(WatchHub, AWatcherIsSyncedOnlyWhileItHasAllItsEvents) {
+    Watching w;
+    const WatchId id = w.watch(on("a"));
+    w.write(put("b", ""));
+    EXPECT_TRUE(w.hub.synced(id));
+    w.write(put("a", ""));
+    EXPECT_FALSE(w.hub.synced(id));
+    w.drain();
+    EXPECT_TRUE(w.hub.synced(id));
+}
+
 TEST(WatchHub, IsBoundedAndForgetsWhoLeft) {
     Watching w({.watchers_max = 1, .batch_bytes = 50, .scan_max = 100});
     const WatchId id = w.watch(on("a"));

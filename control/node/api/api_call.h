@@ -124,6 +124,7 @@ class ApiCall final : public http::RequestHandler, public Request, private Timer
     void take_watch(const api::WatchCreate& create);
     void cancel_watch(std::int64_t watch_id);
     void tell_progress();
+    void await_progress(std::int64_t watch_id, store::WatchId id);
     bool told_progress(std::int64_t watch_id);
     void fail_stream(const api::Problem& problem) { end_stream(api::refuse(problem)); }
     // `last` is a refusal, or empty.

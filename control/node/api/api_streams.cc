@@ -136,24 +136,30 @@ void ApiCall::cancel_watch(std::int64_t watch_id) {
     told_progress(watch_id);
 }
 
-// Each watch says when it has delivered everything; then one line tells all of them. Who asks again before that gets the
-// one line: it is no older than what was asked for first, and each question would cost a pass over all watches.
+// Each watch reports when it has delivered everything; then one notice covers all of them. Requests that
+// arrive meanwhile share that notice, because each would cost a pass over all watches.
 void ApiCall::tell_progress() {
     if (!progress_owed_.empty()) return;
-    if (watches_.empty()) {
-        write_line(responder().watch_progress(server_.node().store().revision()));
-        return;
-    }
-    for (const auto& [watch_id, id] : watches_) {
-        progress_owed_.insert(watch_id);
-        server_.node().watches().request_progress(id);
-    }
+    for (const auto& [watch_id, id] : watches_)
+        await_progress(watch_id, id);
+    if (progress_owed_.empty()) write_line(responder().watch_progress(server_.node().store().revision()));
+}
+
+void ApiCall::await_progress(std::int64_t watch_id, store::WatchId id) {
+    progress_owed_.insert(watch_id);
+    server_.node().watches().request_progress(id);
     server_.node().schedule_turn();
 }
 
-// False: nobody asked.
+// Returns false if no progress request waits for this watch.
 bool ApiCall::told_progress(std::int64_t watch_id) {
     if (progress_owed_.erase(watch_id) == 0) return false;
+    if (!progress_owed_.empty()) return true;
+    // The notice speaks for every watch at this moment. A watch may have fallen behind since its report, or
+    // may be newer than the request.
+    for (const auto& [other, id] : watches_) {
+        if (!server_.node().watches().synced(id)) await_progress(other, id);
+    }
     if (progress_owed_.empty()) write_line(responder().watch_progress(server_.node().store().revision()));
     return true;
 }
@@ -192,6 +198,7 @@ void ApiCall::drop_watches() {
     for (const auto& [watch_id, id] : watches_)
         server_.remove_watch(id);
     watches_.clear();
+    progress_owed_.clear();
     stalled_.clear();
 }
 
