@@ -55,8 +55,9 @@ def test_a_client_cannot_write_or_remove_the_field(trust):
     trailers = b"1\r\nx\r\n0\r\nOutrider-Caller: a\r\nOutrider_Caller: b\r\n\r\n"
     with serving(inbound={"trust_forwarded": trust}) as (sidecar, _), TlsClient(sidecar.port) as secure, sidecar.client() as plain:
         for client, caller in ((secure, WEB.name.encode()), (plain, b"")):
-            for fields in (FORGED, [*FORGED, ("Outrider-Member", "x")], [("Connection", "Outrider-Caller")]):
+            for fields in (FORGED, [("Connection", "Outrider-Caller")]):
                 assert client.request(request_bytes(method="POST", fields=[*fields, ("Transfer-Encoding", "chunked")]) + trailers).body == caller
+            assert ask(client, fields=[*FORGED, ("Outrider-Member", "x")]).status == 421
 
 
 @pytest.mark.parametrize("scope", [["credentials"], ["caller"], ["header:X-Tenant"]])

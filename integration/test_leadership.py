@@ -24,7 +24,8 @@ def test_every_member_takes_writes_and_one_application_gets_them(group):
     leader = group.leader()
     before = len(leader.ledger.writes)
     for number, sidecar in enumerate(group.sidecars):
-        answer = post(sidecar, b"%d" % number, fields=[("Outrider-Fencing-Token", "99"), ("Outrider-Member", "forged")])
+        answer = post(sidecar, b"%d" % number, fields=[("Outrider-Fencing-Token", "99")])
+        assert post(sidecar, b"forged", fields=[("Outrider-Member", "forged")]).status == 421
         assert (answer.status, answer.body) == (200, b"%d" % number)
     new = leader.ledger.writes[before:]
     assert [body for _, body in new] == [b"0", b"1", b"2"]

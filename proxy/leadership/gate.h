@@ -15,6 +15,7 @@
 #include <string>
 #include <utility>
 
+#include "base/log_throttle.h"
 #include "base/time.h"
 #include "base/uv/loop.h"
 #include "proxy/leadership/reads.h"
@@ -58,7 +59,8 @@ class Gate {
         }
     }
 
-    Reads reads;  // any thread
+    Reads reads;              // any thread
+    LogThrottle refusal_log;  // any thread
 
     // --- main thread
     void open(std::uint64_t token, Instant until) {

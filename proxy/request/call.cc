@@ -549,8 +549,9 @@ void Call::fail(Failure failure, std::string_view detail, Duration retry_after) 
     give_up(false);
     if (forwards() && failure != Failure::kRouteTimeout && failure != Failure::kHeadTooLarge &&
         (request_->sent || !is_of_tls(failure))) {
-        failure = request_->sent ? Failure::kLeaderLost : Failure::kNoLeader;
-        detail = {};
+        const Failure for_client = request_->sent ? Failure::kLeaderLost : Failure::kNoLeader;
+        if (failure != for_client) detail = {};
+        failure = for_client;
     }
     timed_out_ =
         problem_for(failure).status == 504 && !(failure == Failure::kRouteTimeout && client_set_deadline());

@@ -1,6 +1,7 @@
 // A call on a guarded route, or on its way to the leader's sidecar: what it does when the lead changes.
 #include <charconv>
 
+#include "base/log.h"
 #include "proxy/request/call.h"
 #include "proxy/worker.h"
 
@@ -10,6 +11,18 @@ namespace {
 
 // After a sidecar has said that it does not lead, this process needs some time to learn who does.
 constexpr Duration kLeaderPause = std::chrono::milliseconds(50);
+
+constexpr std::string_view kRefusedByLeader =
+    "The leader's sidecar refused this member, because it has another secret or belongs to another service.";
+
+void log_refusal(Gate& gate, std::string_view leader, Instant now) {
+    if (!gate.refusal_log.allows(now)) return;
+    log_error(
+        "{}: the leader at {} refused this sidecar's Outrider-Member: the leader has another secret or "
+        "belongs to another service. Give each service its own group name, and all members of a group the "
+        "same secret",
+        gate.group(), leader);
+}
 
 }  // namespace
 
@@ -63,13 +76,18 @@ void Call::cut() {
     fail(request_->sent ? Failure::kLeaderLost : Failure::kNotLeading);
 }
 
-// The other sidecar does not lead, and did nothing. True: the request is tried again, or has failed.
+// The other sidecar did nothing, because it does not lead or has another secret. Returns true if so; the
+// request is then retried, or has failed.
 bool Call::told_elsewhere(Attempt& attempt, const http::ResponseHead& head) {
     if (!forwards() || head.status != 421 || head.find("Outrider-Member") == nullptr) return false;
+    const bool refused = head.value_of("Outrider-Member") == "refused";
+    if (refused) log_refusal(request_->gate(), attempt.endpoint()->address.id, worker_.loop().now());
     attempt.give_up(cluster_->cells().discarded, false);
     request_->sent = false;
     delivered_ = 0;
-    if (request_->body.gone() || worker_.loop().now() >= held_until_) {
+    if (refused) {
+        fail(Failure::kNoLeader, kRefusedByLeader);
+    } else if (request_->body.gone() || worker_.loop().now() >= held_until_) {
         fail(Failure::kNoLeader);
     } else {
         enter(Phase::kBackoff, kLeaderPause);

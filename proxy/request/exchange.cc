@@ -129,6 +129,8 @@ void Exchange::on_request() {
         return;
     }
     if (context().from_member && answer_member()) return;
+    if (!context().from_member && request_->head().find("Outrider-Member") != nullptr)
+        return refuse_wrong_member();
     if (context().grpc && grpc::has_bad_binary_field(request_->head()))
         return fail(Failure::kBadRequest, "Metadata whose name ends in -bin must be base64.");
     if (!normalize_path()) return;

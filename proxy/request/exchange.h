@@ -63,6 +63,7 @@ class Exchange final : public http::RequestHandler, private ResponseSink, privat
     void take_route(const RouteEntry& route);
     void guard();
     void refuse_member();
+    void refuse_wrong_member();
     bool answer_member();
     bool may_read_here();
     bool take_position(http::ResponseHead& head);

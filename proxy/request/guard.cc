@@ -3,6 +3,8 @@
 #include <openssl/crypto.h>
 
 #include "base/bytes.h"
+#include "base/log.h"
+#include "base/log_throttle.h"
 #include "filters/request_key.h"
 #include "policy/balancer.h"
 #include "proxy/request/exchange.h"
@@ -52,6 +54,20 @@ void Exchange::guard() {
 void Exchange::refuse_member() {
     context().response_fields.add("Outrider-Member", "aside");
     fail(Failure::kNotHere);
+}
+
+// A sidecar of another group takes this one for its leader. Its request is meant for another application.
+void Exchange::refuse_wrong_member() {
+    static LogThrottle throttle;
+    if (throttle.allows(worker_.loop().now())) {
+        log_warning(
+            "listener {}: refused a request from {} with a wrong Outrider-Member: the sender has another "
+            "secret or belongs to another service. Give each service its own group name, and all members of "
+            "a group the same secret",
+            context().listener->name, context().peer_ip);
+    }
+    context().response_fields.add("Outrider-Member", "refused");
+    fail(Failure::kWrongMember);
 }
 
 // LeaderPoll of another member asks for the last position. Requests that a member forwards name their client.

@@ -82,6 +82,9 @@ Problem problem_for(Failure failure) {
                     Flag::kDPE};
         case Failure::kNotHere:
             return {421, "destination_unavailable", "This member of the group does not lead.", Flag::kNL};
+        case Failure::kWrongMember:
+            return {421, "http_request_denied",
+                    "The Outrider-Member field matches no leadership group of this listener.", Flag::kDPE};
         case Failure::kNotLeading:
         case Failure::kNoLeader:
             return {503, "destination_unavailable",

@@ -39,8 +39,9 @@ enum class Failure : std::uint8_t {
     kWriteTimeout,  // the upstream takes no more of the request
     kHeadTooLarge,  // for the upstream
     // Guarded routes:
-    kNotLeading,  // nothing of the request has left, and this process does not lead any more
-    kNotHere,     // another member forwarded the request to this process, which does not lead
+    kNotLeading,   // nothing of the request has left, and this process does not lead any more
+    kNotHere,      // another member forwarded the request to this process, which does not lead
+    kWrongMember,  // Outrider-Member matches no group
     kNoLeader,
     kLeaderLost,
     kReaderBehind,  // the client reads a shared response so slowly that it is not kept any more
