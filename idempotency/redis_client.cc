@@ -50,9 +50,10 @@ class RedisClient::Ask final : public RedisAsk {
 };
 
 RedisClient::Parts::Parts(RedisClient& client, uv::Loop& loop, RedisShared& shared, const StoreCells& cells)
-    : link(loop, shared.settings, shared.report, client, RedisLink::Use::kCommands),
+    : link(loop, shared.settings, shared.master, shared.report, client, RedisLink::Use::kCommands),
       reports(loop, shared.settings, shared.scripts, link, cells, client),
-      waiting(loop, shared.settings, shared.scripts, shared.notices_report, shared.waiting, client) {}
+      waiting(loop, shared.settings, shared.scripts, shared.master, shared.notices_report, shared.waiting,
+              client) {}
 
 RedisClient::RedisClient(uv::Loop& loop, std::shared_ptr<RedisShared> shared, const StoreCells& cells)
     : loop_(loop), shared_(std::move(shared)), cells_(cells), random_(uv::random_seed()) {

@@ -29,11 +29,13 @@ struct RedisShared {
     explicit RedisShared(const config::StoreSettings& of)
         : settings(of),
           scripts(of.prefix),
+          master(of.url),
           report(of.name),
           notices_report(of.name + ", notices of settled keys") {}
 
     const config::StoreSettings settings;
     const RedisScripts scripts;
+    RedisMaster master;
     RedisReport report;
     RedisReport notices_report;
     std::atomic<std::uint64_t> waiting{0};

@@ -102,6 +102,8 @@ std::string redis_sentence(RedisTrouble trouble, std::string_view where, std::st
             return redis +
                    " is a read-only replica, and a store needs the master: use a redis-sentinel:// url, "
                    "which follows the master";
+        case RedisTrouble::kReplaced:
+            return redis + " is no longer used, because Sentinel is replacing this master";
         case RedisTrouble::kMemoryFull:
             return redis +
                    " has reached its maxmemory and takes no new keys: raise it, or shorten the routes' "

@@ -18,6 +18,7 @@ enum class RedisTrouble : std::uint8_t {
     kNotPermitted,   // NOPERM
     kLoading,        // LOADING: it has been started and reads its data
     kReadOnly,       // READONLY: a replica, perhaps a master until a moment ago
+    kReplaced,       // Sentinel promotes another server
     kMemoryFull,     // OOM: maxmemory is reached
     kCannotPersist,  // MISCONF: its disk fails, and it is configured to refuse writes then
     kNoReplicas,     // NOREPLICAS, MASTERDOWN

@@ -20,14 +20,16 @@ std::string described(const config::RedisUrl& url) {
 }
 }  // namespace
 
-RedisLink::RedisLink(uv::Loop& loop, const config::StoreSettings& settings, RedisReport& report, Owner& owner,
-                     Use use)
+RedisLink::RedisLink(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master,
+                     RedisReport& report, Owner& owner, Use use)
     : loop_(loop),
       settings_(settings),
+      master_(master),
       report_(report),
       owner_(owner),
       use_(use),
-      finder_(loop, settings.url, settings.connect_timeout),
+      subscription_(master, loop, [this] { on_master_changed(); }),
+      finder_(loop),
       random_(uv::random_seed()),
       where_(described(settings.url)) {
     loop_.schedule(*this, 0ns);
@@ -39,10 +41,17 @@ RedisLink::~RedisLink() = default;
 // ---------------------------------------------------------------------------------------------------------
 
 void RedisLink::find() {
-    state_ = State::kFinding;
     loop_.cancel(*this);
+    const MasterChoice choice = master_.get();
+    if (!choice.master && choice.problem.empty()) return;  // on_master_changed() follows
+    state_ = State::kFinding;
     where_ = described(settings_.url);
-    finder_.find([this](Result<std::vector<RedisAddress>> found) {
+    if (!choice.problem.empty()) {
+        fail(RedisTrouble::kUnreachable, choice.problem);
+        return;
+    }
+    server_ = *choice.master;
+    finder_.find(server_, [this](Result<std::vector<RedisAddress>> found) {
         if (!found) {
             fail(RedisTrouble::kUnreachable, found.error());
             return;
@@ -50,6 +59,13 @@ void RedisLink::find() {
         addresses_ = std::move(found.value());
         connect();
     });
+}
+
+// A former master accepts writes for some seconds more, and then discards them.
+void RedisLink::on_master_changed() {
+    if (state_ != State::kBackoff && master_.get().master == server_) return;
+    failures_ = 0;
+    state_ == State::kBackoff ? find() : fail(RedisTrouble::kReplaced, {});
 }
 
 void RedisLink::connect() {
@@ -151,6 +167,7 @@ void RedisLink::fail(RedisTrouble trouble, std::string_view error) {
     state_ = State::kBackoff;
     tried();
     report_.trouble(trouble, where_, error, loop_.now());
+    finder_.cancel();
     connection_.reset();
     steps_.clear();
     const Duration most = std::min(kBackoffMax, kBackoffFirst * (1 << std::min(failures_, 6u)));

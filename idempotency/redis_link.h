@@ -1,5 +1,7 @@
 // One thread's line to the Redis of a store: finds it, connects, introduces itself, and does so again whenever the connection breaks.
 //
+// The link leaves a server as soon as the store's master is another one (redis_master.h).
+//
 // Connecting: address (redis_finder.h), TCP, AUTH, SELECT, ROLE (a replica is no store), SCRIPT LOAD, INFO memory (evicting is warned
 // of), all in one write, within connect_timeout. Then questions go out, any number at once; replies come in their order. A failed
 // try is repeated after a random part of 50 ms, 100 ms … 2 s ("full jitter", Brooker, "Exponential backoff and jitter").
@@ -23,6 +25,7 @@
 #include "idempotency/redis_connection.h"
 #include "idempotency/redis_error.h"
 #include "idempotency/redis_finder.h"
+#include "idempotency/redis_master.h"
 
 namespace outrider::idempotency {
 
@@ -59,9 +62,9 @@ class RedisLink final : private RedisConnection::Owner, private Timer {
         kChannels
     };  // kChannels: for subscriptions; no scripts are loaded
 
-    // `report` outlives it. Begins to connect.
-    RedisLink(uv::Loop& loop, const config::StoreSettings& settings, RedisReport& report, Owner& owner,
-              Use use);
+    // `master` and `report` outlive it. Begins to connect.
+    RedisLink(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master, RedisReport& report,
+              Owner& owner, Use use);
     ~RedisLink() override;
 
     bool ready() const { return state_ == State::kReady; }
@@ -87,6 +90,7 @@ class RedisLink final : private RedisConnection::Owner, private Timer {
     };
 
     void find();
+    void on_master_changed();
     void connect();
     void introduce();
     void stepped(const redisReply& reply);
@@ -109,12 +113,15 @@ class RedisLink final : private RedisConnection::Owner, private Timer {
 
     uv::Loop& loop_;
     const config::StoreSettings& settings_;
+    RedisMaster& master_;
     RedisReport& report_;
     Owner& owner_;
     Use use_;
+    RedisMaster::Subscription subscription_;
     RedisFinder finder_;
     Random random_;
     State state_ = State::kBackoff;
+    config::HostPort server_;  // unless in kBackoff
     std::vector<RedisAddress> addresses_;
     std::string where_;  // for the log
     std::unique_ptr<RedisConnection> connection_;

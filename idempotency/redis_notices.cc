@@ -6,7 +6,8 @@ void RedisNotices::watch(const policy::Digest& key) {
     watched_.insert(key);
     if (link_ == nullptr) {
         RedisLink::Owner& self = *this;
-        link_ = std::make_unique<RedisLink>(loop_, settings_, report_, self, RedisLink::Use::kChannels);
+        link_ =
+            std::make_unique<RedisLink>(loop_, settings_, master_, report_, self, RedisLink::Use::kChannels);
         return;
     }
     send("SUBSCRIBE", scripts_.channel(key));

@@ -23,8 +23,13 @@ class RedisNotices final : private RedisLink::Owner {
     };
 
     RedisNotices(uv::Loop& loop, const config::StoreSettings& settings, const RedisScripts& scripts,
-                 RedisReport& report, Owner& owner)
-        : loop_(loop), settings_(settings), scripts_(scripts), report_(report), owner_(owner) {}
+                 RedisMaster& master, RedisReport& report, Owner& owner)
+        : loop_(loop),
+          settings_(settings),
+          scripts_(scripts),
+          master_(master),
+          report_(report),
+          owner_(owner) {}
 
     void watch(const policy::Digest& key);
     void unwatch(const policy::Digest& key);
@@ -37,6 +42,7 @@ class RedisNotices final : private RedisLink::Owner {
     uv::Loop& loop_;
     const config::StoreSettings& settings_;
     const RedisScripts& scripts_;
+    RedisMaster& master_;
     RedisReport& report_;
     Owner& owner_;
     std::unique_ptr<RedisLink> link_;

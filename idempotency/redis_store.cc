@@ -1,9 +1,11 @@
 #include "idempotency/redis_store.h"
 
 #include <list>
+#include <optional>
 
 #include "base/check.h"
 #include "idempotency/redis_client.h"
+#include "idempotency/redis_sentinels.h"
 
 namespace outrider::idempotency {
 namespace {
@@ -83,6 +85,7 @@ class RedisStore final : public Store, private RedisLink::Owner, private Timer {
     RedisStore(const config::StoreSettings& settings, uv::Loop& main, const StoreCells& cells)
         : main_(main), shared_(std::make_shared<RedisShared>(settings)), cells_(cells) {
         require(settings.kind == config::StoreKind::kRedis, "a store of kind redis is made of its settings");
+        if (settings.url.sentinel) sentinels_.emplace(main, shared_->settings, shared_->master);
     }
 
     std::unique_ptr<StoreClient> connect(uv::Loop& loop, const StoreCells& cells) override {
@@ -111,8 +114,8 @@ class RedisStore final : public Store, private RedisLink::Owner, private Timer {
     void ask(std::unique_ptr<AdminQuestion> question) {
         if (link_ == nullptr) {
             RedisLink::Owner& self = *this;
-            link_ = std::make_unique<RedisLink>(main_, shared_->settings, shared_->report, self,
-                                                RedisLink::Use::kCommands);
+            link_ = std::make_unique<RedisLink>(main_, shared_->settings, shared_->master, shared_->report,
+                                                self, RedisLink::Use::kCommands);
         }
         const bool full = pending_.size() >= kPendingMax;
         pending_.push_back(
@@ -132,6 +135,7 @@ class RedisStore final : public Store, private RedisLink::Owner, private Timer {
     uv::Loop& main_;
     std::shared_ptr<RedisShared> shared_;
     StoreCells cells_;
+    std::optional<RedisSentinels> sentinels_;
     std::list<Pending> pending_;
     std::string command_;
     std::unique_ptr<RedisLink> link_;  // last: what is outstanding goes first

@@ -50,14 +50,15 @@ class RedisWaiting::Line final : public Timer {
 };
 
 RedisWaiting::RedisWaiting(uv::Loop& loop, const config::StoreSettings& settings, const RedisScripts& scripts,
-                           RedisReport& report, std::atomic<std::uint64_t>& waiting, Owner& owner)
+                           RedisMaster& master, RedisReport& report, std::atomic<std::uint64_t>& waiting,
+                           Owner& owner)
     : loop_(loop),
       waiting_max_(settings.max_waiting),
       waiting_(waiting),
       owner_(owner),
       random_(uv::random_seed()),
       list_(settings.max_waiting),
-      notices_(loop, settings, scripts, report, *this) {}
+      notices_(loop, settings, scripts, master, report, *this) {}
 
 RedisWaiting::~RedisWaiting() {
     waiting_ -= waiters_.size();

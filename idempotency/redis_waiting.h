@@ -47,7 +47,7 @@ class RedisWaiting final : private RedisNotices::Owner, private Timer {
 
     // `waiting`: of all workers, bounded by max_waiting.
     RedisWaiting(uv::Loop& loop, const config::StoreSettings& settings, const RedisScripts& scripts,
-                 RedisReport& report, std::atomic<std::uint64_t>& waiting, Owner& owner);
+                 RedisMaster& master, RedisReport& report, std::atomic<std::uint64_t>& waiting, Owner& owner);
     ~RedisWaiting() override;
 
     // False: full.
