@@ -63,7 +63,7 @@ struct ControlLoadResult {
 };
 
 ControlLoadResult parse_control(std::string_view text, const std::string& file_name, const EnvLookup& env,
-                                const std::string& host_name);
+                                const std::string& host_name, std::optional<Bytes> memory_limit = {});
 ControlLoadResult load_control_file(const std::string& path);
 
 // Whether a file is meant for a control-plane node: its [control] has a key that only a node's has. A file that

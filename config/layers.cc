@@ -11,6 +11,7 @@
 #include "config/environment.h"
 #include "config/forwarding.h"
 #include "config/hidden.h"
+#include "config/resources.h"
 #include "config/sections.h"
 #include "config/source.h"
 #include "config/suggest.h"
@@ -239,8 +240,8 @@ std::vector<Diagnostic> check_version_syntax(const Layer& version) {
 }
 
 LoadResult parse_layers(const Layer& own, const Layer& version, const Settings* beside, const EnvLookup& env,
-                        const std::string& host_name) {
-    LoadResult alone = parse(own.text, own.name, env, host_name);
+                        const std::string& host_name, std::optional<Bytes> memory_limit) {
+    LoadResult alone = parse(own.text, own.name, env, host_name, memory_limit);
     if (!alone.settings) return alone;
     Diagnostics diagnostics(version.name);
     const Value lower = parse_document(own.text, diagnostics);
@@ -254,6 +255,7 @@ LoadResult parse_layers(const Layer& own, const Layer& version, const Settings* 
     TableReader routing(context, upper, "");
     Settings settings = read_sections(root, routing, host_name);
     check_other_sections(lower, upper, root.known(), diagnostics);
+    fit_stores(settings, memory_limit, diagnostics);
     validate(settings, diagnostics);
     if (!diagnostics.has_errors()) {
         check_guards(*alone.settings, settings, diagnostics);

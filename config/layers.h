@@ -23,7 +23,7 @@ struct Layer {
 
 // Each diagnostic names the layer that it is about. `beside`: the settings that others serve during a trial; null without a trial.
 LoadResult parse_layers(const Layer& own, const Layer& version, const Settings* beside, const EnvLookup& env,
-                        const std::string& host_name);
+                        const std::string& host_name, std::optional<Bytes> memory_limit = {});
 
 // Finds what no sidecar would accept: a text that is not TOML, or has no route.
 std::vector<Diagnostic> check_version_syntax(const Layer& version);

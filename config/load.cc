@@ -1,9 +1,11 @@
 #include "config/load.h"
 
+#include "base/process_limits.h"
 #include "config/diagnostics.h"
 #include "config/document.h"
 #include "config/forwarding.h"
 #include "config/reader.h"
+#include "config/resources.h"
 #include "config/sections.h"
 #include "config/source.h"
 #include "config/validate.h"
@@ -88,13 +90,14 @@ channel = {}
 }  // namespace
 
 LoadResult parse(std::string_view text, const std::string& file_name, const EnvLookup& env,
-                 const std::string& host_name) {
+                 const std::string& host_name, std::optional<Bytes> memory_limit) {
     LoadResult result;
     Diagnostics diagnostics(file_name);
     if (is_text(text, diagnostics)) {
         const Value document = parse_document(text, diagnostics);
         if (!diagnostics.has_errors()) {
             Settings settings = read_settings(document, {diagnostics, env, nullptr, all_keys}, host_name);
+            fit_stores(settings, memory_limit, diagnostics);
             validate(settings, diagnostics);
             if (!diagnostics.has_errors()) {
                 add_forwarding(settings);
@@ -113,7 +116,7 @@ LoadResult load_file(const std::string& path) {
         diagnostics.error({}, "", text.error());
         return {.settings = std::nullopt, .diagnostics = diagnostics.take()};
     }
-    return parse(*text, path, process_environment(), host_name());
+    return parse(*text, path, process_environment(), host_name(), memory_limit());
 }
 
 }  // namespace outrider::config

@@ -41,11 +41,11 @@ struct LoadResult {
 // environment.
 using EnvLookup = std::function<std::optional<std::string>(const std::string&)>;
 
-// `host_name` is the default of node.name.
+// `host_name` is the default of node.name. Default bounds follow `memory_limit` (resources.h).
 LoadResult parse(std::string_view text, const std::string& file_name, const EnvLookup& env,
-                 const std::string& host_name);
+                 const std::string& host_name, std::optional<Bytes> memory_limit = {});
 
-// Reads the file (at most 4 MiB) and parses it with the process's environment.
+// Reads the file (at most 4 MiB) and parses it with the process's environment and memory limit.
 LoadResult load_file(const std::string& path);
 
 // kHide writes "***" for the values of header rules and header matches that carry credentials

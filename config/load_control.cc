@@ -1,10 +1,12 @@
 // A control-plane node's file: [control], [tls], [admin] and [log].
 #include <algorithm>
 
+#include "base/process_limits.h"
 #include "config/control_settings.h"
 #include "config/diagnostics.h"
 #include "config/document.h"
 #include "config/reader.h"
+#include "config/resources.h"
 #include "config/sections.h"
 #include "config/source.h"
 #include "config/syntax.h"
@@ -149,7 +151,7 @@ std::map<std::string, HostPort> ControlSettings::founders() const {
 }
 
 ControlLoadResult parse_control(std::string_view text, const std::string& file_name, const EnvLookup& env,
-                                const std::string& host) {
+                                const std::string& host, std::optional<Bytes> memory_limit) {
     ControlLoadResult result;
     Diagnostics diagnostics(file_name);
     if (is_text(text, diagnostics)) {
@@ -158,6 +160,7 @@ ControlLoadResult parse_control(std::string_view text, const std::string& file_n
             ReadContext context{diagnostics, env};
             TableReader root(context, document, "");
             ControlNodeSettings settings;
+            settings.control.max_store = fit_max_store(settings.control.max_store, memory_limit);
             read_tls(root, settings.tls);
             read_control(root, host, settings.tls, settings.control);
             read_node_admin(root, settings);
@@ -177,7 +180,7 @@ ControlLoadResult load_control_file(const std::string& path) {
         diagnostics.error({}, "", text.error());
         return {.settings = std::nullopt, .diagnostics = diagnostics.take()};
     }
-    return parse_control(*text, path, process_environment(), host_name());
+    return parse_control(*text, path, process_environment(), host_name(), memory_limit());
 }
 
 bool is_control_file(const std::string& path) {

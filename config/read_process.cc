@@ -1,4 +1,5 @@
 // [node] [runtime] [admin] [log] [drain] [trace]: what there is one of in a process.
+#include "config/resources.h"
 #include "config/sections.h"
 #include "config/suggest.h"
 #include "config/syntax.h"
@@ -6,7 +7,6 @@
 namespace outrider::config {
 namespace {
 
-constexpr unsigned kWorkersMax = 256;
 constexpr std::uint32_t kConnectionsMax = 1'000'000;
 constexpr Duration kSpinMax = 10ms;
 

@@ -31,6 +31,25 @@ std::string hint(const wal::IoError& error) {
     }
 }
 
+Bytes in_whole_mebibytes(std::uint64_t bytes) {
+    constexpr std::uint64_t kMebibyte = std::uint64_t{1} << 20;
+    return {(bytes + kMebibyte - 1) / kMebibyte * kMebibyte};
+}
+
+// Errors are ignored: opening the log meets and reports the same ones.
+std::uint64_t largest_segment(wal::FileSystem& files, const std::string& directory) {
+    std::vector<std::string> names;
+    if (files.list(directory, names)) return 0;
+    std::uint64_t largest = 0;
+    for (const std::string& name : names) {
+        if (!wal::parse_segment_name(name)) continue;
+        const auto opened =
+            files.open(fmt::format("{}/{}", directory, name), wal::FileSystem::OpenMode::kExisting);
+        if (!opened.error) largest = std::max(largest, opened.file->size().bytes);
+    }
+    return largest;
+}
+
 RoundLimits limits_of(const config::StoreSettings& settings) {
     RoundLimits limits;
     limits.table.bytes_max = settings.max_memory;
@@ -81,6 +100,21 @@ Result<std::unique_ptr<wal::FileLock>> LocalEngine::take_lock(const std::string&
     }
 }
 
+// The kernel would kill a process that goes on reading, and say nothing about the reason. An eighth of the
+// limit stays free for what the table does not count.
+bool LocalEngine::has_memory_for(std::uint64_t segment_bytes) const {
+    const std::uint64_t needed = segment_bytes + rounds_->bytes();
+    return !around_.memory_limit || needed == 0 ||
+           around_.memory_in_use.value + needed <= around_.memory_limit->value / 8 * 7;
+}
+
+Error LocalEngine::too_large_for_memory() const {
+    return {fmt::format(
+        "the log in {} does not fit into the memory limit of {}. No key is lost: raise the limit "
+        "(resources.limits.memory in Kubernetes, MemoryMax= in systemd), and do not delete the log",
+        settings_.path, to_string(*around_.memory_limit))};
+}
+
 Result<void> LocalEngine::open_log() {
     if (const wal::IoError failure = around_.files->make_directory(settings_.path))
         return Error{fmt::format("cannot use {}: {}{}", settings_.path, failure.text(), hint(failure))};
@@ -90,6 +124,10 @@ Result<void> LocalEngine::open_log() {
     // The log's own, which it takes again: a predecessor may hold it a moment longer than the other.
     if (auto free = take_lock("lock"); !free) return Error{free.error()};
     make_rounds();
+    // The log is read one whole segment at a time.
+    const std::uint64_t segment_bytes =
+        around_.memory_limit ? largest_segment(*around_.files, settings_.path) : 0;
+    if (!has_memory_for(segment_bytes)) return too_large_for_memory();
     auto opened = LocalLog::open(*around_.files,
                                  {.store = settings_.name,
                                   .directory = settings_.path,
@@ -98,11 +136,23 @@ Result<void> LocalEngine::open_log() {
                                   .clock = around_.clock,
                                   .sync_seconds = around_.cells.wal_sync,
                                   .errors = around_.cells.errors},
-                                 [&](std::string_view bytes, std::uint64_t position) {
+                                 [&](std::string_view bytes, std::uint64_t position) -> Result<void> {
+                                     // Once the keys do not fit, the table stays as it is until the end.
+                                     if (!has_memory_for(segment_bytes)) return {};
                                      return rounds_->recover(bytes, position, started_);
                                  });
     if (!opened) return Error{opened.error()};
+    if (!has_memory_for(segment_bytes)) return too_large_for_memory();
     log_ = std::move(*opened);
+    if (rounds_->bytes() > settings_.max_memory.value) {
+        log_warning(
+            "store {}: the keys in the log need {}, and max_memory is {}; all are kept, but new keys are "
+            "refused until older ones expire. {}",
+            settings_.name, to_string(in_whole_mebibytes(rounds_->bytes())), to_string(settings_.max_memory),
+            around_.memory_limit ? "Raise max_memory; its default follows the memory limit of " +
+                                       to_string(*around_.memory_limit)
+                                 : "Raise max_memory");
+    }
     if (const auto& torn = log_->recovery().torn)
         log_info(
             "store {}: removed the last {} bytes of {}, an incomplete record that no response depended on "

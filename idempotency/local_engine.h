@@ -35,10 +35,13 @@ class LocalEngine {
         Duration patience = std::chrono::seconds(1);
         std::function<void(Duration)> pause;
         StoreCells cells{};
+        std::optional<Bytes> memory_limit{};  // of the process
+        Bytes memory_in_use{};                // before this store opens
     };
     static constexpr std::size_t kQuestionsMax = 8192;  // of one round
 
-    // kind memory or log. The error is a whole sentence.
+    // kind memory or log. The error is a whole sentence. A log is read whole or not at all: above max_memory
+    // the store opens and refuses new keys, and near the process's memory limit it does not open.
     static Result<std::unique_ptr<LocalEngine>> open(const config::StoreSettings& settings,
                                                      Surroundings around);
 
@@ -65,6 +68,8 @@ class LocalEngine {
 
     Result<std::unique_ptr<wal::FileLock>> take_lock(const std::string& file) const;
     Result<void> open_log();
+    bool has_memory_for(std::uint64_t segment_bytes) const;
+    Error too_large_for_memory() const;
     void make_rounds();
     void upkeep(Instant now);
     bool log_wants_moves() const;

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/log.h"
+#include "base/process_limits.h"
 #include "base/uv/acceptor.h"
 #include "idempotency/local_client.h"
 
@@ -28,7 +29,9 @@ Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings
                                                .secret = uv::random_seed(),
                                                .patience = options.lock_patience,
                                                .pause = [](Duration d) { std::this_thread::sleep_for(d); },
-                                               .cells = options.cells});
+                                               .cells = options.cells,
+                                               .memory_limit = memory_limit(),
+                                               .memory_in_use = memory_in_use()});
     if (!engine) return Error{engine.error()};
     if (const LocalLog* log = (*engine)->log()) {
         const StoreStatus status = (*engine)->status();

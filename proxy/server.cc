@@ -10,7 +10,9 @@
 #include <unistd.h>
 
 #include "base/log.h"
+#include "base/process_limits.h"
 #include "config/forwarding.h"
+#include "config/resources.h"
 #include "proxy/admin/admin.h"
 #include "proxy/gossip/gossip.h"
 #include "proxy/rollout/rollouts.h"
@@ -72,10 +74,10 @@ std::vector<std::string> Server::start() {
     started_at_ = loop_.now();
     certificates_.follow(settings.tls);
     open_files_ = uv::raise_open_files(kDescriptorsHeldBack);
-    const unsigned workers = settings.runtime.workers != 0 ? settings.runtime.workers : uv::processor_count();
-    if (auto opened = open_access_log(settings.log); !opened) return {opened.error()};
+    const unsigned workers = config::worker_count(settings.runtime, processor_count());
+    if (auto opened = open_access_log(settings.log, workers); !opened) return {opened.error()};
     metrics_ = std::make_unique<Registry>(workers + 1);
-    placement_ = std::make_unique<Placement>(workers);
+    placement_ = std::make_unique<Placement>(workers, config::held_bytes_max(workers, memory_limit()));
     traces_ = std::make_unique<TraceExporter>(loop_, workers);
     std::vector<Worker*> peers;
     for (unsigned i = 0; i < workers; ++i) {
@@ -132,12 +134,13 @@ std::vector<std::string> Server::start() {
     return {};
 }
 
-Result<void> Server::open_access_log(const config::LogSettings& settings) {
+Result<void> Server::open_access_log(const config::LogSettings& settings, unsigned workers) {
     if (settings.access == "off") return {};
     AccessLogWriter::Options options;
     options.target = settings.access;
     options.format = settings.access_format;
-    options.workers = 256;
+    options.workers = workers;
+    options.queue_buffers_max = config::access_log_bytes_max(memory_limit()).value / options.buffer_bytes;
     auto opened = AccessLogWriter::open(options);
     if (!opened) return Error{opened.error()};
     access_log_ = std::move(*opened);

@@ -103,7 +103,7 @@ class Server {
     const uv::OpenFiles& open_files() const { return open_files_; }
 
   private:
-    Result<void> open_access_log(const config::LogSettings& settings);
+    Result<void> open_access_log(const config::LogSettings& settings, unsigned workers);
     Result<std::vector<OpenSocket>> open_sockets(const config::ListenerSettings& listener,
                                                  bool ask_first) const;
     Result<void> open_listeners(const config::Settings& next, OpenSockets& opened);

@@ -1,4 +1,5 @@
 // Connects the server with its service's versions: joins them with the own file, and tells Rollouts how the sidecar is.
+#include "base/process_limits.h"
 #include "config/layers.h"
 #include "config/source.h"
 #include "proxy/rollout/rollouts.h"
@@ -10,10 +11,11 @@ namespace {
 config::LoadResult load_version(const config::Layer& own, const rollout::Version& version,
                                 std::string name = {}, const config::Settings* beside = nullptr) {
     if (!version.text)
-        return config::parse(own.text, own.name, config::process_environment(), config::host_name());
+        return config::parse(own.text, own.name, config::process_environment(), config::host_name(),
+                             memory_limit());
     if (name.empty()) name = "version " + std::to_string(version.id.number);
     return config::parse_layers(own, {name, *version.text}, beside, config::process_environment(),
-                                config::host_name());
+                                config::host_name(), memory_limit());
 }
 
 // Moves the warnings out of `loaded`, so that the messages of a refusal are its errors alone.

@@ -10,7 +10,14 @@ Result<void> Stores::open(const std::vector<config::StoreSettings>& wanted) {
         const std::string key = "store." + settings.name;
         if (const auto it = stores_.find(settings.name); it != stores_.end()) {
             if (it->second.settings == settings) continue;
-            return Error{key + ": a store that is open cannot be changed by a reload; restart outrider"};
+            // Another store changes this one's default, if both share a memory limit.
+            const Bytes before = it->second.settings.max_memory;
+            const std::string which = before == settings.max_memory
+                                          ? ""
+                                          : " (max_memory would go from " + to_string(before) + " to " +
+                                                to_string(settings.max_memory) + ")";
+            return Error{key + ": a store that is open cannot be changed by a reload; restart outrider" +
+                         which};
         }
         const unsigned shard = metrics_.shards() - 1;
         idempotency::StoreCells cells = idempotency::store_cells(metrics_, settings.name, shard);

@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/http2/server_connection.h"
 #include "base/log.h"
+#include "config/resources.h"
 #include "policy/placement.h"
 #include "proxy/request/batched.h"
 #include "proxy/request/exchange.h"
@@ -19,13 +20,10 @@
 namespace outrider::proxy {
 
 namespace {
-constexpr std::size_t kWorkersMax = 256;
 constexpr unsigned kCandidates = 256;  // looked at to make room for one connection
 // A connection that began to be idle just now may have its next request on the way.
 constexpr Duration kIdleLeast = std::chrono::milliseconds(100);
 constexpr Duration kFarewell = std::chrono::milliseconds(40);  // handshakes under way when a listener closes
-// Bounds one worker's bytes that are held until a store has answered, or for slow readers of a shared response.
-constexpr std::size_t kReservedBytesMax = std::size_t{128} << 20;
 constexpr Duration kLogTick = std::chrono::milliseconds(250);
 }  // namespace
 
@@ -139,10 +137,15 @@ class Worker::Listener final : public http2::ServerHandler {
     }
     // Clients that stall their streams must leave room for requests with keys.
     bool reserve_bytes(std::size_t bytes) override {
-        return worker_.reserved_bytes_ + bytes <= kReservedBytesMax / 4 * 3 && worker_.reserve_bytes(bytes);
+        const Placement& placement = worker_.placement_;
+        return placement.held.load(std::memory_order_relaxed) + bytes <= placement.held_max / 4 * 3 &&
+               worker_.reserve_bytes(bytes);
     }
     void release_bytes(std::size_t bytes) override { worker_.release_bytes(bytes); }
-    bool memory_scarce() const override { return worker_.reserved_bytes_ > kReservedBytesMax / 4; }
+    bool memory_scarce() const override {
+        const Placement& placement = worker_.placement_;
+        return placement.held.load(std::memory_order_relaxed) > placement.held_max / 4;
+    }
     void on_trouble(http2::Trouble trouble) override {
         snapshot_->shared->http2[worker_.index()].trouble[static_cast<std::size_t>(trouble)]->add();
     }
@@ -381,7 +384,7 @@ void Worker::on_accept(Listener& listener, int fd) {
     if (total > placement_.peak.load(std::memory_order_relaxed))
         placement_.peak.store(total, std::memory_order_relaxed);
     const bool full = total > placement_.max.load(std::memory_order_relaxed) && !make_room();
-    std::array<std::int64_t, kWorkersMax> open{};
+    std::array<std::int64_t, config::kWorkersMax> open{};
     const std::size_t count = placement_.open.size();
     for (std::size_t i = 0; i < count; ++i)
         open[i] = placement_.open[i].value.load(std::memory_order_relaxed);
@@ -410,9 +413,10 @@ void Worker::serve(const std::string& name, int fd, bool full) {
 }
 
 bool Worker::reserve_bytes(std::size_t bytes) {
-    if (reserved_bytes_ + bytes > kReservedBytesMax) return false;
-    reserved_bytes_ += bytes;
-    return true;
+    if (placement_.held.fetch_add(bytes, std::memory_order_relaxed) + bytes <= placement_.held_max)
+        return true;
+    release_bytes(bytes);
+    return false;
 }
 
 // ---- ends -------------------------------------------------------------------------------------------------------------

@@ -1,7 +1,7 @@
 // One worker: a thread with a loop, its listeners, connections, pools and counters.
 //
 // The main thread talks to a worker by posting; a worker answers by posting to the main loop. Workers share and change only these:
-//   * Placement: the counts of open connections
+//   * Placement: the counts of open connections and of held bytes
 //   * ClusterHealth: which endpoints of a cluster are usable
 //   * filters::RateLimiter and filters::RetryFloor: the limits of a route that hold for the whole process
 // Each worker also reads the others' gauges for a cluster's max_requests and max_pending.
@@ -59,7 +59,7 @@ struct WorkerSnapshot final : RefCounted {
 
 // The workers' shared numbers: open connections, for placement at accept, and the process's limit.
 struct Placement {
-    explicit Placement(unsigned workers) : open(workers) {}
+    Placement(unsigned workers, Bytes held_bytes_max) : open(workers), held_max(held_bytes_max.value) {}
     struct alignas(64) Count {
         std::atomic<std::int64_t> value{0};
     };
@@ -67,6 +67,9 @@ struct Placement {
     std::atomic<std::int64_t> total{0};
     std::atomic<std::int64_t> max{0};
     std::atomic<std::int64_t> peak{0};  // about the most since Server::give_back_memory() looked last
+    // Counts the bytes that are held until a store has answered, for a batch, or for slow readers.
+    std::atomic<std::uint64_t> held{0};
+    const std::uint64_t held_max;
 };
 
 struct EndpointReport {
@@ -157,7 +160,9 @@ class Worker {
     bool draining() const { return draining_; }
     // Counts bytes that are kept for idempotency keys, batches and shared responses. False: the bound is reached.
     bool reserve_bytes(std::size_t bytes);
-    void release_bytes(std::size_t bytes) { reserved_bytes_ -= bytes; }
+    void release_bytes(std::size_t bytes) {
+        if (bytes != 0) placement_.held.fetch_sub(bytes, std::memory_order_relaxed);
+    }
 
   private:
     class Listener;
@@ -198,7 +203,6 @@ class Worker {
     Pool<Exchange> exchanges_;
     List<Orphan> orphans_;
     std::unordered_set<Call*> guarded_;
-    std::size_t reserved_bytes_ = 0;
     std::atomic<std::int64_t> in_flight_{0};
     bool draining_ = false;
     bool stopped_ = false;  // what others still hand over is closed unserved

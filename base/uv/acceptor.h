@@ -69,12 +69,6 @@ class Acceptor final : private Timer {
     Descriptors from_;
 };
 
-// Processors that this process may use: its affinity, and its control group's limit rounded up; at least 1.
-unsigned processor_count();
-// "QUOTA PERIOD" in microseconds (cgroup v2's cpu.max; v1's two files joined): processors, rounded up. Nothing for "max", -1 and
-// whatever else is no limit.
-std::optional<unsigned> parse_cpu_max(const std::string& line);
-
 // Numbers that only the kernel knows: seeds for Random. Never fails.
 std::uint64_t random_seed();
 

@@ -60,7 +60,7 @@ enum class Failure : std::uint8_t {
     kKeyUnknownCut,   // the upstream's connection broke off
     kKeyUnknownLost,  // the first request's sidecar died
     kKeyBodyTooLarge,
-    kKeyBodiesHeld,  // the worker keeps too many bytes
+    kKeyBodiesHeld,  // too many bytes are held
     kKeyStoreFull,
     kKeyStoreFailed,
 };

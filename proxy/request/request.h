@@ -207,8 +207,8 @@ class Request final : public RefCounted {
         return !head().upgrade && repeatable.value_or(http::is_idempotent(head().method));
     }
 
-    // Counts `bytes` of memory against the worker's bound, until the request gives them back or ends. False: the bound is
-    // reached, and nothing was counted.
+    // Counts `bytes` of memory against the shared bound, until the request gives them back or ends. False:
+    // the bound is reached, and nothing was counted.
     bool reserve_bytes(std::size_t bytes);
     void release_bytes(std::size_t bytes);
     std::size_t reserved_bytes() const { return reserved_; }

@@ -13,7 +13,7 @@ class WholeBody final : private RequestBody::Reader {
     class Owner {
       public:
         // The owner hears exactly one of these, and may delete the WholeBody in it. A body is refused when it is larger than `max`,
-        // or else when the worker keeps too many bytes already.
+        // or else when the workers hold too many bytes already.
         virtual void on_whole_body() = 0;
         virtual void on_body_refused(bool too_large) = 0;
 

@@ -42,6 +42,7 @@ class EngineOnDisk {
     Duration wall_error{};                    // of the wall clock
     Duration paused{};
     Counter errors;
+    std::optional<Bytes> memory_limit;
 
     std::string start() {
         auto opened =
@@ -54,7 +55,8 @@ class EngineOnDisk {
                                              },
                                          .secret = 5,
                                          .pause = [this](Duration d) { paused += d; },
-                                         .cells = {.errors = &errors}});
+                                         .cells = {.errors = &errors},
+                                         .memory_limit = memory_limit});
         if (!opened) return opened.error();
         engine = std::move(*opened);
         return {};

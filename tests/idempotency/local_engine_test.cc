@@ -247,6 +247,46 @@ TEST_F(LocalEngineTest, AForgetThatIsNotDurableIsAnError) {
 // Opening
 // ---------------------------------------------------------------------------------------------------------
 
+TEST_F(LocalEngineTest, ALogAboveMaxMemoryKeepsAllKeysAndRefusesNewOnes) {
+    start();
+    for (std::uint64_t key = 0; key < 30; ++key)
+        answer(key, claim(key), std::string(100 << 10, 'x'));
+    store_.settings.max_memory = {2 << 20};
+    store_.memory_limit = Bytes{4 << 20};
+    const LogText log;
+    restart();
+    EXPECT_EQ(log.count("need 3MiB, and max_memory is 2MiB"), 1u) << log.text();
+    EXPECT_EQ(log.count("memory limit of 4MiB"), 1u) << log.text();
+    for (std::uint64_t key = 0; key < 30; ++key)
+        EXPECT_NE(verdict_in<Replay>(store_.ask(key)), nullptr);
+    EXPECT_NE(verdict_in<policy::StoreFull>(store_.ask(30)), nullptr);
+}
+
+TEST_F(LocalEngineTest, ALogAboveTheMemoryLimitIsNotOpenedAndLosesNoKey) {
+    start();
+    for (std::uint64_t key = 0; key < 30; ++key)
+        answer(key, claim(key), std::string(100 << 10, 'x'));
+    store_.stop();
+    store_.memory_limit = Bytes{2 << 20};
+    const std::string error = store_.start();
+    EXPECT_NE(error.find("does not fit into the memory limit of 2MiB"), std::string::npos) << error;
+    store_.memory_limit = Bytes{8 << 20};
+    start();
+    for (std::uint64_t key = 0; key < 30; ++key)
+        EXPECT_NE(verdict_in<Replay>(store_.ask(key)), nullptr);
+}
+
+TEST_F(LocalEngineTest, ASegmentAboveTheMemoryLimitIsNotRead) {
+    store_.settings.segment_bytes = {64 << 20};
+    start();
+    for (std::uint64_t key = 0; key < 30; ++key)
+        answer(key, claim(key), std::string(100 << 10, 'x'));
+    store_.stop();
+    store_.time += 2h;  // all keys have expired
+    store_.memory_limit = Bytes{2 << 20};
+    EXPECT_NE(store_.start().find("does not fit into the memory limit"), std::string::npos);
+}
+
 TEST_F(LocalEngineTest, ADirectoryInUseIsTriedForASecondAndThenNamed) {
     const auto lock = disk_.lock("/log/store.lock");
     const std::string error = store_.start();

@@ -309,7 +309,7 @@ class Layers : public testing::Test, private Timer {
         return upstream_->running.empty() && store_.idle() && worker_.orphans().empty();
     }
 
-    Placement placement_{1};
+    Placement placement_{1, Bytes{128 << 20}};
     uv::Loop main_;
     TraceExporter traces_{main_, 1};
     Worker worker_{0, placement_, nullptr, traces_.buffer(0)};

@@ -40,6 +40,7 @@ spec:
               exec: { command: ["outrider", "drain"] }
           resources:                  # to begin with: look at process_resident_memory_bytes and the CPU use
             requests: { cpu: 100m, memory: 64Mi }
+            # Workers and default bounds follow the limits; stores of keys get half of the memory.
             limits: { cpu: "1", memory: 256Mi }
           securityContext:
             runAsNonRoot: true

@@ -1,0 +1,32 @@
+// Derives default bounds from the CPUs and the memory limit of the process. Pure.
+//
+// Under a memory limit a sidecar gives half to its local stores, an eighth to bodies, an eighth to the log
+// segment that it reads at its start, and a 32nd to the access log. The rest is for connections and the
+// allocator. A limit never raises a default.
+#pragma once
+
+#include <optional>
+
+#include "base/units.h"
+#include "config/diagnostics.h"
+#include "config/settings.h"
+
+namespace outrider::config {
+
+inline constexpr unsigned kWorkersMax = 256;
+
+unsigned worker_count(const RuntimeSettings& runtime, unsigned processors);
+
+// Bounds the bodies that all workers hold for idempotency keys, batches and slow readers.
+Bytes held_bytes_max(unsigned workers, std::optional<Bytes> memory_limit);
+// Bounds the access-log lines that wait for a slow reader.
+Bytes access_log_bytes_max(std::optional<Bytes> memory_limit);
+
+// Lowers each max_memory and segment_bytes that the file does not set. Warns if the stores may still outgrow
+// the limit.
+void fit_stores(Settings& settings, std::optional<Bytes> memory_limit, Diagnostics& diagnostics);
+
+// Lowers the default of control.max_store. A node needs twice its store, and more while it loads a snapshot.
+Bytes fit_max_store(Bytes preset, std::optional<Bytes> memory_limit);
+
+}  // namespace outrider::config
