@@ -3,6 +3,7 @@
 #include <string>
 
 #include "base/bytes.h"
+#include "base/grpc_code_names.h"
 #include "base/units.h"
 #include "config/diagnostics.h"
 #include "config/sections.h"
@@ -17,6 +18,8 @@ constexpr Duration kWaitMin = 1ms;
 constexpr Duration kWaitMax = 5min;
 constexpr Bytes kBodyMax{16 * 1024 * 1024};
 constexpr std::size_t kMethodsMax = 64;
+constexpr std::size_t kNotExecutedMax = 256;
+constexpr std::string_view kWithRetryAfter = "+retry-after";
 constexpr std::size_t kPolicyUrlMax = 2048;
 
 Result<std::string> parse_key_header(std::string_view text) {
@@ -91,6 +94,50 @@ void read_scope(TableReader& table, std::vector<ScopeEntry>& out) {
     }
 }
 
+Result<std::string> parse_not_executed(std::string_view text) {
+    std::vector<std::string> words{"4xx", "5xx"};
+    words.insert(words.end(), grpc::kCodeNames.begin() + 1, grpc::kCodeNames.end());  // all but OK
+    if (std::find(words.begin(), words.end(), text) != words.end()) return std::string(text);
+    std::string_view number = text;
+    if (number.ends_with(kWithRetryAfter)) number.remove_suffix(kWithRetryAfter.size());
+    const std::uint64_t status = parse_decimal(number).value_or(0);
+    if (number.size() == 3 && status >= 300 && status <= 599) return std::string(text);
+    return Error{in_quotes(text) +
+                 " is none of: a status from 300 to 599, such a status with +retry-after, 4xx, 5xx, the name "
+                 "of a gRPC error code" +
+                 did_you_mean(text, words)};
+}
+
+void read_not_executed(TableReader& table, std::vector<std::string>& out) {
+    std::vector<std::string> listed;
+    if (table.list("not_executed", listed, parse_not_executed, {0, kNotExecutedMax},
+                   TableReader::Integers::kAsText))
+        out = std::move(listed);
+    table.removed("record",
+                  "was replaced by not_executed; remove it, and add \"5xx\" to not_executed only if "
+                  "no 5xx response comes after an effect");
+}
+
+// Servers and their libraries send these statuses while a handler is at work, or after it has failed.
+bool may_follow_an_effect(const std::string& status) {
+    constexpr std::string_view kRisky[] = {"4xx",
+                                           "408",
+                                           "409",
+                                           "5xx",
+                                           "500",
+                                           "502",
+                                           "503",
+                                           "504",
+                                           "CANCELLED",
+                                           "UNKNOWN",
+                                           "DEADLINE_EXCEEDED",
+                                           "ALREADY_EXISTS",
+                                           "INTERNAL",
+                                           "UNAVAILABLE",
+                                           "DATA_LOSS"};
+    return std::find(std::begin(kRisky), std::end(kRisky), status) != std::end(kRisky);
+}
+
 // Which part of "at most one execution for each key" a setting gives up: who deploys it should know.
 void warn_of_promises(TableReader& table, const IdempotencySettings& s) {
     if (s.on_store_error == OnStoreError::kForward) {
@@ -103,10 +150,12 @@ void warn_of_promises(TableReader& table, const IdempotencySettings& s) {
                       "with \"reexecute\" a request may be executed twice: if the first outcome is lost, the "
                       "next retry is executed again");
     }
-    if (s.record == RecordAnswers::kBelow500) {
-        table.warning("record",
-                      "with \"2xx-4xx\" a request may be executed twice: after a 5xx response the next retry "
-                      "is executed again, even if the first one took effect");
+    const auto risky = std::find_if(s.not_executed.begin(), s.not_executed.end(), may_follow_an_effect);
+    if (risky != s.not_executed.end()) {
+        table.warning("not_executed",
+                      "with " + in_quotes(*risky) +
+                          " a request may be executed twice: such a response can come after the request took "
+                          "effect, and the next retry is executed again");
     }
 }
 
@@ -134,7 +183,7 @@ void read_idempotency(TableReader& route, std::optional<IdempotencySettings>& ou
     table->size("max_response", s.max_response, {Bytes{0}, kBodyMax});
     table->choice<OnStoreError>("on_store_error", kOnStoreErrors, s.on_store_error);
     table->choice<OnUnknown>("on_unknown", kOnUnknowns, s.on_unknown);
-    table->choice<RecordAnswers>("record", kRecords, s.record);
+    read_not_executed(*table, s.not_executed);
     table->parsed("policy_url", s.policy_url, parse_policy_url);
     table->finish();
     warn_of_promises(*table, s);

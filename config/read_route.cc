@@ -240,6 +240,7 @@ RouteSettings read_route(TableReader& table, std::size_t number) {
     out.timeout_given = table.duration("timeout", out.timeout, {0s, kRouteTimeoutMax});
     const bool timeout = out.timeout_given || !table.has("timeout");
     table.boolean("safe", out.safe);
+    table.boolean("upstream_deduplicates", out.upstream_deduplicates);
     read_rewrite(table, out.rewrite);
     if (auto headers = table.table("headers")) {
         read_rules(*headers, "request", out.request_headers);

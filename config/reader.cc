@@ -210,7 +210,7 @@ std::optional<std::size_t> TableReader::word_index(std::string_view key,
 }
 
 bool TableReader::for_each_text(
-    std::string_view key, Range<std::size_t> count,
+    std::string_view key, Range<std::size_t> count, Integers integers,
     const std::function<bool(const std::string&, Position, const std::string&)>& f) {
     const Member* member = find(key);
     if (member == nullptr || !expect(*member, Value::Kind::kArray, "an array of strings")) {
@@ -231,7 +231,9 @@ bool TableReader::for_each_text(
         const std::string path = indexed(path_of(key), i);
         context_.diagnostics.locate(path, element.at);
         std::string raw;
-        if (element.kind != Value::Kind::kString) {
+        if (element.kind == Value::Kind::kInteger && integers == Integers::kAsText) {
+            right &= f(path, element.at, std::to_string(element.integer));
+        } else if (element.kind != Value::Kind::kString) {
             context_.diagnostics.error(element.at, path,
                                        "expected a string, found " + std::string(kind_name(element.kind)));
             right = false;
@@ -302,10 +304,11 @@ bool TableReader::texts(std::string_view key, std::size_t max, std::vector<std::
     const Member* member = find(key);
     if (member == nullptr) return false;
     if (member->value.kind == Value::Kind::kArray) {
-        return for_each_text(key, {1, max}, [&](const std::string&, Position, const std::string& value) {
-            out.push_back(value);
-            return true;
-        });
+        return for_each_text(key, {1, max}, Integers::kRefused,
+                             [&](const std::string&, Position, const std::string& value) {
+                                 out.push_back(value);
+                                 return true;
+                             });
     }
     std::string value;
     if (!expect(*member, Value::Kind::kString, "a string or an array of strings") ||
@@ -338,6 +341,11 @@ void TableReader::error_here(std::string_view reason) {
 void TableReader::warning(std::string_view key, std::string_view reason) {
     const std::string path = path_of(key);
     context_.diagnostics.warning(context_.diagnostics.position_of(path), path, reason);
+}
+
+void TableReader::removed(std::string_view key, std::string_view advice) {
+    const auto named = [&](const Member& member) { return member.key == key; };
+    if (std::any_of(table_->members.begin(), table_->members.end(), named) && has(key)) error(key, advice);
 }
 
 void TableReader::finish() {

@@ -102,19 +102,22 @@ class TableReader {
     }
 
     // An array of `count` strings, each with a grammar; elements that are wrong are reported and
-    // left out. True when the key is there and every element is right.
+    // left out. True when the key is there and every element is right. With Integers::kAsText an element
+    // may also be an integer, which `parse` gets in decimal digits.
+    enum class Integers : std::uint8_t { kRefused, kAsText };
     template <typename T>
     bool list(std::string_view key, std::vector<T>& out, Result<T> (*parse)(std::string_view),
-              Range<std::size_t> count) {
-        return for_each_text(key, count, [&](const std::string& path, Position at, const std::string& raw) {
-            Result<T> value = parse(raw);
-            if (!value) {
-                context_.diagnostics.error(at, path, value.error());
-                return false;
-            }
-            out.push_back(std::move(*value));
-            return true;
-        });
+              Range<std::size_t> count, Integers integers = Integers::kRefused) {
+        return for_each_text(key, count, integers,
+                             [&](const std::string& path, Position at, const std::string& raw) {
+                                 Result<T> value = parse(raw);
+                                 if (!value) {
+                                     context_.diagnostics.error(at, path, value.error());
+                                     return false;
+                                 }
+                                 out.push_back(std::move(*value));
+                                 return true;
+                             });
     }
 
     // A table of this table; nothing when absent or not a table (reported).
@@ -136,6 +139,8 @@ class TableReader {
                      std::string_view high_text);
     void warning(std::string_view key, std::string_view reason);
 
+    // Reports a key of an earlier version, if the table has it. The key is never suggested for a typo.
+    void removed(std::string_view key, std::string_view advice);
     // Reports every key that was not asked for.
     void finish();
 
@@ -148,7 +153,7 @@ class TableReader {
     bool expand(const Value& value, const std::string& path, std::string& out);
     std::optional<std::int64_t> integer_within(std::string_view key, std::int64_t min, std::int64_t max);
     std::optional<std::size_t> word_index(std::string_view key, const std::vector<std::string>& words);
-    bool for_each_text(std::string_view key, Range<std::size_t> count,
+    bool for_each_text(std::string_view key, Range<std::size_t> count, Integers integers,
                        const std::function<bool(const std::string&, Position, const std::string&)>& f);
 
     ReadContext& context_;

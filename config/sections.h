@@ -51,8 +51,6 @@ inline constexpr Choice<OnStoreError> kOnStoreErrors[] = {{"reject", OnStoreErro
                                                           {"forward", OnStoreError::kForward}};
 inline constexpr Choice<OnUnknown> kOnUnknowns[] = {{"reject", OnUnknown::kReject},
                                                     {"reexecute", OnUnknown::kReexecute}};
-inline constexpr Choice<RecordAnswers> kRecords[] = {{"all", RecordAnswers::kAll},
-                                                     {"2xx-4xx", RecordAnswers::kBelow500}};
 inline constexpr Choice<BatchFormat> kBatchFormats[] = {{"json-array", BatchFormat::kJsonArray},
                                                         {"ndjson", BatchFormat::kNdjson},
                                                         {"json-rpc", BatchFormat::kJsonRpc}};

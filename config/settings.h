@@ -234,7 +234,6 @@ enum class KeySyntax : std::uint8_t { kStrict, kLenient };  // strict: RFC 9651 
 enum class InFlight : std::uint8_t { kWait, kConflict };
 enum class OnStoreError : std::uint8_t { kReject, kForward };
 enum class OnUnknown : std::uint8_t { kReject, kReexecute };
-enum class RecordAnswers : std::uint8_t { kAll, kBelow500 };  // "all" | "2xx-4xx"
 
 // [route.idempotency]
 struct IdempotencySettings {
@@ -251,7 +250,20 @@ struct IdempotencySettings {
     Bytes max_response{256 * 1024};  // 0B to 16MiB; above it the answer is not kept
     OnStoreError on_store_error = OnStoreError::kReject;
     OnUnknown on_unknown = OnUnknown::kReject;
-    RecordAnswers record = RecordAnswers::kAll;
+    // Responses with these statuses release the key (idempotency/rules/not_executed.h).
+    std::vector<std::string> not_executed{"307",
+                                          "308",
+                                          "401",
+                                          "403",
+                                          "404",
+                                          "405",
+                                          "421",
+                                          "425",
+                                          "429",
+                                          "503+retry-after",
+                                          "UNAUTHENTICATED",
+                                          "PERMISSION_DENIED",
+                                          "UNIMPLEMENTED"};
     std::string
         policy_url;  // the published promise, linked in every problem this filter makes; empty: docs of outrider
     friend bool operator==(const IdempotencySettings&, const IdempotencySettings&) = default;
@@ -306,6 +318,8 @@ struct RouteSettings {
     Duration timeout = 5min;  // whole exchange from the request's head to the response's last byte; 0 = none
     bool timeout_given = false;  // so it limits gRPC calls
     bool safe = false;           // its requests only read, whatever their method
+    // The upstream executes an idempotency key once, so a request with a key may be sent again.
+    bool upstream_deduplicates = false;
     RewriteSettings rewrite;
     HeaderRules request_headers;   // headers.request
     HeaderRules response_headers;  // headers.response

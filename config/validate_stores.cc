@@ -134,16 +134,23 @@ class RouteWarnings {
         warning("idempotency.methods", "has no effect: match.methods excludes all of these methods");
     }
 
-    // The request that owns a key may be retried; then the application must recognise the key.
     void repetitions(const IdempotencySettings& s) {
-        if (s.on_unknown == OnUnknown::kReexecute) return;  // warned about already
-        const char* const reason =
-            "may send a request with a key twice to the application, which must then recognise the key "
-            "itself";
-        if (route_.retry && (route_.retry->on.reset || route_.retry->on.timeout || route_.retry->on.any_5xx ||
-                             !route_.retry->on.statuses.empty()))
-            warning("retry", std::string(reason) + "; on = [] turns these retries off");
-        if (route_.hedge) warning("hedge", reason);
+        const bool retries = route_.retry && (route_.retry->on.reset || route_.retry->on.timeout ||
+                                              route_.retry->on.any_5xx || !route_.retry->on.statuses.empty());
+        if (!retries && !route_.hedge) return;
+        if (route_.upstream_deduplicates && route_.batch) {
+            warning("upstream_deduplicates",
+                    "allows retries of batches, which carry no keys; the upstream must "
+                    "recognise a repeated item by its content");
+        }
+        const bool idempotent =
+            std::any_of(s.methods.begin(), s.methods.end(),
+                        [](const std::string& method) { return method == "PUT" || method == "DELETE"; });
+        if (idempotent && !route_.upstream_deduplicates) {
+            warning(
+                retries ? "retry" : "hedge",
+                "may send a PUT or DELETE twice although it has a key, because these methods are idempotent");
+        }
     }
 
     const Settings& settings_;

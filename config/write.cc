@@ -297,6 +297,14 @@ void write_rate_limit(const RateLimitSettings& s, Writer& w) {
     w.line("max_keys", literal(s.max_keys));
 }
 
+// Numbers stand without quotes.
+std::string status_list(const std::vector<std::string>& statuses) {
+    std::string out;
+    for (const std::string& status : statuses)
+        out += (out.empty() ? "" : ", ") + (parse_decimal(status) ? status : literal(status));
+    return "[" + out + "]";
+}
+
 void write_idempotency(const IdempotencySettings& s, Writer& w) {
     std::vector<std::string> scope;
     for (const ScopeEntry& entry : s.scope)
@@ -315,7 +323,7 @@ void write_idempotency(const IdempotencySettings& s, Writer& w) {
     w.line("max_response", literal(s.max_response));
     w.line("on_store_error", word(kOnStoreErrors, s.on_store_error));
     w.line("on_unknown", word(kOnUnknowns, s.on_unknown));
-    w.line("record", word(kRecords, s.record));
+    w.line("not_executed", status_list(s.not_executed));
     w.line("policy_url", literal(s.policy_url));
 }
 
@@ -362,6 +370,7 @@ void write_route(const RouteSettings& s, Writer& w) {
     write_target(s, w);
     w.limit("timeout", literal(s.timeout), s.timeout_given);
     w.line("safe", literal(s.safe));
+    w.line("upstream_deduplicates", literal(s.upstream_deduplicates));
     if (!s.callers.empty()) w.line("callers", literal_list(s.callers));
     if (!s.leader_guard.empty()) w.line("leader_guard", literal(s.leader_guard));
     InlineTable rewrite;

@@ -53,6 +53,11 @@ class Additions {
     std::size_t bytes_ = 0;
 };
 
+struct IdempotencyKey {
+    policy::KeyNames names;
+    policy::Digest shared;  // see policy::operation_digest()
+};
+
 // One request and its response as the filters see them.
 struct Context {
     // Fixed before the first filter runs.
@@ -90,11 +95,13 @@ struct Context {
     std::optional<std::uint32_t> range;  // index among the starts of [route.ranges]
     // The header field that [route.ranges] names. Requests that differ in it share nothing. Other keys are a part of the target.
     std::string_view ranges_field;
+    // The header field that partition_by names, on a guarded route. It is a part of a key's operation.
+    std::string_view partition_field;
     // The request shares work with others under these keys. They are computed while the head is as the client wrote it, but for id and trace.
     // They are empty when the request goes alone. Their texts lie in the arena.
-    std::optional<policy::Digest> key;  // of equal ones one executes
-    std::string_view collapse_key;      // equal ones want one response
-    std::string_view batch_group;       // equal ones may share a call
+    IdempotencyKey* key = nullptr;  // of equal ones one executes
+    std::string_view collapse_key;  // equal ones want one response
+    std::string_view batch_group;   // equal ones may share a call
 
     // Up.
     http::ResponseHead* response = nullptr;  // null when outrider itself answers

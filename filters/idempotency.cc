@@ -1,7 +1,9 @@
 // Reads a request's idempotency key, and makes its digest from the key and from who sent it. The layer asks the store what becomes of
 // the request (proxy/request/keyed.h).
 #include <algorithm>
+#include <new>
 #include <string>
+#include <type_traits>
 #include <vector>
 
 #include "base/bytes.h"
@@ -60,23 +62,23 @@ std::optional<std::string_view> scope_value(const Context& c, const config::Scop
         case config::ScopeKind::kSource:
             return c.peer_ip;
         case config::ScopeKind::kCaller:
-            break;  // digest_of() adds it
+            return c.caller;
     }
     return {};
 }
 
-policy::Digest digest_of(const Context& c, const config::IdempotencySettings& settings,
-                         std::string_view key) {
-    std::vector<policy::ScopeValue> scope;
-    scope.reserve(settings.scope.size() + 2);
-    // The authority belongs to the target (RFC 9110 section 7.1): one key at two hosts is two keys.
-    scope.push_back({policy::kHostScope, client_host(c)});
+IdempotencyKey key_of(const Context& c, const config::IdempotencySettings& settings, std::string_view key) {
+    std::vector<policy::ScopeValue> own;
+    std::vector<policy::ScopeValue> shared;
     for (const config::ScopeEntry& entry : settings.scope) {
-        if (entry.kind != config::ScopeKind::kCaller) scope.push_back({entry.as_set, scope_value(c, entry)});
+        const policy::ScopeValue value{entry.as_set, scope_value(c, entry)};
+        if (entry.kind != config::ScopeKind::kCaller) own.push_back(value);
+        // Credentials change between a request and its retry, so they do not separate operations.
+        if (entry.kind != config::ScopeKind::kCredentials) shared.push_back(value);
     }
-    // Two callers never share a key, whatever `scope` says. Requests without a caller keep the keys that they had before TLS.
-    if (!c.caller.empty()) scope.push_back({"caller", c.caller});
-    return policy::key_digest(scope, c.route->name, key);
+    // Host and caller never share a response, whatever `scope` says.
+    return {policy::key_names({client_host(c), c.caller, own}, c.route->name, key),
+            policy::key_digest(shared, c.route->name, key)};
 }
 
 class Idempotency final : public Filter {
@@ -110,7 +112,10 @@ class Idempotency final : public Filter {
                           {},
                           "An upgrade of the connection cannot be made under an idempotency key."};
         }
-        c.key = digest_of(c, settings, std::get<policy::SoundKey>(field).key);
+        // The arena holds it, so that requests without a key do not pay for its size.
+        static_assert(alignof(IdempotencyKey) == 1 && std::is_trivially_destructible_v<IdempotencyKey>);
+        c.key = new (c.arena->take(sizeof(IdempotencyKey)))
+            IdempotencyKey(key_of(c, settings, std::get<policy::SoundKey>(field).key));
         return Continue{};
     }
 };

@@ -17,13 +17,13 @@ LocalClient::~LocalClient() {
     close();
 }
 
-void LocalClient::arrive(Claimant& claimant, const policy::Digest& key, const policy::Digest& fingerprint,
+void LocalClient::arrive(Claimant& claimant, const policy::RequestDigests& request,
                          const policy::IdempotencyPolicy& policy, Instant arrived) {
     const bool full = outstanding_ >= store_.questions_max_;
     const Ticket ticket = take_slot(claimant);
     if (full) return refuse({ticket, {}, policy::Verdict(policy::StoreFailed{}), false});
     loop_.add_turn_end(*this);
-    questions_.push_back({ticket, Ask{key, fingerprint, policy, {random_.next()}, arrived}});
+    questions_.push_back({ticket, Ask{request, policy, {random_.next()}, arrived}});
 }
 
 void LocalClient::leave(Claimant& claimant) {

@@ -21,7 +21,7 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
                 const StoreCells& cells);
     ~LocalClient() override;
 
-    void arrive(Claimant& claimant, const policy::Digest& key, const policy::Digest& fingerprint,
+    void arrive(Claimant& claimant, const policy::RequestDigests& request,
                 const policy::IdempotencyPolicy& policy, Instant arrived) override;
     void leave(Claimant& claimant) override;
     void settle(Claimant& claimant, const policy::Digest& key, const policy::Owner& owner,

@@ -85,17 +85,17 @@ void LocalRounds::apply(Question question) {
 // ---------------------------------------------------------------------------------------------------------
 
 void LocalRounds::ask(Ticket ticket, Ask ask, std::optional<Instant> parked_since) {
-    const policy::Arrival arrival{ask.fingerprint, ask.token, ask.arrived, now_};
-    const policy::ArrivalEffects effects = table_.arrive(ask.key, arrival, ask.policy);
+    const policy::Arrival arrival{ask.request, ask.token, ask.arrived, now_};
+    const policy::ArrivalEffects effects = table_.arrive(arrival, ask.policy);
     if (std::holds_alternative<policy::StoreFull>(effects.verdict)) memory_full_ = true;
     if (const auto* forward = std::get_if<policy::Forward>(&effects.verdict)) {
         memory_full_ = false;
-        claims_.push_back({ask.key, forward->owner, replies_.size()});
+        claims_.push_back({ask.request.key, forward->owner, replies_.size()});
         write(*effects.persist, forward->owner.generation);
         notes_.back().claim = true;
     }
     if (const auto* wait = std::get_if<policy::Wait>(&effects.verdict)) {
-        const auto id = waiting_.park(ask.key, wait->until);
+        const auto id = waiting_.park(effects.awaited, wait->until);
         if (!id) return reply(ticket, parked_since, Conflict{ConflictWhy::kInFlight, 0});
         waiter_of_.emplace(ticket, *id);
         parked_.emplace(number(*id), Parked{ticket, std::move(ask), parked_since.value_or(now_)});
@@ -128,7 +128,7 @@ policy::OwnerEffects LocalRounds::settle(Tell& tell) {
         if (response != nullptr &&
             response->headers.size() + response->body.size() + kRecordRoom > wal::kPayloadBytesMax)
             answered->answer.response.reset();
-        return table_.answered(tell.key, tell.owner, std::move(answered->answer), answered->record, now_);
+        return table_.answered(tell.key, tell.owner, std::move(answered->answer), now_);
     }
     if (std::holds_alternative<Released>(tell.report)) return table_.released(tell.key, tell.owner, now_);
     return table_.cut(tell.key, tell.owner, now_);

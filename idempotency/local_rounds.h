@@ -42,8 +42,7 @@ struct Ticket {
 };
 
 struct Ask {
-    policy::Digest key;
-    policy::Digest fingerprint;
+    policy::RequestDigests request;
     policy::IdempotencyPolicy policy;
     policy::OwnerToken token;
     Instant arrived{};

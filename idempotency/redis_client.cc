@@ -33,7 +33,7 @@ class RedisClient::Ask final : public RedisAsk {
     }
     void on_lost(std::unique_ptr<RedisAsk>) override {
         if (!overdue) client_.failed(*this, policy::StoreFailed{});
-        client_.parts_->reports.disown(question->key, {token, {}}, lease_end());
+        client_.parts_->reports.disown(question->request.key, {token, {}}, lease_end());
     }
     Instant lease_end() const { return sent + question->policy.lease; }
 
@@ -82,11 +82,11 @@ void RedisClient::on_link_up() {
 // Asking
 // ---------------------------------------------------------------------------------------------------------
 
-void RedisClient::arrive(Claimant& claimant, const policy::Digest& key, const policy::Digest& fingerprint,
+void RedisClient::arrive(Claimant& claimant, const policy::RequestDigests& request,
                          const policy::IdempotencyPolicy& policy, Instant arrived) {
     if (parts_ == nullptr) return;
     const auto question = std::make_shared<RedisQuestion>(
-        RedisQuestion{&claimant, key, fingerprint, policy, arrived, false, false, {}});
+        RedisQuestion{&claimant, request, policy, arrived, false, false, {}, {}});
     claimant.store_slot = question.get();
     questions_.insert(question);
     if (send(question, ScriptBy::kSha, loop_.now(), false)) return;
@@ -96,10 +96,8 @@ void RedisClient::arrive(Claimant& claimant, const policy::Digest& key, const po
 bool RedisClient::send(const RedisQuestionRef& question, ScriptBy by, Instant since, bool for_line) {
     const policy::OwnerToken token{random_.next()};
     const bool reexecute = question->policy.on_unknown == policy::OnUnknown::kReexecute;
-    shared_->scripts.arrive(command_,
-                            {question->key, question->fingerprint, token, question->policy.lease,
-                             question->policy.window, reexecute},
-                            by);
+    shared_->scripts.arrive(
+        command_, {question->request, token, question->policy.lease, question->policy.window, reexecute}, by);
     std::unique_ptr<RedisAsk> ask =
         std::make_unique<Ask>(*this, question, token, loop_.now(), since, by, for_line);
     return parts_->link.ask(ask, command_);
@@ -149,7 +147,7 @@ void RedisClient::claimed(Ask& ask, const Claimed& claim, const ArriveReply& rep
     const policy::Owner owner{ask.token, claim.generation};
     const bool usable = !ask.overdue && question->claimant != nullptr && loop_.now() < ask.lease_end();
     if (!usable) {
-        parts_->reports.disown(question->key, owner, ask.lease_end());
+        parts_->reports.disown(question->request.key, owner, ask.lease_end());
         if (!ask.overdue) failed(ask, policy::StoreFailed{});
         return;
     }
@@ -164,12 +162,11 @@ void RedisClient::in_flight(const RedisQuestionRef& question, const InFlight& fo
         answer(*question, policy::Conflict{policy::ConflictWhy::kInFlight, 0});
         return;
     }
-    const Instant until = question->arrived + policy.wait_timeout;
-    if (loop_.now() >= until) {
+    if (loop_.now() >= question->wait_end()) {
         answer(*question, policy::Conflict{policy::ConflictWhy::kWaitedTooLong, 0});
         return;
     }
-    if (!parts_->waiting.park(question, until, found.lease_left))
+    if (!parts_->waiting.park(question, found))
         answer(*question, policy::Conflict{policy::ConflictWhy::kInFlight, 0});
 }
 

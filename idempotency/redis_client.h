@@ -52,7 +52,7 @@ class RedisClient final : public StoreClient,
     RedisClient(uv::Loop& loop, std::shared_ptr<RedisShared> shared, const StoreCells& cells);
     ~RedisClient() override;
 
-    void arrive(Claimant& claimant, const policy::Digest& key, const policy::Digest& fingerprint,
+    void arrive(Claimant& claimant, const policy::RequestDigests& request,
                 const policy::IdempotencyPolicy& policy, Instant arrived) override;
     void leave(Claimant& claimant) override;
     void settle(Claimant& claimant, const policy::Digest& key, const policy::Owner& owner,

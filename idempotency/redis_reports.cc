@@ -16,8 +16,6 @@ Settled intended(const Report& report) {
     if (std::holds_alternative<Released>(report)) return Settled::kReleased;
     if (std::holds_alternative<Cut>(report)) return Settled::kUnknown;
     const Answered& answered = *std::get_if<Answered>(&report);
-    if (answered.record == policy::RecordAnswers::kBelow500 && answered.answer.status >= 500)
-        return Settled::kReleased;
     return answered.answer.response != nullptr ? Settled::kRecorded : Settled::kRecordedWithoutAnswer;
 }
 

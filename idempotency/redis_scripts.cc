@@ -26,12 +26,24 @@ using policy::Settled;
     "local function text(n) return string.format('%.0f', n) end\n"
 
 // `phase`: what counts now (phase_at() of policy::); false: absent. `why` likewise.
-#define OUTRIDER_LUA_PHASE                                                                           \
-    "local k = redis.call('HMGET', KEYS[1], 'phase', 'expires', 'lease_end', 'why', 'fingerprint', " \
-    "'token', 'generation', 'again')\n"                                                              \
-    "local phase, why = k[1], k[4]\n"                                                                \
-    "if phase and now >= tonumber(k[2]) then phase = false end\n"                                    \
-    "if phase == 'in_flight' and now >= tonumber(k[3]) then phase = 'unknown'; why = '1' end\n"
+// Digests are the last 64 characters of a key.
+#define OUTRIDER_LUA_PHASE                                                                      \
+    "local prefix, digest = string.sub(KEYS[1], 1, -65), string.sub(KEYS[1], -64)\n"            \
+    "local function read(name)\n"                                                               \
+    "  local k = redis.call('HMGET', prefix .. name, 'phase', 'expires', 'lease_end', 'why',\n" \
+    "    'fingerprint', 'token', 'generation', 'again', 'operation')\n"                         \
+    "  if not k[1] or now >= tonumber(k[2]) then return k, false, k[4] end\n"                   \
+    "  if k[1] == 'in_flight' and now >= tonumber(k[3]) then return k, 'unknown', '1' end\n"    \
+    "  return k, k[1], k[4]\n"                                                                  \
+    "end\n"                                                                                     \
+    "local k, phase, why = read(digest)\n"
+
+// The key lets go of its operation.
+#define OUTRIDER_LUA_LET_GO                                                                             \
+    "local function let_go()\n"                                                                         \
+    "  local entry = k[9] and prefix .. 'operation:' .. k[9]\n"                                         \
+    "  if entry and redis.call('HMGET', entry, 'key')[1] == digest then redis.call('DEL', entry) end\n" \
+    "end\n"
 
 // may_settle() of policy::. ARGV[2]: token, ARGV[3]: generation or 0, ARGV[4]: '1' when asked again.
 #define OUTRIDER_LUA_OWNER                                                            \
@@ -39,23 +51,37 @@ using policy::Settled;
     "local open = own and phase ~= 'done'\n"                                          \
     "local again = ARGV[4] == '1'\n"
 
-// Tells those who wait. Digests are the last 64 characters of a key.
-#define OUTRIDER_LUA_TELL                                                                                \
-    "local function tell()\n"                                                                            \
-    "  redis.pcall('PUBLISH', string.sub(KEYS[1], 1, -65) .. 'done:' .. string.sub(KEYS[1], -64), '')\n" \
-    "end\n"
+// Tells those who wait.
+#define OUTRIDER_LUA_TELL \
+    "local function tell() redis.pcall('PUBLISH', prefix .. 'done:' .. digest, '') end\n"
 
-// KEYS[2]: the counter. ARGV: now, fingerprint, token, lease, window (not below the lease), '1' to reexecute.
+// KEYS[2]: the counter. ARGV: now, fingerprint, token, lease, window (not below the lease), '1' to reexecute,
+// operation, former key or "".
 // The counter comes first among the writes: when Redis has no memory left, nothing has happened then.
 constexpr std::string_view kArrive = OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE R"lua(
-local same = k[5] == ARGV[2]
-if phase and not (phase == 'unknown' and ARGV[6] == '1' and same) then
-  if not same then return {'mismatch'} end
-  if phase == 'in_flight' then return {'in_flight', tonumber(k[3]) - now} end
-  if phase == 'unknown' then return {'unknown', tonumber(why), tonumber(k[2]) - now} end
-  local done = redis.call('HMGET', KEYS[1], 'status', 'headers', 'body')
+local function judge(name, k, phase, why)
+  if not phase then return nil end
+  if k[5] ~= ARGV[2] or (k[9] and k[9] ~= ARGV[7]) then return {'mismatch'} end
+  if phase == 'in_flight' then return {'in_flight', tonumber(k[3]) - now, name} end
+  if phase == 'unknown' then
+    if ARGV[6] == '1' then return nil end
+    return {'unknown', tonumber(why), tonumber(k[2]) - now, name == digest and 0 or 1}
+  end
+  local done = redis.call('HMGET', prefix .. name, 'status', 'headers', 'body')
   if not done[3] then return {'done', tonumber(done[1])} end
   return {'replay', tonumber(done[1]), done[2], done[3]}
+end
+local verdict = judge(digest, k, phase, why)
+if not phase and ARGV[8] ~= '' then verdict = judge(ARGV[8], read(ARGV[8])) end
+if verdict then return verdict end
+local operation = prefix .. 'operation:' .. ARGV[7]
+local holder = redis.call('HMGET', operation, 'key')[1]
+if holder and holder ~= digest then
+  local h, holder_phase = read(holder)
+  if holder_phase and h[9] == ARGV[7] then
+    if holder_phase == 'in_flight' then return {'in_flight', tonumber(h[3]) - now, holder} end
+    return {'other_credentials'}
+  end
 end
 local generation = redis.call('INCR', KEYS[2])
 if k[7] and generation <= tonumber(k[7]) then  -- the counter was lost, the key was not
@@ -65,15 +91,19 @@ end
 local again = phase and '1' or '0'
 if k[1] then redis.call('DEL', KEYS[1]) end
 redis.call('HSET', KEYS[1], 'phase', 'in_flight', 'fingerprint', ARGV[2], 'token', ARGV[3], 'generation', text(generation),
-  'again', again, 'claimed', text(now), 'lease_end', text(now + ARGV[4]), 'expires', text(now + ARGV[5]))
+  'again', again, 'claimed', text(now), 'lease_end', text(now + ARGV[4]), 'expires', text(now + ARGV[5]),
+  'operation', ARGV[7])
 if phase then redis.call('HSET', KEYS[1], 'why', why) end
-redis.call('PEXPIRE', KEYS[1], text(math.ceil(ARGV[5] / 1000)))
+redis.call('HSET', operation, 'key', digest)
+local window = text(math.ceil(ARGV[5] / 1000))
+redis.call('PEXPIRE', KEYS[1], window)
+redis.call('PEXPIRE', operation, window)
 return {'claimed', generation, tonumber(again)}
 )lua";
 
-// ARGV: now, owner, again, status, '1' when the answer is kept, headers, body.
+// ARGV: now, owner, again, status, '1' when the answer is kept, headers, body, '1' for a rejection.
 constexpr std::string_view kAnswered =
-    OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_OWNER OUTRIDER_LUA_TELL R"lua(
+    OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_OWNER OUTRIDER_LUA_TELL OUTRIDER_LUA_LET_GO R"lua(
 local kept = ARGV[6] == '1'
 local recorded = kept and 'recorded' or 'recorded_without_answer'
 if own and again and phase == 'done' then return recorded end
@@ -83,19 +113,21 @@ if kept then
 else
   redis.call('HSET', KEYS[1], 'phase', 'done', 'status', ARGV[5])
 end
+if ARGV[9] == '1' and k[8] ~= '1' then let_go() end
 tell()
 return recorded
 )lua";
 
 // ARGV: now, owner, again. A reexecution becomes what it was before: of the earlier execution nobody knows more.
 constexpr std::string_view kReleased =
-    OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_OWNER OUTRIDER_LUA_TELL R"lua(
+    OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_OWNER OUTRIDER_LUA_TELL OUTRIDER_LUA_LET_GO R"lua(
 if again and not phase then return 'released' end
 if not open then return 'late' end
 if k[8] == '1' then
   redis.call('HSET', KEYS[1], 'phase', 'unknown')
 else
   redis.call('DEL', KEYS[1])
+  let_go()
 end
 tell()
 return 'released'
@@ -109,10 +141,12 @@ tell()
 return 'unknown'
 )lua";
 
-constexpr std::string_view kForget = OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_TELL R"lua(
+constexpr std::string_view kForget =
+    OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_TELL OUTRIDER_LUA_LET_GO R"lua(
 if not phase then return 'absent' end
 if phase == 'in_flight' then return 'in_flight' end
 redis.call('DEL', KEYS[1])
+let_go()
 tell()
 return 'forgotten'
 )lua";
@@ -139,10 +173,6 @@ std::string sha1_hex(std::string_view text) {
         out.push_back(kDigits[byte & 15]);
     }
     return out;
-}
-
-std::string_view bytes_of(const Digest& digest) {
-    return {reinterpret_cast<const char*>(digest.bytes.data()), digest.bytes.size()};
 }
 
 std::uint64_t micros_of(Duration d) {
@@ -220,12 +250,15 @@ RedisCommand RedisScripts::begin(std::string& out, RedisScript script, ScriptBy 
 }
 
 void RedisScripts::arrive(std::string& out, const Arrive& arrive, ScriptBy by) const {
-    begin(out, RedisScript::kArrive, by, arrive.key, true, 5)
-        .word(bytes_of(arrive.fingerprint))
+    const policy::RequestDigests& request = arrive.request;
+    begin(out, RedisScript::kArrive, by, request.key, true, 7)
+        .word(request.fingerprint.raw())
         .number(arrive.token.value)
         .number(micros_of(arrive.lease))
         .number(micros_of(std::max(arrive.window, arrive.lease)))
-        .word(arrive.reexecute ? "1" : "0");
+        .word(arrive.reexecute ? "1" : "0")
+        .word(request.operation.hex())
+        .word(request.former_key ? request.former_key->hex() : "");
 }
 
 void RedisScripts::settle(std::string& out, const Settle& settle, ScriptBy by) const {
@@ -239,18 +272,17 @@ void RedisScripts::settle(std::string& out, const Settle& settle, ScriptBy by) c
         return;
     }
     const Answered* const answered = std::get_if<Answered>(&settle.report);
-    const bool passed_on = answered != nullptr && answered->record == policy::RecordAnswers::kBelow500 &&
-                           answered->answer.status >= 500;
-    if (answered == nullptr || passed_on) {
+    if (answered == nullptr) {
         owner(begin(out, RedisScript::kReleased, by, settle.key, false, 3));
         return;
     }
     const policy::StoredResponse* const response = answered->answer.response.get();
-    owner(begin(out, RedisScript::kAnswered, by, settle.key, false, 7))
+    owner(begin(out, RedisScript::kAnswered, by, settle.key, false, 8))
         .number(answered->answer.status)
         .word(response != nullptr ? "1" : "0")
         .word(response != nullptr ? std::string_view(response->headers) : "")
-        .word(response != nullptr ? std::string_view(response->body) : "");
+        .word(response != nullptr ? std::string_view(response->body) : "")
+        .word(answered->answer.rejected ? "1" : "0");
 }
 
 void RedisScripts::forget(std::string& out, const Digest& key, ScriptBy by) const {
@@ -331,10 +363,14 @@ ArriveReply read_arrive(const redisReply& reply) {
     if (what == "claimed" && fields.has(3) && fields.number(1) > 0) {
         return Claimed{{static_cast<std::uint64_t>(fields.number(1))}, fields.number(2) != 0};
     }
-    if (what == "in_flight" && fields.has(2)) return InFlight{fields.micros(1)};
+    if (what == "in_flight" && fields.has(3)) {
+        if (const auto key = policy::parse_digest(fields.text(2))) return InFlight{fields.micros(1), *key};
+    }
+    if (what == "other_credentials") return policy::OtherCredentials{};
     if (what == "mismatch") return policy::Mismatch{};
-    if (what == "unknown" && fields.has(3)) {
-        if (const auto why = why_of(fields.number(1))) return Unknown{*why, fields.micros(2)};
+    if (what == "unknown" && fields.has(4)) {
+        if (const auto why = why_of(fields.number(1)))
+            return Unknown{*why, fields.micros(2), fields.number(3) != 0};
     }
     const auto status = fields.status(1);
     if (what == "done" && status) return DoneWithoutAnswer{*status};

@@ -5,6 +5,11 @@
 //   PREFIX<64 hex digits>  a hash: phase (in_flight | done | unknown), fingerprint (32 bytes), token, generation, claimed, lease_end,
 //                          expires, again (in flight: a reexecution), why (unknown, or again), status, headers, body (done).
 //                          Times are microseconds of Redis's clock. It expires at the end of the window
+//                          Entries of this version also have operation (64 hex digits)
+//   PREFIXoperation:<hex>  a hash with one field, key: the digest of the key that holds the operation. It
+//                          counts only while that key lives and names the operation, so an earlier version
+//                          that shares the Redis may delete keys. The scripts follow these two references
+//                          to names that are not in KEYS; all names have the store's prefix
 //   PREFIXgeneration       a counter, never deleted: generations grow with each claim of any key
 //   PREFIXdone:<digest>    a channel: told when a key is settled or forgotten
 // The layout is stored: a field's meaning does not change.
@@ -56,8 +61,7 @@ class RedisScripts {
     explicit RedisScripts(std::string prefix) : prefix_(std::move(prefix)) {}
 
     struct Arrive {
-        policy::Digest key;
-        policy::Digest fingerprint;
+        policy::RequestDigests request;
         policy::OwnerToken token;
         Duration lease{};
         Duration window{};
@@ -105,16 +109,18 @@ struct Claimed {
 };
 struct InFlight {
     Duration lease_left{};
+    policy::Digest key;  // the request's own, or another
 };
 struct Unknown {
     policy::UnknownWhy why{};
     Duration window_left{};
+    bool former_key = false;
 };
 struct DoneWithoutAnswer {
     std::uint16_t status = 0;
 };
 using ArriveReply = std::variant<RedisFailure, Claimed, InFlight, policy::Mismatch, Unknown,
-                                 DoneWithoutAnswer, policy::Replay>;
+                                 DoneWithoutAnswer, policy::Replay, policy::OtherCredentials>;
 
 ArriveReply read_arrive(const redisReply& reply);
 std::variant<RedisFailure, policy::Settled> read_settle(const redisReply& reply);

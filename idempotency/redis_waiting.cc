@@ -16,7 +16,8 @@ constexpr Duration kPollMax = 1s;
 std::optional<policy::Verdict> common_verdict(const ArriveReply& reply, Instant now) {
     if (const auto* replay = std::get_if<policy::Replay>(&reply)) return *replay;
     if (const auto* unknown = std::get_if<Unknown>(&reply))
-        return policy::OutcomeUnknown{unknown->why, now + unknown->window_left};
+        return policy::OutcomeUnknown{unknown->why, now + unknown->window_left, unknown->former_key};
+    if (std::holds_alternative<policy::OtherCredentials>(reply)) return policy::OtherCredentials{};
     if (const auto* done = std::get_if<DoneWithoutAnswer>(&reply))
         return policy::Conflict{policy::ConflictWhy::kDoneNotReplayable, done->status};
     return std::nullopt;
@@ -69,27 +70,28 @@ RedisWaiting::Line* RedisWaiting::line_of(const policy::Digest& key) {
     return found == lines_.end() ? nullptr : found->second.get();
 }
 
-bool RedisWaiting::park(const RedisQuestionRef& question, Instant until, Duration lease_left) {
+bool RedisWaiting::park(const RedisQuestionRef& question, const InFlight& found) {
     if (waiting_.fetch_add(1) >= waiting_max_) {
         --waiting_;
         return false;
     }
-    const auto id = list_.park(question->key, until);
+    const auto id = list_.park(found.key, question->wait_end());
     if (!id) {
         --waiting_;
         return false;
     }
     question->waiter = *id;
     question->waited = true;
+    question->awaited = found.key;
     waiters_.emplace(*id, question);
-    std::unique_ptr<Line>& line = lines_[question->key];
+    std::unique_ptr<Line>& line = lines_[found.key];
     const bool fresh = line == nullptr;
-    if (fresh) line = std::make_unique<Line>(*this, question->key);
+    if (fresh) line = std::make_unique<Line>(*this, found.key);
     line->waiters.push_back(question);
-    line->lease_end = loop_.now() + lease_left;
+    line->lease_end = loop_.now() + found.lease_left;
     if (fresh) {
         line->arm(loop_.now());
-        notices_.watch(question->key);
+        notices_.watch(found.key);
     }
     arm();
     return true;
@@ -97,7 +99,7 @@ bool RedisWaiting::park(const RedisQuestionRef& question, Instant until, Duratio
 
 void RedisWaiting::remove(RedisQuestion& question) {
     if (!question.waiter) return;
-    const policy::Digest key = question.key;
+    const policy::Digest key = question.awaited;
     list_.leave(*question.waiter);
     Line* const line = line_of(key);
     if (line != nullptr) {  // mostly the first
@@ -132,46 +134,51 @@ void RedisWaiting::on_told(const policy::Digest& key) {
     if (Line* const line = line_of(key)) ask(*line);
 }
 
+// Another key has taken the operation over, so the request waits for that key.
+void RedisWaiting::move(const RedisQuestionRef& question, const InFlight& found) {
+    if (!question->waiter) return;
+    remove(*question);
+    if (!park(question, found)) owner_.answer(*question, policy::Conflict{policy::ConflictWhy::kInFlight, 0});
+}
+
 void RedisWaiting::heard(const RedisQuestionRef& question, const ArriveReply& reply) {
-    const policy::Digest key = question->key;
+    const policy::Digest key = question->awaited;
     Line* line = line_of(key);
     if (line == nullptr) return;
     line->asking = false;
     line->failed = false;
-    if (const auto* in_flight = std::get_if<InFlight>(&reply)) {
-        line->lease_end = loop_.now() + in_flight->lease_left;
+    const auto* const in_flight = std::get_if<InFlight>(&reply);
+    const bool claimed = std::holds_alternative<Claimed>(reply);
+    if (in_flight != nullptr ? in_flight->key == key : claimed && question->request.key == key) {
+        // The line's key is in flight, perhaps for the request that just asked: the others wait for it.
+        if (in_flight != nullptr) line->lease_end = loop_.now() + in_flight->lease_left;
+        line->again ? ask(*line) : line->arm(loop_.now());
+        return;
+    }
+    if (in_flight != nullptr) {
+        move(question, *in_flight);
     } else if (const auto verdict = common_verdict(reply, loop_.now())) {
         // The same for all who would have asked the same.
         std::vector<RedisQuestionRef> all;
         for (const RedisQuestionRef& each : line->waiters) {
-            if (each->fingerprint == question->fingerprint &&
-                each->policy.on_unknown == question->policy.on_unknown)
+            if (each->request == question->request && each->policy.on_unknown == question->policy.on_unknown)
                 all.push_back(each);
         }
         for (const RedisQuestionRef& each : all)
             remove(*each);
         for (const RedisQuestionRef& each : all)
             owner_.answer(*each, *verdict);
-        line = line_of(key);
-        if (line != nullptr) ask(*line);  // whoever is left, is told something else
-        return;
-    } else if (std::holds_alternative<policy::Mismatch>(reply)) {
+    } else if (!claimed) {
         remove(*question);
         owner_.answer(*question, policy::Mismatch{});
-        line = line_of(key);
-        if (line != nullptr) ask(*line);
-        return;
     }
-    // In flight, by another one or by the one who just asked: the others wait for it.
-    if (line->again) {
-        ask(*line);
-    } else {
-        line->arm(loop_.now());
-    }
+    // The reply does not hold for the requests that are left.
+    line = line_of(key);
+    if (line != nullptr) ask(*line);
 }
 
 void RedisWaiting::failed(const RedisQuestion& question) {
-    Line* const line = line_of(question.key);
+    Line* const line = line_of(question.awaited);
     if (line == nullptr) return;
     line->asking = false;
     line->failed = true;
@@ -182,7 +189,7 @@ void RedisWaiting::on_timeout(Instant now) {
     std::vector<std::pair<RedisQuestionRef, policy::Verdict>> over;
     for (const policy::WaiterId id : list_.time_out(now)) {
         const RedisQuestionRef question = waiters_.at(id);
-        const Line* const line = line_of(question->key);
+        const Line* const line = line_of(question->awaited);
         const bool unreachable = line != nullptr && line->failed;
         policy::Verdict verdict = policy::Conflict{policy::ConflictWhy::kWaitedTooLong, 0};
         if (unreachable) verdict = policy::StoreFailed{};

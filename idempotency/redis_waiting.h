@@ -1,4 +1,5 @@
 // Duplicates of one worker that wait until a key is settled, in lines: one a key.
+// The key of a line is the one in flight, which may belong to other credentials than those of a waiter.
 //
 // The first in line asks for all of them. What it hears holds for those behind it too, but for a claim, which is one's alone: they go on
 // waiting, for it. A line asks when the key's channel tells something, once the channel is heard at all (what happened between the
@@ -24,13 +25,15 @@ namespace outrider::idempotency {
 // A request that has asked and is not answered. Its claimant's store_slot.
 struct RedisQuestion {
     Claimant* claimant = nullptr;  // null: answered
-    policy::Digest key;
-    policy::Digest fingerprint;
+    policy::RequestDigests request;
     policy::IdempotencyPolicy policy;
     Instant arrived{};
     bool abandoned = false;
     bool waited = false;                     // it was parked once
     std::optional<policy::WaiterId> waiter;  // it waits
+    policy::Digest awaited;                  // the key of its line
+
+    Instant wait_end() const { return arrived + policy.wait_timeout; }
 };
 using RedisQuestionRef = std::shared_ptr<RedisQuestion>;
 
@@ -51,7 +54,7 @@ class RedisWaiting final : private RedisNotices::Owner, private Timer {
     ~RedisWaiting() override;
 
     // False: full.
-    bool park(const RedisQuestionRef& question, Instant until, Duration lease_left);
+    bool park(const RedisQuestionRef& question, const InFlight& found);
     // It waits no more; nobody is told.
     void remove(RedisQuestion& question);
 
@@ -67,6 +70,7 @@ class RedisWaiting final : private RedisNotices::Owner, private Timer {
 
     Line* line_of(const policy::Digest& key);
     void ask(Line& line);
+    void move(const RedisQuestionRef& question, const InFlight& found);
     void on_watched(const policy::Digest& key) override { on_told(key); }
     void on_told(const policy::Digest& key) override;
     void on_timeout(Instant now) override;
@@ -83,7 +87,8 @@ class RedisWaiting final : private RedisNotices::Owner, private Timer {
     RedisNotices notices_;
 };
 
-// The verdict for any waiting request with the same fingerprint when a key is settled; nothing for a verdict that only one may have.
+// The verdict for any waiting request with the same digests when a key is settled; nothing for a verdict that
+// only one may have.
 std::optional<policy::Verdict> common_verdict(const ArriveReply& reply, Instant now);
 
 }  // namespace outrider::idempotency

@@ -48,7 +48,6 @@ class Claimant {
 // The reports of an owner: policy::answered(), released(), cut().
 struct Answered {
     policy::Answer answer;
-    policy::RecordAnswers record = policy::RecordAnswers::kAll;
 };
 struct Released {};
 struct Cut {};
@@ -60,7 +59,7 @@ class StoreClient {
     virtual ~StoreClient() = default;
 
     // A request with a key. `arrived`: the loop's now, from which wait_timeout counts.
-    virtual void arrive(Claimant& claimant, const policy::Digest& key, const policy::Digest& fingerprint,
+    virtual void arrive(Claimant& claimant, const policy::RequestDigests& request,
                         const policy::IdempotencyPolicy& policy, Instant arrived) = 0;
     // The one who asked with arrive() went away. It is still answered, soon: whatever the verdict, or Conflict if it was parked.
     virtual void leave(Claimant& claimant) = 0;

@@ -61,7 +61,8 @@ class Redis:
     def ask(self, *words):
         """The first line of the answer."""
         with RawClient(self.port, patience=5) as client:
-            client.send(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in map(str.encode, words)))
+            words = [word if isinstance(word, bytes) else word.encode() for word in words]
+            client.send(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words))
             return client.wire.line()
 
     def answers(self):

@@ -450,7 +450,7 @@ def test_what_a_refused_call_may_have_done_is_remembered_when_its_parts_never_le
         sidecar = serve(app.port, keys=True, cluster_keys={"limits": {"hold": "300ms"}})
         with behind(sidecar, app, [keyed(1, "refused-1"), keyed(2, "refused-2")]) as (_, clients):
             gate.open()
-            assert all(client.response().status in (502, 503, 504) for client in clients)
+            assert [client.response().status for client in clients] == [502, 502]
         for number in (1, 2):
             assert ask_post(sidecar, number, fields=[("Idempotency-Key", f'"refused-{number}"')]).status == 409
 
@@ -490,7 +490,7 @@ def test_a_key_that_gave_up_while_it_waited_is_free_and_was_not_executed(serve):
 def test_a_key_that_gave_up_during_its_call_is_unknown_and_its_call_is_not_repeated(serve):
     gate, second = Gate(each()), Gate(says(503))
     with endpoints(Turns(gate, second, each())) as (app,):
-        sidecar = serve(app.port, keys=True, retry={"attempts": 3, **AMPLE})
+        sidecar = serve(app.port, keys=True, upstream_deduplicates=True, retry={"attempts": 3, **AMPLE})
         hasty = post(1, fields=[("Idempotency-Key", '"late-1"'), ("Outrider-Deadline-Ms", "2000")])
         with behind(sidecar, app, [hasty, keyed(2, "late-2")]) as (first, clients):
             gate.open()
@@ -555,11 +555,36 @@ def test_a_call_that_nobody_wants_is_given_up(serve):
 def test_a_retry_of_a_call_whose_parts_all_have_keys(serve, subject):
     gate = Gate(each())
     with endpoints(Turns(gate, says(503), each())) as (app,):
-        sidecar = serve(app.port, keys=True, retry={"attempts": 3, **AMPLE})
+        sidecar = serve(app.port, keys=True, upstream_deduplicates=True, retry={"attempts": 3, **AMPLE})
         with behind(sidecar, app, [keyed(1, "retry-1"), keyed(2, "retry-2")]) as (_, clients):
             gate.open()
             assert [client.response().body for client in clients] == [b"1", b"2"]
         assert calls(app) == [[0], [1, 2], [1, 2]]
+
+
+@pytest.mark.parametrize("code", [408, 409, 503])
+def test_keys_alone_do_not_repeat_a_call_that_may_have_taken_effect(serve, code):
+    gate = Gate(each())
+    with endpoints(Turns(gate, says(code), each())) as (app,):
+        sidecar = serve(app.port, keys=True, retry={"attempts": 3, **AMPLE})
+        with behind(sidecar, app, [keyed(1, f"once-{code}-1"), keyed(2, f"once-{code}-2")]) as (_, clients):
+            gate.open()
+            assert [client.response().status for client in clients] == [code, code]
+        assert calls(app) == [[0], [1, 2]]
+
+
+@pytest.mark.parametrize("code", [429, 503])
+def test_a_call_that_was_not_executed_releases_its_keys(serve, code):
+    gate, busy = Gate(each()), says(code, fields=[(b"Retry-After", b"7")])
+    with endpoints(Turns(gate, busy)) as (app,):
+        sidecar = serve(app.port, keys=True)
+        with behind(sidecar, app, [keyed(1, f"busy-{code}-1"), keyed(2, f"busy-{code}-2")]) as (_, clients):
+            gate.open()
+            answers = [client.response() for client in clients]
+        assert [(answer.status, answer.one("retry-after")) for answer in answers] == [(code, b"7")] * 2
+        before = len(app.requests)
+        assert ask_post(sidecar, 1, fields=[("Idempotency-Key", f'"busy-{code}-1"')]).status == code
+        assert len(app.requests) == before + 1
 
 
 # ---- the process -----------------------------------------------------------------------------------------------------------

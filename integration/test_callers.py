@@ -10,6 +10,7 @@ import grpc
 import pytest
 
 from exposition import scrape
+from keyed import problem_of
 from ledger_group import SECRET, Group
 from pki import ADMIN, DOMAIN, LEDGER, ROOT, WEB, TlsClient, TlsSidecar, get_as, tls_section
 from sidecar import app, apps, ask, cluster, request_bytes, route, toml_table, wait_until
@@ -60,7 +61,19 @@ def test_a_client_cannot_write_or_remove_the_field(trust):
             assert ask(client, fields=[*FORGED, ("Outrider-Member", "x")]).status == 421
 
 
-@pytest.mark.parametrize("scope", [["credentials"], ["caller"], ["header:X-Tenant"]])
+@pytest.mark.parametrize("scope", [["credentials"], ["header:X-Tenant"]])
+def test_another_caller_gets_neither_an_execution_nor_the_response(scope):
+    request = {"method": "POST", "body": b"pay", "fields": [("Idempotency-Key", "one"), *FORGED]}
+    store = toml_table("[store.keys]", {"kind": "memory"})
+    with serving(idempotency={"store": "keys", "scope": scope}, more=store) as (sidecar, upstream):
+        for own in (WEB, ROOT.issue(WEB.name)):
+            assert get_as(own, sidecar, **request).body == WEB.name.encode()
+        problem_of(get_as(ADMIN, sidecar, **request), 409, "other-credentials")
+        problem_of(sidecar.get(**request), 409, "other-credentials")
+        assert len(upstream.requests) == 1
+
+
+@pytest.mark.parametrize("scope", [["caller"], ["credentials", "caller"]])
 def test_each_caller_has_its_own_keys(scope):
     request = {"method": "POST", "body": b"pay", "fields": [("Idempotency-Key", "one"), *FORGED]}
     with serving(idempotency={"store": "keys", "scope": scope}, more=toml_table("[store.keys]", {"kind": "memory"})) as (sidecar, upstream):

@@ -112,7 +112,8 @@ def test_each_status_reaches_the_client_and_counts_as_one_of_http(subject):
     (True, False, fails(14, grpc_retry_pushback_ms="1"), 0, 2), (True, False, fails(14, grpc_retry_pushback_ms="5000"), 14, 1)])
 def test_retries_need_a_key_or_a_safe_route_and_trailers_only(subject, safe, key, script, code, calls):
     with GrpcServer(script, echo) as server:
-        sidecar = subject.serve(server.port, safe=safe, retry=AMPLE, idempotency={"store": "keys"}, more=STORE)
+        sidecar = subject.serve(server.port, safe=safe, upstream_deduplicates=True, retry=AMPLE,
+                                idempotency={"store": "keys"}, more=STORE)
         got = call(sidecar, b"same", **({"idempotency_key": fresh_key()} if key else {}))
         assert (got.code, len(server.calls), got.messages == [b"same"]) == (code, calls, code == 0)
 
@@ -155,7 +156,8 @@ def test_time_limits_of_the_file_end_a_call_with_deadline_exceeded(subject, keys
 @pytest.mark.parametrize("code", [1, 4])
 def test_a_key_is_unknown_after_the_server_gave_its_call_up(subject, code):
     with GrpcServer(fails(code)) as server:
-        sidecar, key = subject.serve(server.port, idempotency={"store": "keys", "record": "2xx-4xx"}, more=STORE), fresh_key()
+        keys = {"store": "keys", "not_executed": ["5xx"]}
+        sidecar, key = subject.serve(server.port, idempotency=keys, more=STORE), fresh_key()
         assert [call(sidecar, idempotency_key=key).code for _ in range(2)] == [code, 9]
     assert len(server.calls) == 1
 
@@ -297,10 +299,26 @@ def test_a_response_without_a_status_makes_the_outcome_unknown(subject):
         assert got.code == 9 and sidecar.admin("/idempotency/keys/" + got.trailers["outrider-key"]).status == 200
 
 
-def test_record_2xx_4xx_frees_the_key_of_a_status_that_counts_as_5xx(subject):
+def test_not_executed_releases_the_key_of_the_codes_that_it_names(subject):
     with GrpcServer(fails(14), fails_late(13), fails(5), echo) as server:
-        sidecar, key = subject.serve(server.port, idempotency={"store": "keys", "record": "2xx-4xx"}, more=STORE), fresh_key()
+        keys = {"store": "keys", "not_executed": ["UNAVAILABLE", "INTERNAL", 404, "4xx"]}
+        sidecar, key = subject.serve(server.port, idempotency=keys, more=STORE), fresh_key()
         assert [call(sidecar, idempotency_key=key).code for _ in range(4)] == [14, 13, 5, 5]
+
+
+def test_by_default_three_codes_release_a_key(subject):
+    """NOT_FOUND counts as 404 elsewhere, but the numbers in not_executed are not for gRPC."""
+    with GrpcServer(fails(16), fails(7), fails(12), fails(5), echo) as server:
+        sidecar, key = subject.serve(server.port, idempotency={"store": "keys"}, more=STORE), fresh_key()
+        assert [call(sidecar, idempotency_key=key).code for _ in range(5)] == [16, 7, 12, 5, 5]
+
+
+@pytest.mark.parametrize("code, executions", [(0, 1), (1, 1), (3, 2), (6, 1), (8, 2), (13, 1)])
+def test_only_a_rejection_lets_other_credentials_execute_a_key(subject, code, executions):
+    with GrpcServer(fails(code) if code else echo, echo) as server:
+        sidecar, key = subject.serve(server.port, idempotency={"store": "keys"}, more=STORE), fresh_key()
+        codes = [call(sidecar, idempotency_key=key, authorization=token).code for token in "ab"]
+        assert (codes, len(server.calls)) == ([code, 0 if executions == 2 else 9], executions)
 
 
 def test_without_its_grpc_timeout_a_call_with_a_key_outlives_its_client(subject):

@@ -115,7 +115,8 @@ def test_a_refused_body_that_was_not_kept_is_not_sent_in_part(serve):
 @pytest.mark.parametrize("first, status", [(refuses, 200), (lambda stream: stream.reset(INTERNAL_ERROR), 409)])
 def test_a_key_is_free_again_only_if_no_attempt_was_processed(serve, first, status):
     with Http2Upstream(Turns(first, refuses, refuses, Stream.reply)) as upstream:
-        sidecar = serve(upstream, idempotency={"store": "keys"}, retry={"attempts": 2, **AMPLE}, more='[store.keys]\nkind = "memory"\n')
+        sidecar = serve(upstream, idempotency={"store": "keys"}, upstream_deduplicates=True,
+                        retry={"attempts": 2, **AMPLE}, more='[store.keys]\nkind = "memory"\n')
         fields = [("Idempotency-Key", fresh_key())]
         assert (post(sidecar, fields=fields).status, len(upstream.streams)) == (502, 3)
         assert post(sidecar, fields=fields).status == status

@@ -178,10 +178,10 @@ def test_who_the_caller_is_is_part_of_the_key(subject):
         sidecar = subject.serve(app.port)
         key = fresh_key()
         callers = [[], [("Authorization", "Bearer a")], [("Authorization", "Bearer b")], [("Authorization", "")]]
-        firsts = [post(sidecar, key, fields=fields) for fields in callers]
+        firsts = [post(sidecar, key, fields=fields, body=str(fields).encode()) for fields in callers]
         assert [first.body for first in firsts] == [b"execution %d" % n for n in (1, 2, 3, 4)]
         for fields, first in zip(callers, firsts):
-            assert_replay(post(sidecar, key, fields=fields), first)
+            assert_replay(post(sidecar, key, fields=fields, body=str(fields).encode()), first)
         assert look(sidecar, key, scope=("authorization:%20Bearer%20a",))["key"] == digest_of(
             key, scope=[("credentials", "authorization: Bearer a")])
 
@@ -191,8 +191,9 @@ def test_the_host_is_part_of_the_key(subject):
         sidecar = subject.serve(app.port)
         key = fresh_key()
 
-        def pay(host, fields=()):
-            return sidecar.get("/pay", host=host, fields=[("Idempotency-Key", key), *fields], method="POST", body=b"amount=1")
+        def pay(host):
+            body = b"for " + host.lower().encode()
+            return sidecar.get("/pay", host=host, fields=[("Idempotency-Key", key)], method="POST", body=body)
 
         first, second = pay("tenant-a"), pay("tenant-b")
         assert (first.body, second.body) == (b"execution 1", b"execution 2")
@@ -506,8 +507,8 @@ def test_reexecution_of_an_unknown_outcome(subject):
 # ---- what is recorded ------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("code", [200, 201, 302, 400, 404, 409, 429, 500, 503])
-def test_every_answer_is_recorded(subject, code):
+@pytest.mark.parametrize("code", [200, 201, 302, 400, 408, 409, 422, 500, 503])
+def test_an_answer_that_is_not_listed_as_not_executed_is_recorded(subject, code):
     with endpoints(numbered(status=code)) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
@@ -520,7 +521,7 @@ def test_every_answer_is_recorded(subject, code):
 
 def test_answers_above_499_need_not_be_recorded(subject):
     with endpoints(Turns(status(503), status(500), status(404, body=b"no such account"))) as (app,):
-        sidecar = subject.serve(app.port, idempotency={"record": "2xx-4xx"})
+        sidecar = subject.serve(app.port, idempotency={"not_executed": ["5xx"]})
         key = fresh_key()
         assert [post(sidecar, key).status for _ in range(2)] == [503, 500]
         assert state_of(sidecar, key) == "absent"
@@ -570,7 +571,7 @@ def test_header_rules_are_those_of_the_replay(subject):
 @pytest.mark.parametrize("keyed", [True, False], ids=["with a key", "without a key"])
 def test_a_reset_is_repeated_only_under_a_key(subject, keyed):
     with endpoints(Turns(resets, numbered())) as (app,):
-        sidecar = subject.serve(app.port, retry={**AMPLE, "on": ["reset"]})
+        sidecar = subject.serve(app.port, upstream_deduplicates=True, retry={**AMPLE, "on": ["reset"]})
         key = fresh_key() if keyed else None
         first = post(sidecar, key)
         if keyed:
@@ -598,7 +599,8 @@ def test_a_kept_connection_that_is_reset_repeats_nothing_unasked(subject, fields
 
 def test_retries_that_are_spent_leave_the_outcome_unknown(subject):
     with endpoints(resets) as (app,):
-        sidecar = subject.serve(app.port, retry={**AMPLE, "attempts": 3, "on": ["reset"]})
+        sidecar = subject.serve(app.port, upstream_deduplicates=True,
+                                retry={**AMPLE, "attempts": 3, "on": ["reset"]})
         key = fresh_key()
         assert (post(sidecar, key).status, heads(app)) == (502, 3)
         problem_of(post(sidecar, key), 409, "unknown")
@@ -610,7 +612,8 @@ def test_a_slow_request_is_hedged_only_under_a_key(subject, keyed):
     gate = Gate(numbered())
     turns = Turns(gate, echo)
     with endpoints(turns, turns) as group:
-        sidecar = subject.serve(*ports(group), hedge={"after": "10ms"}, retry={**AMPLE})
+        sidecar = subject.serve(*ports(group), upstream_deduplicates=True, hedge={"after": "10ms"},
+                                retry={**AMPLE})
         key = fresh_key() if keyed else None
         with posted(sidecar, key) as client:
             wait_until(lambda: gate.waiting == 1)

@@ -5,7 +5,7 @@
 //   kNotListed      the outcome is in the limits. kOther never is: after a broken or incomplete answer the
 //                   upstream has done its work, and the client may have seen a part of it.
 //   kNotSafe        repeating has no second effect (RFC 9110 section 9.2.2: an idempotent method, or a
-//                   request whose key makes it so), or no byte of the request left for the upstream. The
+//                   key that the upstream deduplicates), or no byte of the request left for the upstream. The
 //                   caller says which; nothing is guessed here.
 //   kAttemptsSpent  attempts_made < attempts, which counts all of them, the first included.
 //   kBodyGone       the whole request can be sent again.
@@ -72,7 +72,7 @@ enum class RetryRefusal : std::uint8_t {
 
 struct RetrySituation {
     std::uint32_t attempts_made = 1;    // the one that just ended included
-    bool safe_to_repeat = false;        // idempotent method, or keyed
+    bool safe_to_repeat = false;        // see kNotSafe above
     bool body_kept = false;             // the whole request can be sent (again); true when it has no body
     std::optional<Duration> time_left;  // until the exchange's deadline; nullopt = none
 };

@@ -194,8 +194,6 @@ policy::IdempotencyPolicy idempotency_policy(const config::RouteSettings& route)
     out.wait_timeout = std::min(s.wait_timeout, route.timeout);
     out.on_unknown = s.on_unknown == config::OnUnknown::kReject ? policy::OnUnknown::kReject
                                                                 : policy::OnUnknown::kReexecute;
-    out.record = s.record == config::RecordAnswers::kAll ? policy::RecordAnswers::kAll
-                                                         : policy::RecordAnswers::kBelow500;
     return out;
 }
 

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <vector>
 
 #include <openssl/crypto.h>
 
@@ -261,6 +262,56 @@ Digest key_digest(std::span<const ScopeValue> scope, std::string_view route, std
     }
     writer.part(route);
     writer.part(key);
+    return writer.finish();
+}
+
+namespace {
+
+// Both ports count as default ports: a balancer in front may have ended TLS.
+std::string_view without_default_port(std::string_view host) {
+    for (const std::string_view port : {":80", ":443", ":"}) {
+        if (host.ends_with(port)) return host.substr(0, host.size() - port.size());
+    }
+    return host;
+}
+
+// Removes default ports, and then the names that repeat the first one.
+std::string normal_hosts(std::string_view hosts) {
+    constexpr std::string_view kSeparator = ", ";
+    std::size_t end = hosts.find(kSeparator);
+    const std::string_view first = without_default_port(hosts.substr(0, end));
+    std::string normal(first);
+    while (end != std::string_view::npos) {
+        hosts.remove_prefix(end + kSeparator.size());
+        end = hosts.find(kSeparator);
+        const std::string_view next = without_default_port(hosts.substr(0, end));
+        if (next != first) normal.append(kSeparator).append(next);
+    }
+    return normal;
+}
+
+}  // namespace
+
+KeyNames key_names(const Sender& sender, std::string_view route, std::string_view key) {
+    const std::string host = normal_hosts(sender.host);
+    std::vector<ScopeValue> scope;
+    scope.reserve(sender.scope.size() + 2);
+    scope.push_back({"host", host});
+    scope.insert(scope.end(), sender.scope.begin(), sender.scope.end());
+    if (!sender.caller.empty()) scope.push_back({"caller", sender.caller});
+    KeyNames names{key_digest(scope, route, key)};
+    if (host != sender.host) {
+        scope.front().value = sender.host;
+        names.former_key = key_digest(scope, route, key);
+    }
+    return names;
+}
+
+Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std::string_view partition) {
+    DigestWriter writer("outrider operation 1");
+    writer.raw(shared_key.raw());
+    writer.raw(fingerprint.raw());
+    writer.part(partition);
     return writer.finish();
 }
 

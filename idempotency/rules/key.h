@@ -11,11 +11,12 @@
 // defines none, and a receiver built on a library for structured fields ignores what it does not know.
 //
 // Digests are SHA-256, since an attacker chooses what goes in. Every part but a body is preceded by its length in 8
-// bytes, little-endian, and the two kinds begin with different words: no two inputs are the same bytes.
+// bytes, little-endian, and the kinds begin with different words: no two inputs are the same bytes.
 //   key          "outrider key 1", number of scope values, for each: name in lower case, '1' and value or '0'; route;
 //                key
 //   fingerprint  "outrider fingerprint 1", method, path and query, '1' and content type or '0'; body (no length: it
 //                comes last, in pieces)
+//   operation    "outrider operation 1", the bytes of the shared key, the bytes of the fingerprint, partition
 // They are stored: another layout needs another number, and makes every recorded key a new one.
 #pragma once
 
@@ -59,6 +60,7 @@ struct Digest {
     std::array<std::uint8_t, kSize> bytes{};
 
     std::string hex() const;  // 64 lower-case digits
+    std::string_view raw() const { return {reinterpret_cast<const char*>(bytes.data()), kSize}; }
     // In a time that does not depend on where they differ.
     friend bool operator==(const Digest& a, const Digest& b);
     // For ordered containers; not in constant time.
@@ -73,9 +75,6 @@ struct DigestHash {
     std::size_t operator()(const Digest& digest) const noexcept;
 };
 
-// The scope's first value, whatever the route's `scope` says: the host that was asked, in lower case.
-inline constexpr std::string_view kHostScope = "host";
-
 // One entry of the route's `scope`: who the caller is. An absent value is not an empty one. Of a field with several
 // lines the caller passes one value, joined by ", " (RFC 9110 section 5.3).
 struct ScopeValue {
@@ -84,6 +83,35 @@ struct ScopeValue {
 };
 
 Digest key_digest(std::span<const ScopeValue> scope, std::string_view route, std::string_view key);
+
+// Who sent a key.
+struct Sender {
+    std::string_view host;              // in lower case; several names are joined by ", "
+    std::string_view caller;            // by its certificate; empty: none
+    std::span<const ScopeValue> scope;  // the route's `scope` in its order, without "caller"
+};
+
+// The names under which a store looks for a sender's key.
+struct KeyNames {
+    Digest key;
+    // Earlier versions took a default port for a part of the host, and stored the key under this name.
+    // It has a value only if it differs from `key`. Stores read it, and never write it.
+    std::optional<Digest> former_key{};
+};
+KeyNames key_names(const Sender& sender, std::string_view route, std::string_view key);
+
+// Names what a request does, whoever sends it. `shared_key` is the key_digest() of only those scope values
+// that separate callers fully. `partition` is the value of the header field that partition_by names.
+Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std::string_view partition);
+
+// All that a store learns about a request.
+struct RequestDigests {
+    Digest key;
+    Digest fingerprint;
+    Digest operation;
+    std::optional<Digest> former_key{};
+    friend bool operator==(const RequestDigests&, const RequestDigests&) = default;
+};
 
 // SHA-256 over length-prefixed parts.
 class DigestWriter {

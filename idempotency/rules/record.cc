@@ -20,6 +20,8 @@ enum class Type : std::uint8_t {
     kForgotten = 6,
 };
 
+constexpr std::uint8_t kWithOperation = 16;  // added to types 1 to 4
+
 // This limit is above all that parse_duration() reads, and far below where nanoseconds overflow.
 constexpr std::int64_t kWindowMaxMicros = std::int64_t{20} * 366 * 24 * 3600 * 1'000'000;
 constexpr std::int64_t kWallMaxMicros = std::int64_t{1} << 53;  // the year 2255
@@ -36,21 +38,23 @@ struct Writer {
         out.append(bytes, sizeof bytes);
     }
     void type(Type type) { number(static_cast<std::uint8_t>(type)); }
-    void digest(const Digest& digest) {
-        out.append(reinterpret_cast<const char*>(digest.bytes.data()), Digest::kSize);
-    }
+    void digest(const Digest& digest) { out += digest.raw(); }
     void text(std::string_view bytes) {
         require(bytes.size() <= std::numeric_limits<std::uint32_t>::max(),
                 "a recorded response is below 4 GiB");
         number(static_cast<std::uint32_t>(bytes.size()));
         out += bytes;
     }
-    void kept(const KeptKey& kept) {
+    void kept(Type type, const KeptKey& kept) {
+        number(static_cast<std::uint8_t>(static_cast<int>(type) + (kept.operation ? kWithOperation : 0)));
         digest(kept.key);
         digest(kept.fingerprint);
         number(kept.generation.value);
         number(kept.claimed.unix_micros);
         number(kept.expires.unix_micros);
+        if (!kept.operation) return;
+        digest(*kept.operation);
+        number(static_cast<std::uint8_t>(kept.rejected));
     }
 };
 
@@ -58,6 +62,7 @@ struct Writer {
 struct Reader {
     std::string_view rest;
     const char* problem = nullptr;
+    bool with_operation = false;
 
     void refuse(const char* what) {
         if (problem == nullptr) problem = what;
@@ -98,6 +103,11 @@ struct Reader {
             expires - claimed > kWindowMaxMicros) {
             refuse("has times that cannot be");
         }
+        if (!with_operation) return kept;
+        kept.operation = digest();
+        const auto rejected = number<std::uint8_t>();
+        if (rejected > 1) refuse("has an invalid flag");
+        kept.rejected = rejected == 1;
         return kept;
     }
     std::uint16_t status() {
@@ -166,21 +176,18 @@ void append_record(std::string& out, const Record& record) {
     Writer to{out};
     std::visit(Overloaded{
                    [&](const InFlightRecord& r) {
-                       to.type(Type::kInFlight);
-                       to.kept(r.kept);
+                       to.kept(Type::kInFlight, r.kept);
                        to.number(r.token.value);
                    },
                    [&](const DoneRecord& r) {
-                       to.type(r.response != nullptr ? Type::kDone : Type::kDoneNoAnswer);
-                       to.kept(r.kept);
+                       to.kept(r.response != nullptr ? Type::kDone : Type::kDoneNoAnswer, r.kept);
                        to.number(r.status);
                        if (r.response == nullptr) return;
                        to.text(r.response->headers);
                        to.text(r.response->body);
                    },
                    [&](const UnknownRecord& r) {
-                       to.type(Type::kUnknown);
-                       to.kept(r.kept);
+                       to.kept(Type::kUnknown, r.kept);
                        to.number(static_cast<std::uint8_t>(r.why));
                    },
                    [&](const ReleasedRecord& r) {
@@ -199,7 +206,8 @@ void append_record(std::string& out, const Record& record) {
 Result<Record> decode_record(std::string_view bytes) {
     Reader in{bytes};
     const auto type = in.number<std::uint8_t>();
-    Record record = read_record(in, static_cast<Type>(type));
+    in.with_operation = type > kWithOperation && type <= kWithOperation + static_cast<int>(Type::kUnknown);
+    Record record = read_record(in, static_cast<Type>(in.with_operation ? type - kWithOperation : type));
     if (!in.rest.empty()) in.refuse("goes on after its end");
     if (in.problem != nullptr) {
         return Error{"an idempotency record of type " + std::to_string(type) + " and " +
@@ -209,8 +217,13 @@ Result<Record> decode_record(std::string_view bytes) {
 }
 
 Record record_of(const Digest& key, const KeyState& state, const ClockAnchor& anchor) {
-    const KeptKey kept{key, state.fingerprint, state.owner.generation, wall_of(state.claimed, anchor),
-                       wall_of(state.expires, anchor)};
+    const KeptKey kept{key,
+                       state.fingerprint,
+                       state.owner.generation,
+                       wall_of(state.claimed, anchor),
+                       wall_of(state.expires, anchor),
+                       state.operation,
+                       state.rejected};
     switch (state.phase) {
         case KeyPhase::kInFlight:
             return InFlightRecord{kept, state.owner.token};
@@ -236,6 +249,7 @@ KeyState state_after_restart(const Record& record, const ClockAnchor& anchor, In
         state.phase = KeyPhase::kUnknown;
         state.why = UnknownWhy::kRestart;
         state.fingerprint = kept.fingerprint;
+        state.operation = kept.operation;
         state.owner = {{}, kept.generation};
         state.expires = now + std::chrono::microseconds(left);
         state.claimed = state.expires - std::chrono::microseconds(window);
@@ -248,6 +262,7 @@ KeyState state_after_restart(const Record& record, const ClockAnchor& anchor, In
                               if (state.phase == KeyPhase::kAbsent) return state;
                               state.phase = KeyPhase::kDone;
                               state.status = r.status;
+                              state.rejected = r.kept.rejected;
                               state.response = r.response;
                               return state;
                           },

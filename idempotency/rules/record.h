@@ -12,6 +12,8 @@
 //   4  unknown           kept, why 1
 //   5  released          key 32, generation 8
 //   6  forgotten         key 32
+// Types 17 to 20 are types 1 to 4 with two more fields at the end of `kept`: operation 32, rejected 1.
+// So one record claims, or releases, a key and its operation together. Earlier versions wrote types 1 to 4.
 // Nothing follows. A type's layout never changes; another layout is another type.
 //
 // Times are of the wall clock, since a record outlives its process: set forward while the process is down, it lets
@@ -21,6 +23,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <variant>
@@ -37,6 +40,8 @@ struct KeptKey {
     Generation generation;
     WallTime claimed;
     WallTime expires;
+    std::optional<Digest> operation{};
+    bool rejected = false;  // only with an operation
 };
 
 struct InFlightRecord {

@@ -19,6 +19,10 @@ UnknownWhy why_unknown(const KeyState& key) {
     return key.phase == KeyPhase::kInFlight ? UnknownWhy::kLeasePassed : key.why;
 }
 
+bool same_request(const KeyState& key, const RequestDigests& request) {
+    return key.fingerprint == request.fingerprint && (!key.operation || *key.operation == request.operation);
+}
+
 Verdict judge_in_flight(const Arrival& arrival, const IdempotencyPolicy& policy) {
     if (policy.in_flight == InFlightPolicy::kConflict) return Conflict{ConflictWhy::kInFlight, 0};
     const Instant until = arrival.arrived + policy.wait_timeout;
@@ -28,7 +32,7 @@ Verdict judge_in_flight(const Arrival& arrival, const IdempotencyPolicy& policy)
 
 // For a key that will not be claimed.
 Verdict judge(const KeyState& key, KeyPhase phase, const Arrival& arrival, const IdempotencyPolicy& policy) {
-    if (!(key.fingerprint == arrival.fingerprint)) return Mismatch{};
+    if (!same_request(key, arrival.request)) return Mismatch{};
     if (phase == KeyPhase::kInFlight) return judge_in_flight(arrival, policy);
     if (phase == KeyPhase::kUnknown) {
         return OutcomeUnknown{why_unknown(key), key.expires};
@@ -49,7 +53,7 @@ bool would_forward(const KeyState& key, const Arrival& arrival, const Idempotenc
     const KeyPhase phase = phase_at(key, arrival.now);
     if (phase == KeyPhase::kAbsent) return true;
     return phase == KeyPhase::kUnknown && policy.on_unknown == OnUnknown::kReexecute &&
-           key.fingerprint == arrival.fingerprint;
+           same_request(key, arrival.request);
 }
 
 ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy, Generation next) {
@@ -62,8 +66,10 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
     key = KeyState{.phase = KeyPhase::kInFlight,
                    .why = reexecution ? why_unknown(key) : UnknownWhy{},
                    .reexecution = reexecution,
+                   .rejected = false,
                    .status = 0,
-                   .fingerprint = arrival.fingerprint,
+                   .fingerprint = arrival.request.fingerprint,
+                   .operation = arrival.request.operation,
                    .owner = {arrival.token, next},
                    .claimed = arrival.now,
                    .lease_end = arrival.now + policy.lease,
@@ -72,16 +78,22 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
     return {Write::kState, Forward{key.owner, key.lease_end, reexecution}};
 }
 
+Verdict verdict_beside(const KeyState& holder, const Arrival& arrival, const IdempotencyPolicy& policy) {
+    if (phase_at(holder, arrival.now) == KeyPhase::kInFlight) return judge_in_flight(arrival, policy);
+    return OtherCredentials{};
+}
+
 Verdict verdict_without_store(OnStoreError policy) {
     if (policy == OnStoreError::kForward) return Unprotected{};
     return StoreFailed{};
 }
 
-OwnerStep answered(KeyState& key, const Owner& owner, Answer answer, RecordAnswers record, Instant now) {
+OwnerStep answered(KeyState& key, const Owner& owner, Answer answer, Instant now) {
     if (!may_settle(key, owner, now)) return {};
-    if (record == RecordAnswers::kBelow500 && answer.status >= 500) return released(key, owner, now);
     key.phase = KeyPhase::kDone;
     key.status = answer.status;
+    // The execution before a re-execution may have taken effect.
+    key.rejected = answer.rejected && !key.reexecution;
     key.response = std::move(answer.response);
     const bool kept = key.response != nullptr;
     return {Write::kState, kept ? Settled::kRecorded : Settled::kRecordedWithoutAnswer, true};

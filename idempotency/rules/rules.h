@@ -16,17 +16,22 @@
 // The window is counted from the claim and does not move with the answer: "remembered for `window` after the first
 // request". If the lease is longer, the window is as long as the lease: a key never expires in flight.
 //
+// A key belongs to its sender's credentials, which may change between a request and its retry. So a key also
+// holds its operation (operation_digest()), and no other key is claimed for an operation that is held. The
+// key lets go of the operation when it becomes absent, or when its stored response is a rejection.
+//
 // Invariants
 //   * At most one owner can record: the one whose token and generation the key holds.
 //   * kForward is answered for an absent or expired key, or, with OnUnknown::kReexecute, for an unknown one; for
 //     nothing else. A caller that makes each claim durable first forwards a key at most once in its window.
-//   * Another fingerprint is a mismatch in every state.
+//   * Another fingerprint or another operation is a mismatch in every state.
 //   * A verdict depends on `now` only through lease_end, expires and wait_timeout: it does not matter whether somebody
 //     called lapse() in time.
 #pragma once
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <variant>
 
@@ -41,9 +46,6 @@ namespace outrider::policy {
 enum class InFlightPolicy : std::uint8_t { kWait, kConflict };
 enum class OnUnknown : std::uint8_t { kReject, kReexecute };
 enum class OnStoreError : std::uint8_t { kReject, kForward };
-// Which final answers are recorded. kBelow500 ("2xx-4xx"): a 5xx is passed on and its key released, so the next
-// duplicate runs; only for applications whose 5xx mean that nothing took effect.
-enum class RecordAnswers : std::uint8_t { kAll, kBelow500 };
 
 struct IdempotencyPolicy {
     Duration window = std::chrono::hours(24);
@@ -52,7 +54,6 @@ struct IdempotencyPolicy {
     InFlightPolicy in_flight = InFlightPolicy::kWait;
     Duration wait_timeout = std::chrono::seconds(10);
     OnUnknown on_unknown = OnUnknown::kReject;
-    RecordAnswers record = RecordAnswers::kAll;
 };
 
 // The key
@@ -87,8 +88,10 @@ struct KeyState {
     KeyPhase phase = KeyPhase::kAbsent;  // when absent, nothing else counts
     UnknownWhy why{};                    // unknown, or reexecution: what it was
     bool reexecution = false;            // in flight: the key was unknown before
+    bool rejected = false;               // done: see Answer
     std::uint16_t status = 0;            // done
     Digest fingerprint;
+    std::optional<Digest> operation;  // none: stored by an earlier version
     Owner owner;
     Instant claimed{};
     Instant lease_end{};  // in flight
@@ -96,6 +99,7 @@ struct KeyState {
     // Done; null if it cannot be given again.
     std::shared_ptr<const StoredResponse> response;
 
+    bool holds_operation() const { return phase != KeyPhase::kAbsent && operation && !rejected; }
     bool expired(Instant now) const { return now >= expires; }
     bool lease_passed(Instant now) const { return phase == KeyPhase::kInFlight && now >= lease_end; }
     // When lapse() or the end of the window is due. Not for an absent key.
@@ -106,7 +110,7 @@ struct KeyState {
 // ---------------------------------------------------------------------------------------------------------
 
 struct Arrival {
-    Digest fingerprint;
+    RequestDigests request;
     OwnerToken token;   // who will own the key if this request is forwarded
     Instant arrived{};  // when it came; when it waited and asks again, still that
     Instant now{};
@@ -140,8 +144,11 @@ struct Conflict {  // 409
 struct Mismatch {};      // 422
 struct OutcomeUnknown {  // 409: it may have taken effect or not
     UnknownWhy why{};
-    Instant until{};  // the end of its window
+    Instant until{};          // the end of its window
+    bool former_key = false;  // stored under KeyNames::former_key
 };
+// 409: another key holds the operation. The request was sent before, by another caller or to another host.
+struct OtherCredentials {};
 // The store has no place for a new key. As with StoreFailed, the policy says whether it then goes unprotected.
 struct StoreFull {
     Instant room_at{};  // when the next key expires; not before `now`
@@ -149,8 +156,8 @@ struct StoreFull {
 struct StoreFailed {};  // 503
 struct Unprotected {};  // forward it as if it had no key: not recorded, not safe to repeat
 
-using Verdict = std::variant<Forward, Replay, Wait, Conflict, Mismatch, OutcomeUnknown, StoreFull,
-                             StoreFailed, Unprotected>;
+using Verdict = std::variant<Forward, Replay, Wait, Conflict, Mismatch, OutcomeUnknown, OtherCredentials,
+                             StoreFull, StoreFailed, Unprotected>;
 
 // The record to write. Nothing that follows from the step may leave the process before it is durable.
 enum class Write : std::uint8_t {
@@ -170,6 +177,10 @@ bool would_forward(const KeyState& key, const Arrival& arrival, const Idempotenc
 
 // `next`: above every generation that any key had before.
 ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy, Generation next);
+
+// The verdict for a request that its own key would forward, while the key `holder` holds its operation.
+// A holder in flight may still be released or rejected, so the request waits like any other copy.
+Verdict verdict_beside(const KeyState& holder, const Arrival& arrival, const IdempotencyPolicy& policy);
 
 // When the store could not be asked, or did not make the claim durable. Never for a request that was forwarded.
 Verdict verdict_without_store(OnStoreError policy);
@@ -195,11 +206,13 @@ struct Answer {
     std::uint16_t status = 0;
     // Whole; null if it is above max_response.
     std::shared_ptr<const StoredResponse> response;
+    // The application rejected the request, and no attempt took effect. The response binds only its own key.
+    bool rejected = false;
 };
 
 // A whole final answer came.
-OwnerStep answered(KeyState& key, const Owner& owner, Answer answer, RecordAnswers record, Instant now);
-// No byte of the request left (connect refused, shed, circuit open, rate limit, claim not durable).
+OwnerStep answered(KeyState& key, const Owner& owner, Answer answer, Instant now);
+// The request was not executed: no byte of it left, or the route's not_executed lists its status.
 OwnerStep released(KeyState& key, const Owner& owner, Instant now);
 // It left, and no whole answer came.
 OwnerStep cut(KeyState& key, const Owner& owner, Instant now);

@@ -8,8 +8,9 @@
 namespace outrider::policy {
 
 // Besides the entry: the map's link, cached hash and bucket, the place in the heap, the allocator's header.
+// The index of operations adds a node of four words, and a bucket.
 std::uint64_t IdempotencyTable::key_bytes() {
-    return sizeof(Entry) + 3 * sizeof(void*) + sizeof(Entry*) + 2 * sizeof(void*);
+    return sizeof(Entry) + 3 * sizeof(void*) + sizeof(Entry*) + 2 * sizeof(void*) + 5 * sizeof(void*);
 }
 
 // Besides the bytes: the shared pointer's counts and three allocations' headers.
@@ -19,7 +20,10 @@ std::uint64_t IdempotencyTable::answer_bytes(const StoredResponse& response) {
 }
 
 IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::uint64_t secret)
-    : limits_(limits), anchor_(anchor), entries_(limits.keys_expected, DigestHash{secret}) {
+    : limits_(limits),
+      anchor_(anchor),
+      entries_(limits.keys_expected, DigestHash{secret}),
+      holders_(limits.keys_expected, ByOperation{{secret}}) {
     require(limits.bytes_max.value >= key_bytes() + limits.reserve.value,
             "an idempotency table has room for one key");
 }
@@ -27,18 +31,31 @@ IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::
 // Requests and owners
 // ---------------------------------------------------------------------------------------------------------
 
-ArrivalEffects IdempotencyTable::arrive(const Digest& key, const Arrival& arrival,
-                                        const IdempotencyPolicy& policy) {
-    Entry* entry = lookup(key);
-    if (entry != nullptr && entry->second.state.expired(arrival.now)) {
-        erase(*entry);
-        entry = nullptr;
+// No value: the request may claim its key.
+std::optional<ArrivalEffects> IdempotencyTable::judge(Entry* own, const Arrival& arrival,
+                                                      const IdempotencyPolicy& policy) {
+    const RequestDigests& request = arrival.request;
+    Entry* const known =
+        own == nullptr && request.former_key ? lookup_live(*request.former_key, arrival.now) : own;
+    if (known != nullptr && !would_forward(known->second.state, arrival, policy)) {
+        Verdict verdict = outrider::policy::arrive(known->second.state, arrival, policy, {}).verdict;
+        if (auto* unknown = std::get_if<OutcomeUnknown>(&verdict)) unknown->former_key = known != own;
+        return ArrivalEffects{std::nullopt, std::move(verdict), known->first};
     }
-    KeyState absent;
+    const auto [first, last] = holders_.equal_range(request.operation);
+    const auto holder = std::find_if(first, last, [&](const Entry* entry) {
+        return entry != own && !entry->second.state.expired(arrival.now);
+    });
+    if (holder == last) return std::nullopt;
+    return ArrivalEffects{std::nullopt, verdict_beside((*holder)->second.state, arrival, policy),
+                          (*holder)->first};
+}
+
+ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const IdempotencyPolicy& policy) {
+    const Digest& key = arrival.request.key;
+    Entry* entry = lookup_live(key, arrival.now);
+    if (std::optional<ArrivalEffects> judged = judge(entry, arrival, policy)) return std::move(*judged);
     const Generation next{last_generation_.value + 1};
-    if (entry != nullptr && !would_forward(entry->second.state, arrival, policy)) {
-        return {std::nullopt, outrider::policy::arrive(entry->second.state, arrival, policy, next).verdict};
-    }
     const std::uint64_t held = entry != nullptr ? key_bytes() + held_bytes(entry->second.state) : 0;
     if (!make_room(key_bytes() + limits_.reserve.value - held, arrival.now)) {
         return {std::nullopt, StoreFull{std::max(arrival.now, *next_due())}};
@@ -49,15 +66,14 @@ ArrivalEffects IdempotencyTable::arrive(const Digest& key, const Arrival& arriva
         entry->second.state.expires = arrival.now;
         due_add(*entry);
     }
-    count(entry->second.state, false);
+    count(*entry, false);
     const ArrivalStep step = outrider::policy::arrive(entry->second.state, arrival, policy, next);
     reinsert(*entry);
     last_generation_ = next;
     return {record_of(key, entry->second.state, anchor_), step.verdict};
 }
 
-OwnerEffects IdempotencyTable::answered(const Digest& key, const Owner& owner, Answer answer,
-                                        RecordAnswers record, Instant now) {
+OwnerEffects IdempotencyTable::answered(const Digest& key, const Owner& owner, Answer answer, Instant now) {
     Entry* const entry = lookup(key);
     if (entry == nullptr || entry->second.state.expired(now)) return {};
     if (answer.response != nullptr) {
@@ -65,22 +81,22 @@ OwnerEffects IdempotencyTable::answered(const Digest& key, const Owner& owner, A
         const std::uint64_t held = held_bytes(entry->second.state);
         if (needed > held && !make_room(needed - held, now)) answer.response.reset();
     }
-    count(entry->second.state, false);
+    count(*entry, false);
     return settle(*entry, owner,
-                  outrider::policy::answered(entry->second.state, owner, std::move(answer), record, now));
+                  outrider::policy::answered(entry->second.state, owner, std::move(answer), now));
 }
 
 OwnerEffects IdempotencyTable::released(const Digest& key, const Owner& owner, Instant now) {
     Entry* const entry = lookup(key);
     if (entry == nullptr) return {};
-    count(entry->second.state, false);
+    count(*entry, false);
     return settle(*entry, owner, outrider::policy::released(entry->second.state, owner, now));
 }
 
 OwnerEffects IdempotencyTable::cut(const Digest& key, const Owner& owner, Instant now) {
     Entry* const entry = lookup(key);
     if (entry == nullptr) return {};
-    count(entry->second.state, false);
+    count(*entry, false);
     return settle(*entry, owner, outrider::policy::cut(entry->second.state, owner, now));
 }
 
@@ -95,7 +111,7 @@ OwnerEffects IdempotencyTable::settle(Entry& entry, const Owner& owner, OwnerSte
 ForgetEffects IdempotencyTable::forget(const Digest& key, Instant now) {
     Entry* const entry = lookup(key);
     if (entry == nullptr) return {std::nullopt, Forgotten::kAbsent};
-    count(entry->second.state, false);
+    count(*entry, false);
     const Forgotten forgotten = outrider::policy::forget(entry->second.state, now);
     reinsert(*entry);
     if (forgotten != Forgotten::kForgotten) return {std::nullopt, forgotten};
@@ -128,7 +144,7 @@ bool IdempotencyTable::step_due(Instant now, std::size_t& expired) {
         ++expired;
         return true;
     }
-    count(entry.second.state, false);
+    count(entry, false);
     lapse(entry.second.state, now);
     lapsed_.push_back(entry.first);
     reinsert(entry);
@@ -183,7 +199,7 @@ void IdempotencyTable::recover(const Record& record, std::uint64_t position, Ins
         bytes_ += key_bytes();
         due_add(*entry);
     }
-    count(entry->second.state, false);
+    count(*entry, false);
     entry->second.state = std::move(state);
     reinsert(*entry);
     link_newest(*entry, position);
@@ -219,6 +235,13 @@ IdempotencyTable::Entry* IdempotencyTable::lookup(const Digest& key) {
     return found == entries_.end() ? nullptr : &*found;
 }
 
+IdempotencyTable::Entry* IdempotencyTable::lookup_live(const Digest& key, Instant now) {
+    Entry* const entry = lookup(key);
+    if (entry == nullptr || !entry->second.state.expired(now)) return entry;
+    erase(*entry);
+    return nullptr;
+}
+
 const KeyState* IdempotencyTable::find(const Digest& key) const {
     const auto found = entries_.find(key);
     return found == entries_.end() ? nullptr : &found->second.state;
@@ -229,7 +252,13 @@ std::uint64_t IdempotencyTable::held_bytes(const KeyState& state) const {
     return state.response != nullptr ? answer_bytes(*state.response) : 0;
 }
 
-void IdempotencyTable::count(const KeyState& state, bool in) {
+void IdempotencyTable::count(const Entry& entry, bool in) {
+    const KeyState& state = entry.second.state;
+    if (state.holds_operation() && in) holders_.insert(&entry);
+    if (state.holds_operation() && !in) {
+        const auto [first, last] = holders_.equal_range(&entry);
+        holders_.erase(std::find(first, last, &entry));
+    }
     const std::uint64_t held = held_bytes(state);
     bytes_ = in ? bytes_ + held : bytes_ - held;
     const auto step = [in](std::size_t& number) { number = in ? number + 1 : number - 1; };
@@ -239,7 +268,7 @@ void IdempotencyTable::count(const KeyState& state, bool in) {
 }
 
 void IdempotencyTable::reinsert(Entry& entry) {
-    count(entry.second.state, true);
+    count(entry, true);
     if (entry.second.state.phase == KeyPhase::kAbsent) {
         erase(entry);
     } else {
@@ -248,7 +277,7 @@ void IdempotencyTable::reinsert(Entry& entry) {
 }
 
 void IdempotencyTable::erase(Entry& entry) {
-    count(entry.second.state, false);
+    count(entry, false);
     bytes_ -= key_bytes();
     unlink(entry);
     due_remove(entry);

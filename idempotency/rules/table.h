@@ -19,6 +19,7 @@
 //     flight is set aside so that this is rare: refused before it runs is better than done and not replayable. What is
 //     expired goes first; nothing else is ever evicted.
 //   * A key is dropped only when its window is over, it never left, or an operator forgot it.
+//   * A key is in the index of operations exactly while it holds one, so the two cannot disagree.
 //   * A step takes O(log keys); advance() that for each of its steps.
 #pragma once
 
@@ -27,6 +28,7 @@
 #include <functional>
 #include <optional>
 #include <unordered_map>
+#include <unordered_set>
 #include <utility>
 #include <vector>
 
@@ -47,6 +49,7 @@ struct TableLimits {
 struct ArrivalEffects {             // carried out in this order
     std::optional<Record> persist;  // durable BEFORE the request is forwarded
     Verdict verdict;
+    Digest awaited{};  // with Wait: the key in flight
 };
 
 struct OwnerEffects {               // carried out in this order
@@ -88,9 +91,8 @@ class IdempotencyTable {
     IdempotencyTable(const IdempotencyTable&) = delete;
     IdempotencyTable& operator=(const IdempotencyTable&) = delete;
 
-    ArrivalEffects arrive(const Digest& key, const Arrival& arrival, const IdempotencyPolicy& policy);
-    OwnerEffects answered(const Digest& key, const Owner& owner, Answer answer, RecordAnswers record,
-                          Instant now);
+    ArrivalEffects arrive(const Arrival& arrival, const IdempotencyPolicy& policy);
+    OwnerEffects answered(const Digest& key, const Owner& owner, Answer answer, Instant now);
     OwnerEffects released(const Digest& key, const Owner& owner, Instant now);
     OwnerEffects cut(const Digest& key, const Owner& owner, Instant now);
     ForgetEffects forget(const Digest& key, Instant now);
@@ -134,11 +136,24 @@ class IdempotencyTable {
         bool located = false;
     };
 
+    // Hashes and compares entries by their operation.
+    struct ByOperation {
+        using is_transparent = void;
+        static const Digest& of(const Digest& operation) { return operation; }
+        static const Digest& of(const Entry* entry) { return *entry->second.state.operation; }
+        std::size_t operator()(const auto& one) const { return hash(of(one)); }
+        bool operator()(const auto& a, const auto& b) const { return of(a) == of(b); }
+        DigestHash hash;
+    };
+
     Entry* lookup(const Digest& key);
+    Entry* lookup_live(const Digest& key, Instant now);
+    std::optional<ArrivalEffects> judge(Entry* own, const Arrival& arrival, const IdempotencyPolicy& policy);
     OwnerEffects settle(Entry& entry, const Owner& owner, OwnerStep step);
     bool make_room(std::uint64_t bytes, Instant now);
     bool step_due(Instant now, std::size_t& expired);
-    void count(const KeyState& state, bool in);
+    // Takes an entry out of the counts and the index before its state changes, or puts it back afterwards.
+    void count(const Entry& entry, bool in);
     std::uint64_t held_bytes(const KeyState& state) const;
     void reinsert(Entry& entry);  // after a change of its state
     void erase(Entry& entry);
@@ -157,6 +172,8 @@ class IdempotencyTable {
     TableLimits limits_;
     ClockAnchor anchor_;
     std::unordered_map<Digest, Node, DigestHash> entries_;
+    // After a restart two keys may hold one operation: the release of the first may be missing in the log.
+    std::unordered_multiset<const Entry*, ByOperation, ByOperation> holders_;
     std::vector<Entry*> due_;
     std::vector<Digest> lapsed_;  // not yet returned by advance()
     Entry* oldest_ = nullptr;

@@ -103,9 +103,9 @@ const config::RouteSettings* find_route_named(const Snapshot& snapshot, std::str
     return nullptr;
 }
 
-// The digest that a path and query mean.
-Result<policy::Digest> digest_from(const Snapshot& snapshot, std::string_view store, std::string_view segment,
-                                   std::string_view query) {
+// The key that a path and query mean.
+Result<policy::KeyNames> names_from(const Snapshot& snapshot, std::string_view store,
+                                    std::string_view segment, std::string_view query) {
     const auto routes = all_parameters(query, "route");
     const auto hosts = all_parameters(query, "host");
     const auto scope = all_parameters(query, "scope");
@@ -114,7 +114,7 @@ Result<policy::Digest> digest_from(const Snapshot& snapshot, std::string_view st
     if (!routes || !hosts || !scope || !callers || !text)
         return Error{"a %XX in the path or query is not one"};
     if (routes->empty()) {
-        if (const auto digest = policy::parse_digest(segment)) return *digest;
+        if (const auto digest = policy::parse_digest(segment)) return policy::KeyNames{*digest};
         return Error{"the key is neither a digest (64 hexadecimal digits) nor followed by ?route=NAME"};
     }
     const config::RouteSettings* route = find_route_named(snapshot, routes->front());
@@ -125,15 +125,15 @@ Result<policy::Digest> digest_from(const Snapshot& snapshot, std::string_view st
     if (hosts->empty()) return Error{"add the Host that the request was sent to: &host=NAME"};
     if (scope->size() > settings.scope.size()) return Error{"more scope= than the route's scope has entries"};
     const std::string host = to_lower(hosts->front());
-    std::vector<policy::ScopeValue> values{{policy::kHostScope, host}};
+    std::vector<policy::ScopeValue> values;
     for (std::size_t i = 0; i < settings.scope.size(); ++i) {  // those that are left out were absent
         std::optional<std::string_view> value;
         if (i < scope->size()) value = (*scope)[i];
         if (settings.scope[i].kind != config::ScopeKind::kCaller)
             values.push_back({settings.scope[i].as_set, value});
     }
-    if (!callers->empty()) values.push_back({"caller", callers->front()});
-    return policy::key_digest(values, route->name, *text);
+    const std::string caller = callers->empty() ? "" : callers->front();
+    return policy::key_names({host, caller, values}, route->name, *text);
 }
 
 AdminReply forgotten_reply(const policy::Digest& key, policy::Forgotten forgotten) {
@@ -148,6 +148,33 @@ AdminReply forgotten_reply(const policy::Digest& key, policy::Forgotten forgotte
                                  "its lease is over");
     }
     return admin_problem(500, "");
+}
+
+using Reply = std::function<void(AdminReply)>;
+
+// Both functions try the key's former name if the store lacks the present one.
+void forget_key(const std::shared_ptr<idempotency::Store>& store, const std::string& name,
+                const policy::KeyNames& names, const Reply& done) {
+    store->forget(names.key, [=, weak = std::weak_ptr(store)](const Result<policy::Forgotten>& forgotten) {
+        if (!forgotten) return done(admin_problem(503, forgotten.error()));
+        if (const auto again = weak.lock();
+            again && names.former_key && *forgotten == policy::Forgotten::kAbsent)
+            return forget_key(again, name, {*names.former_key}, done);
+        if (*forgotten == policy::Forgotten::kForgotten)
+            log_info("store {}: an operator forgot key {}", name, names.key.hex());
+        done(forgotten_reply(names.key, *forgotten));
+    });
+}
+
+void show_key(const std::shared_ptr<idempotency::Store>& store, const policy::KeyNames& names,
+              const Reply& done) {
+    store->look(names.key, [=, weak = std::weak_ptr(store)](const Result<idempotency::KeyView>& view) {
+        if (!view) return done(admin_problem(503, view.error()));
+        const bool absent = view.value().phase == policy::KeyPhase::kAbsent;
+        if (const auto again = weak.lock(); again && names.former_key && absent)
+            return show_key(again, {*names.former_key}, done);
+        done(json_reply(key_json(names.key, view.value()), absent ? 404 : 200));
+    });
 }
 
 }  // namespace
@@ -181,22 +208,9 @@ void Admin::idempotency_key(const AdminRequest& request, const Done& done) const
     const bool forget = request.method == "POST";
     const std::shared_ptr<idempotency::Store> store = server_.stores().find(name);
     if (!store) return done(admin_problem(404, "no store \"" + name + "\"; /idempotency lists them"));
-    const auto key = digest_from(server_.snapshot(), name, segment, request.query);
-    if (!key) return done(admin_problem(400, key.error()));
-    if (forget) {
-        store->forget(*key, [done, name, key = *key](const Result<policy::Forgotten>& forgotten) {
-            if (!forgotten) return done(admin_problem(503, forgotten.error()));
-            if (*forgotten == policy::Forgotten::kForgotten)
-                log_info("store {}: an operator forgot key {}", name, key.hex());
-            done(forgotten_reply(key, *forgotten));
-        });
-        return;
-    }
-    store->look(*key, [done, key = *key](const Result<idempotency::KeyView>& view) {
-        if (!view) return done(admin_problem(503, view.error()));
-        const bool absent = view.value().phase == policy::KeyPhase::kAbsent;
-        done(json_reply(key_json(key, view.value()), absent ? 404 : 200));
-    });
+    const auto names = names_from(server_.snapshot(), name, segment, request.query);
+    if (!names) return done(admin_problem(400, names.error()));
+    forget ? forget_key(store, name, *names, done) : show_key(store, *names, done);
 }
 
 }  // namespace outrider::proxy

@@ -4,6 +4,7 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "idempotency/rules/not_executed.h"
 #include "policy/retry.h"
 #include "proxy/request/kept_response.h"
 #include "proxy/request/whole_body.h"
@@ -130,7 +131,8 @@ class BatchLayer::Batch final : public RefCounted, private ResponseSink, private
     // `queued`: its number in the group's queue; nothing: a part of a call that failed, by itself.
     void begin(std::optional<policy::CallId> queued);
     void abandon(const Part& part);
-    bool sent() const { return request_->sent; }
+    bool sent() const { return request_->sent && !not_executed_; }
+    bool other_attempt_sent() const { return request_->other_attempt_sent; }
 
   private:
     void on_informational(http::ResponseHead&) override {}
@@ -158,6 +160,8 @@ class BatchLayer::Batch final : public RefCounted, private ResponseSink, private
     std::optional<policy::CallId> queued_;
     int status_ = 0;
     std::string content_type_;
+    std::vector<std::pair<std::string, std::string>> retry_after_;  // the field, if any
+    bool not_executed_ = false;                                     // by the status of its only attempt
     std::string answer_;
 };
 
@@ -278,7 +282,8 @@ void BatchLayer::Part::queue() {
         found = layer_->groups_.emplace(group, BatchQueue(queue_limits(layer_->settings_))).first;
     }
     id_ = MemberId{layer_->next_id_++};
-    const bool repeatable = request->repeatable.value_or(false);
+    // Batch::refused() decides after which statuses a part with a key goes again.
+    const bool repeatable = request->owns_key() || request->repeatable.value_or(false);
     const auto arrival =
         found->second.arrive({id_, item.bytes_in_call(), repeatable}, layer_->worker_.loop().now());
     layer_->changed(group);  // also to forget a queue that stays empty
@@ -337,6 +342,7 @@ void BatchLayer::Part::fail(Failed failed) {
 // Its part of the response, or the response to all. `head`: as http::kept_head() writes it.
 void BatchLayer::Part::take(int status, const std::string& head, std::string_view body) {
     const Ref<Part> self(this);
+    request->other_attempt_sent = sent_ || batch_->other_attempt_sent();
     leave_call();
     http::KeptHead kept;
     if (!kept.parse(head, status)) {
@@ -463,6 +469,8 @@ void BatchLayer::Batch::on_timeout(Instant) {
 void BatchLayer::Batch::on_head(http::ResponseHead& head) {
     status_ = head.status;
     content_type_ = head.value_of(http::FieldId::kContentType);
+    if (const http::FieldRef* field = head.find("Retry-After"))
+        retry_after_ = {{"Retry-After", std::string(head.value(*field))}};
 }
 
 void BatchLayer::Batch::on_body(std::span<const std::string_view> slices, Until) {
@@ -500,16 +508,21 @@ void BatchLayer::Batch::on_end(std::span<const http::Field>) {
 // The application refused all of it, or the route says that this status is worth another try: then those with a key go one by one.
 void BatchLayer::Batch::refused() {
     const Request& request = *request_;
+    const config::RouteSettings& route = *request.route->settings;
+    not_executed_ = request.owns_key() && !request.other_attempt_sent &&
+                    request.not_executed(status_, !retry_after_.empty(), {});
+    // Unless it was rejected, the call may have taken effect, and a key alone allows no repetition.
+    const bool worth_retry =
+        status_ / 100 == 4 || (route.retry && policy::status_listed(request.route->retry, status_));
     const bool split =
         queued_ && layer_->settings_.split_on_failure &&
-        ((status_ >= 400 && status_ <= 499) ||
-         (request.route->settings->retry && policy::status_listed(request.route->retry, status_)));
+        (route.safe || route.upstream_deduplicates ? worth_retry : policy::is_rejection(status_));
     std::vector<MemberId> one_by_one;
     if (queued_) {
         one_by_one = layer_->groups_.at(group_).failed(*queued_, split).one_by_one;
         layer_->changed(group_);
     }
-    const std::string head = head_text(status_, content_type_, {});
+    const std::string head = head_text(status_, content_type_, retry_after_);
     for (const Ref<Part>& part : parts_) {
         if (!part->wants()) continue;
         if (std::find(one_by_one.begin(), one_by_one.end(), part->id()) != one_by_one.end()) {

@@ -87,6 +87,12 @@ policy::AttemptEnd end_for(http::ClientError error) {
     return policy::AttemptEnd::kOther;
 }
 
+// True for the 503 with which another outrider refuses a request that it has not passed on (RFC 9209).
+bool is_refusal_of_proxy(const http::ResponseHead& head) {
+    return head.status == 503 && head.find("Retry-After") != nullptr &&
+           head.value_of("Proxy-Status").find("; error=") != std::string_view::npos;
+}
+
 }  // namespace
 
 Pending CallLayer::ask(const Ref<Request>& request, ResponseSink& sink) {
@@ -133,7 +139,7 @@ void Call::start() {
     if (forwards()) {
         request_->body.keep_up_to(kForwardedBodyMax);
         held_until_ = request_->began + request_->cluster().limits.hold;
-    } else if (request_->safe_to_repeat() || protocol_ == config::Protocol::kHttp2) {
+    } else if (request_->safe_to_repeat() || request_->careful || protocol_ == config::Protocol::kHttp2) {
         request_->body.keep_up_to(kept_body_max());
     }
     if (request_->route->mirror && worker_.random().unit() * 100 < route().mirror->percent) start_mirror();
@@ -212,8 +218,13 @@ void Call::try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fr
     options.may_ride = may_ride(attempt);
     options.cls = static_cast<std::uint32_t>(request_->route->index);
     if (&attempt == &first_) arm_hedge();
-    const Duration per_try_timeout = route().retry ? route().retry->per_try_timeout : Duration(0);
-    attempt.start(cluster_, endpoint, options, per_try_timeout);  // last: the sink may hear all of it
+    attempt.start(cluster_, endpoint, options, per_try_timeout());  // last: the sink may hear all of it
+}
+
+// Cutting the only attempt of a request with a key would gain nothing, and make its outcome unknown.
+Duration Call::per_try_timeout() const {
+    if (!route().retry || (request_->owns_key() && !request_->safe_to_repeat())) return Duration(0);
+    return route().retry->per_try_timeout;
 }
 
 // Only what may be sent twice rides on a pipelined connection, whole and small, and only at first: a repetition and a hedge
@@ -382,8 +393,7 @@ void Call::attempt_failed(Attempt& attempt, const http::ClientFailure& failure) 
         if (attempt.head_sent()) request_->upstream_time = worker_.loop().now() - attempt.began();
         if (failure.unconnected()) ++unconnected_;
         // TLS 1.3 refuses our certificate after the request has left, and reads nothing of the request.
-        if ((failure.unprocessed || failure.of_tls()) && attempt.head_sent())
-            request_->sent = --delivered_ != 0;
+        if ((failure.unprocessed || failure.of_tls()) && attempt.head_sent()) not_delivered();
         if (running() != nullptr) return;  // the other attempt of a hedge goes on
         leave_phase();
         if (connect_again(failure) || send_elsewhere(attempt, failure)) return;
@@ -489,8 +499,15 @@ bool Call::repeats_answer(Attempt& attempt, const http::ResponseHead& head) {
         leave_phase();
         enter(Phase::kBackoff, *wait);
     }
+    if (not_executed(head)) not_delivered();
     attempt.give_up(cluster_->cells().discarded, false);
     return true;
+}
+
+// True if the response says that its own attempt was not executed.
+bool Call::not_executed(const http::ResponseHead& head) const {
+    if (!request_->owns_key()) return is_refusal_of_proxy(head);
+    return request_->not_executed(head.status, head.find("Retry-After") != nullptr, grpc::code_of(head));
 }
 
 // The wait before the next attempt, if there is to be one.

@@ -7,6 +7,7 @@
 //   * a request that was sent is sent again only as a retry (policy::decide_retry), as a hedge (policy::hedge_after), or once
 //     when its connection ended without a response and a second copy does no harm (may_try_again)
 //   * a request that an HTTP/2 upstream has not processed counts as not sent, and is sent once more (send_elsewhere)
+//   * a call never forgets an attempt that may have been executed: a response takes back only its own attempt
 //   * body bytes in either direction are written at once, or their source is paused
 //   * when a call ends, its attempts end, too, and its places in the waiting list and under the adaptive limit are free
 #pragma once
@@ -90,7 +91,10 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     const Attempt* running() const { return const_cast<Call*>(this)->running(); }
     std::uint32_t sent_attempts() const { return attempts_ - unconnected_ - unprocessed_; }
     std::size_t kept_body_max() const;
+    Duration per_try_timeout() const;
     bool may_ride(const Attempt& attempt) const;
+    void not_delivered() { request_->sent = --delivered_ != 0; }
+    bool not_executed(const http::ResponseHead& head) const;
     bool connect_again(const http::ClientFailure& failure);
     bool send_elsewhere(const Attempt& attempt, const http::ClientFailure& failure);
     bool may_try_again(const http::ClientFailure& failure) const;

@@ -26,7 +26,10 @@ void Call::attempt_ready(Attempt& attempt) {
     attempt.sending();
     request_->sent = true;
     ++delivered_;
-    start_request(attempt.stream(), route().retry ? route().retry->per_try_timeout : Duration(0));
+    // An upstream that deduplicates must finish the first attempt, so that the next one gets its response.
+    const bool outlives_attempt =
+        route().upstream_deduplicates && request_->safe_to_repeat() && !request_->only_reads();
+    start_request(attempt.stream(), outlives_attempt ? Duration(0) : per_try_timeout());
     RequestBody& body = request_->body;
     if (const std::string_view text = body.text(); !text.empty()) {
         attempt.stream().write_body({&text, 1}, false);
@@ -145,6 +148,7 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
 void Call::accept(Attempt& attempt, int status) {
     leave_phase();
     winner_ = &attempt;
+    request_->other_attempt_sent = delivered_ > 1;
     const Instant now = worker_.loop().now();
     const bool hedge_won = &attempt != &first_;
     if (hedge_won) cells().hedges_won->add();

@@ -57,6 +57,18 @@ const RouteEntry* find_route(const ListenerEntry& listener, const http::RequestH
     return nullptr;
 }
 
+// True if the upstream gets an idempotency key with this request. The filters must have run.
+bool passes_key_on(const filters::Context& context) {
+    const http::RequestHead& head = *context.request;
+    const bool writes = head.method_text() == "POST" || head.method_text() == "PATCH";
+    if (context.key == nullptr && !writes) return false;
+    const auto& keys = context.route->idempotency;
+    const std::string_view name = keys ? std::string_view(keys->header) : "Idempotency-Key";
+    return std::any_of(head.all().begin(), head.all().end(), [&](const http::FieldRef& f) {
+        return !f.dropped && iequals(head.name(f), name) && !head.value(f).empty();
+    });
+}
+
 }  // namespace
 
 void Exchange::begin(http::ServerStream& client, const Ref<WorkerSnapshot>& configuration,
@@ -204,6 +216,7 @@ void Exchange::run_filters() {
                                 .slow = !listener.min_body_rate_given,
                                 .unread = !listener.body_idle_timeout_given});
     }
+    if (context().route->upstream_deduplicates && passes_key_on(context())) request_->repeatable = true;
     pending_ = request_->configuration->routes[request_->route->index].stack->ask(request_, *this);
     pending_->start();  // last: this exchange may be gone
 }
@@ -321,7 +334,7 @@ void Exchange::answer_problem(const Problem& problem, int status, std::string_vi
         document.policy = url.empty() ? std::string_view("urn:outrider:docs:idempotency") : url;
         link = "<" + std::string(document.policy) + ">; rel=\"describedby\"; type=\"text/html\"";
         fields.add("Link", link);
-        if (context().key) document.key = digest = context().key->hex();
+        if (context().key) document.key = digest = context().key->names.key.hex();
     }
     const std::string body = problem_json(document);
     const std::string via = proxy_status(context().node->name, problem.proxy_status, detail);

@@ -32,7 +32,7 @@ void Exchange::fail_grpc(const Problem& problem, int status, std::string_view de
     grpc::Code code = problem.code.value_or(grpc::code_for(status));
     // Clients repeat a call that was UNAVAILABLE.
     if (code == grpc::Code::kUnavailable && request_->sent && !request_->safe_to_repeat() &&
-        !leader_keeps_key(*request_))
+        !request_->owns_key() && !leader_keeps_key(*request_))
         code = grpc::Code::kInternal;
     if (client_->response_finished()) return client_->cut();
     request_->grpc_result = Request::GrpcResult{code, status};
@@ -49,7 +49,8 @@ void Exchange::fail_grpc(const Problem& problem, int status, std::string_view de
         fields.add(f.name, f.value);
     fields.add("Proxy-Status", arena.copy(proxy_status(context().node->name, problem.proxy_status, {})));
     // Operators need the digest for /idempotency/{store}/{key}.
-    if (context().key && !problem.type.empty()) fields.add("Outrider-Key", arena.copy(context().key->hex()));
+    if (context().key && !problem.type.empty())
+        fields.add("Outrider-Key", arena.copy(context().key->names.key.hex()));
     if (problem.retry_after && retry_after > Duration(0)) {
         const auto wait = std::chrono::ceil<std::chrono::milliseconds>(retry_after);
         fields.add("grpc-retry-pushback-ms", arena.copy(std::to_string(wait.count())));

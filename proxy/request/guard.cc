@@ -36,6 +36,8 @@ void Exchange::guard() {
             return fail(Failure::kNoRangesKey, filters::kKeyIsAmbiguous);
         const std::string_view key = filters::request_key(*route.partition_by, context());
         request_->part = static_cast<std::uint32_t>(policy::key_hash(key) % route.gates.size());
+        if (route.partition_by->kind == config::HashKey::Kind::kHeader)
+            context().partition_field = request_->arena.copy(key);
     }
     request_->pass = LeadPass(request_->gate());
     if (request_->pass) {
@@ -130,7 +132,7 @@ void Exchange::send_to_leader() {
     pending_.reset();
     request_->pass.reset();
     request_->needed.reset();
-    request_->careful = request_->sent = false;
+    request_->careful = request_->sent = request_->other_attempt_sent = false;
     request_->repeatable.reset();
     request_->lease_end = Instant::max();
     request_->body.take_up();

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/overloaded.h"
 #include "base/units.h"
+#include "idempotency/rules/not_executed.h"
 #include "proxy/request/kept_response.h"
 #include "proxy/request/whole_body.h"
 #include "proxy/worker.h"
@@ -84,6 +85,7 @@ class KeyedLayer::Keyed final : public RefCounted,
     void without_store(Failure failure, Duration retry_after);
     void tell(const Failed& failed);
     void refuse(KeyOutcome outcome, Failure failure, std::string detail = {}, Duration retry_after = {});
+    idempotency::Report outcome() const;
     void report(idempotency::Report report);
 
     void on_informational(http::ResponseHead& head) override {
@@ -110,6 +112,7 @@ class KeyedLayer::Keyed final : public RefCounted,
 
     // The response, until it is recorded.
     int status_ = 0;
+    bool retry_after_ = false;        // it has this field
     std::optional<grpc::Code> code_;  // of a gRPC call
     std::string head_;                // http::kept_head()
     std::string body_;
@@ -134,7 +137,11 @@ void KeyedLayer::Keyed::on_whole_body() {
     fingerprint.body(request_->body.text());
     stage_ = Stage::kAsking;
     held_by_store_ = Ref<Keyed>(this);
-    layer_->store_.arrive(*this, *request_->context.key, fingerprint.finish(),
+    const filters::IdempotencyKey& key = *request_->context.key;
+    const policy::Digest print = fingerprint.finish();
+    const policy::Digest operation =
+        policy::operation_digest(key.shared, print, request_->context.partition_field);
+    layer_->store_.arrive(*this, {key.names.key, print, operation, key.names.former_key},
                           request_->route->idempotency->policy, layer_->worker_.loop().now());
 }
 
@@ -175,7 +182,13 @@ void KeyedLayer::Keyed::on_verdict(const policy::Verdict& verdict) {
             [&](const policy::Replay& replay) { give_again(replay); },
             [&](const policy::Conflict& conflict) { conflicts(conflict); },
             [&](const policy::Mismatch&) { refuse(KeyOutcome::kMismatch, Failure::kKeyReused); },
+            [&](const policy::OtherCredentials&) {
+                refuse(KeyOutcome::kOtherCredentials, Failure::kKeyOtherCredentials);
+            },
             [&](const policy::OutcomeUnknown& unknown) {
+                // The refusal names the digest under which an operator finds the key.
+                policy::KeyNames& names = request_->context.key->names;
+                if (unknown.former_key) names.key = *names.former_key;
                 refuse(KeyOutcome::kUnknown, unknown.why == policy::UnknownWhy::kCut
                                                  ? Failure::kKeyUnknownCut
                                                  : Failure::kKeyUnknownLost);
@@ -197,8 +210,6 @@ void KeyedLayer::Keyed::forward(const policy::Forward& allowed) {
     owner_ = allowed.owner;
     request_->context.key_outcome = KeyOutcome::kFirst;
     request_->careful = true;
-    // The route that asks for repetitions says that its upstream bears them (docs/idempotency.md).
-    request_->repeatable = true;
     request_->lease_end = allowed.lease_end;
     inner_ = layer_->next_->ask(request_, *this);
     inner_->start();
@@ -223,7 +234,8 @@ void KeyedLayer::Keyed::conflicts(const policy::Conflict& conflict) {
     std::string detail;
     if (failure == Failure::kKeyDone) {
         detail = "The first request with this key was done with status " + std::to_string(conflict.status) +
-                 "; its answer was not kept: it was too large, or the store had no room for it.";
+                 "; its answer was not kept: it was too large, or the store had no room for it. Look the "
+                 "operation up; do not use a new key.";
     }
     refuse(KeyOutcome::kConflict, failure, std::move(detail), kConflictRetryAfter);
 }
@@ -249,6 +261,7 @@ void KeyedLayer::Keyed::on_head(http::ResponseHead& head) {
     for (http::FieldRef& f : head.all())
         f.dropped |= f.id == http::FieldId::kTrailer;  // only those of gRPC are recorded
     status_ = head.status;
+    retry_after_ = head.find("Retry-After") != nullptr;
     if (request_->context.grpc) code_ = grpc::code_of(head);
     if (head.framing == http::Framing::kLength) {
         length_ = head.content_length;
@@ -304,10 +317,6 @@ void KeyedLayer::Keyed::stream_body(std::span<const std::string_view> slices) {
 }
 
 void KeyedLayer::Keyed::on_end(std::span<const http::Field> trailers) {
-    idempotency::Answered answered;
-    answered.answer.status = static_cast<std::uint16_t>(status_);
-    if (settings().record == config::RecordAnswers::kBelow500)
-        answered.record = policy::RecordAnswers::kBelow500;
     if (request_->context.grpc && !code_) {
         code_ = grpc::code_of(trailers);
         http::keep_trailers(head_, trailers);
@@ -320,16 +329,26 @@ void KeyedLayer::Keyed::on_end(std::span<const http::Field> trailers) {
         if (!length_) body_.shrink_to_fit();  // it may stay for as long as the key's window
         record_ = std::make_shared<const policy::StoredResponse>(
             policy::StoredResponse{std::move(head_), std::move(body_)});
-        if (!head_too_large_) answered.answer.response = record_;
+    }
+    report(outcome());
+}
+
+// What a whole response means for the key.
+idempotency::Report KeyedLayer::Keyed::outcome() const {
+    const bool only_attempt = !request_->other_attempt_sent;
+    if (request_->not_executed(status_, retry_after_, code_)) {
+        // The refusal says nothing about another attempt, and a replay of it would hide that attempt.
+        return only_attempt ? idempotency::Report(idempotency::Released{}) : idempotency::Cut{};
     }
     // A server's library sends these two codes while its handler may still be at work.
-    if (code_ == grpc::Code::kDeadlineExceeded || code_ == grpc::Code::kCanceled)
-        return report(idempotency::Cut{});
-    // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
+    if (code_ == grpc::Code::kDeadlineExceeded || code_ == grpc::Code::kCanceled) return idempotency::Cut{};
     const int counted = code_ ? grpc::status_for(*code_) : status_;
-    if (!answered.answer.response || (counted >= 500 && answered.record == policy::RecordAnswers::kBelow500))
-        answered.answer.status = static_cast<std::uint16_t>(counted);
-    report(std::move(answered));
+    policy::Answer answer;
+    if (!head_too_large_) answer.response = record_;
+    // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
+    answer.status = static_cast<std::uint16_t>(answer.response ? status_ : counted);
+    answer.rejected = only_attempt && policy::is_rejection(counted);
+    return idempotency::Answered{std::move(answer)};
 }
 
 // The store hears of it first. Only a client that has a part of the response already sees at once that it is cut.
@@ -342,7 +361,7 @@ void KeyedLayer::Keyed::on_failed(const Failed& failed) {
 void KeyedLayer::Keyed::report(idempotency::Report report) {
     stage_ = Stage::kReport;
     held_by_store_ = Ref<Keyed>(this);
-    layer_->store_.settle(*this, *request_->context.key, owner_, std::move(report));
+    layer_->store_.settle(*this, request_->context.key->names.key, owner_, std::move(report));
 }
 
 void KeyedLayer::Keyed::on_settled(policy::Settled, bool durable) {

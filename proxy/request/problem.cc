@@ -121,13 +121,24 @@ Problem problem_for(Failure failure) {
                     false,
                     "urn:outrider:idempotency:malformed"};
         case Failure::kKeyReused:
-            return {
-                422,
-                "http_request_error",
-                "The idempotency key was used with another request (method, target, content type or body).",
-                Flag::kIM,
-                false,
-                "urn:outrider:idempotency:reused"};
+            return {422,
+                    "http_request_error",
+                    "The idempotency key was used with another request (method, target, content type, body "
+                    "or partition). "
+                    "That request may have taken effect: look it up before you use a new key.",
+                    Flag::kIM,
+                    false,
+                    "urn:outrider:idempotency:reused"};
+        case Failure::kKeyOtherCredentials:
+            return {409,
+                    "http_request_error",
+                    "This request was already sent with this idempotency key, but with other credentials, by "
+                    "another caller or to another host. It was not executed again. Look the operation up; do "
+                    "not use a new key.",
+                    Flag::kIC,
+                    false,
+                    "urn:outrider:idempotency:other-credentials",
+                    grpc::Code::kFailedPrecondition};
         case Failure::kKeyInFlight:
             return {409,
                     "http_request_error",
@@ -155,8 +166,7 @@ Problem problem_for(Failure failure) {
             return {409,
                     "http_request_error",
                     "Whether the first request with this idempotency key took effect is not known: the "
-                    "exchange with the "
-                    "application broke off.",
+                    "exchange with the application broke off. Look the operation up; do not use a new key.",
                     Flag::kIC,
                     false,
                     "urn:outrider:idempotency:unknown",
@@ -165,8 +175,7 @@ Problem problem_for(Failure failure) {
             return {409,
                     "http_request_error",
                     "Whether the first request with this idempotency key took effect is not known: its "
-                    "sidecar was lost "
-                    "before the response.",
+                    "sidecar was lost before the response. Look the operation up; do not use a new key.",
                     Flag::kIC,
                     false,
                     "urn:outrider:idempotency:unknown",

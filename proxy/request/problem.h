@@ -54,6 +54,7 @@ enum class Failure : std::uint8_t {
     kKeyMissing,
     kKeyMalformed,
     kKeyReused,  // with another request
+    kKeyOtherCredentials,
     kKeyInFlight,
     kKeyWaitedTooLong,
     kKeyDone,         // the response was not recorded

@@ -1,6 +1,10 @@
 #include "proxy/request/request.h"
 
+#include <algorithm>
+
+#include "base/grpc_code_names.h"
 #include "base/tls/caller.h"
+#include "idempotency/rules/not_executed.h"
 #include "proxy/telemetry/trace_spans.h"
 #include "proxy/worker.h"
 
@@ -94,6 +98,15 @@ void Request::copy_head(const Request& other) {
         context.request_fields.add(f.name, f.value);
 }
 
+bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const {
+    const std::vector<std::string>& listed = route->settings->idempotency->not_executed;
+    if (!context.grpc) return policy::lists_status(listed, status, retry_after);
+    // A server that does not speak gRPC sends no code, but its client reads one from these statuses.
+    if (!code && (status == 401 || status == 403 || status == 404)) code = grpc::code_seen_for(status);
+    return code &&
+           std::count(listed.begin(), listed.end(), grpc::kCodeNames[static_cast<std::size_t>(*code)]) != 0;
+}
+
 // The request is over: it is counted and logged. Then it is made ready for the pool, where only its memory is kept.
 void Request::on_unused() {
     if (client) count();
@@ -103,7 +116,7 @@ void Request::on_unused() {
     arena.reset();
     listener = nullptr;
     route = nullptr;
-    careful = sent = of_member = false;
+    careful = sent = other_attempt_sent = of_member = false;
     own_error = {};
     part = 0;
     pass.reset();

@@ -151,13 +151,16 @@ class Request final : public RefCounted {
     RequestBody body;
     Instant began{};  // when its exchange started work
 
-    // True for a request with an idempotency key, and for a batch. It is sent once, unless the route has [route.retry]. It
-    // takes only a connection that is surely open. It is never sent after `lease_end`, when the store may let another
-    // request with the same key go.
+    // True for a request with an idempotency key, and for a batch. Only [route.retry] and [route.hedge] send
+    // it again. It takes only a connection that is surely open. It is never sent after `lease_end`, when the
+    // store may let another request with the same key go.
     bool careful = false;
     std::optional<bool> repeatable;  // unset: its method decides
     Instant lease_end = Instant::max();
-    bool sent = false;       // a byte of it may have left for an upstream
+    // An attempt may have been executed: a byte of it has left, and no response has said otherwise.
+    bool sent = false;
+    // The same is true for an attempt other than the one whose response was accepted.
+    bool other_attempt_sent = false;
     std::uint32_t part = 0;  // of a guarded route: the request's partition, an index into route->gates
     LeadPass pass;           // of a guarded route: this process leads
     // Of a guarded route: this process does not lead, and its application answers this read if it has this position.
@@ -202,6 +205,11 @@ class Request final : public RefCounted {
     bool at_grpc_deadline(Instant now) const {
         return context.grpc && time_left(now).value_or(Duration::max()) < std::chrono::milliseconds(2);
     }
+    // The request has claimed an idempotency key, or is a batch with such a request.
+    bool owns_key() const { return lease_end != Instant::max(); }
+    // True if the route's not_executed lists this response. The route must have [route.idempotency].
+    bool not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const;
+    bool only_reads() const { return route->settings->safe || http::is_safe(head().method); }
     // Upgrades are never repeated: we cannot know what the tunnel does.
     bool safe_to_repeat() const {
         return !head().upgrade && repeatable.value_or(http::is_idempotent(head().method));

@@ -77,7 +77,7 @@ max_request = "16MiB"
 max_response = "0"
 on_store_error = "forward"
 on_unknown = "reexecute"
-record = "2xx-4xx"
+not_executed = [429, "5xx", "502+retry-after", "ABORTED"]
 policy_url = "https://api.example/keys#retry"
 )"));
     IdempotencySettings expected;
@@ -96,7 +96,7 @@ policy_url = "https://api.example/keys#retry"
     expected.max_response = Bytes{0};
     expected.on_store_error = OnStoreError::kForward;
     expected.on_unknown = OnUnknown::kReexecute;
-    expected.record = RecordAnswers::kBelow500;
+    expected.not_executed = {"429", "5xx", "502+retry-after", "ABORTED"};
     expected.policy_url = "https://api.example/keys#retry";
     EXPECT_EQ(s, expected);
 }
@@ -146,7 +146,15 @@ TEST(ConfigIdempotency, Values) {
              "'forwrd' is not one of: reject, forward (did you mean 'forward'?)"},
             {"on_unknown = \"rexecute\"",
              "'rexecute' is not one of: reject, reexecute (did you mean 'reexecute'?)"},
-            {"record = \"2xx\"", "'2xx' is not one of: all, 2xx-4xx (did you mean '2xx-4xx'?)"},
+            {"record = \"all\"", "record: was replaced by not_executed"},
+            {"not_executed = []", ""},
+            {"not_executed = [300, \"429\", \"599+retry-after\", \"NOT_FOUND\"]", ""},
+            {"not_executed = [200]", "not_executed[1]: '200' is none of"},
+            {"not_executed = [600]", "'600' is none of"},
+            {"not_executed = [\"OK\"]", "'OK' is none of"},
+            {"not_executed = [\"5xx+retry-after\"]", "is none of"},
+            {"not_executed = [\"CANCELED\"]", "(did you mean 'CANCELLED'?)"},
+            {"not_executed = [true]", "expected a string"},
             {"policy_url = \"\"", ""},
             {"policy_url = \"http://a\"", ""},
             {"policy_url = \"api.example/keys\"", "'api.example/keys' is not a URL"},
@@ -167,15 +175,15 @@ TEST(ConfigIdempotency, EverySettingThatGivesUpAPartOfThePromiseIsPointedOut) {
                "f.toml:9:43: warning: route[1].idempotency.on_unknown: with \"reexecute\" a request may be "
                "executed "
                "twice"},
-              {"record = \"2xx-4xx\"",
-               "f.toml:9:39: warning: route[1].idempotency.record: with \"2xx-4xx\" a request may be "
+              {"not_executed = [429, \"5xx\"]",
+               "f.toml:9:45: warning: route[1].idempotency.not_executed: with '5xx' a request may be "
                "executed twice"},
               {"on_store_error = \"forward\"",
                "f.toml:9:47: warning: route[1].idempotency.on_store_error: with \"forward\" keys do not "
                "protect"},
               {"scope = []",
                "f.toml:9:38: warning: route[1].idempotency.scope: is empty: all callers share their keys"},
-              {"on_unknown = \"reject\", record = \"all\", on_store_error = \"reject\"", ""},
+              {"on_unknown = \"reject\", not_executed = [429], on_store_error = \"reject\"", ""},
           });
     check(storing, {{"kind = \"log\"\npath = \"/k\"\nsync = \"none\"",
                      "f.toml:17:8: warning: store.s.sync: with \"none\" the newest keys are lost"},
@@ -231,13 +239,19 @@ TEST(ConfigIdempotency, TheRoutesTimeoutBoundsEverything) {
                        });
 }
 
-TEST(ConfigIdempotency, RetriesAndHedgesGoWithItButARepetitionMayBeASecondExecution) {
+TEST(ConfigIdempotency, RetriesAndHedgesArePointedOutOnlyWhereTheyCanExecuteAKeyTwice) {
     check(route_with,
           {{"retry = { on = [\"connect\"] }", "warning: route[1].retry.on: 'connect' has no effect"},
-           {"retry = { on = [\"reset\"] }",
-            "warning: route[1].retry: may send a request with a key twice to the application"},
-           {"retry = { on = [\"503\"] }", "warning: route[1].retry: may send a request with a key twice"},
-           {"hedge = { after = \"p95\" }", "warning: route[1].hedge: may send a request with a key twice"}});
+           {"retry = {}\nhedge = { after = \"p95\" }", ""},
+           {"retry = {}\nupstream_deduplicates = true", ""},
+           {"retry = {}\nupstream_deduplicates = true\nmatch = { path = \"/one\" }\n"
+            "batch = { format = \"ndjson\", path = \"/all\" }",
+            "warning: route[1].upstream_deduplicates: allows retries of batches, which carry no keys"}});
+    check(with_memory,
+          {{"retry = {}\nidempotency = { store = \"s\", methods = [\"PUT\"] }",
+            "warning: route[1].retry: may send a PUT or DELETE twice although it has a key"},
+           {"hedge = { after = \"p95\" }\nidempotency = { store = \"s\", methods = [\"DELETE\"] }",
+            "warning: route[1].hedge: may send a PUT or DELETE twice"}});
 }
 
 TEST(ConfigIdempotency, ARouteNeedsAClusterAndAName) {
@@ -480,7 +494,8 @@ TEST(ConfigIdempotency, WhatIsWrittenReadsBackEqual) {
                 "[\"query:t\", \"source\"]"),
           keyed("window = \"6m\", wait_timeout = \"1ms\", max_request = \"0\", max_response = \"1B\", "
                 "policy_url = \"http://a\""),
-          keyed("on_store_error = \"forward\", on_unknown = \"reexecute\", record = \"2xx-4xx\""),
+          keyed("on_store_error = \"forward\", on_unknown = \"reexecute\", not_executed = [429, \"5xx\"]"),
+          keyed("not_executed = []"), route_with("upstream_deduplicates = true"),
           storing("kind = \"log\"\npath = \"/k ${A:-b}\"\nsync = \"none\"\nsegment_bytes = "
                   "\"1MiB\"\nmax_memory = \"1MiB\""),
           in_redis("redis://me:a%22%5C%24%7Bx%7D%c3%A4@h:1/2"), in_redis("redis-sentinel://:p@a,[::1]:1/m"),

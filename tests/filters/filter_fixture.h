@@ -36,7 +36,7 @@ class OneRequest {
         context.random = &random_;
         if (tracing) context.tracing = &*tracing;
         context.request = &parser_->request();
-        if (keyed) context.key.emplace();
+        if (keyed) context.key = &key_;
         return filter.on_request(context);
     }
 
@@ -48,6 +48,7 @@ class OneRequest {
     std::unique_ptr<http::Http1Parser> parser_;
     std::string text_;
     Arena arena_;
+    IdempotencyKey key_;
     Random random_{1};
 };
 

@@ -21,7 +21,13 @@ class IdempotencyFilter : public testing::Test {
             one_.ask(*filter_, "POST /pay HTTP/1.1\r\nHost: " + host +
                                    "\r\nContent-Length: 2\r\nIdempotency-Key: 1\r\n" + fields);
         EXPECT_TRUE(std::holds_alternative<Continue>(verdict)) << fields;
-        return one_.context.key ? one_.context.key->hex() : "none";
+        return one_.context.key ? one_.context.key->names.key.hex() : "none";
+    }
+
+    // The digest that all credentials share.
+    std::string shared(const std::string& fields = "", const std::string& host = "h") {
+        kept(fields, host);
+        return one_.context.key->shared.hex();
     }
 
     const std::unique_ptr<const Filter> filter_ = make_idempotency();
@@ -33,6 +39,31 @@ TEST_F(IdempotencyFilter, AKeyBelongsToTheHost) {
     EXPECT_EQ(kept("", "tenant-a"), kept("", "TENANT-A"));
     scope().clear();
     EXPECT_NE(kept("", "tenant-a"), kept("", "tenant-b")) << "whatever the scope says";
+}
+
+TEST_F(IdempotencyFilter, ADefaultPortMakesNoDifference) {
+    for (const std::string host : {"h", "[::1]", "[::80]"}) {
+        EXPECT_EQ(kept("", host + ":80"), kept("", host));
+        EXPECT_EQ(kept("", host + ":443"), kept("", host));
+        EXPECT_NE(kept("", host + ":8080"), kept("", host));
+    }
+    one_.listener.trust_forwarded = true;
+    EXPECT_EQ(kept("X-Forwarded-Host: H:443\r\n"), kept());
+    EXPECT_EQ(kept("X-Forwarded-Host: public:443\r\n"), kept("X-Forwarded-Host: public\r\n", "h:80"));
+}
+
+TEST_F(IdempotencyFilter, OnlyAHostWithADefaultPortHasAFormerKey) {
+    kept("", "h:8080");
+    EXPECT_FALSE(one_.context.key->names.former_key);
+    kept("", "H:80");
+    const policy::ScopeValue as_before[] = {{"host", "h:80"}, {"credentials", std::nullopt}};
+    EXPECT_EQ(one_.context.key->names.former_key, policy::key_digest(as_before, one_.route.name, "1"));
+}
+
+TEST_F(IdempotencyFilter, OnlyScopeEntriesOtherThanCredentialsSeparateOperations) {
+    scope().push_back({ScopeKind::kHeader, "X-Tenant", "header:X-Tenant"});
+    EXPECT_EQ(shared("Authorization: a\r\n", "one"), shared("Cookie: b\r\n", "two"));
+    EXPECT_NE(shared("X-Tenant: a\r\n"), shared("X-Tenant: b\r\n"));
 }
 
 TEST_F(IdempotencyFilter, AHostThatATrustedProxyForwardsCounts) {

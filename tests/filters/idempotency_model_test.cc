@@ -117,8 +117,7 @@ class World {
                 .lease = 5s,
                 .in_flight = (key & 1) != 0 ? InFlightPolicy::kConflict : InFlightPolicy::kWait,
                 .wait_timeout = 8s,
-                .on_unknown = (key & 2) != 0 ? OnUnknown::kReexecute : OnUnknown::kReject,
-                .record = (key & 4) != 0 ? RecordAnswers::kBelow500 : RecordAnswers::kAll};
+                .on_unknown = (key & 2) != 0 ? OnUnknown::kReexecute : OnUnknown::kReject};
     }
 
     // A process has its own monotonic clock, the wall clock is common.
@@ -167,8 +166,11 @@ class World {
     void ask(std::uint64_t id) {
         const Client& client = clients_.at(id);
         Key& key = keys_.at(client.key);
-        const Arrival arrival{client.fingerprint, {++last_token_}, process_time(client.arrived), now()};
-        ArrivalEffects effects = table_->arrive(client.key, arrival, key.policy);
+        const Arrival arrival{{client.key, client.fingerprint, client.key},
+                              {++last_token_},
+                              process_time(client.arrived),
+                              now()};
+        ArrivalEffects effects = table_->arrive(arrival, key.policy);
         Pending pending{std::move(effects.persist), id, std::nullopt, client.key, 0};
         if (const Forward* forward = std::get_if<Forward>(&effects.verdict)) {
             EXPECT_TRUE(pending.persist.has_value());
@@ -333,13 +335,11 @@ class World {
         if (random_.below(10) > 0) {
             response = std::make_shared<const StoredResponse>(StoredResponse{"h", exchange.body});
         }
-        OwnerEffects effects =
-            table_->answered(exchange.key, exchange.owner, {status, response}, key.policy.record, now());
-        if (effects.settled == Settled::kReleased) {
-            EXPECT_EQ(status, 500);
-            EXPECT_EQ(key.policy.record, RecordAnswers::kBelow500);
-            key.window_end = {};  // by the policy, it took no effect
-        }
+        // Half of the keys have a route whose not_executed lists 500.
+        if (status != 500 || (key.number & 4) == 0)
+            return table_->answered(exchange.key, exchange.owner, {status, response}, now());
+        OwnerEffects effects = table_->released(exchange.key, exchange.owner, now());
+        if (effects.settled == Settled::kReleased) key.window_end = {};  // by the policy, it took no effect
         return effects;
     }
 

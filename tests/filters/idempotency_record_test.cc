@@ -23,6 +23,10 @@ std::shared_ptr<const StoredResponse> response(std::string headers, std::string 
 }
 
 std::vector<Record> one_of_each() {
+    KeptKey holding = kKept;
+    holding.operation = digest_of(7);
+    KeptKey rejected = holding;
+    rejected.rejected = true;
     return {InFlightRecord{kKept, {0x1122334455667788}},
             DoneRecord{kKept, 201, response("a: b\r\n", "body")},
             DoneRecord{kKept, 204, response("", "")},
@@ -31,7 +35,11 @@ std::vector<Record> one_of_each() {
             UnknownRecord{kKept, UnknownWhy::kCut},
             UnknownRecord{kKept, UnknownWhy::kRestart},
             ReleasedRecord{digest_of(4), {5}},
-            ForgottenRecord{digest_of(6)}};
+            ForgottenRecord{digest_of(6)},
+            InFlightRecord{holding, {1}},
+            DoneRecord{rejected, 400, response("h", "b")},
+            DoneRecord{holding, 201, nullptr},
+            UnknownRecord{holding, UnknownWhy::kCut}};
 }
 
 std::string encoded(const Record& record) {
@@ -75,6 +83,11 @@ TEST(IdempotencyRecord, HasTheLayoutOfTheHeader) {
     EXPECT_EQ(encoded(ReleasedRecord{kept.key, {2}}),
               "\x05" + std::string(32, '\xa1') + std::string("\x02\0\0\0\0\0\0\0", 8));
     EXPECT_EQ(encoded(ForgottenRecord{kept.key}), "\x06" + std::string(32, '\xa1'));
+    KeptKey rejected = kept;
+    rejected.operation = digest_of(0xc3);
+    rejected.rejected = true;
+    EXPECT_EQ(encoded(DoneRecord{rejected, 0x0101, nullptr}),
+              "\x13" + head + std::string(32, '\xc3') + "\x01\x01\x01");
 }
 
 TEST(IdempotencyRecord, EveryCutAndEveryAdditionIsRefused) {
@@ -116,7 +129,7 @@ TEST(IdempotencyRecord, WhatCannotBeIsRefused) {
     EXPECT_EQ(error(DoneRecord{kKept, 1000, nullptr}), "bytes has a status that cannot be");
     EXPECT_EQ(error(UnknownRecord{kKept, static_cast<UnknownWhy>(3)}), "bytes has an unknown reason");
     std::string other = encoded(one_of_each()[8]);
-    for (const int type : {0, 7, 255}) {
+    for (const int type : {0, 7, 16, 21, 255}) {
         other[0] = static_cast<char>(type);
         EXPECT_EQ(decode_record(other).error(),
                   "an idempotency record of type " + std::to_string(type) +

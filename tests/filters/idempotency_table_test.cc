@@ -33,7 +33,7 @@ struct IdempotencyTableCase : testing::Test {
         return {.bytes_max = {keys * (IdempotencyTable::key_bytes() + reserve)}, .reserve = {reserve}};
     }
     ArrivalEffects arrive(IdempotencyTable& table, std::uint64_t key, Instant now) {
-        return table.arrive(digest_of(key), {digest_of(0), {++tokens}, now, now}, policy);
+        return table.arrive({{digest_of(key), digest_of(0), digest_of(key)}, {++tokens}, now, now}, policy);
     }
     Owner claim(IdempotencyTable& table, std::uint64_t key, Instant now) {
         const ArrivalEffects effects = arrive(table, key, now);
@@ -43,7 +43,7 @@ struct IdempotencyTableCase : testing::Test {
     }
     Settled finish(IdempotencyTable& table, std::uint64_t key, const Owner& owner, std::size_t size,
                    Instant now) {
-        return table.answered(digest_of(key), owner, {200, body_of(size)}, policy.record, now).settled;
+        return table.answered(digest_of(key), owner, {200, body_of(size)}, now).settled;
     }
 };
 
@@ -71,8 +71,7 @@ TEST_F(IdempotencyTableCase, EachOutcomeNamesItsRecord) {
     const Owner released = claim(table, 2, t0);
     const Owner cut = claim(table, 3, t0);
 
-    const OwnerEffects recorded =
-        table.answered(digest_of(1), done, {201, body_of(3)}, policy.record, t0 + 1s);
+    const OwnerEffects recorded = table.answered(digest_of(1), done, {201, body_of(3)}, t0 + 1s);
     EXPECT_EQ(std::get<DoneRecord>(*recorded.persist).response->body, "xxx");
     EXPECT_TRUE(recorded.wake);
     const OwnerEffects void_claim = table.released(digest_of(2), released, t0 + 1s);
@@ -83,7 +82,7 @@ TEST_F(IdempotencyTableCase, EachOutcomeNamesItsRecord) {
     EXPECT_EQ(std::get<ForgottenRecord>(*forgotten.persist).key, digest_of(3));
 
     for (const OwnerEffects& late :
-         {table.answered(digest_of(3), cut, {200, body_of(1)}, policy.record, t0),
+         {table.answered(digest_of(3), cut, {200, body_of(1)}, t0),
           table.released(digest_of(2), released, t0), table.cut(digest_of(1), done, t0)}) {
         EXPECT_EQ(late.settled, Settled::kTooLate);
         EXPECT_FALSE(late.persist.has_value());
@@ -222,7 +221,7 @@ TEST_F(IdempotencyTableCase, AnAnswerWithoutRoomIsNotKeptButItsKeyIs) {
     IdempotencyTable table(limits_for(2, 1000), kAnchor, 1);
     const Owner first = claim(table, 1, t0);
     const Owner second = claim(table, 2, t0);
-    const OwnerEffects effects = table.answered(digest_of(1), first, {200, body_of(2000)}, policy.record, t0);
+    const OwnerEffects effects = table.answered(digest_of(1), first, {200, body_of(2000)}, t0);
     EXPECT_EQ(effects.settled, Settled::kRecordedWithoutAnswer);
     EXPECT_EQ(std::get<DoneRecord>(*effects.persist).response, nullptr);
     EXPECT_EQ(std::get<Conflict>(arrive(table, 1, t0).verdict).why, ConflictWhy::kDoneNotReplayable);
@@ -349,8 +348,8 @@ TEST_F(IdempotencyTableCase, ARestartRebuildsTheTableFromTheLog) {
         owners[key] = std::get<Forward>(effects.verdict).owner;
         keep(effects);
     }
-    keep(before.answered(digest_of(1), owners[1], {201, body_of(5)}, policy.record, t0));
-    keep(before.answered(digest_of(2), owners[2], {202, nullptr}, policy.record, t0));
+    keep(before.answered(digest_of(1), owners[1], {201, body_of(5)}, t0));
+    keep(before.answered(digest_of(2), owners[2], {202, nullptr}, t0));
     keep(before.released(digest_of(3), owners[3], t0));
     keep(before.cut(digest_of(4), owners[4], t0));
     keep(before.cut(digest_of(5), owners[5], t0));
@@ -383,8 +382,7 @@ TEST_F(IdempotencyTableCase, RecoveryDropsWhatIsExpiredAndTakesMoreThanTheBound)
     for (std::uint64_t key = 0; key < 20; ++key) {
         const Instant now = t0 + std::chrono::minutes(key);
         log.push_back(
-            *before.answered(digest_of(key), claim(before, key, now), {200, body_of(1)}, policy.record, now)
-                 .persist);
+            *before.answered(digest_of(key), claim(before, key, now), {200, body_of(1)}, now).persist);
     }
     const TableLimits small = limits_for(5, 0);
     const Instant now = t0 + 1h + 9min;  // ten windows are over

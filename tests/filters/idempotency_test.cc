@@ -51,6 +51,7 @@ struct Namer {
     }
     std::string operator()(const Mismatch&) const { return "422"; }
     std::string operator()(const OutcomeUnknown& u) const { return "409 unknown: " + name(u.why); }
+    std::string operator()(const OtherCredentials&) const { return "409 other credentials"; }
     std::string operator()(const StoreFull&) const { return "full"; }
     std::string operator()(const StoreFailed&) const { return "503"; }
     std::string operator()(const Unprotected&) const { return "unprotected"; }
@@ -62,15 +63,14 @@ struct IdempotencyCase : testing::Test {
                              .lease = 30s,
                              .in_flight = InFlightPolicy::kWait,
                              .wait_timeout = 10s,
-                             .on_unknown = OnUnknown::kReject,
-                             .record = RecordAnswers::kAll};
+                             .on_unknown = OnUnknown::kReject};
     KeyState key;
     std::uint64_t arrivals = 0;
     Owner owner;  // of the last Forward
     Write written = Write::kNothing;
 
     std::string arrive_since(Duration came, Duration now, std::uint8_t payload = 1) {
-        const Arrival arrival{digest_of(payload), {100 + ++arrivals}, t0 + came, t0 + now};
+        const Arrival arrival{{{}, digest_of(payload), {}}, {100 + ++arrivals}, t0 + came, t0 + now};
         const bool forwards = would_forward(key, arrival, policy);
         const ArrivalStep step = arrive(key, arrival, policy, {arrivals});
         const Forward* const forward = std::get_if<Forward>(&step.verdict);
@@ -106,10 +106,10 @@ struct IdempotencyCase : testing::Test {
     }
     std::string answer(const Owner& who, Duration now, std::uint16_t status, std::string body) {
         auto response = std::make_shared<const StoredResponse>(StoredResponse{"h", std::move(body)});
-        return settled(answered(key, who, {status, std::move(response)}, policy.record, t0 + now));
+        return settled(answered(key, who, {status, std::move(response)}, t0 + now));
     }
     std::string answer_too_large(const Owner& who, Duration now, std::uint16_t status) {
-        return settled(answered(key, who, {status, nullptr}, policy.record, t0 + now));
+        return settled(answered(key, who, {status, nullptr}, t0 + now));
     }
     std::string release(const Owner& who, Duration now) { return settled(released(key, who, t0 + now)); }
     std::string cut_at(const Owner& who, Duration now) { return settled(cut(key, who, t0 + now)); }
@@ -134,26 +134,13 @@ TEST_F(IdempotencyCase, ADoneKeyIsReplayedUntilItsWindowIsOver) {
 }
 
 // "5xx from the application are recorded like any other answer"
-TEST_F(IdempotencyCase, EveryStatusIsRecordedByDefault) {
+TEST_F(IdempotencyCase, EveryStatusThatIsReportedIsRecorded) {
     for (const std::uint16_t status : {200, 204, 302, 400, 404, 429, 499, 500, 503, 599}) {
         key = {};
         arrive_at(0s);
         EXPECT_EQ(answer(owner, 1s, status, "x"), "recorded") << status;
         EXPECT_EQ(arrive_at(2s), "replay " + std::to_string(status) + " x");
     }
-}
-
-// "… unless record = "2xx-4xx""
-TEST_F(IdempotencyCase, WithBelow500AServerErrorReleasesTheKey) {
-    policy.record = RecordAnswers::kBelow500;
-    arrive_at(0s);
-    EXPECT_EQ(answer(owner, 1s, 500, "broken"), "released");
-    EXPECT_EQ(written, Write::kReleased);
-    EXPECT_EQ(arrive_at(2s), "forward 2");
-    EXPECT_EQ(answer_too_large(owner, 3s, 503), "released");
-    EXPECT_EQ(arrive_at(4s), "forward 3");
-    EXPECT_EQ(answer(owner, 5s, 499, "no"), "recorded");
-    EXPECT_EQ(arrive_at(6s), "replay 499 no");
 }
 
 // "same key, other fingerprint | 422"

@@ -81,7 +81,8 @@ class EngineOnDisk {
         return std::move(replies[0]);
     }
     Reply ask(std::uint64_t key, std::uint32_t slot = 0) {
-        return one({{1, slot}, Ask{digest(key), digest(99), policy, {++last_token}, Instant(time)}});
+        return one(
+            {{1, slot}, Ask{{digest(key), digest(99), digest(key)}, policy, {++last_token}, Instant(time)}});
     }
     Reply tell(std::uint64_t key, const policy::Owner& owner, Report report) {
         return one({{1, 0}, Tell{digest(key), owner, std::move(report)}});

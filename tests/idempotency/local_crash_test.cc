@@ -49,9 +49,11 @@ class Model {
             if (random_.below(2) == 0 || owners_.empty()) {
                 const std::uint64_t key = random_.below(key_count_);
                 asked_.emplace(next_slot_, key);
-                questions.push_back(
-                    {{1, next_slot_++},
-                     Ask{digest(key), digest(99), store.policy, {next_slot_}, Instant(store.time)}});
+                questions.push_back({{1, next_slot_++},
+                                     Ask{{digest(key), digest(99), digest(key)},
+                                         store.policy,
+                                         {next_slot_},
+                                         Instant(store.time)}});
             } else {
                 questions.push_back(report());
             }

@@ -219,7 +219,8 @@ TEST_F(LocalEngineTest, AMillionExpiriesDoNotStopService) {
     std::vector<Question> questions;
     for (std::uint64_t key = 0; key < 20'000; ++key)
         questions.push_back(
-            {{1, 0}, Ask{digest(key), digest(99), store_.policy, {key + 1}, Instant(store_.time)}});
+            {{1, 0},
+             Ask{{digest(key), digest(99), digest(key)}, store_.policy, {key + 1}, Instant(store_.time)}});
     for (std::size_t taken = 0; taken < questions.size();) {
         std::vector<Reply> replies;
         taken += store_.engine->round(std::span(questions).subspan(taken), replies);

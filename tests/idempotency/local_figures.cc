@@ -101,7 +101,7 @@ class Worker {
         void begin() {
             key_ = digest(worker_.next_key_++);
             begin_ = Clock::now();
-            worker_.client_->arrive(*this, key_, key_, {}, worker_.loop_.now());
+            worker_.client_->arrive(*this, {key_, key_, key_}, {}, worker_.loop_.now());
         }
         void on_verdict(const policy::Verdict& verdict) override {
             claimed_ = micros_since(begin_);
@@ -203,8 +203,9 @@ void print_many(const std::string& directory, std::uint64_t keys) {
     for (std::uint64_t key = 0; key < keys; key += kBatch) {
         const std::uint64_t end = std::min(keys, key + kBatch);
         for (std::uint64_t k = key; k < end; ++k)
-            questions.push_back({{1, static_cast<std::uint32_t>(k - key)},
-                                 Ask{digest(k), digest(k), {.window = 1h, .lease = 30s}, {k + 1}, now}});
+            questions.push_back(
+                {{1, static_cast<std::uint32_t>(k - key)},
+                 Ask{{digest(k), digest(k), digest(k)}, {.window = 1h, .lease = 30s}, {k + 1}, now}});
         all(*engine, questions, replies);
         for (const Reply& reply : replies) {
             const auto* forward = std::get_if<policy::Forward>(&std::get<policy::Verdict>(reply.what));

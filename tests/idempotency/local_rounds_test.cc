@@ -36,7 +36,12 @@ class LocalRoundsTest : public testing::Test {
     std::vector<Reply> replies_;
 
     void ask(std::uint32_t slot, int key, std::uint32_t client = 1) {
-        rounds_.apply({{client, slot}, Ask{digest(key), digest(1000), policy_, {slot + 1}, now_}});
+        rounds_.apply(
+            {{client, slot}, Ask{{digest(key), digest(1000), digest(key)}, policy_, {slot + 1}, now_}});
+    }
+    // All of these keys have one operation.
+    void ask_with_credentials(std::uint32_t slot, int key) {
+        rounds_.apply({{1, slot}, Ask{{digest(key), digest(1000), digest(2000)}, policy_, {slot + 1}, now_}});
     }
     void tell(std::uint32_t slot, int key, const policy::Owner& owner, Report report) {
         rounds_.apply({{1, slot}, Tell{digest(key), owner, std::move(report)}});
@@ -77,6 +82,23 @@ class LocalRoundsTest : public testing::Test {
         return forward != nullptr ? forward->owner : policy::Owner{};
     }
 };
+
+TEST_F(LocalRoundsTest, AfterAReleaseOneCopyIsExecutedWhateverItsCredentials) {
+    rounds_.begin(now_);
+    const int keys[] = {1, 2, 1, 2};
+    for (std::uint32_t slot = 0; slot < 4; ++slot)
+        ask_with_credentials(slot, keys[slot]);
+    commit();
+    ASSERT_EQ(replies_.size(), 1u);
+    tell(0, 1, verdict<Forward>(0)->owner, Released{});
+    commit();
+    ASSERT_EQ(replies_.size(), 2u);
+    ASSERT_NE(verdict<Forward>(1), nullptr);
+    tell(1, 2, verdict<Forward>(1)->owner, Answered{{201, response("made")}});
+    commit();
+    EXPECT_NE(verdict<policy::OtherCredentials>(2), nullptr);
+    EXPECT_NE(verdict<Replay>(3), nullptr);
+}
 
 TEST_F(LocalRoundsTest, AClaimIsWrittenAndADuplicateInTheSameRoundWaits) {
     rounds_.begin(now_);

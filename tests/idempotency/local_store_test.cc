@@ -89,7 +89,7 @@ class LocalStoreTest : public testing::Test {
     void ask(Asker& asker, std::uint64_t key, StoreClient* client = nullptr) {
         if (client == nullptr) client = client_.get();
         run_.in_event([&] {
-            client->arrive(asker, digest(key), digest(99), policy_, run_.loop().now());
+            client->arrive(asker, {digest(key), digest(99), digest(key)}, policy_, run_.loop().now());
             EXPECT_FALSE(asker.verdict.has_value()) << "answered within the call";
         });
     }
@@ -194,10 +194,13 @@ TEST_F(LocalStoreTest, ACallbackMaySettleAskAgainOrCloseTheClient) {
     Asker first, second;
     first.then = [&] {
         if (first.answers == 1) client_->settle(first, digest(1), first.heard<Forward>()->owner, Released{});
-        if (first.answers == 2) client_->arrive(first, digest(2), digest(99), policy_, run_.loop().now());
+        if (first.answers == 2)
+            client_->arrive(first, {digest(2), digest(99), digest(2)}, policy_, run_.loop().now());
         if (first.answers == 3) client_->close();
     };
-    run_.in_event([&] { client_->arrive(first, digest(1), digest(99), policy_, run_.loop().now()); });
+    run_.in_event([&] {
+        client_->arrive(first, {digest(1), digest(99), digest(1)}, policy_, run_.loop().now());
+    });
     ASSERT_TRUE(answered(first, 3));
     run_.settle();
 }
@@ -209,7 +212,7 @@ TEST_F(LocalStoreTest, AfterCloseNothingIsAnsweredAndWhatWasReportedIsKept) {
     ASSERT_TRUE(answered(owner));
     run_.in_event([&] {
         client_->settle(owner, digest(1), owner.heard<Forward>()->owner, Answered{{200, response("x")}});
-        client_->arrive(other, digest(2), digest(99), policy_, run_.loop().now());
+        client_->arrive(other, {digest(2), digest(99), digest(2)}, policy_, run_.loop().now());
         client_->close();
     });
     close();
@@ -230,7 +233,8 @@ TEST_F(LocalStoreTest, TooManyQuestionsAreRefusedAndEachIsAnsweredOnce) {
     std::vector<Asker> askers(LocalStore::kQuestionsMax + 100);
     run_.in_event([&] {
         for (std::size_t i = 0; i < askers.size(); ++i)
-            client_->arrive(askers[i], digest(i % 5000), digest(99), policy_, run_.loop().now());
+            client_->arrive(askers[i], {digest(i % 5000), digest(99), digest(i % 5000)}, policy_,
+                            run_.loop().now());
     });
     ASSERT_TRUE(run_.until([&] {
         return std::all_of(askers.begin(), askers.end(),
@@ -317,7 +321,7 @@ class Hammer {
         explicit Exchange(Hammer& hammer) : hammer_(hammer) {}
         void begin() {
             key_ = hammer_.random_.below(hammer_.executed_.size());
-            hammer_.client_->arrive(*this, digest(key_), digest(99),
+            hammer_.client_->arrive(*this, {digest(key_), digest(99), digest(key_)},
                                     {.window = 1h, .lease = 10min, .wait_timeout = 5min},
                                     hammer_.loop_.now());
             if (hammer_.random_.below(20) == 0) hammer_.client_->leave(*this);

@@ -183,7 +183,7 @@ TEST(RedisFailures, TheRightPasswordUserAndDatabaseAreUsed) {
     Worker worker(settings);
     TestCall call;
     worker.asked(call, "k");
-    EXPECT_NE(server.ask({"INFO", "keyspace"}, "right-horse").find("db3:keys=2"), std::string::npos);
+    EXPECT_NE(server.ask({"INFO", "keyspace"}, "right-horse").find("db3:keys=3"), std::string::npos);
 }
 
 TEST(RedisFailures, AReplicaIsNoStoreAndAMasterThatBecomesOneIsLeft) {

@@ -33,7 +33,7 @@ class Request final : public Claimant {
     void begin() {
         if (run_.begun == run_.requests) return;
         key_ = policy::key_digest({}, "figures", std::to_string(run_.begun++));
-        run_.client->arrive(*this, key_, key_, {.window = std::chrono::seconds(60)}, run_.loop.now());
+        run_.client->arrive(*this, {key_, key_, key_}, {.window = std::chrono::seconds(60)}, run_.loop.now());
     }
 
   private:

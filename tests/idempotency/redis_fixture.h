@@ -24,6 +24,11 @@ inline policy::Digest digest(const std::string& name) {
     return policy::key_digest({}, "test", name);
 }
 
+// "k/alice" and "k/bob" are two keys with one operation.
+inline policy::RequestDigests request_of(const std::string& key, const std::string& fingerprint = "f") {
+    return {digest(key), digest(fingerprint), digest(key.substr(0, key.find('/')))};
+}
+
 struct TestCall final : Claimant {
     void on_verdict(const policy::Verdict& said) override {
         EXPECT_FALSE(inside) << "answered from within the call";
@@ -90,7 +95,7 @@ class Worker {
                 const std::string& fingerprint = "f") {
         run.in_event([&] {
             call.inside = true;
-            client->arrive(call, digest(key), digest(fingerprint), policy, run.loop().now());
+            client->arrive(call, request_of(key, fingerprint), policy, run.loop().now());
             call.inside = false;
         });
     }

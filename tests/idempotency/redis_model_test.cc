@@ -1,8 +1,9 @@
-// The scripts against idempotency/rules/rules.cc: random sequences on few keys, in a time that the test sets, must give the same
-// verdicts and leave the same state.
+// The scripts against idempotency/rules/table.cc: random sequences on few keys, in a time that the test
+// sets, must give the same verdicts and leave the same state.
 #include <hiredis/hiredis.h>
 
 #include "base/random.h"
+#include "idempotency/rules/table.h"
 #include "tests/idempotency/redis_fixture.h"
 
 namespace outrider::idempotency::test::redis_model_test {
@@ -31,6 +32,9 @@ class Scripts {
     RedisScripts scripts;
 };
 
+constexpr std::size_t kReplies = std::variant_size_v<ArriveReply>;
+using Seen = std::array<std::uint64_t, kReplies + 5>;  // replies to arrivals, then to reports
+
 class Twin {
   public:
     Twin(const RedisServer& server, std::uint64_t seed) : random_(seed), redis_(server) {}
@@ -41,7 +45,7 @@ class Twin {
             kEpoch +
             static_cast<std::uint64_t>(
                 std::chrono::duration_cast<std::chrono::microseconds>(now_.time_since_epoch()).count());
-        const std::size_t key = random_.below(keys_.size());
+        const std::size_t key = random_.below(owners_.size());
         const std::uint64_t choice = random_.below(20);
         if (choice < 10) {
             arrives(key);
@@ -53,19 +57,22 @@ class Twin {
         looks(key);
     }
 
-    std::array<std::uint64_t, 12> seen{};
+    Seen seen{};
 
   private:
-    struct Key {
-        KeyState state;
-        std::vector<Owner> owners;
-    };
-
     static Digest digest_of(std::size_t key) { return digest(std::to_string(key)); }
 
     void arrives(std::size_t number) {
-        Key& key = keys_[number];
-        const Digest fingerprint = digest(random_.below(8) == 0 ? "other" : "same");
+        const std::string body = random_.below(8) == 0 ? "other" : "same";
+        // Two neighbouring keys stand for two credentials. Some requests name another partition.
+        const std::string partition = random_.below(16) == 0 ? "other" : "same";
+        RequestDigests request{digest_of(number), digest(body),
+                               operation_digest(digest_of(number / 2), digest(body), partition)};
+        if (random_.below(6) == 0) request.former_key = digest_of((number + 2) % owners_.size());
+        // A former key decides only if it has the request's operation.
+        if (const KeyState* former = request.former_key ? table_.find(*request.former_key) : nullptr;
+            former != nullptr && random_.below(2) == 0)
+            request.operation = *former->operation;
         const IdempotencyPolicy policy{
             .window = std::chrono::seconds(40),
             .lease = std::chrono::seconds(random_.below(4) == 0 ? 60 : 10),
@@ -73,25 +80,24 @@ class Twin {
             .wait_timeout = std::chrono::hours(1),
             .on_unknown = random_.below(2) == 0 ? OnUnknown::kReject : OnUnknown::kReexecute};
         const OwnerToken token{random_.next()};
-        const Arrival arrival{fingerprint, token, now_, now_};
-        const Instant lease_end = key.state.lease_end;
-        const ArrivalStep expected = arrive(key.state, arrival, policy, {next_});
-        redis_.scripts.arrive(command_,
-                              {digest_of(number), fingerprint, token, policy.lease, policy.window,
-                               policy.on_unknown == OnUnknown::kReexecute},
-                              ScriptBy::kText);
+        const ArrivalEffects expected = table_.arrive({request, token, now_, now_}, policy);
+        redis_.scripts.arrive(
+            command_,
+            {request, token, policy.lease, policy.window, policy.on_unknown == OnUnknown::kReexecute},
+            ScriptBy::kText);
         const ArriveReply got = read_arrive(*redis_.ask(command_));
         ++seen[got.index()];
         if (const auto* forward = std::get_if<Forward>(&expected.verdict)) {
             const auto* claim = std::get_if<Claimed>(&got);
             ASSERT_NE(claim, nullptr) << got.index();
-            ASSERT_EQ(claim->generation.value, next_++);
+            ASSERT_EQ(claim->generation, forward->owner.generation);
             ASSERT_EQ(claim->reexecution, forward->reexecution);
-            key.owners.push_back(forward->owner);
+            owners_[number].push_back(forward->owner);
         } else if (std::holds_alternative<Wait>(expected.verdict)) {
             const auto* found = std::get_if<InFlight>(&got);
             ASSERT_NE(found, nullptr) << got.index();
-            ASSERT_EQ(found->lease_left, lease_end - now_);
+            ASSERT_EQ(found->key, expected.awaited);
+            ASSERT_EQ(found->lease_left, table_.find(expected.awaited)->lease_end - now_);
         } else if (std::holds_alternative<Mismatch>(expected.verdict)) {
             ASSERT_TRUE(std::holds_alternative<Mismatch>(got)) << got.index();
         } else {
@@ -104,7 +110,8 @@ class Twin {
             } else if (const auto* unknown = std::get_if<OutcomeUnknown>(&expected.verdict)) {
                 ASSERT_EQ(std::get_if<OutcomeUnknown>(&*verdict)->why, unknown->why);
                 ASSERT_EQ(std::get_if<OutcomeUnknown>(&*verdict)->until, unknown->until);
-            } else {
+                ASSERT_EQ(std::get_if<OutcomeUnknown>(&*verdict)->former_key, unknown->former_key);
+            } else if (std::holds_alternative<Conflict>(expected.verdict)) {
                 ASSERT_EQ(std::get_if<Conflict>(&*verdict)->status,
                           std::get_if<Conflict>(&expected.verdict)->status);
             }
@@ -112,27 +119,26 @@ class Twin {
     }
 
     void settles(std::size_t number) {
-        Key& key = keys_[number];
-        if (key.owners.empty()) return;
+        const std::vector<Owner>& owners = owners_[number];
+        if (owners.empty()) return;
         // Mostly the last one, which may have reported already; at times a former one.
-        Owner owner =
-            random_.below(4) == 0 ? key.owners[random_.below(key.owners.size())] : key.owners.back();
+        Owner owner = random_.below(4) == 0 ? owners[random_.below(owners.size())] : owners.back();
         Report report;
-        OwnerStep expected;
+        OwnerEffects expected;
         const std::uint64_t choice = random_.below(6);
         if (choice < 3) {
             Answered said = answer(
                 std::string(random_.below(3) == 0 ? 100 : 0, '\xfe') + "\0" + std::to_string(random_.next()),
                 random_.below(3) == 0 ? 503 : 200);
             if (random_.below(3) == 0) said.answer.response = nullptr;
-            if (random_.below(2) == 0) said.record = RecordAnswers::kBelow500;
-            expected = answered(key.state, owner, said.answer, said.record, now_);
+            said.answer.rejected = random_.below(3) == 0;
+            expected = table_.answered(digest_of(number), owner, said.answer, now_);
             report = std::move(said);
         } else if (choice < 4) {
-            expected = released(key.state, owner, now_);
+            expected = table_.released(digest_of(number), owner, now_);
             report = Released{};
         } else {
-            expected = cut(key.state, owner, now_);
+            expected = table_.cut(digest_of(number), owner, now_);
             report = Cut{};
         }
         if (std::holds_alternative<Released>(report) && random_.below(2) == 0) owner.generation = {};
@@ -140,7 +146,7 @@ class Twin {
         const auto got = read_settle(*redis_.ask(command_));
         ASSERT_TRUE(std::holds_alternative<Settled>(got)) << std::get_if<RedisFailure>(&got)->error;
         ASSERT_EQ(*std::get_if<Settled>(&got), expected.settled);
-        ++seen[7 + static_cast<std::size_t>(expected.settled)];
+        ++seen[kReplies + static_cast<std::size_t>(expected.settled)];
         // Asked again without having heard the reply, it says the same and changes nothing.
         if (expected.settled == Settled::kTooLate) return;
         redis_.scripts.settle(command_, {digest_of(number), owner, report, true}, ScriptBy::kText);
@@ -149,7 +155,7 @@ class Twin {
     }
 
     void forgets(std::size_t number) {
-        const Forgotten expected = forget(keys_[number].state, now_);
+        const Forgotten expected = table_.forget(digest_of(number), now_).forgotten;
         redis_.scripts.forget(command_, digest_of(number), ScriptBy::kText);
         const auto got = read_forget(*redis_.ask(command_));
         ASSERT_TRUE(std::holds_alternative<Forgotten>(got)) << std::get_if<RedisFailure>(&got)->error;
@@ -157,7 +163,8 @@ class Twin {
     }
 
     void looks(std::size_t number) {
-        KeyState state = keys_[number].state;
+        const KeyState* const found = table_.find(digest_of(number));
+        KeyState state = found != nullptr ? *found : KeyState{};
         lapse(state, now_);
         if (state.phase != KeyPhase::kAbsent && state.expired(now_)) state = KeyState{};
         redis_.scripts.look(command_, digest_of(number), ScriptBy::kText);
@@ -182,15 +189,15 @@ class Twin {
     Random random_;
     Scripts redis_;
     Instant now_{};
-    std::uint64_t next_ = 1;
+    IdempotencyTable table_{{}, {}, 1};
     std::string command_;
-    std::array<Key, 4> keys_;
+    std::array<std::vector<Owner>, 4> owners_;  // by key
 };
 
 TEST(RedisModel, TheScriptsDoWhatThePolicyDoes) {
     const RedisServer server;
-    std::array<std::uint64_t, 12> seen{};
-    for (std::uint64_t seed = 1; seed <= 10; ++seed) {
+    Seen seen{};
+    for (std::uint64_t seed = 1; seed <= 20; ++seed) {
         server.ask({"FLUSHALL"});
         Twin twin(server, seed);
         for (int step = 0; step < 1000; ++step) {

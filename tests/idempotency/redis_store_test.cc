@@ -143,6 +143,51 @@ TEST(RedisStore, ADuplicateOnAnotherThreadIsWoken) {
     EXPECT_EQ(got, "woken");
 }
 
+TEST(RedisStore, CopiesWithOtherCredentialsWaitForWhicheverKeyHoldsTheirOperation) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall first;
+    worker.asked(first, "k/alice");
+    const std::array<std::string, 4> keys{"k/bob", "k/alice", "k/bob", "k/carol"};
+    std::array<TestCall, 4> waiting;
+    for (std::size_t i = 0; i < keys.size(); ++i)
+        worker.arrive(waiting[i], keys[i]);
+    ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 4; }));
+    worker.settle(first, "k/alice", Released{});
+    ASSERT_TRUE(worker.run.until([&] { return waiting[0].verdicts == 1; }));
+    EXPECT_EQ(worker.shared->waiting, 3u);
+    ASSERT_TRUE(worker.eventually([&] {
+        return server.ask({"PUBSUB", "CHANNELS", "outrider:done:*"}).find(digest("k/bob").hex()) !=
+               std::string::npos;
+    }));
+    worker.settle(waiting[0], "k/bob", answer("for bob"));
+    ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 0; }));
+    EXPECT_NE(waiting[1].as<policy::OtherCredentials>(), nullptr);
+    EXPECT_NE(waiting[2].as<policy::Replay>(), nullptr);
+    EXPECT_NE(waiting[3].as<policy::OtherCredentials>(), nullptr);
+}
+
+TEST(RedisStore, AReleaseLeavesNothingButTheCounter) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall first;
+    worker.asked(first, "k");
+    EXPECT_EQ(server.ask({"DBSIZE"}), "3");
+    EXPECT_GT(std::stol(server.ask({"PTTL", "outrider:operation:" + digest("k").hex()})), 0);
+    worker.settle(first, "k", Released{});
+    EXPECT_EQ(server.ask({"DBSIZE"}), "1");
+}
+
+// An earlier version that shares the Redis deletes a key, and knows nothing of its second entry.
+TEST(RedisStore, AnOperationWhoseKeyIsGoneIsFree) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall first, second;
+    worker.settle(worker.asked(first, "k/alice"), "k/alice", Cut{});
+    server.ask({"DEL", "outrider:" + digest("k/alice").hex()});
+    EXPECT_NE(worker.asked(second, "k/bob").as<policy::Forward>(), nullptr);
+}
+
 TEST(RedisStore, AfterAReleaseTheFirstInLineRunsAndTheOthersWaitForIt) {
     const RedisServer server;
     Worker worker(settings_for(server));
@@ -225,8 +270,7 @@ TEST(RedisStore, CommandsOfOneTurnShareOneWrite) {
     const std::uint64_t before = worker.client->writes();
     worker.run.in_event([&] {
         for (std::size_t i = 0; i < calls.size(); ++i)
-            worker.client->arrive(calls[i], digest(std::to_string(i)), digest("f"), {},
-                                  worker.run.loop().now());
+            worker.client->arrive(calls[i], request_of(std::to_string(i)), {}, worker.run.loop().now());
     });
     ASSERT_TRUE(worker.run.until([&] { return calls.back().verdicts == 1; }));
     EXPECT_EQ(worker.client->writes() - before, 1u);

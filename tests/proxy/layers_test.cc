@@ -65,9 +65,9 @@ Pending Upstream::ask(const Ref<Request>& request, ResponseSink& sink) {
 // A store that answers when the test says so, never within a question.
 class Store final : public idempotency::StoreClient {
   public:
-    void arrive(idempotency::Claimant& claimant, const policy::Digest& key, const policy::Digest&,
+    void arrive(idempotency::Claimant& claimant, const policy::RequestDigests& request,
                 const policy::IdempotencyPolicy&, Instant) override {
-        open_.push_back({&claimant, key.hex(), false, {}});
+        open_.push_back({&claimant, request.key.hex(), false, {}});
     }
     void leave(idempotency::Claimant&) override {}
     void settle(idempotency::Claimant& claimant, const policy::Digest& key, const policy::Owner&,
@@ -215,7 +215,8 @@ class Layers : public testing::Test, private Timer {
         } else {
             if (kind != 0) context.batch_group = "group";
             if (random_.below(2) == 0)
-                context.key = policy::key_digest({}, "route", "key " + std::to_string(random_.below(40)));
+                context.key = new (made->arena.take(sizeof(filters::IdempotencyKey))) filters::IdempotencyKey{
+                    {policy::key_digest({}, "route", "key " + std::to_string(random_.below(40)))}, {}};
         }
         made->body.replace(body_);
         return made;

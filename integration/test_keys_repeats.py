@@ -1,0 +1,68 @@
+"""When a sidecar repeats a request with a key, and what it says if an attempt may have been executed."""
+import json
+import socket
+
+import pytest
+
+from keyed import fresh_key, post, posted, waiting
+from ledger_group import Group, Ledger
+from resilience import AMPLE, Gate, Subject, Turns, endpoints, heads, ports, resets, status
+from sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from wire import RawClient
+
+STORE = '[store.keys]\nkind = "memory"\n'
+KEYS = {"store": "keys"}
+BOOKS = status(201, b"booked")
+
+
+@pytest.fixture(scope="module")
+def subject():
+    made = Subject()
+    with made.sidecar:
+        yield made
+
+
+@pytest.mark.parametrize("first, code", [(resets, 502), (status(503), 503)])
+def test_a_key_alone_allows_no_retry(subject, first, code):
+    with endpoints(Turns(first, BOOKS)) as (app,):
+        sidecar = subject.serve(app.port, idempotency=KEYS, retry=AMPLE, more=STORE)
+        assert (post(sidecar, fresh_key()).status, heads(app)) == (code, 1)
+
+
+def test_a_slow_payment_is_neither_hedged_nor_cut_by_per_try_timeout(subject):
+    gate = Gate(BOOKS)
+    with endpoints(gate, gate) as group:
+        sidecar = subject.serve(*ports(group), idempotency=KEYS, hedge={"after": "10ms"}, more=STORE,
+                                retry={**AMPLE, "per_try_timeout": "50ms"})
+        with posted(sidecar, fresh_key()) as client:
+            wait_until(lambda: gate.waiting == 1)
+            # This GET began later, so the payment's timers would have fired before its own.
+            assert sidecar.get().status == 504
+            gate.open()
+            assert client.response().status == 201
+        assert sum(head.method == b"POST" for app in group for head in app.heads) == 1
+
+
+@pytest.mark.parametrize("key, more, attempts", [
+    ("k", {}, 2), (None, {}, 1), ("k", {"headers": {"request": {"remove": ["Idempotency-Key"]}}}, 1)])
+def test_upstream_deduplicates_needs_no_store_but_a_key_that_is_passed_on(subject, key, more, attempts):
+    with endpoints(Turns(resets, BOOKS)) as (app,):
+        sidecar = subject.serve(app.port, upstream_deduplicates=True, retry=AMPLE, more=STORE, **more)
+        assert (post(sidecar, key).status, heads(app)) == (201 if attempts == 2 else 502, attempts)
+
+
+@pytest.mark.parametrize("repeats", [
+    {"retry": {**AMPLE, "attempts": 10, "per_try_timeout": "500ms"}},
+    {"retry": AMPLE, "hedge": {"after": "10ms"}}], ids=["retry", "hedge"])
+def test_a_callers_sidecar_repeats_a_post_against_the_services_sidecar(subject, repeats):
+    """The service's sidecar trusts the caller's deadline, so it must not end with the first attempt."""
+    gate = Gate(BOOKS)
+    keyed = route(cluster="app", idempotency=KEYS) + STORE
+    with (endpoints(gate) as (app,),
+          Sidecar(keyed + cluster("app", app.port), inbound={"trust_forwarded": True}) as service):
+        caller = subject.serve(service.port, upstream_deduplicates=True, more=STORE, **repeats)
+        with posted(caller, fresh_key()) as client:
+            wait_until(lambda: gate.waiting == 1 and waiting(service) >= 1)
+            gate.open()
+            answer = client.response()
+        assert (answer.status, answer.body, heads(app)) == (201, b"booked", 1)
