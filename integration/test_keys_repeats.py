@@ -66,3 +66,50 @@ def test_a_callers_sidecar_repeats_a_post_against_the_services_sidecar(subject, 
             gate.open()
             answer = client.response()
         assert (answer.status, answer.body, heads(app)) == (201, b"booked", 1)
+
+
+def assert_may_have_executed(answer):
+    assert (answer.status, answer.one("retry-after")) == (502, None)
+    assert "may have taken effect" in json.loads(answer.body)["detail"]
+
+
+def test_a_retry_that_finds_no_endpoint_does_not_hide_the_first_attempt(subject):
+    def dies(exchange):
+        app._listener.shutdown(socket.SHUT_RDWR)
+        app._listener.close()
+        resets(exchange)
+
+    with endpoints(dies) as (app,):
+        sidecar = subject.serve(app.port, retry=AMPLE, cluster_keys={"limits": {"hold": "0s"}}, more=STORE)
+        assert_may_have_executed(sidecar.get(method="DELETE"))
+
+
+def test_the_refusal_of_the_next_sidecar_does_not_hide_the_first_attempt(subject):
+    refuses = status(503, fields=[(b"Retry-After", b"0"),
+                                  (b"Proxy-Status", b"next; error=destination_unavailable")])
+    with endpoints(Turns(resets, refuses)) as (app,):
+        sidecar = subject.serve(app.port, retry=AMPLE, more=STORE)
+        assert_may_have_executed(sidecar.get(method="DELETE"))
+        assert sidecar.get(method="DELETE").status == 503, "the next sidecar has refused every attempt"
+
+
+def test_a_restarted_leader_does_not_make_a_follower_say_that_nothing_was_done():
+    gate = Gate(lambda exchange: None)
+
+    class Slow(Ledger):
+        def serve(self, exchange):
+            first_delete = exchange.request.method == b"DELETE" and gate.waiting == 0
+            (gate if first_delete else super().serve)(exchange)
+
+    with Group(lease=3, hold="1500ms", kind=Slow) as group:
+        leader = group.leader()
+        follower = next(one for one in group.sidecars if one is not leader)
+        wait_until(lambda: follower.get().status == 200)
+        with RawClient(follower.port, patience=20) as client:
+            client.send(request_bytes(method="DELETE"))
+            wait_until(lambda: gate.waiting == 1)
+            leader.kill()
+            gate.open()
+            group.start(leader)
+            # On a slow machine the next leader is elected in time, and gets the DELETE.
+            assert client.response().status in (200, 502)

@@ -510,6 +510,11 @@ bool Call::not_executed(const http::ResponseHead& head) const {
     return request_->not_executed(head.status, head.find("Retry-After") != nullptr, grpc::code_of(head));
 }
 
+// The next sidecar says "nothing was done", but knows only of the attempt that it has refused.
+bool Call::hides_earlier_attempt(const http::ResponseHead& head) const {
+    return delivered_ > 1 && !request_->only_reads() && is_refusal_of_proxy(head);
+}
+
 // The wait before the next attempt, if there is to be one.
 std::optional<Duration> Call::wait_to_try_again(const policy::AttemptResult& result) {
     policy::RetrySituation situation;

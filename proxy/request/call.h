@@ -95,6 +95,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     bool may_ride(const Attempt& attempt) const;
     void not_delivered() { request_->sent = --delivered_ != 0; }
     bool not_executed(const http::ResponseHead& head) const;
+    bool hides_earlier_attempt(const http::ResponseHead& head) const;
     bool connect_again(const http::ClientFailure& failure);
     bool send_elsewhere(const Attempt& attempt, const http::ClientFailure& failure);
     bool may_try_again(const http::ClientFailure& failure) const;

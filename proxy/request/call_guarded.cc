@@ -83,8 +83,7 @@ bool Call::told_elsewhere(Attempt& attempt, const http::ResponseHead& head) {
     const bool refused = head.value_of("Outrider-Member") == "refused";
     if (refused) log_refusal(request_->gate(), attempt.endpoint()->address.id, worker_.loop().now());
     attempt.give_up(cluster_->cells().discarded, false);
-    request_->sent = false;
-    delivered_ = 0;
+    not_delivered();
     if (refused) {
         fail(Failure::kNoLeader, kRefusedByLeader);
     } else if (request_->body.gone() || worker_.loop().now() >= held_until_) {

@@ -137,6 +137,10 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
     const std::optional<grpc::Code> code = request_->context.grpc ? grpc::code_of(head) : std::nullopt;
     attempt.judge_status(code ? grpc::status_for(*code) : head.status);
     if (repeats_answer(attempt, head)) return;
+    if (hides_earlier_attempt(head)) {
+        attempt.give_up(cluster_->cells().discarded, false);
+        return fail(Failure::kRetryRefused);
+    }
     accept(attempt, head.status);
     grpc_status_due_ = request_->context.grpc && !code && head.status == 200;
     speaks_grpc_ = grpc_status_due_ && grpc::is_content_type(head.value_of(http::FieldId::kContentType));

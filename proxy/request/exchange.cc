@@ -308,6 +308,11 @@ void Exchange::on_failed(const Failed& failed) {
         refuse_member();
     } else if (not_begun && !request_->body.gone()) {
         send_to_leader();
+    } else if (failed.may_have_executed && says_not_executed(failed.failure) && !request_->only_reads()) {
+        // The failure is true of the last attempt only.
+        const bool lead_lost = failed.failure == Failure::kNotLeading;
+        if (!lead_lost) context().flags |= problem_for(failed.failure).flags;
+        fail(lead_lost ? Failure::kLeaderLost : Failure::kRetryRefused);
     } else {
         fail(failed.failure, failed.detail, failed.retry_after);
     }

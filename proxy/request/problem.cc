@@ -80,6 +80,9 @@ Problem problem_for(Failure failure) {
         case Failure::kHeadTooLarge:
             return {431, "http_request_error", "The header fields are larger than the upstream accepts.",
                     Flag::kDPE};
+        case Failure::kRetryRefused:
+            return {502, "connection_terminated",
+                    "An attempt may have taken effect, and the next attempt was not executed.", Flag::kUC};
         case Failure::kNotHere:
             return {421, "destination_unavailable", "This member of the group does not lead.", Flag::kNL};
         case Failure::kWrongMember:
@@ -207,6 +210,12 @@ Problem problem_for(Failure failure) {
                     "urn:outrider:idempotency:store"};
     }
     return {};
+}
+
+bool says_not_executed(Failure failure) {
+    const Problem problem = problem_for(failure);
+    // UF marks the failures to connect.
+    return problem.retry_after || problem.flags.has(Flag::kUF) || failure == Failure::kHeadTooLarge;
 }
 
 std::string problem_json(const ProblemDocument& document) {

@@ -38,6 +38,7 @@ enum class Failure : std::uint8_t {
     kLoop,
     kWriteTimeout,  // the upstream takes no more of the request
     kHeadTooLarge,  // for the upstream
+    kRetryRefused,  // after an attempt that may have been executed
     // Guarded routes:
     kNotLeading,   // nothing of the request has left, and this process does not lead any more
     kNotHere,      // another member forwarded the request to this process, which does not lead
@@ -70,6 +71,9 @@ inline bool is_of_tls(Failure failure) {
     return failure == Failure::kTlsProtocol || failure == Failure::kTlsCertificate ||
            failure == Failure::kTlsAlert;
 }
+
+// True for a failure that tells the client that no upstream has executed its request.
+bool says_not_executed(Failure failure);
 
 struct Problem {
     int status = 500;
