@@ -247,8 +247,8 @@ const std::vector<Admin::Route>& Admin::routes() {
          "and "
          "&scope=VALUE for each entry of the route's scope",
          false},
-        {"/idempotency/{store}/{key}/forget", "POST", "forget a key: the next request with it is a first one",
-         false},
+        {"/idempotency/{store}/{key}/forget", "POST",
+         "forget a key whose request did not take effect: the next retry is executed", false},
         {"/certificates", "GET", "the certificates in use, and why newer files are not", false},
         {"/server_info", "GET", "version, node, uptime, generation", false},
         {"/reload", "POST", "read the configuration again; ?dry_run only checks it", false},

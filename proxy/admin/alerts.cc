@@ -128,10 +128,11 @@ void check_store(std::vector<Alert>& out, const Json& store) {
              {store["problem"].get<std::string>()}});
     }
     if (const std::uint64_t unknown = store.value("unknown", std::uint64_t{0}); unknown != 0) {
-        out.push_back({"unknown " + name, false,
-                       "Store " + name + ": the outcome of " + count_of(unknown, "key") + " is unknown",
-                       "Find out whether each request took effect, then forget its key: docs/idempotency.md, "
-                       "\"Outcome unknown\"."});
+        out.push_back(
+            {"unknown " + name, false,
+             "Store " + name + ": the outcome of " + count_of(unknown, "key") + " is unknown",
+             "Look each request up in the application. Forget its key only if the request did not take "
+             "effect; otherwise a retry is executed again (docs/idempotency.md, \"Outcome unknown\")."});
     }
 }
 
