@@ -331,6 +331,7 @@ void Exchange::answer_problem(const Problem& problem, int status, std::string_vi
     if (context().grpc && status != 421) return fail_grpc(problem, status, detail, retry_after);
     if (client_->response_started()) return client_->cut();  // the client must see that it is cut
     ProblemDocument document{problem.type, status, detail, context().request_id, {}, {}};
+    document.with_error = context().key != nullptr || request_->head().find("Idempotency-Key") != nullptr;
     std::string digest;
     std::string link;
     filters::Additions& fields = context().response_fields;

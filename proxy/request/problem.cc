@@ -235,7 +235,11 @@ std::string problem_json(const ProblemDocument& document) {
     member("request_id", document.request_id);
     member("policy", document.policy);
     member("key", document.key);
-    out += "\"}\n";
+    if (!document.with_error) return out + "\"}\n";
+    out += "\",\"error\":{\"message\":\"";
+    append_json_escaped(out, document.detail);
+    member("code", document.type);
+    out += "\"}}\n";
     return out;
 }
 

@@ -95,6 +95,8 @@ struct ProblemDocument {
     std::string_view request_id;
     std::string_view policy;  // where the promise about idempotency is published
     std::string_view key;     // as /idempotency/{store}/{key} takes it
+    // Adds the member "error". Stripe's Node library takes any JSON body without it for a success.
+    bool with_error = false;
 };
 std::string problem_json(const ProblemDocument& document);
 
