@@ -1,70 +1,78 @@
-# Real processes on loopback. One ctest a file: `ctest -R integration`; each finds its own ports and directory.
-# Python is among what scripts/setup installs for the tests; the program and its demo build without.
+# Tests with real processes on loopback. Each test_NAME.py is the ctest integration.NAME, and finds its own ports.
+# The program and its demo build without Python; scripts/setup installs it for the tests.
 if(NOT PYTHON3)
   message(WARNING "python3 not found: the tests with real processes are left out (scripts/setup test installs it)")
-else()
-  file(GLOB scripts CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/test_*.py)
-  # These use several workers: CI runs them under ThreadSanitizer too.
-  set(threaded_scripts workers signals admin idempotency_stores collapse)
-  add_dependencies(threaded outrider)
-  foreach(script ${scripts})
-    get_filename_component(name ${script} NAME_WE)
-    string(REGEX REPLACE "^test_" "" name ${name})
-    add_test(NAME integration.${name}
-             COMMAND ${PYTHON3} -m pytest -q -p no:cacheprovider --maxfail=40 ${script}
-             WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR})
-    set_tests_properties(integration.${name} PROPERTIES
-      TIMEOUT 600
-      COST 100  # before the unit tests, which fill the gaps that these leave
-      ENVIRONMENT "OUTRIDER_BIN=$<TARGET_FILE:outrider>;OUTRIDER_FAULTY_DISK=$<TARGET_FILE:faulty_disk>;OUTRIDER_FAULTY_CLOCK=$<TARGET_FILE:faulty_clock>;PYTHONDONTWRITEBYTECODE=1")
-    if(name IN_LIST threaded_scripts)
-      set_tests_properties(integration.${name} PROPERTIES LABELS threads)
-    endif()
-  endforeach()
-  # The same tests with a client that speaks HTTP/2 (over_http2.py).
-  set(quick_over_http2 keyed_edges collapse hedging reload)
-  foreach(name ${quick_over_http2} idempotency idempotency_wire batch retries limits health restarts leadership reads signals)
-    add_test(NAME integration.over_http2.${name}
-             COMMAND ${PYTHON3} -m pytest -q -p no:cacheprovider --maxfail=40 test_${name}.py
-             WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR})
-    get_test_property(integration.${name} ENVIRONMENT environment)
-    set(labels release)
-    if(NOT name IN_LIST quick_over_http2)
-      list(APPEND labels slow)
-    endif()
-    set_tests_properties(integration.over_http2.${name} PROPERTIES
-      TIMEOUT 600 COST 100 LABELS "${labels}" ENVIRONMENT "${environment};OUTRIDER_CLIENT=http2")
-  endforeach()
-  # About a minute of waiting, and a load of its own: not beside others.
-  set_tests_properties(integration.slow PROPERTIES LABELS "release;slow" RUN_SERIAL TRUE)
-  # Half a minute of waiting.
-  set_tests_properties(integration.http2_patience PROPERTIES LABELS "release;slow")
-  # Minutes of waiting for leases.
-  set_tests_properties(integration.leadership_faults PROPERTIES LABELS "release;slow")
-  set_tests_properties(integration.grpc_slow PROPERTIES LABELS "release;slow")
-  set_tests_properties(integration.descriptors PROPERTIES LABELS release)
-  # Beside others answers take so different times that nothing rides.
-  set_tests_properties(integration.pipeline PROPERTIES RUN_SERIAL TRUE)
-  # A browser of its own; under sanitizers integration.overview says the rest.
-  set_tests_properties(integration.page PROPERTIES LABELS release)
-  # Processes that are killed under load: each takes the place of two tests.
-  set_tests_properties(integration.clients_view integration.quorum_view PROPERTIES LABELS release PROCESSORS 2 COST 200)
-  # It runs several services at once.
-  set_tests_properties(integration.rollouts PROPERTIES PROCESSORS 2 COST 200)
-  # Four sidecars, a quorum and Redis.
-  set_tests_properties(integration.everything PROPERTIES PROCESSORS 2)
-  # Three PostgreSQL beside three nodes.
-  set_tests_properties(integration.patroni PROPERTIES LABELS release PROCESSORS 2 COST 200)
-  # It keeps every core busy: a quorum beside it would lose its leader.
-  set_tests_properties(integration.reload_storm PROPERTIES RUN_SERIAL TRUE)
-  # A sanitizer's runtime wants to be the first that reads the time.
-  set_tests_properties(integration.clocks PROPERTIES LABELS release)
-  # Shapes and words, of real etcd-servers for the half of it; under sanitizers integration.control_sessions says the rest.
-  set_tests_properties(integration.coordination integration.ctl PROPERTIES LABELS release)
-  # What the unit tests of the store, the peers and the storage say under sanitizers.
-  set_tests_properties(integration.control_history integration.control_disks integration.control integration.control_members
-                       PROPERTIES LABELS release)
-  # Minutes under a sanitizer, for code that others run there too.
-  set_tests_properties(integration.failover integration.demo integration.cli integration.overview integration.ledger
-                       PROPERTIES LABELS release)
+  return()
 endif()
+
+# Labels say how a suite is scheduled (scripts/lib/run-tests):
+#   waits       it mostly waits, so many run at once; a suite that no list names is of this kind
+#   load        it keeps a core busy, or its leases and elections need a quiet machine
+# Labels also say where it runs (.ci/run, .ci/nightly):
+#   sanitized   CI runs it only under AddressSanitizer; this is the default
+#   release     it never runs under a sanitizer
+#   threads     CI also runs it under ThreadSanitizer
+#   nightly     CI leaves it out
+# A suite that takes more than 60 s is split, or its long variant gets the label nightly.
+
+set(load clients_view control_history control_sessions demo everything failover gossip leadership leadership_control
+         leadership_faults leadership_partitions patroni pipeline quorum_view reads reload_storm rollouts slow stripe)
+
+# Memory pools are off under AddressSanitizer, and resident memory means nothing there. So these run in both presets.
+set(both clients everything framing_roundtrip http2 http2_bounds ledger reload_storm)
+
+set(release
+    # A sanitizer's runtime would be in the way: it opens files, and reads the clock first.
+    clocks descriptors
+    # Other suites and the unit tests run the same code under sanitizers, and these would take minutes.
+    children cli clients_view control control_disks control_history control_members coordination ctl demo failover
+    overview page patroni quorum_view
+    # These wait for a minute or more.
+    grpc_slow http2_patience leadership_faults slow)
+
+set(threads admin collapse everything idempotency_stores reload_storm signals workers)
+set(nightly grpc_slow http2_patience leadership_faults page slow)
+
+# These suites run once more with a client that speaks HTTP/2 (over_http2.py).
+set(over_http2 collapse hedging keyed_edges reload)
+set(over_http2_nightly batch health idempotency idempotency_wire leadership limits reads restarts retries signals)
+
+# add_suite(TEST_NAME SUITE LABELS [VARIABLE=VALUE…])
+function(add_suite test suite labels)
+  add_test(NAME integration.${test}
+           COMMAND ${PYTHON3} -B -m pytest -q -p no:cacheprovider --maxfail=40 test_${suite}.py
+           WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR})
+  if(suite IN_LIST load)
+    list(APPEND labels load)
+  else()
+    list(APPEND labels waits)
+  endif()
+  set(environment OUTRIDER_BIN=$<TARGET_FILE:outrider> OUTRIDER_FAULTY_DISK=$<TARGET_FILE:faulty_disk>
+                  OUTRIDER_FAULTY_CLOCK=$<TARGET_FILE:faulty_clock> PYTHONDONTWRITEBYTECODE=1 ${ARGN})
+  set_tests_properties(integration.${test} PROPERTIES TIMEOUT 600 LABELS "${labels}" ENVIRONMENT "${environment}")
+endfunction()
+
+file(GLOB scripts CONFIGURE_DEPENDS RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} test_*.py)
+foreach(script IN LISTS scripts)
+  string(REGEX REPLACE "^test_(.*)\\.py$" "\\1" suite ${script})
+  set(labels)
+  foreach(label IN ITEMS release threads nightly)
+    if(suite IN_LIST ${label})
+      list(APPEND labels ${label})
+    endif()
+  endforeach()
+  if(NOT suite IN_LIST release AND NOT suite IN_LIST both)
+    list(APPEND labels sanitized)
+  endif()
+  add_suite(${suite} ${suite} "${labels}")
+endforeach()
+foreach(suite IN LISTS over_http2)
+  add_suite(over_http2.${suite} ${suite} release OUTRIDER_CLIENT=http2)
+endforeach()
+foreach(suite IN LISTS over_http2_nightly)
+  add_suite(over_http2.${suite} ${suite} "release;nightly" OUTRIDER_CLIENT=http2)
+endforeach()
+add_dependencies(threaded outrider)
+
+# These need both cores: pipelining starts only while response times are even, and the others would starve a quorum.
+set_tests_properties(integration.pipeline integration.reload_storm integration.slow PROPERTIES RUN_SERIAL TRUE)

@@ -58,6 +58,15 @@ def free_port():
         return port
 
 
+def node_environment(package):
+    """The environment in which `node` finds an npm package of scripts/setup. Skips the test without that package."""
+    import pytest  # scripts use this module without pytest
+    modules = pathlib.Path("/usr/local/lib/outrider-tests/node_modules")
+    if not (modules / package).is_dir():
+        pytest.skip(f"npm's {package} is not installed (scripts/setup test)")
+    return {"PATH": os.environ["PATH"], "NODE_PATH": str(modules)}
+
+
 def not_applicable(reason):
     """The reason of a skip that no installation would cure. With CI set, every other skip fails (conftest.py)."""
     return NOT_APPLICABLE + reason

@@ -16,6 +16,7 @@ import pytest
 from etcd3 import etcdrpc
 
 from coordination import PATIENCE, EtcdCluster, OutriderCluster, closed_port, key
+from harness import node_environment
 from sidecar import run, wait_until
 
 ETCDCTL = os.environ.get("OUTRIDER_ETCDCTL", "etcdctl")  # for another version than Debian's
@@ -121,11 +122,10 @@ def test_a_watch_of_etcdctl_misses_nothing_in_a_rolling_restart(cluster):
             watcher.terminate()
 
 
-@pytest.mark.skipif("NODE_PATH" not in os.environ or not os.path.isdir(os.environ["NODE_PATH"] + "/etcd3"),
-                    reason="needs `npm install etcd3`, and its node_modules in NODE_PATH")
 def test_npms_etcd3(cluster):
     script = os.path.join(os.path.dirname(__file__), "etcd3_client.js")
-    assert subprocess.check_output(["node", script, at(cluster.members[0])], timeout=60) == b"done\n"
+    assert subprocess.check_output(["node", script, at(cluster.members[0])], env=node_environment("etcd3"),
+                                   timeout=60) == b"done\n"
 
 
 @pytest.mark.filterwarnings("ignore:Exception in thread etcd3_watch")  # the library's thread outlives its channel

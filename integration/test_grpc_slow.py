@@ -1,22 +1,20 @@
-"""gRPC tests that take a minute, or need `npm install @grpc/grpc-js` in a folder that NODE_PATH names."""
+"""gRPC tests that take a minute or more."""
 import pathlib
-import shutil
 import subprocess
 import time
 
-import pytest
-
 from grpc_peers import GrpcServer, channel
+from harness import node_environment
 from sidecar import Sidecar, cluster, free_port, route
 from test_grpc import STORE, Talk
 
 
 def test_grpc_js_on_both_sides():
-    if not shutil.which("node") or subprocess.run(["node", "-e", "require('@grpc/grpc-js')"], capture_output=True).returncode:
-        pytest.skip("no @grpc/grpc-js on this machine")
+    environment = node_environment("@grpc/grpc-js")
     port = free_port()
     with Sidecar(route(cluster="app", idempotency={"store": "keys"}) + cluster("app", port) + STORE) as sidecar:
-        subprocess.run(["node", pathlib.Path(__file__).with_name("grpc_js.js"), str(port), str(sidecar.port)], check=True, timeout=200)
+        subprocess.run(["node", pathlib.Path(__file__).with_name("grpc_js.js"), str(port), str(sidecar.port)], check=True,
+                       env=environment, timeout=200)
 
 
 def test_a_stream_may_be_silent_for_longer_than_the_default_limits():

@@ -6,20 +6,16 @@ import collections
 import contextlib
 import json
 import pathlib
-import shutil
 import subprocess
 import threading
 import urllib.parse
 
-import pytest
-
+from harness import node_environment
 from keyed import URN, Redis, keyed_body, wait_for_store, warm_up_body
 from sidecar import Sidecar, toml_table
 from upstream import ScriptedUpstream
 
 PAYMENTS = 1000
-MODULES = pathlib.Path("/usr/local/lib/outrider-tests/node_modules")  # scripts/setup fills it
-NODE = shutil.which("node")
 
 
 class Payments:
@@ -46,16 +42,16 @@ class Payments:
         exchange.reply(status, json.dumps(body).encode(), fields)
 
 
-@pytest.mark.skipif(NODE is None or not (MODULES / "stripe").is_dir(), reason="needs `scripts/setup test`")
 def test_no_payment_is_doubled_or_lost():
+    environment = node_environment("stripe")
     payments = Payments()
     with Redis() as redis, ScriptedUpstream(payments) as app, contextlib.ExitStack() as stack:
         store = toml_table("[store.keys]", {"kind": "redis", "url": redis.url})
         body = warm_up_body() + keyed_body(app.port) + store
         sidecars = [wait_for_store(stack.enter_context(Sidecar(body))) for _ in range(3)]
         script = pathlib.Path(__file__).with_name("stripe_payments.js")
-        run = subprocess.run([NODE, script, str(PAYMENTS), *(str(sidecar.port) for sidecar in sidecars)],
-                             env={"NODE_PATH": str(MODULES)}, capture_output=True, text=True, timeout=300)
+        run = subprocess.run(["node", script, str(PAYMENTS), *(str(sidecar.port) for sidecar in sidecars)],
+                             env=environment, capture_output=True, text=True, timeout=300)
         assert run.returncode == 0, run.stderr
     results = [json.loads(line) for line in run.stdout.splitlines()]
     assert len(results) == PAYMENTS
