@@ -1,7 +1,9 @@
-// Fields' names as an application behind CGI, WSGI or PHP sees them: X-User and X_User are both HTTP_X_USER there.
+// Field names as an application behind CGI, WSGI or PHP sees them: X-User, X_User and X.User can all become
+// HTTP_X_USER. Servers differ in which characters they replace, so all but letters and digits count as '-'.
 #pragma once
 
 #include <algorithm>
+#include <string>
 #include <string_view>
 
 #include "base/bytes.h"
@@ -9,7 +11,14 @@
 namespace outrider {
 
 inline constexpr char cgi_folded(char c) {
-    return c == '_' ? '-' : ascii_lower(c);
+    const char lower = ascii_lower(c);
+    return (lower >= 'a' && lower <= 'z') || ascii_digit(c) ? lower : '-';
+}
+
+inline std::string cgi_name(std::string_view name) {
+    std::string out(name);
+    std::transform(out.begin(), out.end(), out.begin(), cgi_folded);
+    return out;
 }
 
 inline bool equal_to_cgi(std::string_view a, std::string_view b) {

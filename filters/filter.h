@@ -188,6 +188,9 @@ std::string_view client_scheme(const Context& context);
 // since applications read either.
 std::string_view client_host(const Context& context);
 
+// True when the rules set or remove this field, in any spelling that an application may confuse with it.
+bool rules_control(const config::HeaderRules& rules, std::string_view name);
+
 // Their factories; chain.cc is the only caller.
 std::unique_ptr<const Filter> make_request_id();
 std::unique_ptr<const Filter> make_ranges();

@@ -5,7 +5,7 @@
 namespace outrider::filters {
 namespace {
 
-// Names with '_' for '-' go too, since applications behind CGI confuse them with the rule's field.
+// Names with other punctuation go too, since applications behind CGI confuse them with the rule's field.
 void drop(http::Head* head, Additions& additions, std::string_view name) {
     if (head != nullptr) {
         for (http::FieldRef& f : head->all()) {
@@ -42,6 +42,13 @@ class HeaderRulesFilter final : public Filter {
 };
 
 }  // namespace
+
+bool rules_control(const config::HeaderRules& rules, std::string_view name) {
+    return std::any_of(rules.remove.begin(), rules.remove.end(),
+                       [&](const std::string& removed) { return equal_to_cgi(removed, name); }) ||
+           std::any_of(rules.set.begin(), rules.set.end(),
+                       [&](const auto& set) { return equal_to_cgi(set.first, name); });
+}
 
 std::unique_ptr<const Filter> make_header_rules() {
     return std::make_unique<HeaderRulesFilter>();

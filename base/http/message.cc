@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/bytes.h"
+#include "base/cgi_name.h"
 
 namespace outrider::http {
 
@@ -108,9 +109,13 @@ bool tells_of_client(std::string_view name) {
 }
 
 bool imitates_known_field(std::string_view name) {
-    if (name.find('_') == std::string_view::npos) return false;
-    std::string known(name);
-    std::replace(known.begin(), known.end(), '_', '-');
+    const auto folds = [](char c) { return c != '-' && cgi_folded(c) == '-'; };
+    if (std::none_of(name.begin(), name.end(), folds)) return false;
+    // This copy needs no heap. The rest of a longer name does not matter: only prefixes can match it.
+    std::array<char, 2 * kKnownSizeMax> folded{};
+    name = name.substr(0, folded.size());
+    std::transform(name.begin(), name.end(), folded.begin(), cgi_folded);
+    const std::string_view known(folded.data(), name.size());
     return field_id(known) != FieldId::kOther || tells_of_client(known);
 }
 

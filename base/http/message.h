@@ -49,8 +49,8 @@ FieldId field_id(std::string_view name);
 // True for the fields in which a proxy describes its client: X-Forwarded-*, X-Real-IP, Forwarded.
 bool tells_of_client(std::string_view name);
 
-// True when only '_' for '-' tells `name` from a field that has an id or describes the client. Applications behind CGI, WSGI or PHP
-// confuse the two, so a client could say what only a trusted proxy may.
+// True when only punctuation tells `name` from a field that has an id or describes the client. Applications
+// confuse the two (base/cgi_name.h), so a client could say what only a trusted proxy may.
 bool imitates_known_field(std::string_view name);
 
 struct FieldRef {

@@ -103,18 +103,10 @@ bool bodiless_status(int status) {
     return status < 200 || status == 204 || status == 304;
 }
 
-// Returns the name as applications behind CGI compare it.
-std::string folded(std::string_view name) {
-    std::string out(name);
-    std::transform(out.begin(), out.end(), out.begin(), cgi_folded);
-    return out;
-}
-
 }  // namespace
 
 bool may_be_trailer(std::string_view name) {
-    std::string known = to_lower(name);
-    std::replace(known.begin(), known.end(), '_', '-');
+    const std::string known = cgi_name(name);
     constexpr std::array<std::string_view, 3> kBegins = {"if-", "proxy-", "accept"};
     constexpr std::array<std::string_view, 8> kNames = {"authorization", "cache-control",  "content-encoding",
                                                         "content-range", "http2-settings", "max-forwards",
@@ -643,9 +635,9 @@ void Http1Parser::read_connection(Head& head, const FieldFacts& facts) {
                         by_name.emplace();
                         // Nobody can name away where the request goes.
                         for (FieldRef& any : head.all())
-                            if (any.id != FieldId::kHost) by_name->emplace(folded(head.name(any)), &any);
+                            if (any.id != FieldId::kHost) by_name->emplace(cgi_name(head.name(any)), &any);
                     }
-                    const auto [begin, end] = by_name->equal_range(folded(token));
+                    const auto [begin, end] = by_name->equal_range(cgi_name(token));
                     for (auto named = begin; named != end; ++named)
                         named->second->dropped = true;
                     by_name->erase(begin, end);

@@ -41,7 +41,7 @@ enum class ParseError : std::uint8_t {
 int status_for(ParseError error);
 
 // Fields that frame, route or modify a message must not come as trailers (RFC 9110 section 6.5.1). Applications behind CGI also take
-// names with '_' for them.
+// names with other punctuation for them.
 bool may_be_trailer(std::string_view name);
 
 struct ParserLimits {

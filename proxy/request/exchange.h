@@ -31,7 +31,7 @@ class Exchange final : public http::RequestHandler, private ResponseSink, privat
     void on_request() override;
     void on_request_body(std::span<const std::string_view> slices) override { request_->body.write(slices); }
     void on_request_end(std::span<const http::Field> trailers) override {
-        request_->body.end(trailers, request_->arena);
+        request_->body.end(trailers, request_->arena, context().route);
     }
     std::size_t request_room() override { return request_->body.limit(); }
     void on_bad_request(int status, const char* reason) override;

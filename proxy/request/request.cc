@@ -26,10 +26,14 @@ void RequestBody::write(std::span<const std::string_view> slices) {
     }
 }
 
-void RequestBody::end(std::span<const http::Field> trailers, Arena& arena) {
+void RequestBody::end(std::span<const http::Field> trailers, Arena& arena,
+                      const config::RouteSettings* route) {
     complete_ = true;
-    for (const http::Field& f : trailers)
+    for (const http::Field& f : trailers) {
+        // Some servers merge trailers into the head, where one could replace a field that the route sets.
+        if (route != nullptr && filters::rules_control(route->request_headers, f.name)) continue;
         trailers_.push_back({arena.copy(f.name), arena.copy(f.value)});
+    }
     if (reader_ != nullptr) reader_->on_request_end();
 }
 

@@ -51,7 +51,7 @@ class RequestBody {
     }
     void close() { client_ = nullptr; }
     void write(std::span<const std::string_view> slices);
-    void end(std::span<const http::Field> trailers, Arena& arena);
+    void end(std::span<const http::Field> trailers, Arena& arena, const config::RouteSettings* route);
     std::size_t limit() const { return reader_ != nullptr ? reader_->request_limit() : uv::TcpStream::kRead; }
 
     // The reader's side. Without a reader, the body keeps what comes and pauses the client.

@@ -39,7 +39,7 @@ TEST(Credentials, AreToldByTheFieldsName) {
 TEST(Credentials, CallersAreToldApartByNamesToo) {
     for (const char* name :
          {"Authorization", "Cookie", "X-Forwarded-User", "Remote-User", "X-Auth-Request-Email",
-          "X-Consumer-Id", "X-Goog-Authenticated-User-Email", "X-Tenant-Id"}) {
+          "X-Consumer-Id", "X-Goog-Authenticated-User-Email", "X-Tenant-Id", "X.Tenant.Id", "Remote~User"}) {
         EXPECT_TRUE(tells_callers_apart(name)) << name;
         EXPECT_FALSE(changes_each_time(name)) << name;
     }

@@ -326,7 +326,18 @@ TEST(Http1Request, WhatAnApplicationBehindCgiWouldMistakeIsDropped) {
         const Seen seen = whole(request_with(chunked, "0\r\n" + name + ": 5\r\nX_Sum: 1\r\n\r\n"));
         EXPECT_EQ(seen.trailers, (Fields{{"X_Sum", "1"}})) << name;
     }
-    for (const std::string name : {"user_id", "X_User", "_", "Proxy-Authorization", "X-Forwarded-For"})
+    for (const char sign : std::string_view("!#$%&'*+.^_`|~")) {
+        for (std::string name : {"Outrider-Caller", "X-Real-IP", "X-Forwarded-For", "Content-Length",
+                                 "Outrider-A-Name-That-Is-Much-Longer-Than-All-Known-Ones"}) {
+            name[name.find('-')] = sign;
+            EXPECT_EQ(whole(request_with(name + ": 5\r\n")).fields, (Fields{{"Host", "a"}})) << name;
+            const std::string last_chunk = "0\r\n" + name + ": 5\r\n\r\n";
+            EXPECT_EQ(whole(request_with("Transfer-Encoding: chunked\r\n", last_chunk)).trailers, Fields{})
+                << name;
+        }
+    }
+    for (const std::string name :
+         {"user_id", "X_User", "X.User", "_", "Proxy-Authorization", "X-Forwarded-For"})
         EXPECT_EQ(whole(request_with(name + ": 5\r\n")).fields, (Fields{{"Host", "a"}, {name, "5"}})) << name;
     for (const std::string name : {"Set_Cookie", "If_Match", "Cache_Control"}) {
         const Seen seen =
