@@ -334,8 +334,11 @@ def test_a_refused_call_without_keys_is_not_repeated(serve, status):
             gate.open()
             for client in clients:
                 answer = client.response()
-                assert (answer.status, answer.body, answer.one("content-type")) == (status, b'{"why":1}', b"application/problem+json")
+                assert (answer.status, answer.one("content-type")) == (status, b"application/problem+json")
+                assert b"why" not in answer.body and json.loads(answer.body)["status"] == status
         assert len(app.requests) == 2
+        alone = ask_post(sidecar, 3)
+        assert (alone.status, alone.body) == (status, b'{"why":1}')
 
 
 def keyed(body, key):
@@ -355,19 +358,23 @@ def test_a_refused_call_is_split_for_those_with_keys(serve):
         with behind(sidecar, app, requests) as (_, clients):
             gate.open()
             answers = [client.response() for client in clients]
-            assert [(a.status, a.body) for a in answers] == [(200, b"1"), (422, b"bad"), (422, b"bad"), (200, b"4")]
+            assert [a.status for a in answers] == [200, 422, 422, 200]
+            assert [answers[n].body for n in (0, 1, 3)] == [b"1", b"bad", b"4"]
+            assert b"bad" not in answers[2].body
         assert calls(app)[:2] == [[0], [1, "bad", 3, 4]]
         assert sorted(calls(app)[2:], key=str) == [["bad"], [1], [4]]
         assert ask_post(sidecar, "bad", fields=[("Idempotency-Key", '"split-2"')]).one("idempotent-replayed") == b"true"
 
 
-def test_without_split_everybody_gets_the_answer(serve):
+def test_without_split_everybody_gets_the_status_and_no_key_stores_the_body(serve):
     gate = Gate(each())
-    with endpoints(Turns(gate, says(400))) as (app,):
+    with endpoints(Turns(gate, says(400, b"private"))) as (app,):
         sidecar = serve(app.port, keys=True, batch={"split_on_failure": False})
         with behind(sidecar, app, [keyed(1, "whole-1"), keyed(2, "whole-2")]) as (_, clients):
             gate.open()
             assert [client.response().status for client in clients] == [400, 400]
+        again = ask_post(sidecar, 1, fields=[("Idempotency-Key", '"whole-1"')])
+        assert again.status == 400 and b"private" not in again.body
         assert len(app.requests) == 2
 
 

@@ -17,6 +17,10 @@ using policy::MemberId;
 
 namespace {
 
+constexpr std::string_view kRefusedWithOthers =
+    "The application gave this status to a batch of several requests. Its response body is withheld, "
+    "because it may quote other clients' requests.";
+
 policy::BatchFormat format_of(config::BatchFormat format) {
     switch (format) {
         case config::BatchFormat::kJsonArray:
@@ -521,6 +525,11 @@ void BatchLayer::Batch::refused() {
     if (queued_) {
         one_by_one = layer_->groups_.at(group_).failed(*queued_, split).one_by_one;
         layer_->changed(group_);
+    }
+    // The body may quote any item, so only a request that was alone in its call may see it.
+    if (parts_.size() > 1) {
+        content_type_ = "application/problem+json";
+        answer_ = problem_json({{}, status_, kRefusedWithOthers, {}, {}, {}});
     }
     const std::string head = head_text(status_, content_type_, retry_after_);
     for (const Ref<Part>& part : parts_) {
