@@ -15,6 +15,7 @@ class Stream:
         self.connection, self.id, self.fields = connection, number, dict(fields)
         self.path, self.body, self.trailers = self.fields[":path"], b"", {}
         self.reset_with = None
+        self.ended_by = None  # the type of the frame with END_STREAM
         self.granted = 0  # by WINDOW_UPDATE
 
     def headers(self, fields, end=False):
@@ -93,6 +94,8 @@ class Connection:
             stream.reset_with = frame.error_code
         elif isinstance(frame, frames.WindowUpdateFrame) and stream:
             stream.granted += frame.window_increment
+        if "END_STREAM" in frame.flags:
+            stream.ended_by = frame.type
         if (begins if self.server.early else "END_STREAM" in frame.flags) and stream.id <= self.last_id:
             self.server.script(stream)
 

@@ -6,6 +6,7 @@
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 
+#include "base/http/grpc.h"
 #include "base/http/kept_head.h"
 #include "base/http1/client_connection.h"
 
@@ -83,6 +84,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     }
     void end_head(http::HeadWriter& out, const http::RequestHead& head) override {
         const bool bodiless = head.framing == http::Framing::kNone;
+        wire().is.grpc = grpc::is_call(head);
         // Some servers answer 411 to a POST without a length.
         if (head.framing == http::Framing::kLength || (bodiless && !http::is_safe(head.method))) {
             out.text("content-length: ");

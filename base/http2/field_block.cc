@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/bytes.h"
+#include "base/http/grpc.h"
 
 namespace outrider::http2 {
 
@@ -20,6 +21,20 @@ http::ParserLimits without_head_limits(http::ParserLimits limits) {
 bool may_be_metadata(std::string_view name) {
     return name != "content-length" && name != "trailer" && name != "te" && !name.starts_with("outrider-");
 }
+
+// Clients percent-decode grpc-message, so white space at its ends can reach them in a valid field.
+std::string with_encoded_ends(std::string_view message) {
+    std::string out;
+    for (std::size_t i = 0; i < message.size(); ++i) {
+        const bool at_end = i == 0 || i + 1 == message.size();
+        if (at_end && (message[i] == ' ' || message[i] == '\t')) {
+            out += message[i] == ' ' ? "%20" : "%09";
+        } else {
+            out += message[i];
+        }
+    }
+    return out;
+}
 }  // namespace
 
 bool FieldBlock::add(std::string_view name, std::string_view value, const http::ParserLimits& limits) {
@@ -34,6 +49,17 @@ bool FieldBlock::add(std::string_view name, std::string_view value, const http::
         return true;
     }
     start();
+    if (const std::string_view trimmed = trim_ows(value); trimmed.size() == value.size()) {
+        add_field(name, value);
+    } else {
+        facts_.padded = true;
+        add_field(name, name == "grpc-message" ? with_encoded_ends(value) : std::string(trimmed));
+    }
+    facts_.too_large = facts_.lines + (cookies_.empty() ? 0 : 1) > limits.fields_max;
+    return true;
+}
+
+void FieldBlock::add_field(std::string_view name, std::string_view value) {
     if (name == "cookie") {  // RFC 9113 section 8.2.3
         if (!cookies_.empty() && !value.empty()) cookies_ += "; ";
         cookies_ += value;
@@ -41,10 +67,9 @@ bool FieldBlock::add(std::string_view name, std::string_view value, const http::
         facts_.other_host |= !iequals(value, part(facts_.authority));
     } else {
         facts_.has_length |= name == "content-length";
+        facts_.grpc |= name == "content-type" && grpc::is_content_type(value);
         add_line(name, value);
     }
-    facts_.too_large = facts_.lines + (cookies_.empty() ? 0 : 1) > limits.fields_max;
-    return true;
 }
 
 void FieldBlock::add_pseudo(std::string_view name, std::string_view value) {

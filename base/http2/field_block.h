@@ -27,6 +27,9 @@ class FieldBlock {
     // Takes the next field; pseudo-fields come first. False: the block has reached four times its limits.
     bool add(std::string_view name, std::string_view value, const http::ParserLimits& limits);
     bool too_large() const { return facts_.too_large; }
+    // A value began or ended with white space. add() has trimmed it.
+    bool padded() const { return facts_.padded; }
+    bool is_grpc() const { return facts_.grpc; }
     // The block is the head of a 1xx response.
     bool interim() const { return part(facts_.status).starts_with('1'); }
 
@@ -57,9 +60,12 @@ class FieldBlock {
         bool too_large = false;
         bool has_length = false;
         bool other_host = false;
+        bool padded = false;
+        bool grpc = false;
     };
 
     std::string_view part(Part p) const { return {text_.data() + p.begin, p.size}; }
+    void add_field(std::string_view name, std::string_view value);
     void add_pseudo(std::string_view name, std::string_view value);
     void append(std::initializer_list<std::string_view> pieces);
     void add_line(std::string_view name, std::string_view value);

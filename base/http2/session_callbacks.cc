@@ -116,9 +116,16 @@ struct Session::Callbacks {
     static void fields_came(Session& session, Stream& stream, bool last) {
         Stream::Wire& wire = stream.wire();
         ++session.useful_frames_;
+        wire.is.grpc |= wire.head_in.is_grpc();
         if (wire.trailers_in.too_large() || wire.interim_in.size() == kInterimMax) {
             count_reset(session, &stream);
             session.submit_reset(stream, ErrorCode::kEnhanceYourCalm);
+            return;
+        }
+        // RFC 9113 section 8.2.1 forbids white space at the ends of a value, but gRPC's libraries send it.
+        if ((wire.head_in.padded() || wire.trailers_in.padded()) && !wire.is.grpc) {
+            count_reset(session, &stream);
+            session.submit_reset(stream, ErrorCode::kProtocol);
             return;
         }
         if (wire.head_in.interim()) {
@@ -286,6 +293,8 @@ nghttp2_session* Session::new_session() {
     nghttp2_session_callbacks_set_on_frame_not_send_callback(calls, Callbacks::on_frame_not_sent);
     nghttp2_option_set_no_auto_window_update(options, 1);
     nghttp2_option_set_no_closed_streams(options, 1);
+    // Callbacks::fields_came() checks this instead.
+    nghttp2_option_set_no_rfc9113_leading_and_trailing_ws_validation(options, 1);
     nghttp2_option_set_max_continuations(options, kContinuationsMax);
     nghttp2_option_set_max_outbound_ack(options, kUnreadResponsesMax);
     nghttp2_option_set_max_send_header_block_length(options, kSentHeadMax);
@@ -305,7 +314,9 @@ void Session::submit_head(Stream& stream) {
     const nghttp2_data_provider provider{{.ptr = &stream}, Callbacks::measure_data};
     // An empty DATA frame behind a head that is the whole response breaks gRPC clients.
     const bool whole = wire.is.end_ready && wire.unsent() == 0 && wire.trailers_out.empty();
-    const nghttp2_data_provider* const body = whole ? nullptr : &provider;
+    // A gRPC request must end with a DATA frame, even an empty one: grpc-go waits for that frame.
+    const bool grpc_request = side_ == Side::kClient && wire.is.grpc;
+    const nghttp2_data_provider* const body = whole && !grpc_request ? nullptr : &provider;
     if (side_ == Side::kServer) {
         if (nghttp2_submit_response(session_.get(), wire.is.id, fields.data(), fields.size(), body) != 0)
             submit_reset(stream, ErrorCode::kInternal);

@@ -60,6 +60,7 @@ class Stream : public Linked {
             bool deferred = false;  // nghttp2 waits for more of the body
             bool blocked = false;
             bool window_held = false;
+            bool grpc = false;  // the stream is a gRPC call
         } is;
         std::vector<FieldBlock> interim_in;
         FieldBlock head_in, trailers_in;
