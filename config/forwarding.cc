@@ -49,6 +49,8 @@ void add_forwarding(Settings& settings) {
                 cluster.name = name_of(part);
                 cluster.limits.hold = group.hold;
                 cluster.read_timeout = Duration(0);  // the leader's sidecar has its own
+                // The leader's sidecar keeps forwarded requests apart (Call::stream_options).
+                cluster.reuse = Reuse::kAlways;
                 cluster.tls = mode;
                 ways[group.name].push_back({cluster.name, 1});
                 settings.clusters.push_back(std::move(cluster));

@@ -60,6 +60,7 @@ ClusterSettings read_cluster(TableReader& table) {
     read_client_tls(table, out.tls, out.server_name);
     read_cluster_policies(table, out);
     table.choice<Protocol>("protocol", kProtocols, out.protocol);
+    table.choice<Reuse>("reuse", kReuses, out.reuse);
     if (out.protocol == Protocol::kHttp2 && out.channel.mode == ChannelMode::kPipelined) {
         table.error("protocol",
                     "HTTP/2 shares its connections by itself; remove channel.mode = \"pipelined\"");

@@ -35,6 +35,7 @@ inline constexpr Choice<Balance> kBalances[] = {{"round-robin", Balance::kRoundR
 inline constexpr Choice<HealthKind> kHealthKinds[] = {
     {"http", HealthKind::kHttp}, {"tcp", HealthKind::kTcp}, {"grpc", HealthKind::kGrpc}};
 inline constexpr Choice<Protocol> kProtocols[] = {{"http1", Protocol::kHttp1}, {"http2", Protocol::kHttp2}};
+inline constexpr Choice<Reuse> kReuses[] = {{"auto", Reuse::kAuto}, {"always", Reuse::kAlways}};
 inline constexpr Choice<ChannelMode> kChannelModes[] = {{"pooled", ChannelMode::kPooled},
                                                         {"pipelined", ChannelMode::kPipelined}};
 inline constexpr Choice<HealthDetectorKind> kHealthDetectors[] = {{"count", HealthDetectorKind::kCount},

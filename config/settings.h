@@ -399,6 +399,12 @@ struct ChannelSettings {
 
 enum class Protocol : std::uint8_t { kHttp1, kHttp2 };
 
+// Whether different client connections may use the same upstream connection.
+enum class Reuse : std::uint8_t {
+    kAuto,  // not to a local endpoint, unless the cluster pipelines
+    kAlways,
+};
+
 inline constexpr std::size_t kEndpointsMax = 4096;  // of a cluster, listed or discovered
 
 struct ClusterSettings {
@@ -419,6 +425,7 @@ struct ClusterSettings {
     LimitSettings limits;
     ChannelSettings channel;
     Protocol protocol = Protocol::kHttp1;  // gRPC calls always take HTTP/2
+    Reuse reuse = Reuse::kAuto;
     // When less than this share of the endpoints is healthy and not ejected, health is disregarded and all are used:
     // the checks are then more likely wrong than the endpoints. 0 = never; 0 to 100.
     std::uint32_t panic_percent = 0;

@@ -433,6 +433,7 @@ void write_cluster(const ClusterSettings& s, Writer& w) {
     if (!s.endpoints.empty()) w.line("endpoints", literal_list(s.endpoints));
     if (s.discover) w.line("discover", literal(config::to_string(*s.discover)));
     w.line("protocol", word(kProtocols, s.protocol));
+    w.line("reuse", word(kReuses, s.reuse));
     w.line("balance", word(kBalances, s.balance));
     if (s.hash_key) w.line("hash_key", literal(config::to_string(*s.hash_key)));
     w.line("connect_timeout", literal(s.connect_timeout));

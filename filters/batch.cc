@@ -53,6 +53,7 @@ bool is_its_own(const Context& c, const http::FieldRef& f) {
 }
 
 bool may_be_a_part(const Context& c) {
+    if (c.tie != 0) return false;  // only its own connection is logged in
     const http::RequestHead& request = *c.request;
     if (request.method != http::Method::kPost || request.upgrade || !request.query().empty()) return false;
     if (request.framing == http::Framing::kNone) return false;

@@ -2,6 +2,7 @@
 // (proxy/request/shared.h).
 //
 // A request with an idempotency key does not take part, since its response is recorded under its own key.
+// Nor does a request on a tied connection: none of its fields says who is logged in.
 #include "policy/collapse.h"
 
 #include <string>
@@ -18,7 +19,7 @@ constexpr std::size_t kKeyBytesMax = 8 * 1024;
 class Collapse final : public Filter {
     bool concerns(const config::RouteSettings& route) const override { return route.collapse.has_value(); }
     Verdict on_request(Context& c) const override {
-        if (!c.route->collapse || c.key || !http::is_safe(c.request->method)) return Continue{};
+        if (!c.route->collapse || c.key || c.tie != 0 || !http::is_safe(c.request->method)) return Continue{};
         std::vector<policy::FieldView> fields;
         fields.reserve(c.request->all().size());
         for (const http::FieldRef& f : c.request->all()) {

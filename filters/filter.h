@@ -79,6 +79,8 @@ struct Context {
     // Streams may be silent for hours, so default time limits do not hold for calls. The claim of a key must end, though.
     bool may_be_silent() const { return grpc && !key; }
     bool secured = false;  // the request came by TLS
+    // Not 0 when NTLM or Negotiate has tied the client connection. This id then counts as a credential.
+    std::uint64_t tie = 0;
     bool trusted() const { return from_member || listener->trust_forwarded; }
 
     // Down.

@@ -39,6 +39,7 @@ std::optional<std::string_view> credentials(const Context& c) {
         if (iequals(name, c.route->idempotency->header) || iequals(name, "Idempotency-Key")) continue;
         lines.push_back(to_lower(name).append(": ").append(c.request->value(f)));
     }
+    if (c.tie != 0) lines.push_back("connection: " + std::to_string(c.tie));
     if (lines.empty()) return {};
     const auto name_of = [](const std::string& line) {
         return std::string_view(line).substr(0, line.find(':'));

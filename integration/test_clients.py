@@ -173,7 +173,8 @@ def test_a_burst_leaves_few_idle_upstream_connections():
     gate = Gate()
     with app(script=gate) as upstream:
         upstream._listener.listen(1024)
-        with Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar, contextlib.ExitStack() as stack:
+        body = route(cluster="app") + cluster("app", upstream.port, reuse="always")
+        with Sidecar(body) as sidecar, contextlib.ExitStack() as stack:
             clients = [stack.enter_context(sidecar.client()) for _ in range(200)]
             for client in clients:
                 client.send(request_bytes())

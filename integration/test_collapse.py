@@ -269,7 +269,7 @@ def test_a_followers_own_deadline(serve, subject):
 def test_the_leaders_client_goes(serve, subject):
     gate = Gate()
     with endpoints(gate) as (app,):
-        sidecar = serve(app.port)
+        sidecar = serve(app.port, cluster_keys={"reuse": "always"})
         with sent(sidecar, 1) as leader, sent(sidecar, 3) as others:
             leader[0].reset()
             wait_until(lambda: subject.sidecar.json("/server_info")["connections"] == 3, 20, "its end")

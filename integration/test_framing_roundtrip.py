@@ -13,7 +13,8 @@ from harness import Bench
 from upstream import answer_ok
 from wire import chunked
 
-PROXY_OPTIONS = {"listener": {"half_close": True}}
+# Only on shared connections could one client's bytes reach another client.
+PROXY_OPTIONS = {"listener": {"half_close": True}, "cluster": {"reuse": "always"}}
 HOST = b"Host: a.example\r\n"
 SIZES = [0, 1, 2, 15, 16, 17, 255, 256, 1000, 4095, 4096, 4097, 16384, 65535, 65536, 65537, 131072, 131073, 307200]
 

@@ -12,7 +12,8 @@ from harness import AS_PEER, Bench
 from upstream import answer_ok
 from wire import ProtocolError, chunked
 
-PROXY_OPTIONS = {"listener": {"half_close": True}}
+# Only on shared connections could one client's bytes reach another client.
+PROXY_OPTIONS = {"listener": {"half_close": True}, "cluster": {"reuse": "always"}}
 
 
 def assert_refusal(response, statuses):

@@ -9,6 +9,8 @@ from harness import AS_PEER, Bench, free_port
 from upstream import answer_ok
 from wire import RawClient, Truncated
 
+# Only on shared connections could one client's bytes reach another client.
+PROXY_OPTIONS = {"cluster": {"reuse": "always"}}
 GET = b"GET /case HTTP/1.1\r\nHost: a.example\r\n\r\n"
 POST = b"POST /case HTTP/1.1\r\nHost: a.example\r\nContent-Length: 5\r\n\r\nhello"
 OK = b"HTTP/1.1 200 OK\r\n"

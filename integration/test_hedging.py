@@ -23,7 +23,10 @@ def serve(subject):
     def with_hedge(*ports, after="50ms", hedge=None, retry=None, **keys):
         # Without retries: the budget is retry's.
         table = {"attempts": 1, "budget": BUDGET} if retry is None else retry
-        return subject.serve(*ports, hedge={"after": after, **(hedge or {})}, retry=table, **keys)
+        # Shared connections outlive their clients, so a closed one is a loser's.
+        cluster_keys = {"reuse": "always", **keys.pop("cluster_keys", {})}
+        return subject.serve(*ports, hedge={"after": after, **(hedge or {})}, retry=table,
+                             cluster_keys=cluster_keys, **keys)
 
     yield with_hedge
     calm(subject.sidecar)

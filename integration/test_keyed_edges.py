@@ -22,8 +22,9 @@ from wire import RawClient, chunked, spelled, unsent_bytes
 MIB = 1 << 20
 
 
-def keyed(port, idempotency=None, store=None, **keys):
-    return (route(cluster="app", idempotency={"store": "keys", **(idempotency or {})}, **keys) + cluster("app", port)
+def keyed(port, idempotency=None, store=None, reuse="auto", **keys):
+    return (route(cluster="app", idempotency={"store": "keys", **(idempotency or {})}, **keys)
+            + cluster("app", port, reuse=reuse)
             + toml_table("[store.keys]", store or {"kind": "memory"}))
 
 
@@ -88,7 +89,7 @@ def test_a_request_with_a_key_is_not_sent_again_on_a_fresh_connection(method):
         return echo(exchange)
 
     with app(script=script) as upstream:
-        with Sidecar(keyed(upstream.port, {"methods": ["POST", "PUT"]})) as sidecar:
+        with Sidecar(keyed(upstream.port, {"methods": ["POST", "PUT"]}, reuse="always")) as sidecar:
             assert post(sidecar, "warm").status == 200
             answer = post(sidecar, "once", body=None, method=method)
             assert answer.status == 502, answer

@@ -83,7 +83,7 @@ def test_max_requests_holds_for_the_process():
 def test_max_connections_makes_requests_wait_in_order(serve, subject):
     gate = Gate()
     with endpoints(gate) as (a,), Waiting(subject.sidecar.port) as waiting:
-        sidecar = serve(a.port, limits={"max_connections": 2})
+        sidecar = serve(a.port, limits={"max_connections": 2}, cluster_keys={"reuse": "always"})
         clients = []
         for number in range(10):
             clients.append(waiting.send(f"/{number}"))

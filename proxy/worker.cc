@@ -120,10 +120,23 @@ class Worker::Listener final : public http2::ServerHandler {
         snapshot_.reset();
     }
 
-    http::RequestHandler& new_handler(http::AcceptedConnection&, http::ServerStream& stream) override {
+    // Null until the connection's first request.
+    static Downstream* downstream_of(const http::AcceptedConnection& connection) {
+        return static_cast<Downstream*>(connection.attachment.get());
+    }
+    Ref<Downstream> downstream_for(http::AcceptedConnection& connection, const http::RequestHead& head) {
+        Ref<Downstream> downstream(connection.attachment ? downstream_of(connection) : new Downstream);
+        if (downstream->tie() == 0 && http::authenticates_connection(head))
+            downstream = downstream->tie_as(worker_.random().next() | 1);
+        connection.attachment = Ref<RefCounted>(downstream.get());
+        return downstream;
+    }
+
+    http::RequestHandler& new_handler(http::AcceptedConnection& connection,
+                                      http::ServerStream& stream) override {
         Exchange* exchange = worker_.exchanges_.take([this] { return new Exchange(worker_); });
         // Not the worker's own snapshot: what is left of a listener that is gone goes on with the routes it had.
-        exchange->begin(stream, snapshot_, *entry_);
+        exchange->begin(stream, downstream_for(connection, stream.request()), snapshot_, *entry_);
         return *exchange;
     }
     void count_tls(tls::Trouble trouble) override {
@@ -159,6 +172,7 @@ class Worker::Listener final : public http2::ServerHandler {
         entry_->connections[worker_.index()]->add(-1);
         worker_.placement_.open[worker_.index()].value.fetch_sub(1, std::memory_order_relaxed);
         worker_.placement_.total.fetch_sub(1, std::memory_order_relaxed);
+        if (Downstream* const downstream = downstream_of(connection)) downstream->close();
         delete &connection;
         forget_routes();
     }

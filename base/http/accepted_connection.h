@@ -22,6 +22,9 @@ class AcceptedConnection : public Linked {
     virtual void drain() = 0;
     // Everything ends now.
     virtual void kill(AbortReason reason) = 0;
+
+    // The owner may attach its own state to the connection.
+    Ref<RefCounted> attachment;
 };
 
 }  // namespace outrider::http

@@ -119,6 +119,15 @@ bool imitates_known_field(std::string_view name) {
     return field_id(known) != FieldId::kOther || tells_of_client(known);
 }
 
+bool authenticates_connection(const RequestHead& head) {
+    return std::any_of(head.all().begin(), head.all().end(), [&](const FieldRef& f) {
+        if (!iequals(head.name(f), "Authorization") && !iequals(head.name(f), "Proxy-Authorization"))
+            return false;
+        const std::string_view value = head.value(f);
+        return iequals(value.substr(0, 4), "NTLM") || iequals(value.substr(0, 9), "Negotiate");
+    });
+}
+
 FieldRef* Head::find(FieldId id) const {
     for (FieldRef& f : all()) {
         if (f.id == id && !f.dropped) return &f;

@@ -156,6 +156,9 @@ inline bool has_doubtful_body(const RequestHead& head) {
     return head.framing != Framing::kNone && (is_safe(head.method) || head.method == Method::kDelete);
 }
 
+// True for NTLM and Negotiate (RFC 4559): servers apply such a login to all later requests of the connection.
+bool authenticates_connection(const RequestHead& head);
+
 struct ResponseHead : Head {
     std::string_view reason() const { return at(reason_begin, reason_size); }
 

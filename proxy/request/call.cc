@@ -126,7 +126,10 @@ void Call::start() {
         const auto parts = static_cast<std::uint32_t>(request_->route->gates.size());
         context.choice = request_->part + (context.secured ? parts : 0);
     } else if (request_->route->pick) {
-        context.choice = static_cast<std::uint32_t>(request_->route->pick->draw(worker_.random()));
+        // A tied client always draws the same cluster, where it is logged in.
+        Random of_client(context.tie);
+        Random& random = context.tie != 0 ? of_client : worker_.random();
+        context.choice = static_cast<std::uint32_t>(request_->route->pick->draw(random));
     }
     cluster_ = request_->configuration->clusters[request_->route->clusters[context.choice]];
     if (const auto& key = request_->cluster().hash_key) {
@@ -156,12 +159,11 @@ std::size_t Call::kept_body_max() const {
 void Call::start_mirror() {
     const config::ClusterSettings& cluster =
         *request_->configuration->shared->clusters[*request_->route->mirror].settings;
+    StreamOptions options = stream_options(cluster);
+    options.sent_once = true;
     mirror_ = Mirror::start(worker_.mirrors(), request_->configuration->clusters[*request_->route->mirror],
                             hash_, request_->head(),
-                            {.stream = {.connect_timeout = cluster.connect_timeout,
-                                        .read_timeout = request_->read_timeout(cluster),
-                                        .sent_once = true,
-                                        .protocol = request_->protocol(cluster)},
+                            {.stream = options,
                              .time = request_->context.time_left.value_or(kMirrorTime),
                              .max_lag = route().mirror->max_lag,
                              .lost = request_->route->mirror_lost[worker_.index()]});
@@ -173,6 +175,22 @@ void Call::start_mirror() {
 
 // ---- attempts ---------------------------------------------------------------------------------------------------------
 
+StreamOptions Call::stream_options(const config::ClusterSettings& cluster) const {
+    const filters::Context& context = request_->context;
+    StreamOptions options;
+    options.client = request_->downstream.get();
+    // Another member's connection carries the requests of many clients, unless one of them has tied it.
+    options.last_of_client = !request_->head().keep_alive || (context.from_member && context.tie == 0);
+    options.connect_timeout = cluster.connect_timeout;
+    options.read_timeout = request_->read_timeout(cluster);
+    options.protocol = request_->protocol(cluster);
+    return options;
+}
+
+Admission Call::admit(Ref<Endpoint>& endpoint) {
+    return cluster_->admit(hash_, request_->endpoint.get(), protocol_, request_->downstream.get(), endpoint);
+}
+
 // `released`: from the waiting list, whose turn it is. Others do not overtake those that wait.
 void Call::begin_attempt(bool fresh, bool released) {
     if (const std::optional<Failure> why = forbidden()) {
@@ -181,7 +199,7 @@ void Call::begin_attempt(bool fresh, bool released) {
     }
     if (!released && cluster_->waiting() != 0) cluster_->release_waiting();
     Ref<Endpoint> endpoint;
-    Admission admission = cluster_->admit(hash_, request_->endpoint.get(), protocol_, endpoint);
+    Admission admission = admit(endpoint);
     if (admission == Admission::kYes && !released && cluster_->waiting() != 0) {
         admission = Admission::kConnectionsBusy;
         // Those in front may wait for a whole connection, while this request only needs a stream.
@@ -208,11 +226,9 @@ void Call::try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fr
         tried_since_ = worker_.loop().now();
         if (policies().extra) policies().extra->budget.on_request(tried_since_);
     }
-    StreamOptions options;
-    options.read_timeout = request_->read_timeout(request_->cluster());
-    options.protocol = protocol_;
-    options.connect_timeout = request_->cluster().connect_timeout;
-    if (request_->careful) options.idle_max = kIdleMaxOfCareful;
+    StreamOptions options = stream_options(request_->cluster());
+    // A tied client would lose its login with the old connection.
+    if (request_->careful && request_->context.tie == 0) options.idle_max = kIdleMaxOfCareful;
     if (fresh) options.idle_max = Duration(0);
     options.sent_once = request_->careful || !request_->safe_to_repeat();
     options.may_ride = may_ride(attempt);
@@ -236,7 +252,7 @@ bool Call::may_ride(const Attempt& attempt) const {
         &attempt != &first_ || !body.complete() || body.gone() || head.expects_continue ||
         body.size() > kRidingBodyMax)
         return false;
-    if (!request_->safe_to_repeat()) return false;
+    if (!request_->safe_to_repeat() || request_->context.tie != 0) return false;
     // An upstream that errs about where these messages end would give its next answers to the wrong clients.
     if (head.method == http::Method::kHead || http::has_doubtful_body(head)) return false;
     // The body is still here when it comes back: without one there is nothing to keep.
@@ -356,6 +372,7 @@ void Call::on_timeout(Instant) {
 // ---- hedging ----------------------------------------------------------------------------------------------------------
 
 void Call::arm_hedge() {
+    if (request_->context.tie != 0) return;  // a second connection has no login
     const auto& settings = route().hedge;
     if (!settings || sent_attempts() != 1 || !request_->safe_to_repeat()) return;
     const policy::HedgeLimits limits{settings->after, settings->percentile, settings->fallback};
@@ -376,7 +393,7 @@ void Call::hedge() {
     // It has all come while the first attempt is connecting, and can be sent once only.
     if (body.size() > kept_body_max()) return;
     Ref<Endpoint> endpoint;
-    if (cluster_->admit(hash_, request_->endpoint.get(), protocol_, endpoint) != Admission::kYes) return;
+    if (admit(endpoint) != Admission::kYes) return;
     if (!policies().extra->budget.try_retry(worker_.loop().now())) {
         cells().budget_exhausted->add();
         return;

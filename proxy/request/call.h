@@ -68,6 +68,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void start_mirror();
     void begin_attempt(bool fresh, bool released = false);
     void try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fresh);
+    StreamOptions stream_options(const config::ClusterSettings& cluster) const;
+    Admission admit(Ref<Endpoint>& endpoint);
     void wait_for(Admission why);
     std::optional<Failure> forbidden() const;
     bool lead_is_over();

@@ -71,10 +71,11 @@ bool passes_key_on(const filters::Context& context) {
 
 }  // namespace
 
-void Exchange::begin(http::ServerStream& client, const Ref<WorkerSnapshot>& configuration,
-                     const ListenerEntry& listener) {
+void Exchange::begin(http::ServerStream& client, Ref<Downstream> downstream,
+                     const Ref<WorkerSnapshot>& configuration, const ListenerEntry& listener) {
     client_ = &client;
     request_ = worker_.new_request();
+    request_->downstream = std::move(downstream);
     request_->configuration = configuration;
     request_->listener = &listener;
     request_->context.request = &client.request();
@@ -90,6 +91,7 @@ void Exchange::prepare_context() {
     if (const auto& trace = request_->configuration->shared->settings.trace) context.tracing = &*trace;
     context.from_member = is_from_member(*request_->listener, request_->head());
     context.grpc = grpc::is_call(request_->head());
+    context.tie = request_->downstream->tie();
     // A copy: it may outlive the connection.
     context.peer_ip =
         request_->arena.copy(context.from_member ? forwarded_client(request_->head()) : client_->peer_ip());

@@ -23,8 +23,10 @@ class Exchange final : public http::RequestHandler, private ResponseSink, privat
     explicit Exchange(Worker& worker) : worker_(worker) {}
 
     // `listener` belongs to `configuration`.
-    void begin(http::ServerStream& client, const Ref<WorkerSnapshot>& configuration,
-               const ListenerEntry& listener);
+    void begin(http::ServerStream& client, Ref<Downstream> downstream,
+               const Ref<WorkerSnapshot>& configuration, const ListenerEntry& listener);
+    // Ends an exchange whose stream is over, and gives it back to the pool.
+    void release();
 
   private:
     // The client's side.

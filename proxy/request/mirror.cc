@@ -25,8 +25,8 @@ Mirror::~Mirror() {
 Mirror* Mirror::start(Mirrors& mirrors, const Ref<WorkerCluster>& cluster, std::uint64_t hash,
                       const http::RequestHead& head, const Options& options) {
     Ref<Endpoint> endpoint;
-    if (mirrors.full() || cluster->admit(hash, nullptr, options.stream.protocol, endpoint) !=
-                              Admission::kYes) {  // no copy waits
+    if (mirrors.full() || cluster->admit(hash, nullptr, options.stream.protocol, options.stream.client,
+                                         endpoint) != Admission::kYes) {  // no copy waits
         cluster->cells().canceled->add();
         options.lost->add();
         return nullptr;

@@ -126,6 +126,7 @@ void Request::on_unused() {
     pass.reset();
     needed.reset();
     stream_place.reset();
+    downstream.reset();
     repeatable.reset();
     lease_end = Instant::max();
     endpoint.reset();

@@ -18,6 +18,7 @@
 #include "filters/filter.h"
 #include "proxy/leadership/gate.h"
 #include "proxy/snapshot.h"
+#include "proxy/upstream/downstream.h"
 
 namespace outrider::proxy {
 
@@ -145,6 +146,7 @@ class Request final : public RefCounted {
     Ref<WorkerSnapshot> configuration;
     const ListenerEntry* listener = nullptr;
     const RouteEntry* route = nullptr;  // null: none matched
+    Ref<Downstream> downstream;         // null for a batch
     filters::Context context;
     std::string_view own_error;  // a literal; empty unless outrider itself failed the request
     Arena arena;

@@ -6,6 +6,7 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/http/kept_head.h"
+#include "config/syntax.h"
 
 namespace outrider::proxy {
 
@@ -40,6 +41,19 @@ std::int64_t sum(const std::vector<const Gauge*>& gauges) {
     for (const Gauge* gauge : gauges)
         total += gauge->value();
     return total;
+}
+
+bool is_local(const uv::SocketAddress& address) {
+    const std::string ip = address.ip();
+    // The kernel connects the wildcard addresses to loopback.
+    return address.is_unix() || config::is_loopback(ip) || ip == "0.0.0.0" || ip == "::";
+}
+
+PooledConnection* newest_idle(Endpoint& endpoint, Downstream* owner) {
+    for (PoolLink<PooledConnection>& link : owner != nullptr ? owner->idle : endpoint.shared_idle) {
+        if (link.connection.endpoint.get() == &endpoint) return &link.connection;
+    }
+    return nullptr;
 }
 }  // namespace
 
@@ -104,6 +118,7 @@ void WorkerCluster::set_endpoints(const EndpointSet& set) {
         loads_.push_back(endpoint ? old_loads[endpoint->index] : policy::EndpointLoad{});
         if (!endpoint) endpoint = Ref<Endpoint>(new Endpoint);
         endpoint->address = address;
+        endpoint->local = is_local(address.address);
         endpoint->index = list_.size();
         list_.push_back(std::move(endpoint));
     }
@@ -185,15 +200,30 @@ bool WorkerCluster::connection_available() const {
 }
 
 Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol,
-                               Ref<Endpoint>& endpoint) {
+                               Downstream* client, Ref<Endpoint>& endpoint) {
     endpoint = pick(hash, avoid);
     if (!endpoint) return Admission::kNoEndpoint;
+    // A tied client is logged in at one endpoint. A hash key still wins, since it says where the data is.
+    if (client != nullptr && client->tie() != 0 && hash == 0) {
+        Endpoint* const tied = protocol == config::Protocol::kHttp2 ? tied_http2_endpoint(*client, avoid)
+                                                                    : tied_endpoint(*client, avoid);
+        if (tied != nullptr) endpoint = Ref<Endpoint>(tied);
+    }
     const std::uint32_t requests_max = settings_.limits.max_requests;
     if (requests_max != 0 && sum(in_flight_) >= requests_max) return Admission::kRequestsBusy;
     if (open_ < connections_max_) return Admission::kYes;
-    const bool room = protocol == config::Protocol::kHttp2 ? find_stream(endpoint, hash == 0)
+    const bool room = protocol == config::Protocol::kHttp2 ? find_stream(endpoint, client, hash == 0)
                                                            : !endpoint->idle.empty() || make_room(*endpoint);
     return room ? Admission::kYes : Admission::kConnectionsBusy;
+}
+
+Endpoint* WorkerCluster::tied_endpoint(Downstream& client, const Endpoint* avoid) {
+    for (const PoolLink<PooledConnection>& link : client.idle) {
+        Endpoint* const endpoint = link.connection.endpoint.get();
+        if (link.connection.cluster.get() == this && endpoint != avoid && is_usable(*endpoint))
+            return endpoint;
+    }
+    return nullptr;
 }
 
 // Closes another endpoint's connection, which `wanted` needs more now: the one that has been idle longest, or one whose request nobody
@@ -262,7 +292,7 @@ void WorkerCluster::release_waiting() {
 // looks again.
 bool WorkerCluster::may_release(std::size_t released) {
     if (!recovery_.active()) return true;
-    const bool room = total_idle_ != 0 || unanswered_ < recovery_.limit(loop_.now());
+    const bool room = shared_idle_ != 0 || unanswered_ < recovery_.limit(loop_.now());
     if (room && released < policy::Recovery::kAtOnce) return true;
     const Duration soon = room ? kNextRelease : policy::Recovery::kPatience;
     if (!scheduled() || deadline() > loop_.now() + soon) loop_.schedule(*this, soon);
@@ -288,27 +318,44 @@ http::ClientStream& WorkerCluster::begin(const Ref<Endpoint>& endpoint, http::Cl
     PooledConnection& own = connection(endpoint, options);
     own.bind(handler, {.head = is_head,
                        .upgrade_asked = head.upgrade,
-                       .last = http::has_doubtful_body(head),
+                       .last = http::has_doubtful_body(head) || (own.client && options.last_of_client),
                        .read_timeout = options.read_timeout});
     return own;
 }
 
-PooledConnection& WorkerCluster::connection(const Ref<Endpoint>& endpoint, const StreamOptions& options) {
+Downstream* WorkerCluster::owner_for(const Endpoint& endpoint, const StreamOptions& options) const {
+    const bool shares = settings_.reuse == config::Reuse::kAlways || !endpoint.local ||
+                        settings_.channel.mode == config::ChannelMode::kPipelined;
+    return options.client != nullptr && (!shares || options.client->tie() != 0) ? options.client : nullptr;
+}
+
+PooledConnection* WorkerCluster::take_idle(Endpoint& endpoint, Downstream* owner,
+                                           const StreamOptions& options) {
+    PooledConnection* idle = newest_idle(endpoint, owner);
     // An upstream that ends closes all its connections: the loop has yet to hear of it.
-    while (options.sent_once && !endpoint->idle.empty() && endpoint->idle.front()->end_arrived())
-        endpoint->idle.front()->abandon();
-    if (!endpoint->idle.empty() && options.idle_max != Duration(0) &&
-        (options.idle_max == Duration::max() ||
-         loop_.now() - endpoint->idle.front()->idle_since() <= options.idle_max)) {
-        auto& connection = static_cast<PooledConnection&>(*endpoint->idle.front());
-        unlink(*endpoint, connection);
-        return connection;
+    while (idle != nullptr && options.sent_once && idle->end_arrived()) {
+        idle->abandon();
+        idle = newest_idle(endpoint, owner);
     }
-    // A fresh one, admitted on the strength of an idle one: that one goes.
-    if (open_ >= connections_max_ && !endpoint->idle.empty()) endpoint->idle.front()->abandon();
+    if (idle == nullptr) return nullptr;
+    if (options.idle_max == Duration(0) || loop_.now() - idle->idle_since() > options.idle_max) {
+        // A server with few workers might not accept the new connection while the old one is open.
+        idle->abandon();
+        return nullptr;
+    }
+    unlink(*idle);
+    return idle;
+}
+
+PooledConnection& WorkerCluster::connection(const Ref<Endpoint>& endpoint, const StreamOptions& options) {
+    Downstream* const owner = owner_for(*endpoint, options);
+    if (PooledConnection* const idle = take_idle(*endpoint, owner, options)) return *idle;
+    // admit() has counted on the place of an idle connection.
+    if (open_ >= connections_max_ && !endpoint->idle.empty()) endpoint->idle.back()->abandon();
     auto* connection = new PooledConnection(loop_, *this, limits_, scratch_);
     connection->endpoint = endpoint;
     connection->cluster = Ref<WorkerCluster>(this);
+    connection->client = Ref<Downstream>(owner);
     connection->set_idle_timeout(settings_.idle_timeout);
     ++endpoint->connections;
     ++open_;
@@ -371,11 +418,13 @@ void WorkerCluster::close_idle() {
     }
 }
 
-void WorkerCluster::unlink(Endpoint& endpoint, http::ClientConnection& connection) {
+void WorkerCluster::unlink(PooledConnection& connection) {
     if (!connection.in_list()) return;  // not idle
     connection.leave_list();
-    --endpoint.idle_count;
+    connection.link.leave_list();
+    --connection.endpoint->idle_count;
     --total_idle_;
+    if (!connection.client) --shared_idle_;
 }
 
 void WorkerCluster::on_connection_answering(http::ClientConnection& connection) {
@@ -383,16 +432,22 @@ void WorkerCluster::on_connection_answering(http::ClientConnection& connection) 
     --unanswered_;
 }
 
-void WorkerCluster::on_connection_idle(http::ClientConnection& connection) {
-    Endpoint& endpoint = *static_cast<PooledConnection&>(connection).endpoint;
-    if (retired_ || endpoint.index == Endpoint::kRemoved) {
+void WorkerCluster::on_connection_idle(http::ClientConnection& idle) {
+    auto& connection = static_cast<PooledConnection&>(idle);
+    Endpoint& endpoint = *connection.endpoint;
+    Downstream* const client = connection.client.get();
+    if (retired_ || endpoint.index == Endpoint::kRemoved || (client != nullptr && client->closed())) {
         connection.abandon();
         return;
     }
+    // A client keeps one connection to the endpoint, however many other clients there are.
+    const bool spare = client == nullptr || newest_idle(endpoint, client) != nullptr;
+    (client != nullptr ? client->idle : endpoint.shared_idle).push_front(connection.link);
+    if (client == nullptr) ++shared_idle_;
     endpoint.idle.push_front(connection);
     ++endpoint.idle_count;
     ++total_idle_;
-    if (endpoint.idle_count > kIdleKept)
+    if (spare && endpoint.idle_count > kIdleKept)
         connection.close_when_idle_for(std::min(settings_.idle_timeout, kSurplusIdle));
     if (waiting_count_ != 0) [[unlikely]]
         release_waiting();
@@ -401,7 +456,7 @@ void WorkerCluster::on_connection_idle(http::ClientConnection& connection) {
 void WorkerCluster::on_connection_gone(http::ClientConnection& connection) {
     Endpoint& endpoint = *static_cast<PooledConnection&>(connection).endpoint;
     given_up_.erase(&connection);
-    unlink(endpoint, connection);
+    unlink(static_cast<PooledConnection&>(connection));
     --endpoint.connections;
     --open_;
     if (!static_cast<PooledConnection&>(connection).answered) --unanswered_;

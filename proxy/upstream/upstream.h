@@ -1,5 +1,8 @@
 // One worker's side of a cluster: its endpoints, their pooled connections, the choice among them, and the list of those that wait.
 //
+// An HTTP/1.1 connection is either shared by all clients, or belongs to one client connection (downstream.h).
+// WorkerCluster::owner_for() decides which kind a request gets, and a connection never changes its kind.
+//
 // The waiting list
 //   * Waiters are released in the order of their arrival, and no new request overtakes them.
 //   * A waiter that is released may fail or end at once, or join the list again at its end.
@@ -20,6 +23,7 @@
 #include "policy/recovery.h"
 #include "proxy/snapshot.h"
 #include "proxy/upstream/cluster_health.h"
+#include "proxy/upstream/downstream.h"
 #include "proxy/upstream/pipelined_channel.h"
 
 namespace outrider::http2 {
@@ -28,7 +32,6 @@ struct ClientScratch;
 
 namespace outrider::proxy {
 
-class Http2Upstream;
 class WorkerCluster;
 class UpstreamChannel;
 struct EndpointReport;
@@ -52,8 +55,10 @@ class Endpoint final : public RefCounted {
     static constexpr std::size_t kRemoved = ~std::size_t{0};
 
     EndpointAddress address;
-    std::size_t index = kRemoved;       // in the cluster's loads
-    List<http::ClientConnection> idle;  // newest first: the others get to time out
+    std::size_t index = kRemoved;                  // in the cluster's loads
+    bool local = false;                            // on loopback or a Unix socket
+    List<http::ClientConnection> idle;             // newest first: the others get to time out
+    List<PoolLink<PooledConnection>> shared_idle;  // those without a client
     std::uint32_t idle_count = 0;
     std::uint32_t connections = 0;
     std::uint64_t requests = 0;
@@ -63,6 +68,7 @@ class Endpoint final : public RefCounted {
     std::vector<Http2Upstream*> http2;
     std::uint32_t http2_streams = UINT32_MAX;  // that its last SETTINGS allowed
 
+    // Counts the connections of tied clients, too.
     bool has_free_stream() const;
 };
 
@@ -74,7 +80,9 @@ class PooledConnection final : public http::ClientConnection {
     void cancel() override;
     Ref<Endpoint> endpoint;
     Ref<WorkerCluster> cluster;
-    bool answered = false;  // since it was opened: its server has accepted it
+    Ref<Downstream> client;                  // null: it is shared
+    PoolLink<PooledConnection> link{*this};  // see Downstream::idle, Endpoint::shared_idle
+    bool answered = false;                   // since it was opened: its server has accepted it
 };
 
 class UpstreamChannel final : public PipelinedChannel {
@@ -88,6 +96,9 @@ class UpstreamChannel final : public PipelinedChannel {
 
 // The demands of a request on its connection.
 struct StreamOptions {
+    Downstream* client = nullptr;  // null for a batch
+    // No later request may use a connection that belongs to this client.
+    bool last_of_client = false;
     Duration connect_timeout{};
     Duration read_timeout{};
     // An idle connection is taken if it has been idle for at most so long. 0: always a new one.
@@ -139,7 +150,7 @@ class WorkerCluster final : public RefCounted,
     // The endpoint for a request with this key hash (0: none), another one than `avoid` if there is one; null when none is usable.
     Ref<Endpoint> pick(std::uint64_t hash, const Endpoint* avoid = nullptr);
     // The same within [cluster.limits]. With kYes, start at once: nothing is reserved.
-    Admission admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol,
+    Admission admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol, Downstream* client,
                     Ref<Endpoint>& endpoint);
     // Puts it at the end of the waiting list; false when max_pending wait already. `why`: what admit() said.
     bool wait(Waiter& waiter, Admission why);
@@ -200,6 +211,10 @@ class WorkerCluster final : public RefCounted,
     const policy::EndpointLoad& load(const Endpoint& e) const { return loads_[e.index]; }
 
   private:
+    // Returns the client whose own connection the request needs, or null for a shared connection.
+    Downstream* owner_for(const Endpoint& endpoint, const StreamOptions& options) const;
+    Endpoint* tied_endpoint(Downstream& client, const Endpoint* avoid);
+    PooledConnection* take_idle(Endpoint& endpoint, Downstream* owner, const StreamOptions& options);
     PooledConnection& connection(const Ref<Endpoint>& endpoint, const StreamOptions& options);
     // Where a request rides, counted there already. Null: it takes connection().
     UpstreamChannel* channel_for(const Ref<Endpoint>& endpoint, policy::ChannelDepth::Class cls);
@@ -215,13 +230,14 @@ class WorkerCluster final : public RefCounted,
     static void retire_channels(Endpoint& endpoint);
     http::ClientStream& begin_http2(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                                     const StreamOptions& options);
-    Http2Upstream& open_http2(const Ref<Endpoint>& endpoint, Duration connect_timeout);
-    bool find_stream(Ref<Endpoint>& endpoint, bool any);
+    Http2Upstream& open_http2(const Ref<Endpoint>& endpoint, Downstream* owner, Duration connect_timeout);
+    bool find_stream(Ref<Endpoint>& endpoint, Downstream* client, bool any);
+    Endpoint* tied_http2_endpoint(Downstream& client, const Endpoint* avoid);
     bool close_idle_http2();
     static void retire_http2(Endpoint& endpoint);
     bool is_usable(const Endpoint& endpoint) const;
     void on_timeout(Instant now) override;
-    void unlink(Endpoint& endpoint, http::ClientConnection& connection);
+    void unlink(PooledConnection& connection);
     void rebuild_balancer();
     void refresh_usable();
     bool connection_available() const;
@@ -244,6 +260,7 @@ class WorkerCluster final : public RefCounted,
     std::vector<std::uint64_t> usable_;  // a bit for each endpoint
     std::size_t usable_count_ = 0;
     std::size_t total_idle_ = 0;
+    std::size_t shared_idle_ = 0;
     std::unordered_set<http::ClientConnection*> given_up_;  // open until their endpoint answers
     std::vector<const Gauge*> in_flight_;                   // every worker's
     std::vector<const Gauge*> pending_;

@@ -8,8 +8,19 @@ namespace outrider::proxy {
 // It is in its endpoint's list from its start until it closes.
 class Http2Upstream final : public http2::ClientConnection {
   public:
-    Http2Upstream(WorkerCluster& cluster, const Ref<Endpoint>& endpoint, http2::ClientScratch& scratch)
-        : ClientConnection(cluster.loop(), scratch), cluster_(&cluster), endpoint_(endpoint) {}
+    Http2Upstream(WorkerCluster& cluster, const Ref<Endpoint>& endpoint, Downstream* client,
+                  http2::ClientScratch& scratch)
+        : ClientConnection(cluster.loop(), scratch),
+          cluster_(&cluster),
+          endpoint_(endpoint),
+          client_(client) {
+        if (client != nullptr) client->http2.push_front(link_);
+    }
+
+    const WorkerCluster* cluster() const { return cluster_.get(); }
+    Endpoint* endpoint() const { return endpoint_.get(); }
+    // Null: all clients share the connection.
+    const Downstream* client() const { return client_.get(); }
 
     policy::Http2Load load() const {
         // A connection that is opening will probably allow as many streams as the last one did.
@@ -26,37 +37,69 @@ class Http2Upstream final : public http2::ClientConnection {
     void on_retired() override { cluster_->on_http2_retired(); }
     void on_gone() override {
         std::erase(endpoint_->http2, this);
+        link_.leave_list();
         --endpoint_->connections;
         cluster_->cells().connections->add(-1);
     }
 
     const Ref<WorkerCluster> cluster_;
     const Ref<Endpoint> endpoint_;
+    const Ref<Downstream> client_;
+    PoolLink<Http2Upstream> link_{*this};
 };
 
 namespace {
-policy::Http2Choice<Http2Upstream> choose_http2(const Endpoint& endpoint, bool fresh) {
+// A tied client gets a connection of its own. The peer may be a sidecar, which passes the tie on to its
+// application.
+Downstream* http2_owner(Downstream* client) {
+    return client != nullptr && client->tie() != 0 ? client : nullptr;
+}
+
+policy::Http2Choice<Http2Upstream> choose_http2(const Endpoint& endpoint, const Downstream* owner,
+                                                bool fresh) {
     policy::Http2Choice<Http2Upstream> choice(fresh);
-    for (Http2Upstream* const connection : endpoint.http2)
-        choice.consider(*connection, connection->load());
+    for (Http2Upstream* const connection : endpoint.http2) {
+        if (connection->client() == owner) choice.consider(*connection, connection->load());
+    }
     return choice;
 }
 }  // namespace
 
 bool Endpoint::has_free_stream() const {
-    return choose_http2(*this, false).best() != nullptr;
+    policy::Http2Choice<Http2Upstream> choice(false);
+    for (Http2Upstream* const connection : http2)
+        choice.consider(*connection, connection->load());
+    return choice.best() != nullptr;
+}
+
+void Downstream::retire_http2() {
+    while (PoolLink<Http2Upstream>* const link = http2.front()) {
+        link->leave_list();
+        link->connection.retire();
+    }
+}
+
+Endpoint* WorkerCluster::tied_http2_endpoint(Downstream& client, const Endpoint* avoid) {
+    for (const PoolLink<Http2Upstream>& link : client.http2) {
+        Endpoint* const endpoint = link.connection.endpoint();
+        if (link.connection.cluster() == this && endpoint != avoid && is_usable(*endpoint)) return endpoint;
+    }
+    return nullptr;
 }
 
 // No connection is left for a request that needs HTTP/2. `any`: the request may go to another endpoint than `endpoint`.
-bool WorkerCluster::find_stream(Ref<Endpoint>& endpoint, bool any) {
-    if (endpoint->has_free_stream() || make_room(*endpoint)) return true;
+bool WorkerCluster::find_stream(Ref<Endpoint>& endpoint, Downstream* client, bool any) {
+    const auto has_stream = [owner = http2_owner(client)](const Endpoint& e) {
+        return choose_http2(e, owner, false).best() != nullptr;
+    };
+    if (has_stream(*endpoint) || make_room(*endpoint)) return true;
     if (!endpoint->idle.empty()) {
         endpoint->idle.back()->abandon();
         return true;
     }
     // A connection that is shared may never become idle, so to wait for its place could take hours.
     for (const Ref<Endpoint>& other : list_) {
-        if (!any || !is_usable(*other) || !other->has_free_stream()) continue;
+        if (!any || !is_usable(*other) || !has_stream(*other)) continue;
         endpoint = other;
         return true;
     }
@@ -76,9 +119,10 @@ bool WorkerCluster::close_idle_http2() {
 
 http::ClientStream& WorkerCluster::begin_http2(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                                                const StreamOptions& options) {
+    Downstream* const owner = http2_owner(options.client);
     Http2Upstream* connection = nullptr;
     for (;;) {
-        const auto choice = choose_http2(*endpoint, options.idle_max == Duration(0));
+        const auto choice = choose_http2(*endpoint, owner, options.idle_max == Duration(0));
         connection = choice.best();
         if (connection == nullptr) break;
         const bool idle = connection->ready() && connection->requests() == 0;
@@ -90,15 +134,16 @@ http::ClientStream& WorkerCluster::begin_http2(const Ref<Endpoint>& endpoint, ht
         if (!idle || !options.sent_once || !connection->peer_gone(true)) break;
         connection->retire();
     }
-    if (connection == nullptr) connection = &open_http2(endpoint, options.connect_timeout);
+    if (connection == nullptr) connection = &open_http2(endpoint, owner, options.connect_timeout);
     http::ClientStream& stream = connection->begin_request(handler, options.read_timeout);
-    if (retired_) connection->retire();
+    if (retired_ || (owner != nullptr && owner->closed())) connection->retire();
     return stream;
 }
 
-Http2Upstream& WorkerCluster::open_http2(const Ref<Endpoint>& endpoint, Duration connect_timeout) {
+Http2Upstream& WorkerCluster::open_http2(const Ref<Endpoint>& endpoint, Downstream* owner,
+                                         Duration connect_timeout) {
     if (!http2_scratch_) http2_scratch_ = std::make_shared<http2::ClientScratch>();
-    auto* const connection = new Http2Upstream(*this, endpoint, *http2_scratch_);
+    auto* const connection = new Http2Upstream(*this, endpoint, owner, *http2_scratch_);
     endpoint->http2.push_back(connection);
     ++endpoint->connections;
     ++open_;

@@ -114,6 +114,7 @@ Settings unusual_settings() {
     a.limits = {7, 0, 9, 0s};
     a.panic_percent = 100;
     b.protocol = Protocol::kHttp2;
+    b.reuse = Reuse::kAlways;
     b.health.emplace();
     b.health->kind = HealthKind::kTcp;
     b.health->detector = HealthDetectorKind::kPhi;

@@ -1,0 +1,51 @@
+// A Downstream is one client connection as the upstream pools see it: it knows the upstream connections that
+// serve this client alone. The client connection and its requests share it by count, so it may outlive the
+// connection.
+//
+// Invariants:
+//   * an upstream connection that has served a Downstream alone never serves another client connection
+//   * such a connection closes with the client connection, or after its last request if that ends later
+//   * tie() never changes. Requests that began before a tie keep the old Downstream, so they cannot reach an
+//     authenticated connection
+#pragma once
+
+#include <cstdint>
+
+#include "base/list.h"
+#include "base/ref.h"
+
+namespace outrider::proxy {
+
+class Http2Upstream;
+class PooledConnection;
+
+// Puts a connection into a second list, beside its endpoint's.
+template <typename Connection>
+struct PoolLink final : Linked {
+    explicit PoolLink(Connection& of) : connection(of) {}
+    Connection& connection;
+};
+
+class Downstream final : public RefCounted {
+  public:
+    explicit Downstream(std::uint64_t tie = 0) : tie_(tie) {}
+
+    // Not 0 when the client has sent NTLM or Negotiate. It then shares no upstream connection in any mode.
+    std::uint64_t tie() const { return tie_; }
+    // Returns the tied successor, which takes over the idle connections. This object is closed.
+    Ref<Downstream> tie_as(std::uint64_t id);
+
+    bool closed() const { return closed_; }
+    void close();
+
+    List<PoolLink<PooledConnection>> idle;  // HTTP/1.1, of all clusters, newest first
+    List<PoolLink<Http2Upstream>> http2;    // empty unless tied
+
+  private:
+    void retire_http2();
+
+    const std::uint64_t tie_;
+    bool closed_ = false;
+};
+
+}  // namespace outrider::proxy
