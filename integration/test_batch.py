@@ -5,8 +5,9 @@ import socket
 
 import pytest
 
-from resilience import AMPLE, Gate, Subject, Turns, calm, endpoints, flags_of, resets, silent
-from sidecar import request_bytes, wait_until
+from resilience import AMPLE, Gate, Subject, Turns, calm, cluster_of, endpoints, flags_of, resets, silent
+from sidecar import free_port, request_bytes, wait_until
+from upstream import ScriptedUpstream
 from wire import RawClient
 
 STORE = '\n[store.keys]\nkind = "memory"\n'
@@ -514,16 +515,33 @@ def test_a_key_that_gave_up_during_its_call_is_unknown_and_its_call_is_not_repea
 # ---- clients that go -------------------------------------------------------------------------------------------------------
 
 
-def test_who_goes_while_waiting_is_taken_out(serve):
+def test_a_queued_part_is_sent_although_its_client_has_left(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, each())) as (app,):
         sidecar = serve(app.port)
         with behind(sidecar, app, [post(1), post(2), post(3)]) as (_, clients):
             clients[1].reset()
-            wait_until(lambda: in_flight(sidecar) == 3, 20, "its end")
+            wait_until(lambda: sidecar.json("/server_info")["connections"] == 3, 20, "its end")
             gate.open()
             assert [json.loads(clients[n].response().body) for n in (0, 2)] == [1, 3]
-        assert calls(app) == [[0], [1, 3]]
+        assert calls(app) == [[0], [1, 2, 3]]
+
+
+@pytest.mark.parametrize("who", [0, 1], ids=["in the call", "in the queue"])
+def test_a_part_that_waits_for_an_endpoint_is_dropped_with_its_client(serve, who):
+    port = free_port()
+    sidecar = serve(port, cluster_keys={"limits": {"hold": "1m"}})
+    with RawClient(sidecar.port, patience=20) as first, RawClient(sidecar.port, patience=20) as second:
+        clients = [first, second]
+        first.send(post(0))
+        wait_until(lambda: cluster_of(sidecar)["pending"] == 1, 20, "the call's waiting")
+        second.send(post(1))
+        wait_until(lambda: waiting(sidecar) == 1, 20, "the second part's waiting")
+        clients[who].close()
+        wait_until(lambda: in_flight(sidecar) == 1, 20, "its end")
+        with ScriptedUpstream(each(), port) as app:
+            assert json.loads(clients[1 - who].response().body) == 1 - who
+            assert calls(app) == [[1 - who]]
 
 
 @pytest.mark.parametrize("who", [0, 1, 2])

@@ -86,7 +86,8 @@ def test_an_endpoint_that_hangs_does_not_take_every_place_from_one_that_is_well(
                     with RawClient(sidecar.port, patience=0.5) as client:
                         answers += ask(client).status == 200
                 except (ProtocolError, OSError):
-                    pass  # this one gave up
+                    # This client gave up. Its request counts as wanted for one more second.
+                    wait_until(lambda: sidecar.json("/server_info")["in_flight"] == 0, 10, "its end")
             assert answers == 8, "every other one"
 
 
@@ -130,7 +131,7 @@ def test_a_client_that_leaves_while_its_body_is_not_read_gives_up_its_place(half
             wait_until(lambda: cluster_of(sidecar)["pending"] == 0, 5, "an empty list")
 
 
-def test_a_half_closed_client_gets_its_answer_only_where_the_listener_says_so():
+def test_a_half_closed_client_gets_a_late_answer_only_where_the_listener_says_so():
     gate = Gate()
     with app(script=gate) as upstream:
         for half_close in (False, True):

@@ -651,6 +651,7 @@ def test_the_limit_gets_back_what_it_gave(subject, how):
                 assert client.response().status in (502, 503, 504)
                 client.close()
             wait_until(lambda: scrape(sidecar).sum("outrider_http_downstream_connections") == 0)
+            wait_until(lambda: sidecar.json("/server_info")["in_flight"] == 0)
         assert subject.counted("outrider_shed_total") == 0
         calm(sidecar)
 

@@ -449,6 +449,8 @@ void Worker::stop(std::function<void(std::size_t)> aborted) {
         std::size_t count = 0;
         for (auto& [name, listener] : listeners_)
             count += listener->kill();
+        while (Exchange* const exchange = detached_.front())
+            exchange->release();
         close_stores();
         mirrors_.give_up_all();
         for (auto& [name, cluster] : clusters_)

@@ -155,6 +155,8 @@ class Worker {
     Pool<Exchange>& exchanges() { return exchanges_; }
     // Sources that go on without their client.
     List<Orphan>& orphans() { return orphans_; }
+    // Exchanges that still deliver their request after the client connection has closed.
+    List<Exchange>& detached() { return detached_; }
     // The calls of guarded routes, to the application or to the leader's sidecar.
     std::unordered_set<Call*>& guarded() { return guarded_; }
     bool draining() const { return draining_; }
@@ -202,6 +204,7 @@ class Worker {
     Pool<CallMemory> calls_;
     Pool<Exchange> exchanges_;
     List<Orphan> orphans_;
+    List<Exchange> detached_;
     std::unordered_set<Call*> guarded_;
     std::atomic<std::int64_t> in_flight_{0};
     bool draining_ = false;

@@ -19,7 +19,13 @@
 namespace outrider::http {
 
 // Why a response cannot be delivered any more.
-enum class AbortReason : std::uint8_t { kClientGone, kBodyTimeout, kReadTimeout, kShutdown };
+enum class AbortReason : std::uint8_t {
+    kClientGone,  // the client closed its connection
+    kCanceled,    // HTTP/2: the stream was reset
+    kBodyTimeout,
+    kReadTimeout,
+    kShutdown,
+};
 
 // Which bounds do not hold for a request.
 struct BodyRest {
@@ -46,7 +52,7 @@ class RequestHandler {
     virtual std::size_t request_room() { return uv::TcpStream::kRead; }
     virtual void on_response_blocked() {}
     virtual void on_response_drained() {}
-    // The client will send no more behind this request. It may still read: a response that is under way goes on.
+    // The client has sent its FIN. It may still read, so the stream goes on. This call may be repeated.
     virtual void on_client_ended() {}
 
   protected:

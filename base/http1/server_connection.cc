@@ -464,6 +464,7 @@ void ServerConnection::linger() {
 void ServerConnection::on_eof() {
     eof_ = true;
     looked_at_ = loop().now();
+    written_at_fin_ = bytes_written();
     if (lingering_) {
         if (queued() == 0) close();
         return;
@@ -471,10 +472,6 @@ void ServerConnection::on_eof() {
     if (tunnel_ && front_ != nullptr) {
         tunnel_input_ended();
         if (!closing()) arm();
-        return;
-    }
-    if (front_ != nullptr && !limits_->half_close) {
-        kill(AbortReason::kClientGone);
         return;
     }
     input_ended();
@@ -486,9 +483,26 @@ bool ServerConnection::may_leave_unseen() const {
     return front_ != nullptr && !reading();
 }
 
+Instant ServerConnection::next_look() const {
+    if (!may_leave_unseen()) return Instant::max();
+    return looked_at_ + (eof_ ? limits_->fin_grace : kLookEvery);
+}
+
+// A client that has closed both directions answers our next bytes with a reset. So after a FIN, only bytes
+// that were written without a reset show that the client still reads.
+bool ServerConnection::client_seems_gone() const {
+    if (peer_gone(false)) return true;
+    if (!eof_ || tunnel_ || limits_->half_close || blocked()) return false;
+    return !front_->response_started_ || bytes_written() == written_at_fin_;
+}
+
 // A half-closed client still gets the answers it waits for; a request that broke off gets none.
 void ServerConnection::input_ended() {
-    if (pending_ || lingering_) return;
+    if (lingering_) return;
+    if (pending_) {
+        if (front_ != nullptr) front_->handler_->on_client_ended();
+        return;
+    }
     if (!receiving_) {
         front_ == nullptr ? linger() : front_->handler_->on_client_ended();
         return;
@@ -601,7 +615,7 @@ Instant ServerConnection::next_deadline() {
     if (owes_body() || sending) {
         if (!window_open_) begin_window(now);
     }
-    Instant deadline = may_leave_unseen() ? looked_at_ + kLookEvery : Instant::max();
+    Instant deadline = next_look();
     if (window_open_ && (owes_body() || sending))
         deadline = std::min(deadline, window_began_ + window_length());
     if (owes_body()) deadline = std::min(deadline, progress_at_ + limits_->body_idle_timeout);
@@ -641,12 +655,17 @@ void ServerConnection::body_timed_out(AbortReason reason) {
 void ServerConnection::on_timeout(Instant now) {
     if (closing()) return;
     renew_limits();
-    if (may_leave_unseen() && now >= looked_at_ + kLookEvery) {
-        if (peer_gone(!tunnel_ && !limits_->half_close)) {
+    if (now >= next_look()) {
+        if (client_seems_gone()) {
             kill(AbortReason::kClientGone);
             return;
         }
         looked_at_ = now;
+        // The FIN lies behind unread bytes, which may complete the request.
+        if (!eof_ && !tunnel_ && peer_gone(true)) {
+            front_->handler_->on_client_ended();
+            if (closing()) return;
+        }
     }
     const bool sending = client_owes_reading();
     if (owes_body() && now >= progress_at_ + limits_->body_idle_timeout) {

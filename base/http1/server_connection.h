@@ -43,9 +43,10 @@ struct ServerLimits {
     // The same for a new connection. Each answer that the client takes without delay allows one more, up to pipelined_max.
     unsigned pipelined_first = 16;
     bool http2 = true;  // if the owner speaks it
-    // A client that ended its direction still gets the answers it waits for. Otherwise it counts as gone: few clients
-    // half-close, and the others would be worked for in vain.
+    // A FIN does not say whether the client still reads. True: the client gets its responses however long
+    // they take. False: the client counts as gone if no response is under way `fin_grace` after its FIN.
     bool half_close = true;
+    Duration fin_grace = std::chrono::seconds(1);
     tls::Options tls{};  // for new connections
 };
 
@@ -182,6 +183,8 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     void linger();
     void input_ended();
     bool may_leave_unseen() const;
+    bool client_seems_gone() const;
+    Instant next_look() const;
     bool cut_looks_whole() const;
     void body_timed_out(AbortReason reason);
 
@@ -215,6 +218,7 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     std::uint64_t window_base_ = 0;
     std::uint64_t body_received_ = 0;
     std::uint64_t idle_written_ = 0;  // bytes_written() when the unsent rest was last known to be gone
+    std::uint64_t written_at_fin_ = 0;
     std::uint16_t stream_count_ = 0;
     std::uint16_t answered_ = 0;     // responses in a row that the client took without delay
     std::uint8_t preface_seen_ = 0;  // bytes that may begin HTTP/2

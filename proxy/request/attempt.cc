@@ -87,7 +87,7 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     began_ = loop.now();
     loop.answer_awaited();
     latency_ = Duration(-1);
-    head_sent_ = good_head_ = was_paused_ = false;
+    head_sent_ = all_written_ = blocked_ = good_head_ = was_paused_ = false;
     cls_ = options.cls;
     status_ = 0;
     if (call_.request().context.trace != nullptr) span_ = filters::new_span_id(call_.worker().random());
@@ -137,7 +137,13 @@ void Attempt::sending() {
     if (filters::TraceIds* const ids = call_.request().context.trace) ids->set_parent(span_);
 }
 
+void Attempt::report_progress() const {
+    call_.sink().on_progress(all_written_ && !blocked_ ? Progress::kSent : Progress::kSending);
+}
+
 void Attempt::request_sent() {
+    all_written_ = true;
+    report_progress();
     if (could_ride_) sent_at_ = call_.worker().loop().now();
     if (per_try_timeout_ != Duration(0) && active() && status_ == 0)
         call_.worker().loop().schedule(*this, per_try_timeout_);
@@ -189,9 +195,13 @@ void Attempt::on_response_end(std::span<const http::Field> trailers) {
     call_.attempt_end(*this, trailers);
 }
 void Attempt::on_request_blocked() {
+    blocked_ = true;
+    report_progress();
     call_.request().body.pause();
 }
 void Attempt::on_request_drained() {
+    blocked_ = false;
+    report_progress();
     call_.request().body.resume();
 }
 std::size_t Attempt::response_room() {

@@ -63,6 +63,7 @@ class Attempt final : private http::ClientHandler, private Timer {
     void on_timeout(Instant now) override;
     bool at_fault(const http::ClientFailure& failure) const;
     void end(Counter* outcome, bool failed);
+    void report_progress() const;
     void trace(const Counter* outcome, bool failed) const;
 
     Call& call_;
@@ -74,6 +75,8 @@ class Attempt final : private http::ClientHandler, private Timer {
     Duration per_try_timeout_{};
     Duration latency_{-1};  // until the response's head
     bool head_sent_ = false;
+    bool all_written_ = false;
+    bool blocked_ = false;  // written bytes wait for the upstream
     bool good_head_ = false;
     bool could_ride_ = false;  // it might ride, but does not
     bool was_paused_ = false;

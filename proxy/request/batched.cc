@@ -89,6 +89,7 @@ class BatchLayer::Part final : public RefCounted, public ResponseSource, private
     void expire() override;
 
     bool wants() const { return sink_ != nullptr; }
+    ResponseSink& sink() { return *sink_; }
     MemberId id() const { return id_; }
     void enter(const Ref<Batch>& batch);
     void take(int status, const std::string& head, std::string_view body);
@@ -139,6 +140,11 @@ class BatchLayer::Batch final : public RefCounted, private ResponseSink, private
     bool other_attempt_sent() const { return request_->other_attempt_sent; }
 
   private:
+    void on_progress(Progress progress) override {
+        if (queued_) layer_->set_stalled(group_, progress == Progress::kWaiting);
+        for (const Ref<Part>& part : parts_)
+            if (part->wants()) part->sink().on_progress(progress);
+    }
     void on_informational(http::ResponseHead&) override {}
     void on_head(http::ResponseHead& head) override;
     void on_body(std::span<const std::string_view> slices, Until valid) override;
@@ -196,6 +202,15 @@ void BatchLayer::changed(const std::string& group) {
 void BatchLayer::later(const Ref<Part>& part) {
     later_.push_back(part);
     worker_.loop().add_turn_end(*this);
+}
+
+// Parts in the queue behind a call that waits for an endpoint wait for that endpoint, too.
+void BatchLayer::set_stalled(const std::string& group, bool stalled) {
+    if (stalled ? !stalled_.insert(group).second : stalled_.erase(group) == 0) return;
+    for (const auto& [id, part] : waiting_) {
+        if (part->request->context.batch_group == group)
+            part->sink().on_progress(stalled ? Progress::kWaiting : Progress::kSending);
+    }
 }
 
 void BatchLayer::on_turn_end() {
@@ -297,6 +312,7 @@ void BatchLayer::Part::queue() {
     }
     layer_->cells_.waiting->add(1);
     layer_->waiting_.emplace(id_, this);
+    if (layer_->stalled_.contains(group)) sink_->on_progress(Progress::kWaiting);
     // The item is what is left of it. The body of a guarded request may have to go to another leader.
     if (!request->pass) request->body.forget();
 }
@@ -453,6 +469,7 @@ void BatchLayer::Batch::abandon(const Part& part) {
 Ref<BatchLayer::Batch> BatchLayer::Batch::end_call() {
     layer_->worker_.loop().cancel(*this);
     call_.reset();
+    if (queued_) layer_->set_stalled(group_, false);
     for (const Ref<Part>& part : parts_)
         note_facts(*part);
     return std::move(held_by_call_);

@@ -11,6 +11,7 @@
 #include <memory>
 #include <string>
 #include <unordered_map>
+#include <unordered_set>
 #include <vector>
 
 #include "base/timer_wheel.h"
@@ -43,6 +44,7 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     void on_timeout(Instant now) override;
     void changed(const std::string& group);
     void later(const Ref<Part>& part);
+    void set_stalled(const std::string& group, bool stalled);
     void send_from(const std::string& group);
     void arm();
 
@@ -56,7 +58,8 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     std::unordered_map<std::string, policy::BatchQueue> groups_;
     std::unordered_map<policy::MemberId, Part*> waiting_;
     std::uint64_t next_id_ = 1;
-    std::vector<std::string> changed_;  // groups to look at
+    std::vector<std::string> changed_;         // groups to look at
+    std::unordered_set<std::string> stalled_;  // groups whose call waits for an endpoint
     std::vector<Ref<Part>> later_;
 };
 

@@ -226,6 +226,7 @@ void Call::try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fr
         tried_since_ = worker_.loop().now();
         if (policies().extra) policies().extra->budget.on_request(tried_since_);
     }
+    sink_.on_progress(request_->sent ? Progress::kSent : Progress::kSending);
     StreamOptions options = stream_options(request_->cluster());
     // A tied client would lose its login with the old connection.
     if (request_->careful && request_->context.tie == 0) options.idle_max = kIdleMaxOfCareful;
@@ -295,6 +296,7 @@ void Call::wait_for(Admission why) {
     // A request that waits must not take a place from one that has an endpoint.
     give_place_back();
     phase_ = Phase::kWaiting;
+    sink_.on_progress(Progress::kWaiting);
     if (held || why == Admission::kNoEndpoint) worker_.loop().schedule(*this, held_until_ - now);
 }
 

@@ -74,6 +74,7 @@ bool passes_key_on(const filters::Context& context) {
 void Exchange::begin(http::ServerStream& client, Ref<Downstream> downstream,
                      const Ref<WorkerSnapshot>& configuration, const ListenerEntry& listener) {
     client_ = &client;
+    delivery_ = {};
     request_ = worker_.new_request();
     request_->downstream = std::move(downstream);
     request_->configuration = configuration;
@@ -163,6 +164,10 @@ void Exchange::on_request() {
 }
 
 void Exchange::take_route(const RouteEntry& route) {
+    if (!route.settings->forwards.empty()) {
+        const auto& keys = request_->route->settings->idempotency;  // of the guarded route
+        delivery_.forwards_key = keys && request_->head().find(keys->header) != nullptr;
+    }
     request_->route = &route;
     context().route = route.settings;
     if (route.settings->safe) request_->repeatable = true;
@@ -257,10 +262,11 @@ void Exchange::refuse(const filters::Refuse& refusal) {
 // ---- the response -----------------------------------------------------------------------------------------------------
 
 void Exchange::on_informational(http::ResponseHead& head) {
-    client_->send_informational(head);
+    if (!detached()) client_->send_informational(head);
 }
 
 void Exchange::on_head(http::ResponseHead& head) {
+    if (detached()) return discard_response();
     if (request_->route->to_leader != nullptr && !take_position(head)) {
         send_to_leader();
         return;
@@ -287,17 +293,20 @@ void Exchange::on_head(http::ResponseHead& head) {
 }
 
 void Exchange::on_body(std::span<const std::string_view> slices, Until valid) {
+    if (detached()) return;
     client_->write_body(slices, valid == Until::kEventEnd);
     // At the front of its connection the kernel's answer comes later (on_response_blocked); behind others it is known now.
     if (client_->blocked()) pending_->pause();
 }
 
 void Exchange::on_end(std::span<const http::Field> trailers) {
+    if (detached()) return;
     if (context().grpc) note_grpc(grpc::code_of(trailers));
     client_->finish(trailers);  // last: this exchange may be gone
 }
 
 void Exchange::on_failed(const Failed& failed) {
+    if (detached()) return discard_response();
     const bool not_begun =
         failed.failure == Failure::kNotLeading && !failed.may_have_executed && !client_->response_started();
     const bool no_upstream = failed.failure == Failure::kNoEndpoint ||
@@ -384,7 +393,7 @@ void Exchange::send_own(int status, std::string_view body, http::Framing framing
 
 void Exchange::on_timeout(Instant) {
     const uv::Loop::Event event(worker_.loop());
-    if (client_->response_finished()) return;  // it waits behind others of its connection
+    if (!detached() && client_->response_finished()) return;  // it waits behind others of its connection
     if (std::exchange(paused_, false)) {
         run_filters();
     } else {
@@ -401,7 +410,8 @@ void Exchange::on_bad_request(int status, const char* reason) {
 }
 
 void Exchange::on_aborted(http::AbortReason reason) {
-    if (reason == http::AbortReason::kClientGone) {
+    delivery_.client_gone = reason == http::AbortReason::kClientGone;
+    if (delivery_.client_gone || reason == http::AbortReason::kCanceled) {
         context().flags.set(filters::Flag::kDC);
     } else if (reason != http::AbortReason::kShutdown) {
         context().flags.set(filters::Flag::kDPE);  // too slow to be believed
@@ -409,7 +419,6 @@ void Exchange::on_aborted(http::AbortReason reason) {
 }
 
 void Exchange::on_over() {
-    worker_.loop().cancel(*this);
     paused_ = false;
     SeenByClient& client = request_->client.emplace();
     client.head_status = client_->response_status();
@@ -420,12 +429,23 @@ void Exchange::on_over() {
     client.bytes_out = client_->response_bytes();
     client.took = worker_.loop().now() - client_->began();
     request_->body.close();
-    pending_.reset();
-    if (!request_.alone()) {  // somebody goes on without its client
+    if (!must_deliver()) pending_.reset();
+    if (pending_ || !request_.alone()) {  // somebody goes on without its client
         request_->stream_place = client_->keep_place();
         client_->hand_over(request_->own_head(), request_->own_storage());
         context().request = &request_->own_head();
     }
+    client_ = nullptr;
+    if (!pending_) return release();
+    worker_.detached().push_back(*this);
+    schedule_drop();
+}
+
+void Exchange::release() {
+    worker_.loop().cancel(*this);
+    worker_.loop().cancel(drop_timer_);
+    leave_list();
+    pending_.reset();
     request_.reset();
     worker_.exchanges().give(this);
 }

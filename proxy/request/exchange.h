@@ -1,6 +1,9 @@
 // An exchange is the client's end of a request. It finds the route, runs the filters, asks the route's layers, and writes their
 // response to the client. Exchanges come from their worker's pool.
 //
+// When the client closes its connection after a whole request, the exchange is detached: it outlives its
+// stream until the request is delivered (exchange_delivery.cc).
+//
 // Invariant: every exchange ends in exactly one access-log line and one count. Both are made when nobody needs its Request any
 // more, which may be later.
 #pragma once
@@ -18,7 +21,8 @@ bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head
 // The address of that request's client, as the other member saw it.
 std::string_view forwarded_client(const http::RequestHead& head);
 
-class Exchange final : public http::RequestHandler, private ResponseSink, private Timer {
+// Linked for Worker::detached().
+class Exchange final : public http::RequestHandler, public Linked, private ResponseSink, private Timer {
   public:
     explicit Exchange(Worker& worker) : worker_(worker) {}
 
@@ -38,6 +42,7 @@ class Exchange final : public http::RequestHandler, private ResponseSink, privat
     std::size_t request_room() override { return request_->body.limit(); }
     void on_bad_request(int status, const char* reason) override;
     void on_aborted(http::AbortReason reason) override;
+    void on_client_ended() override;
     void on_over() override;
     void on_response_blocked() override {
         if (pending_) pending_->pause();
@@ -49,13 +54,16 @@ class Exchange final : public http::RequestHandler, private ResponseSink, privat
     void on_timeout(Instant now) override;
 
     // The response.
+    void on_progress(Progress progress) override;
     void on_informational(http::ResponseHead& head) override;
     void on_head(http::ResponseHead& head) override;
     void on_body(std::span<const std::string_view> slices, Until valid) override;
     void on_end(std::span<const http::Field> trailers) override;
     void on_failed(const Failed& failed) override;
-    bool blocked() const override { return client_->blocked(); }
-    std::size_t response_limit() const override { return client_->response_room(); }
+    bool blocked() const override { return !detached() && client_->blocked(); }
+    std::size_t response_limit() const override {
+        return detached() ? uv::TcpStream::kRead : client_->response_room();
+    }
 
     filters::Context& context() { return request_->context; }
     void prepare_context();
@@ -84,8 +92,31 @@ class Exchange final : public http::RequestHandler, private ResponseSink, privat
     void fail_grpc(const Problem& problem, int status, std::string_view detail, Duration retry_after);
     void count_grpc(SeenByClient& client);
 
+    // Requests whose client may have left (exchange_delivery.cc).
+    struct DropTimer final : outrider::Timer {
+        explicit DropTimer(Exchange& of) : exchange(of) {}
+        void on_timeout(Instant) override { exchange.drop(); }
+        Exchange& exchange;
+    };
+    struct Delivery {
+        Progress progress = Progress::kSending;
+        Instant sent_at{};
+        bool forwards_key = false;  // the leader will check a key
+        bool client_ended = false;  // it sent a FIN
+        bool client_gone = false;
+        bool answered = false;  // while detached
+    };
+    bool detached() const { return client_ == nullptr; }
+    Instant drop_time() const;
+    bool must_deliver() const;
+    void schedule_drop();
+    void discard_response();
+    void drop();
+
     Worker& worker_;
-    http::ServerStream* client_ = nullptr;
+    http::ServerStream* client_ = nullptr;  // null: detached
+    Delivery delivery_;
+    DropTimer drop_timer_{*this};
     Ref<Request> request_;
     Pending pending_;      // set after the last filter
     bool paused_ = false;  // a filter wanted a pause

@@ -27,6 +27,13 @@ struct Failed {
 // How long the pieces of a body stay valid: until the current event ends, or only until the function returns.
 enum class Until : std::uint8_t { kEventEnd, kReturn };
 
+// How far a request has come on its way to the upstream.
+enum class Progress : std::uint8_t {
+    kSending,  // also the state before any report
+    kWaiting,  // for an endpoint or a connection
+    kSent,     // the upstream's connection took all
+};
+
 // A sink hears one response: informational heads, one head, its body, and exactly one of on_end() and on_failed(). A failure may
 // come before the head or after it.
 //
@@ -34,6 +41,8 @@ enum class Until : std::uint8_t { kEventEnd, kReturn };
 // keeps itself alive meanwhile.
 class ResponseSink {
   public:
+    // Unlike the other functions, this one must not let go of the source.
+    virtual void on_progress(Progress) {}
     virtual void on_informational(http::ResponseHead& head) = 0;
     // With status 101 a tunnel begins: on_body() brings bytes until on_end().
     virtual void on_head(http::ResponseHead& head) = 0;

@@ -74,7 +74,10 @@ class SharedLayer::Group final : public RefCounted, private ResponseSink, privat
 
     // The first reader's request is the call's.
     void ask(const Ref<Reader>& first);
-    void join(const Ref<Reader>& reader) { readers_.push_back(reader); }
+    void join(const Ref<Reader>& reader) {
+        readers_.push_back(reader);
+        reader->sink().on_progress(progress_);
+    }
     void leave(Reader& reader);
     bool full() const { return readers_.size() >= kReadersMax; }
     // Goes on or pauses, as the readers are.
@@ -96,6 +99,11 @@ class SharedLayer::Group final : public RefCounted, private ResponseSink, privat
     std::span<const http::Field> trailers() const { return trailers_; }
 
   private:
+    void on_progress(Progress progress) override {
+        progress_ = progress;
+        for (const Ref<Reader>& reader : readers_)
+            if (reader->wants()) reader->sink().on_progress(progress);
+    }
     void on_informational(http::ResponseHead& head) override;
     void on_head(http::ResponseHead& head) override;
     void on_body(std::span<const std::string_view> slices, Until valid) override;
@@ -115,6 +123,7 @@ class SharedLayer::Group final : public RefCounted, private ResponseSink, privat
     Pending call_;
     Reader* first_ = nullptr;  // null: it has left
     std::vector<Ref<Reader>> readers_;
+    Progress progress_ = Progress::kSending;
     bool open_ = true;     // it takes readers
     bool alone_ = false;   // the response is the first reader's
     bool shared_ = false;  // it is kept for several

@@ -495,8 +495,54 @@ TEST_F(ServerConnectionTest, ARequestThatBreaksOffIsAborted) {
     EXPECT_EQ(story("/p").ends, 0);
 }
 
-TEST_F(ServerConnectionTest, WithoutHalfCloseAClientThatEndsIsGone) {
+TEST_F(ServerConnectionTest, WithoutHalfCloseAResponseWithinTheGraceIsDelivered) {
     limits_.half_close = false;
+    limits_.fin_grace = 20s;
+    scripts_["/slow"].request = kWait;
+    connect();
+    client().send(get("/slow"));
+    client().half_close();
+    ASSERT_TRUE(until([&] { return has_story("/slow") && story("/slow").fins != 0; }));
+    answer("/slow", "a");
+    EXPECT_TRUE(until([&] { return client().eof() && closed(); }));
+    EXPECT_EQ(client().received(), ok("a"));
+}
+
+TEST_F(ServerConnectionTest, AResponseThatBeganWithinTheGraceMayOutlastIt) {
+    limits_.half_close = false;
+    limits_.fin_grace = 1ms;
+    scripts_["/slow"].request = kWait;
+    scripts_["/slow"].fin = [](ScriptedExchange& e) { e.begin(200, Framing::kLength, 1); };
+    connect();
+    client().send(get("/slow"));
+    client().half_close();
+    ASSERT_TRUE(until([&] { return !client().received().empty(); }));
+    const Instant later = run_.loop().now() + 10 * limits_.fin_grace;
+    ASSERT_TRUE(until([&] { return run_.loop().now() > later; }));
+    ASSERT_NE(live("/slow"), nullptr);
+    run_.in_event([&] {
+        live("/slow")->piece("a");
+        live("/slow")->client.finish();
+    });
+    EXPECT_TRUE(until([&] { return client().eof() && closed(); }));
+    EXPECT_EQ(client().received(), ok("a"));
+}
+
+TEST_F(ServerConnectionTest, WithoutHalfCloseAResponseThatIsSilentAfterTheFinIsAborted) {
+    limits_.half_close = false;
+    limits_.fin_grace = 1ms;
+    scripts_["/events"].request = [](ScriptedExchange& e) { e.begin(200, Framing::kChunked); };
+    connect();
+    client().send(get("/events"));
+    ASSERT_TRUE(until([&] { return !client().received().empty(); }));
+    client().half_close();
+    EXPECT_TRUE(until([&] { return client().over() && closed(); }));
+    EXPECT_EQ(story("/events").abort_reason, AbortReason::kClientGone);
+}
+
+TEST_F(ServerConnectionTest, WithoutHalfCloseAClientIsGoneWhenTheGraceEnds) {
+    limits_.half_close = false;
+    limits_.fin_grace = 1ms;
     scripts_["/slow"].request = kWait;
     connect();
     client().send(get("/slow"));
@@ -508,13 +554,17 @@ TEST_F(ServerConnectionTest, WithoutHalfCloseAClientThatEndsIsGone) {
     EXPECT_EQ(story("/slow").abort_reason, AbortReason::kClientGone);
 }
 
-TEST_F(ServerConnectionTest, AClientThatLeavesWhileItsBodyIsPausedIsNoticed) {
+TEST_F(ServerConnectionTest, AFinBehindAPausedBodyIsReported) {
     limits_.half_close = false;
     scripts_["/p"].request = [](ScriptedExchange& e) { e.client.pause_request(); };
     connect();
     client().send(cut(post("/p", "hello")));
     ASSERT_TRUE(wait_for("/p"));
     client().half_close();
+    ASSERT_TRUE(until([&] { return story("/p").fins != 0; }));
+    // Only reading shows whether the body is whole.
+    ASSERT_NE(live("/p"), nullptr);
+    run_.in_event([&] { live("/p")->client.resume_request(); });
     EXPECT_TRUE(until([&] { return client().over() && closed(); }));
     EXPECT_EQ(story("/p").abort_reason, AbortReason::kClientGone);
 }

@@ -29,6 +29,7 @@ struct Story {
     int requests = 0;
     int ends = 0;
     int bad = 0;
+    int fins = 0;
     int aborts = 0;
     int releases = 0;
     int blocked = 0;
@@ -46,6 +47,7 @@ class ScriptedExchange final : public RequestHandler {
     void on_request_end(std::span<const Field> trailers) override;
     void on_bad_request(int status, const char* reason) override;
     void on_aborted(AbortReason reason) override;
+    void on_client_ended() override;
     void on_over() override;
     void on_response_blocked() override;
     void on_response_drained() override;
@@ -81,6 +83,7 @@ struct Script {
     Hook body;  // after each piece
     Hook end;
     Hook bad;
+    Hook fin;
 };
 
 class ServerFixture : public testing::Test, protected ServerHandler {
@@ -258,6 +261,12 @@ inline void ScriptedExchange::on_aborted(AbortReason reason) {
     ++story.aborts;
     story.abort_reason = reason;
     producing_ = false;
+}
+
+inline void ScriptedExchange::on_client_ended() {
+    ++story.fins;
+    const auto script = fixture_.scripts_.find(story.target);
+    if (script != fixture_.scripts_.end() && script->second.fin) script->second.fin(*this);
 }
 
 inline void ScriptedExchange::on_over() {

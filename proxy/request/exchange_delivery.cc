@@ -1,0 +1,65 @@
+// What becomes of a request whose client closes the connection without waiting for the response. Such clients
+// expect the request to run, as it would without a proxy. The rules:
+//
+//   * a request with an idempotency key always goes on
+//   * any other request is dropped when it has to wait for an endpoint or a connection
+//   * otherwise a request that arrived whole is sent, and the upstream has kUpstreamGrace to begin with it
+#include "proxy/request/exchange.h"
+#include "proxy/worker.h"
+
+namespace outrider::proxy {
+
+namespace {
+// An upstream may discard a request that is canceled right after it arrived.
+constexpr Duration kUpstreamGrace = std::chrono::seconds(1);
+}  // namespace
+
+void Exchange::on_client_ended() {
+    if (request_->listener->settings->half_close) return;
+    delivery_.client_ended = true;
+    schedule_drop();
+}
+
+void Exchange::on_progress(Progress progress) {
+    if (progress == std::exchange(delivery_.progress, progress)) return;
+    if (progress == Progress::kSent) delivery_.sent_at = worker_.loop().now();
+    if (delivery_.client_ended || detached()) schedule_drop();
+}
+
+// Instant::max(): the request goes on for now.
+Instant Exchange::drop_time() const {
+    const Instant now = worker_.loop().now();
+    if (delivery_.answered) return now;
+    if (request_->context.key || delivery_.forwards_key) return Instant::max();
+    if (delivery_.progress == Progress::kWaiting) return now;
+    // Until the client is gone, its connection decides how long a response may take.
+    const bool expires = delivery_.progress == Progress::kSent && delivery_.client_gone;
+    return expires ? delivery_.sent_at + kUpstreamGrace : Instant::max();
+}
+
+// Asked when the stream is over.
+bool Exchange::must_deliver() const {
+    return delivery_.client_gone && pending_ && request_->body.complete() && !client_->response_started() &&
+           drop_time() > worker_.loop().now();
+}
+
+// The timer makes sure that no source is destroyed from within its own call to this exchange.
+void Exchange::schedule_drop() {
+    worker_.loop().timers().schedule(drop_timer_, drop_time());
+}
+
+void Exchange::discard_response() {
+    delivery_.answered = true;
+    worker_.loop().cancel(*this);  // the source may have ended
+    schedule_drop();
+}
+
+void Exchange::drop() {
+    const uv::Loop::Event event(worker_.loop());
+    if (detached()) return release();
+    if (client_->response_started()) return;
+    context().flags.set(filters::Flag::kDC);
+    client_->cut();  // last: this exchange is gone
+}
+
+}  // namespace outrider::proxy
