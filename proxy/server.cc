@@ -193,8 +193,9 @@ std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded
 
 void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     snapshot_ = std::move(snapshot);
-    placement_->max.store(connections_max(snapshot_->settings.runtime.max_connections),
-                          std::memory_order_relaxed);
+    const std::int64_t clients_max = connections_max(snapshot_->settings.runtime.max_connections);
+    placement_->max.store(clients_max, std::memory_order_relaxed);
+    placement_->reserved_idle_max.store(reserved_idle_max(clients_max), std::memory_order_relaxed);
     certificates_.follow(snapshot_->settings.tls);
     traces_->configure(snapshot_->settings);
     leadership_->configure(snapshot_->settings);
@@ -290,6 +291,14 @@ std::int64_t Server::connections_max(std::uint32_t wanted) {
             wanted, needed, open_files_.all, fits);
     }
     return static_cast<std::int64_t>(fits);
+}
+
+// Idle upstream connections of single clients may take half of the open files that the clients leave over.
+std::size_t Server::reserved_idle_max(std::int64_t clients_max) const {
+    if (open_files_.all == 0) return SIZE_MAX;
+    const std::uint64_t taken = descriptors_own_ + static_cast<std::uint64_t>(clients_max);
+    const std::uint64_t spare = open_files_.shared - std::min<std::uint64_t>(open_files_.shared, taken);
+    return std::max<std::size_t>(1, spare / 2 / placement_->open.size());
 }
 
 // Memory that a burst of connections needed stays in the allocator: its arenas give back only what is free at their ends. The rest

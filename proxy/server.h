@@ -123,6 +123,7 @@ class Server {
     bool stores_settled() const;
     void collect_health(Samples& samples) const;
     std::int64_t connections_max(std::uint32_t wanted);
+    std::size_t reserved_idle_max(std::int64_t clients_max) const;
     void register_metrics();
     void give_back_memory();
     void on_signal(int signum);

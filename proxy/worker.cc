@@ -243,7 +243,8 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
     for (const ClusterEntry& entry : snapshot->clusters) {
         const std::string& name = entry.settings->name;
         Ref<WorkerCluster>& cluster = clusters_[name];
-        if (!cluster) cluster = Ref<WorkerCluster>(new WorkerCluster(loop_, scratch_, random_, name));
+        if (!cluster)
+            cluster = Ref<WorkerCluster>(new WorkerCluster(loop_, scratch_, random_, reserved_idle_, name));
         cluster->configure(entry, index_, next->shared->settings.runtime.max_connections);
         if (const auto it = endpoints.find(name); it != endpoints.end() && it->second)
             cluster->set_endpoints(it->second);

@@ -66,6 +66,7 @@ struct Placement {
     std::vector<Count> open;
     std::atomic<std::int64_t> total{0};
     std::atomic<std::int64_t> max{0};
+    std::atomic<std::size_t> reserved_idle_max{SIZE_MAX};  // for each worker
     std::atomic<std::int64_t> peak{0};  // about the most since Server::give_back_memory() looked last
     // Counts the bytes that are held until a store has answered, for a batch, or for slow readers.
     std::atomic<std::uint64_t> held{0};
@@ -187,6 +188,7 @@ class Worker {
     Random random_;
     filters::Chain chain_;
     http::ParserScratch scratch_;
+    ReservedIdle reserved_idle_{placement_.reserved_idle_max};
     Ref<WorkerSnapshot> snapshot_;
     std::unordered_map<std::string, Ref<WorkerCluster>>
         clusters_;  // also retired ones, while requests need them

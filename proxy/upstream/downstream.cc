@@ -21,4 +21,16 @@ void Downstream::close() {
     retire_http2();
 }
 
+void ReservedIdle::add(PooledConnection& connection) {
+    idle_.push_front(connection.reserved_link);
+    ++count_;
+    while (count_ > max_.load(std::memory_order_relaxed))
+        idle_.back()->connection.abandon();  // calls remove()
+}
+
+void ReservedIdle::remove(PooledConnection& connection) {
+    connection.reserved_link.leave_list();
+    --count_;
+}
+
 }  // namespace outrider::proxy

@@ -9,6 +9,8 @@
 //     authenticated connection
 #pragma once
 
+#include <atomic>
+#include <cstddef>
 #include <cstdint>
 
 #include "base/list.h"
@@ -46,6 +48,21 @@ class Downstream final : public RefCounted {
 
     const std::uint64_t tie_;
     bool closed_ = false;
+};
+
+// A worker's idle connections that belong to single clients. Without a bound, each idle client would hold a
+// second open file, and new connections would find none. At the bound the longest idle connection closes.
+class ReservedIdle {
+  public:
+    explicit ReservedIdle(const std::atomic<std::size_t>& max) : max_(max) {}
+
+    void add(PooledConnection& connection);
+    void remove(PooledConnection& connection);
+
+  private:
+    const std::atomic<std::size_t>& max_;    // at least 1
+    List<PoolLink<PooledConnection>> idle_;  // newest first
+    std::size_t count_ = 0;
 };
 
 }  // namespace outrider::proxy

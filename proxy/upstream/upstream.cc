@@ -57,8 +57,9 @@ PooledConnection* newest_idle(Endpoint& endpoint, Downstream* owner) {
 }
 }  // namespace
 
-WorkerCluster::WorkerCluster(uv::Loop& loop, http::ParserScratch& scratch, Random& random, std::string name)
-    : loop_(loop), scratch_(scratch), random_(random), name_(std::move(name)) {
+WorkerCluster::WorkerCluster(uv::Loop& loop, http::ParserScratch& scratch, Random& random,
+                             ReservedIdle& reserved_idle, std::string name)
+    : loop_(loop), scratch_(scratch), random_(random), reserved_idle_(reserved_idle), name_(std::move(name)) {
     limits_.head_bytes_max = kResponseHeadMax;
     limits_.fields_max = kResponseFieldsMax;
 }
@@ -424,7 +425,11 @@ void WorkerCluster::unlink(PooledConnection& connection) {
     connection.link.leave_list();
     --connection.endpoint->idle_count;
     --total_idle_;
-    if (!connection.client) --shared_idle_;
+    if (connection.client) {
+        reserved_idle_.remove(connection);
+    } else {
+        --shared_idle_;
+    }
 }
 
 void WorkerCluster::on_connection_answering(http::ClientConnection& connection) {
@@ -442,8 +447,13 @@ void WorkerCluster::on_connection_idle(http::ClientConnection& idle) {
     }
     // A client keeps one connection to the endpoint, however many other clients there are.
     const bool spare = client == nullptr || newest_idle(endpoint, client) != nullptr;
-    (client != nullptr ? client->idle : endpoint.shared_idle).push_front(connection.link);
-    if (client == nullptr) ++shared_idle_;
+    if (client != nullptr) {
+        client->idle.push_front(connection.link);
+        reserved_idle_.add(connection);
+    } else {
+        endpoint.shared_idle.push_front(connection.link);
+        ++shared_idle_;
+    }
     endpoint.idle.push_front(connection);
     ++endpoint.idle_count;
     ++total_idle_;

@@ -80,9 +80,10 @@ class PooledConnection final : public http::ClientConnection {
     void cancel() override;
     Ref<Endpoint> endpoint;
     Ref<WorkerCluster> cluster;
-    Ref<Downstream> client;                  // null: it is shared
-    PoolLink<PooledConnection> link{*this};  // see Downstream::idle, Endpoint::shared_idle
-    bool answered = false;                   // since it was opened: its server has accepted it
+    Ref<Downstream> client;                           // null: it is shared
+    PoolLink<PooledConnection> link{*this};           // see Downstream::idle, Endpoint::shared_idle
+    PoolLink<PooledConnection> reserved_link{*this};  // see ReservedIdle
+    bool answered = false;                            // since it was opened: its server has accepted it
 };
 
 class UpstreamChannel final : public PipelinedChannel {
@@ -134,7 +135,8 @@ class WorkerCluster final : public RefCounted,
                             private PipelinedChannelOwner,
                             private Timer {
   public:
-    WorkerCluster(uv::Loop& loop, http::ParserScratch& scratch, Random& random, std::string name);
+    WorkerCluster(uv::Loop& loop, http::ParserScratch& scratch, Random& random, ReservedIdle& reserved_idle,
+                  std::string name);
     ~WorkerCluster() override = default;
 
     // The same name under a newer snapshot. Connections stay.
@@ -248,6 +250,7 @@ class WorkerCluster final : public RefCounted,
     http::ParserScratch& scratch_;
     std::shared_ptr<http2::ClientScratch> http2_scratch_;  // null until it is needed
     Random& random_;
+    ReservedIdle& reserved_idle_;
     std::string name_;
     config::ClusterSettings settings_;
     ClusterCells cells_;

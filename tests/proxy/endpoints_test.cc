@@ -95,7 +95,9 @@ class WorkerClusterTest : public ::testing::Test {
     uv::Loop loop_;
     http::ParserScratch scratch_;
     Random random_{1};
-    Ref<WorkerCluster> cluster_{new WorkerCluster(loop_, scratch_, random_, "app")};
+    std::atomic<std::size_t> reserved_idle_max_{1};
+    ReservedIdle reserved_idle_{reserved_idle_max_};
+    Ref<WorkerCluster> cluster_{new WorkerCluster(loop_, scratch_, random_, reserved_idle_, "app")};
 };
 
 TEST_F(WorkerClusterTest, KeepsTheEndpointsThatStayEachTwinItsOwn) {
