@@ -137,12 +137,12 @@ class RouteWarnings {
     void repetitions(const IdempotencySettings& s) {
         const bool retries = route_.retry && (route_.retry->on.reset || route_.retry->on.timeout ||
                                               route_.retry->on.any_5xx || !route_.retry->on.statuses.empty());
-        if (!retries && !route_.hedge) return;
         if (route_.upstream_deduplicates && route_.batch) {
             warning("upstream_deduplicates",
                     "allows retries of batches, which carry no keys; the upstream must "
                     "recognise a repeated item by its content");
         }
+        if (!retries && !route_.hedge) return;
         const bool idempotent =
             std::any_of(s.methods.begin(), s.methods.end(),
                         [](const std::string& method) { return method == "PUT" || method == "DELETE"; });

@@ -107,7 +107,7 @@ std::string redis_sentence(RedisTrouble trouble, std::string_view where, std::st
         case RedisTrouble::kMemoryFull:
             return redis +
                    " has reached its maxmemory and takes no new keys: raise it, or shorten the routes' "
-                   "window";
+                   "window, but not below the time for which clients retry";
         case RedisTrouble::kCannotPersist:
             return redis +
                    " refuses writes because Redis cannot save to its disk (MISCONF): read the log of Redis";

@@ -31,8 +31,8 @@ using policy::Settled;
     "local prefix, digest = string.sub(KEYS[1], 1, -65), string.sub(KEYS[1], -64)\n"            \
     "local function read(name)\n"                                                               \
     "  local k = redis.call('HMGET', prefix .. name, 'phase', 'expires', 'lease_end', 'why',\n" \
-    "    'fingerprint', 'token', 'generation', 'again', 'operation')\n"                         \
-    "  if not k[1] or now >= tonumber(k[2]) then return k, false, k[4] end\n"                   \
+    "    'fingerprint', 'token', 'generation', 'again', 'operation', 'alias_of')\n"             \
+    "  if not k[1] or k[10] or now >= tonumber(k[2]) then return k, false, k[4] end\n"          \
     "  if k[1] == 'in_flight' and now >= tonumber(k[3]) then return k, 'unknown', '1' end\n"    \
     "  return k, k[1], k[4]\n"                                                                  \
     "end\n"                                                                                     \
@@ -98,6 +98,13 @@ redis.call('HSET', operation, 'key', digest)
 local window = text(math.ceil(ARGV[5] / 1000))
 redis.call('PEXPIRE', KEYS[1], window)
 redis.call('PEXPIRE', operation, window)
+if ARGV[8] ~= '' and not select(2, read(ARGV[8])) then
+  local alias, expires = prefix .. ARGV[8], text(now + ARGV[5])
+  redis.call('DEL', alias)
+  redis.call('HSET', alias, 'alias_of', digest, 'phase', 'in_flight', 'fingerprint', ARGV[2], 'generation', text(generation),
+    'claimed', text(now), 'lease_end', expires, 'expires', expires)
+  redis.call('PEXPIRE', alias, window)
+end
 return {'claimed', generation, tonumber(again)}
 )lua";
 

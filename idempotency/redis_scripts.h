@@ -6,6 +6,9 @@
 //                          expires, again (in flight: a reexecution), why (unknown, or again), status, headers, body (done).
 //                          Times are microseconds of Redis's clock. It expires at the end of the window
 //                          Entries of this version also have operation (64 hex digits)
+//                          A claim also writes its former key (KeyNames) as a hash with the field alias_of.
+//                          This version ignores that hash. An earlier version that shares the Redis sees a
+//                          key in flight, and does not execute the request again
 //   PREFIXoperation:<hex>  a hash with one field, key: the digest of the key that holds the operation. It
 //                          counts only while that key lives and names the operation, so an earlier version
 //                          that shares the Redis may delete keys. The scripts follow these two references

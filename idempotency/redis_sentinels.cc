@@ -124,6 +124,14 @@ class RedisSentinels::Sentinel final : private RedisConnection::Owner, private T
     void on_connected() override { send(); }
     void on_reply(const redisReply& reply) override {
         if (!answer_) {
+            if (reply.type == REDIS_REPLY_ERROR && text_of(reply).starts_with("NOPERM") &&
+                !std::exchange(warned_, true)) {
+                log_warning(
+                    "store {}: the Sentinel at {} refuses SENTINEL MASTER, so a planned fail-over can lose "
+                    "keys; "
+                    "permit that command and SUBSCRIBE in its ACL",
+                    owner_.settings_.name, to_string(host_));
+            }
             answer_ = read_details(reply);
             return;
         }
@@ -151,6 +159,7 @@ class RedisSentinels::Sentinel final : private RedisConnection::Owner, private T
     std::size_t connects_ = 0;
     std::unique_ptr<RedisConnection> connection_;
     std::optional<SentinelAnswer> answer_;  // between the two replies
+    bool warned_ = false;
     bool asking_ = false;
     bool ask_again_ = false;
 };

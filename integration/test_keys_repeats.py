@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from keyed import fresh_key, post, posted, waiting
+from keyed import fresh_key, post, posted, problem_of, waiting
 from ledger_group import Group, Ledger
 from resilience import AMPLE, Gate, Subject, Turns, endpoints, heads, ports, resets, status
 from sidecar import Sidecar, cluster, request_bytes, route, wait_until
@@ -68,6 +68,18 @@ def test_a_callers_sidecar_repeats_a_post_against_the_services_sidecar(subject, 
         assert (answer.status, answer.body, heads(app)) == (201, b"booked", 1)
 
 
+def test_a_caller_with_a_store_does_not_keep_the_services_request_to_retry(subject):
+    gate, key = Gate(BOOKS), fresh_key()
+    keyed = route(cluster="app", idempotency={**KEYS, "in_flight": "conflict"}) + STORE
+    with endpoints(gate) as (app,), Sidecar(keyed + cluster("app", app.port)) as service:
+        caller = subject.serve(service.port, idempotency=KEYS, upstream_deduplicates=True, more=STORE,
+                               retry={**AMPLE, "per_try_timeout": "1s"})
+        problem_of(post(caller, key), 409, "in-flight")
+        gate.open()
+        answer = wait_until(lambda: (one := post(caller, key)).status != 409 and one)
+        assert (answer.status, answer.body, heads(app)) == (201, b"booked", 1)
+
+
 def assert_may_have_executed(answer):
     assert (answer.status, answer.one("retry-after")) == (502, None)
     assert "may have taken effect" in json.loads(answer.body)["detail"]
@@ -84,13 +96,14 @@ def test_a_retry_that_finds_no_endpoint_does_not_hide_the_first_attempt(subject)
         assert_may_have_executed(sidecar.get(method="DELETE"))
 
 
-def test_the_refusal_of_the_next_sidecar_does_not_hide_the_first_attempt(subject):
-    refuses = status(503, fields=[(b"Retry-After", b"0"),
-                                  (b"Proxy-Status", b"next; error=destination_unavailable")])
+@pytest.mark.parametrize("code", [503, 429])
+def test_the_refusal_of_the_next_sidecar_does_not_hide_the_first_attempt(subject, code):
+    refuses = status(code, fields=[(b"Retry-After", b"0"),
+                                   (b"Proxy-Status", b"next; error=destination_unavailable")])
     with endpoints(Turns(resets, refuses)) as (app,):
         sidecar = subject.serve(app.port, retry=AMPLE, more=STORE)
         assert_may_have_executed(sidecar.get(method="DELETE"))
-        assert sidecar.get(method="DELETE").status == 503, "the next sidecar has refused every attempt"
+        assert sidecar.get(method="DELETE").status == code, "the next sidecar has refused every attempt"
 
 
 def test_a_restarted_leader_does_not_make_a_follower_say_that_nothing_was_done():

@@ -9,7 +9,7 @@ import json
 import pytest
 
 from keyed import StoreKind, forget, keyed_body, problem_of, sidecar_with
-from resilience import endpoints, heads, status
+from resilience import Turns, endpoints, heads, status
 
 # The first segment, without its last zeros. The clock stood in the year 2196, so the keys do not expire.
 SEGMENT = base64.b64decode(
@@ -71,3 +71,14 @@ def test_old_keys_are_replayed_beside_new_ones(kind):
             assert sidecar.admin("/idempotency/keys/lost/forget" + query, "POST").status == 200
             assert forget(sidecar, LOST).status == 404
             assert pay(sidecar, "lost", "test:80").body == b"new"
+
+
+def test_the_older_version_sees_a_new_key_of_a_default_port_as_in_flight():
+    """That version looks for the key "lost" at "test:80" under LOST, and executes the request if it finds none."""
+    with StoreKind("redis") as store, endpoints(Turns(status(429), status(201, b"new"))) as (app,):
+        with sidecar_with(store, keyed_body(app.port)) as sidecar:
+            assert [pay(sidecar, "lost", "test:80").status for _ in range(3)] == [429, 201, 201]
+            assert heads(app) == 2
+            script = ("local k = redis.call('HMGET', KEYS[1], 'phase', 'fingerprint', 'lease_end', 'expires') "
+                      "return k[1] == 'in_flight' and k[2] == ARGV[1] and k[3] == k[4]")
+            assert store.redis.ask("EVAL", script, "1", "outrider:" + LOST, FINGERPRINT) == b":1"

@@ -95,7 +95,7 @@ struct Sender {
 struct KeyNames {
     Digest key;
     // Earlier versions took a default port for a part of the host, and stored the key under this name.
-    // It has a value only if it differs from `key`. Stores read it, and never write it.
+    // It has a value only if it differs from `key`. Stores read it, and never claim it.
     std::optional<Digest> former_key{};
 };
 KeyNames key_names(const Sender& sender, std::string_view route, std::string_view key);

@@ -87,10 +87,9 @@ policy::AttemptEnd end_for(http::ClientError error) {
     return policy::AttemptEnd::kOther;
 }
 
-// True for the 503 with which another outrider refuses a request that it has not passed on (RFC 9209).
+// True if another outrider refuses a request that it has not passed on.
 bool is_refusal_of_proxy(const http::ResponseHead& head) {
-    return head.status == 503 && head.find("Retry-After") != nullptr &&
-           head.value_of("Proxy-Status").find("; error=") != std::string_view::npos;
+    return (head.status == 503 || head.status == 429) && proxy_asks_for_retry(head);
 }
 
 }  // namespace

@@ -112,9 +112,10 @@ class KeyedLayer::Keyed final : public RefCounted,
 
     // The response, until it is recorded.
     int status_ = 0;
-    bool retry_after_ = false;        // it has this field
-    std::optional<grpc::Code> code_;  // of a gRPC call
-    std::string head_;                // http::kept_head()
+    bool retry_after_ = false;         // it has this field
+    bool in_flight_upstream_ = false;  // the next sidecar's 409
+    std::optional<grpc::Code> code_;   // of a gRPC call
+    std::string head_;                 // http::kept_head()
     std::string body_;
     std::shared_ptr<const policy::StoredResponse> record_;  // of the two, when it is whole
     std::optional<std::uint64_t> length_;                   // of its body, if the upstream said it
@@ -262,6 +263,7 @@ void KeyedLayer::Keyed::on_head(http::ResponseHead& head) {
         f.dropped |= f.id == http::FieldId::kTrailer;  // only those of gRPC are recorded
     status_ = head.status;
     retry_after_ = head.find("Retry-After") != nullptr;
+    in_flight_upstream_ = head.status == 409 && proxy_asks_for_retry(head);
     if (request_->context.grpc) code_ = grpc::code_of(head);
     if (head.framing == http::Framing::kLength) {
         length_ = head.content_length;
@@ -335,6 +337,9 @@ void KeyedLayer::Keyed::on_end(std::span<const http::Field> trailers) {
 
 // What a whole response means for the key.
 idempotency::Report KeyedLayer::Keyed::outcome() const {
+    // The next sidecar guards this key, and only a retry can fetch the response from there.
+    if (in_flight_upstream_ && request_->route->settings->upstream_deduplicates)
+        return idempotency::Released{};
     const bool only_attempt = !request_->other_attempt_sent;
     if (request_->not_executed(status_, retry_after_, code_)) {
         // The refusal says nothing about another attempt, and a replay of it would hide that attempt.

@@ -212,6 +212,11 @@ Problem problem_for(Failure failure) {
     return {};
 }
 
+bool proxy_asks_for_retry(const http::ResponseHead& head) {
+    return head.find("Retry-After") != nullptr &&
+           head.value_of("Proxy-Status").find("; error=") != std::string_view::npos;
+}
+
 bool says_not_executed(Failure failure) {
     const Problem problem = problem_for(failure);
     // UF marks the failures to connect.

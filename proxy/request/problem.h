@@ -75,6 +75,9 @@ inline bool is_of_tls(Failure failure) {
 // True for a failure that tells the client that no upstream has executed its request.
 bool says_not_executed(Failure failure);
 
+// True for a response that the next proxy has written itself (RFC 9209), and that has Retry-After.
+bool proxy_asks_for_retry(const http::ResponseHead& head);
+
 struct Problem {
     int status = 500;
     std::string_view proxy_status;  // error token of RFC 9209 section 2.3
