@@ -149,14 +149,14 @@ void Samples::render(const std::string& name, const Family& family, ExpositionWr
 namespace metrics_detail {
 
 void CellArena::Free::operator()(std::byte* block) const {
-    ::operator delete (block, std::align_val_t{64});
+    ::operator delete(block, std::align_val_t{64});
 }
 
 void* CellArena::take(std::size_t bytes) {
     bytes = (bytes + 7) / 8 * 8;
     require(bytes <= kBlockBytes, "a cell fits a block");
     if (bytes > left_) {
-        blocks_.emplace_back(static_cast<std::byte*>(::operator new (kBlockBytes, std::align_val_t{64})));
+        blocks_.emplace_back(static_cast<std::byte*>(::operator new(kBlockBytes, std::align_val_t{64})));
         left_ = kBlockBytes;
     }
     std::byte* const at = blocks_.back().get() + (kBlockBytes - left_);

@@ -266,8 +266,7 @@ void add_rollout_apply(CLI::App& apply, const std::shared_ptr<RolloutCommand>& c
         command->plan.watch = *time;
     };
     apply.add_option_function<std::string>("--watch", take_watch, "How long the trial lasts (default 60s)");
-    apply.add_flag_callback(
-        "--now", [command] { command->plan.trial = false; }, "Skip the trial");
+    apply.add_flag_callback("--now", [command] { command->plan.trial = false; }, "Skip the trial");
     apply.callback([command] { *command->options->code = apply_file(*command); });
 }
 

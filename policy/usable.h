@@ -28,9 +28,9 @@ class Usable {
 
     // Endpoint i may be chosen when predicate(i) is true.
     template <typename F>
-    requires(!std::is_same_v<std::remove_cvref_t<F>, Usable> &&
-             std::is_invocable_r_v<bool, const F&, std::size_t>)
-        Usable(const F& predicate)  // NOLINT(google-explicit-constructor): a view, like string_view
+        requires(!std::is_same_v<std::remove_cvref_t<F>, Usable> &&
+                 std::is_invocable_r_v<bool, const F&, std::size_t>)
+    Usable(const F& predicate)  // NOLINT(google-explicit-constructor): a view, like string_view
         : test_([](const void* context, std::size_t i) -> bool {
               return (*static_cast<const F*>(context))(i);
           }),

@@ -7,8 +7,7 @@ namespace outrider::http2 {
 Result<void> Server::listen(const uv::SocketAddress& address, uv::Descriptors from) {
     const auto fd = uv::open_listening_socket(address, false);
     if (!fd) return Error{fd.error()};
-    acceptor_ = new uv::Acceptor(
-        loop_, *fd, [this](int accepted) { serve(accepted); }, from);
+    acceptor_ = new uv::Acceptor(loop_, *fd, [this](int accepted) { serve(accepted); }, from);
     return {};
 }
 

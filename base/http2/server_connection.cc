@@ -108,7 +108,7 @@ bool ServerConnection::count_waiting(std::size_t before, std::size_t after) {
 
 // ---- deadlines --------------------------------------------------------------------------------------------------------
 
-Pace::Rule ServerConnection::pace_rule(std::uint64_t http::ServerLimits::*rate_min) const {
+Pace::Rule ServerConnection::pace_rule(std::uint64_t http::ServerLimits::* rate_min) const {
     const http::ServerLimits& limits = *owner_.limits();
     const bool scarce = owner_.connections_scarce() || owner_.memory_scarce();
     return {limits.body_idle_timeout, limits.rate_window, scarce ? limits.*rate_min : 0};

@@ -60,7 +60,7 @@ class ServerConnection final : public Session, public http::AcceptedConnection, 
     ServerHandler& owner() { return owner_; }
     const std::string& peer_ip() const { return peer_ip_; }
     http::AbortReason abort_reason() const { return killed_.value_or(http::AbortReason::kCanceled); }
-    Pace::Rule pace_rule(std::uint64_t http::ServerLimits::*rate_min) const;
+    Pace::Rule pace_rule(std::uint64_t http::ServerLimits::* rate_min) const;
     // The stream is checked at the turn's end, when its output has left.
     void watch(ServerStream::Watched& stream);
     // A stream's waiting bytes change. False: there is no memory for more, and nothing was counted.

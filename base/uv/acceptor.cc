@@ -72,7 +72,7 @@ class HeldBackOpen {
 namespace {
 // A socket's file stays when its process ends. Other files are never taken for one.
 bool is_stale(const SocketAddress& address, bool ours) {
-    struct stat file {};
+    struct stat file{};
     if (::lstat(address.path().c_str(), &file) != 0 || !S_ISSOCK(file.st_mode)) return false;
     if (ours) return true;
     const int probe = ::socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);

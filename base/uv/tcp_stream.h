@@ -149,7 +149,7 @@ class TcpStream {
     virtual void on_error(int uv_error) = 0;  // reset, refused, broken pipe; call close()
     virtual void on_write_error(int os_error) {
         on_error(os_error);
-    }                              // nothing more can be sent; reading may go on
+    }  // nothing more can be sent; reading may go on
     virtual void on_blocked() {}   // output is being kept: stop producing
     virtual void on_drained() {}   // everything kept has left
     virtual void on_closed() = 0;  // last call; delete this

@@ -275,9 +275,8 @@ Parsed parse_leaders_change(Encoded body, Change&& change) {
 Parsed parse_election_call(Call call, Encoded body) {
     switch (call) {
         case Call::kLock:
-            return parse_as<v3::LockRequest>(body, [](const v3::LockRequest& in) {
-                return Candidate{in.name(), {in.lease()}, {}};
-            });
+            return parse_as<v3::LockRequest>(
+                body, [](const v3::LockRequest& in) { return Candidate{in.name(), {in.lease()}, {}}; });
         case Call::kUnlock:
             return parse_as<v3::UnlockRequest>(body, [](const v3::UnlockRequest& in) {
                 return store::DeleteRequest{{in.key(), {}}, false};

@@ -50,7 +50,7 @@ std::size_t queue_bound(const AccessLogWriter::Options& options) {
 }
 
 bool shared_by_lines(int fd) {
-    struct stat info {};
+    struct stat info{};
     if (::fstat(fd, &info) != 0) return false;
     return S_ISFIFO(info.st_mode) || S_ISSOCK(info.st_mode) || ::isatty(fd) == 1;
 }

@@ -11,8 +11,7 @@ namespace outrider::config::control_test {
 namespace {
 
 ControlLoadResult load(const std::string& text) {
-    return parse_control(
-        text, "control.toml", [](const std::string&) { return std::nullopt; }, "host");
+    return parse_control(text, "control.toml", [](const std::string&) { return std::nullopt; }, "host");
 }
 
 std::string first_problem(const std::string& text) {

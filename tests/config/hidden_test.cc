@@ -12,7 +12,7 @@ using testing::ElementsAre;
 using testing::IsEmpty;
 
 template <typename T>
-MatchSettings with(T MatchSettings::*field, T value) {
+MatchSettings with(T MatchSettings::* field, T value) {
     MatchSettings match;
     match.*field = std::move(value);
     return match;

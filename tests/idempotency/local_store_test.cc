@@ -198,9 +198,8 @@ TEST_F(LocalStoreTest, ACallbackMaySettleAskAgainOrCloseTheClient) {
             client_->arrive(first, {digest(2), digest(99), digest(2)}, policy_, run_.loop().now());
         if (first.answers == 3) client_->close();
     };
-    run_.in_event([&] {
-        client_->arrive(first, {digest(1), digest(99), digest(1)}, policy_, run_.loop().now());
-    });
+    run_.in_event(
+        [&] { client_->arrive(first, {digest(1), digest(99), digest(1)}, policy_, run_.loop().now()); });
     ASSERT_TRUE(answered(first, 3));
     run_.settle();
 }
@@ -280,7 +279,9 @@ TEST_F(LocalStoreTest, APlaceThatCannotHoldALogIsNamedWithWhatToDo) {
     const std::string path = settings_.path;
     settings_.path = "/proc/missing/log";  // nobody may make a folder there
     EXPECT_NE(open().find("create the folder above it first"), std::string::npos);
-    { std::ofstream(path) << "a file"; }
+    {
+        std::ofstream(path) << "a file";
+    }
     settings_.path = path;
     EXPECT_NE(open().find("must name a directory"), std::string::npos);
 }

@@ -105,9 +105,8 @@ TEST(RedisStore, DuplicatesWaitAndGetTheAnswerOneQuestionForAll) {
         other.arrive(call, "k");
     ASSERT_TRUE(other.run.until([&] { return other.shared->waiting == waiting.size(); }));
     // The channel is heard, and the question after that is answered.
-    ASSERT_TRUE(other.eventually([&] {
-        return server.ask({"PUBSUB", "CHANNELS", "outrider:done:*"}).size() > 64;
-    }));
+    ASSERT_TRUE(
+        other.eventually([&] { return server.ask({"PUBSUB", "CHANNELS", "outrider:done:*"}).size() > 64; }));
     other.run.settle(50);
     EXPECT_EQ(server.ask({"CONFIG", "RESETSTAT"}), "OK");
     worker.settle(first, "k", answer("once"));

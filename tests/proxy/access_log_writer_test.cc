@@ -156,7 +156,7 @@ TEST_F(AccessLogWriterTest, ReopensARotatedFile) {
     EXPECT_THAT(read_file(path_ + ".1"), HasSubstr("path=\"/1\""));
     EXPECT_EQ(lines_of(read_file(path_ + ".1")).size(), 1u);
     EXPECT_THAT(read_file(path_), HasSubstr("path=\"/2\""));
-    struct stat info {};
+    struct stat info{};
     ASSERT_EQ(::stat(path_.c_str(), &info), 0);
     EXPECT_EQ(info.st_mode & 0137u, 0u);  // nothing for others, nothing to execute
 }

@@ -111,9 +111,7 @@ TEST(Judge, AFewGoodRequestsDoNotClearAQuietCanary) {
 }
 
 TEST(Judge, WaitsForFiftyRequests) {
-    EXPECT_EQ(trial([](int, int second) {
-                  return Traffic{0, 0, "", second % 5 == 0 ? 1 : 0};
-              }).verdict,
+    EXPECT_EQ(trial([](int, int second) { return Traffic{0, 0, "", second % 5 == 0 ? 1 : 0}; }).verdict,
               Verdict::kTooFew);
 }
 

@@ -15,17 +15,17 @@ class Shell : public testing::Test {
         const Instant now{1h + since_start};
         while (const auto effect = core.poll(now, condition)) {
             std::visit(
-                Overloaded{
-                    [&](const Participant::Ask&) {
-                        core.presence().on_answer(now, {{2}, {{key, {2}, {2}, 1, encode(Current{id}), {}}}});
-                    },
-                    [&](const Participant::Fetch&) { core.on_text(now, id, text); },
-                    [&](const Participant::Check& check) { core.on_checked(check.round, {}, {}); },
-                    [&](const Participant::Save& save) {
-                        disk = save.saved;
-                        core.on_saved(disk_error);
-                    },
-                    [&](const Participant::Serve& serve) { core.on_served(now, serve.version, {}); }},
+                Overloaded{[&](const Participant::Ask&) {
+                               core.presence().on_answer(
+                                   now, {{2}, {{key, {2}, {2}, 1, encode(Current{id}), {}}}});
+                           },
+                           [&](const Participant::Fetch&) { core.on_text(now, id, text); },
+                           [&](const Participant::Check& check) { core.on_checked(check.round, {}, {}); },
+                           [&](const Participant::Save& save) {
+                               disk = save.saved;
+                               core.on_saved(disk_error);
+                           },
+                           [&](const Participant::Serve& serve) { core.on_served(now, serve.version, {}); }},
                 *effect);
         }
     }

@@ -18,8 +18,7 @@ namespace {
 
 constexpr WalOptions kOptions{.preallocate_bytes = 0};
 
-std::unique_ptr<Wal> open(
-    FileSystem& disk, const OnEntry& on_entry = [](const Entry&) {}) {
+std::unique_ptr<Wal> open(FileSystem& disk, const OnEntry& on_entry = [](const Entry&) {}) {
     auto log = Wal::open(disk, "d", kOptions, on_entry);
     EXPECT_TRUE(log) << log.error();
     return std::move(*log);
