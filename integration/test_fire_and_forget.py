@@ -98,14 +98,15 @@ def test_a_reset_stream_is_not_delivered(serve):
         assert [one.path for one in app.streams] == ["/next"]
 
 
-def test_a_body_that_the_upstream_reads_late_arrives_whole(serve):
+@pytest.mark.parametrize("size", [2_000, 50_000])
+def test_a_body_that_the_upstream_reads_late_arrives_whole(serve, size):
     with Http2Upstream(settings={f.INITIAL_WINDOW_SIZE: 0}) as app:
         sidecar = serve(app.port, match={"path": "/late"}, cluster_keys={"protocol": "http2"}, more=LATER)
-        fire(sidecar, job("/late", bytes(50_000)))
+        fire(sidecar, job("/late", bytes(size)))
         wait_until(lambda: app.streams)
         assert sidecar.get("/later").status == 200
-        app.connections[0].send(f.window(app.streams[0].id, 50_000))
-        wait_until(lambda: len(app.streams[0].body) == 50_000)
+        app.connections[0].send(f.window(app.streams[0].id, size))
+        wait_until(lambda: len(app.streams[0].body) == size)
 
 
 def test_requests_over_tls_are_delivered_without_close_notify():

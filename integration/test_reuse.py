@@ -6,6 +6,7 @@ import socket
 import pytest
 
 from frames import FrameClient
+from http2_upstream import Http2Upstream
 from ledger_group import Group, Ledger
 from resilience import Gate, Subject, calm, cluster_of, endpoints, ports
 from sidecar import Sidecar, ask, cluster, namespace_or_skip, request_bytes, route, wait_until
@@ -280,6 +281,76 @@ def test_a_tie_passes_through_two_sidecars(serve, protocol):
                     assert (outer.get().status, ask(alice).body) == (401, b"alice")
             (tied,) = [one for one in app.connections if hasattr(one, "user")]
             assert tied.closed_by_proxy.wait(20)
+
+
+@pytest.mark.parametrize("method, body", [("POST", b"1"), ("GET", None)])
+def test_pipelined_requests_of_a_tied_client_all_use_its_login(serve, method, body):
+    with endpoints(with_login) as (app,), serve(app.port).client() as alice:
+        log_in(alice)
+        alice.send(request_bytes(method=method, body=body) * 5)
+        assert [alice.response().body for _ in range(5)] == [b"alice"] * 5
+        assert len(app.connections) == 1
+
+
+def test_a_response_to_a_tied_request_is_not_retried(serve):
+    def script(exchange):
+        exchange.reply(503, body=b"busy") if exchange.request.target == b"/busy" else with_login(exchange)
+
+    with endpoints(script) as (app,), serve(app.port, retry={"on": ["503"]}).client() as alice:
+        log_in(alice)
+        assert [ask(alice, "/busy").body, ask(alice).body] == [b"busy", b"alice"]
+        assert len(app.connections) == 1
+
+
+def test_idle_connections_of_strangers_do_not_evict_a_login():
+    few_files = ["sh", "-c", 'ulimit -n 300 && exec "$@"', "sh"]
+    with endpoints(with_login) as (app,), contextlib.ExitStack() as stack:
+        body = route(cluster="app") + cluster("app", app.port)
+        sidecar = stack.enter_context(Sidecar(body, prefix=few_files))
+        alice = stack.enter_context(sidecar.client())
+        log_in(alice)
+        for _ in range(100):
+            assert ask(stack.enter_context(sidecar.client())).status == 401
+        assert app.wait_for(lambda: 1 not in open_connections(app))
+        assert ask(alice).body == b"alice"
+        # When logins alone fill the bound, a stranger's connection closes as soon as it is idle.
+        for _ in range(50):
+            log_in(stack.enter_context(sidecar.client()), "bob")
+        assert ask(alice).status == ask(stack.enter_context(sidecar.client())).status == 401
+
+
+ONE_HTTP2_CONNECTION = {"protocol": "http2", "limits": {"max_connections": 1}}
+NTLM = ("Authorization", "NTLM x")
+
+
+def test_a_tied_http2_connection_counts_until_it_is_gone(serve):
+    with Http2Upstream(lambda stream: None) as app:
+        sidecar = serve(app.port, cluster_keys=ONE_HTTP2_CONNECTION, idempotency={"store": "keys"})
+        for n in range(3):
+            with sidecar.client() as client:
+                key = ("Idempotency-Key", f"counts-{n}")
+                client.send(request_bytes(method="POST", body=b"1", fields=[NTLM, key]))
+                wait_until(lambda: app.streams and len(app.streams) + cluster_of(sidecar)["pending"] == n + 1)
+                client.reset()
+            wait_until(lambda: sidecar.json("/server_info")["connections"] == 0)
+        assert (len(app.connections), cluster_of(sidecar)["pending"]) == (1, 2)
+        for n in range(3):
+            wait_until(lambda: len(app.streams) == n + 1 and app.streams[n].ended_by is not None)
+            app.streams[n].reply()
+
+
+def test_tied_requests_that_hang_do_not_keep_others_from_the_shared_http2_connection(serve):
+    with Http2Upstream(lambda stream: None if stream.path == "/hang" else stream.reply()) as app:
+        sidecar = serve(app.port, cluster_keys=ONE_HTTP2_CONNECTION)
+        with sidecar.client() as first, sidecar.client() as second:
+            first.send(request_bytes("/hang", fields=[NTLM]))
+            wait_until(lambda: app.streams)
+            second.send(request_bytes(fields=[NTLM]))
+            wait_until(lambda: cluster_of(sidecar)["pending"] == 1)
+            assert [sidecar.get().status for _ in range(3)] == [200] * 3
+            assert len(app.connections) == 2
+            app.streams[0].reply()
+            assert [first.response().status, second.response().status] == [200, 200]
 
 
 class LedgerWithLogin(Ledger):

@@ -129,6 +129,8 @@ class Worker::Listener final : public http2::ServerHandler {
         if (downstream->tie() == 0 && http::authenticates_connection(head))
             downstream = downstream->tie_as(worker_.random().next() | 1);
         connection.attachment = Ref<RefCounted>(downstream.get());
+        // Only one upstream connection has the login.
+        connection.serial = downstream->tie() != 0;
         return downstream;
     }
 

@@ -25,6 +25,8 @@ class AcceptedConnection : public Linked {
 
     // The owner may attach its own state to the connection.
     Ref<RefCounted> attachment;
+    // The owner sets this to make pipelined HTTP/1.1 requests run one after the other, safe ones too.
+    bool serial = false;
 };
 
 }  // namespace outrider::http

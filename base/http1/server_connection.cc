@@ -244,6 +244,7 @@ void ServerConnection::begin_stream() {
 
 bool ServerConnection::may_start(const Http1ServerStream& stream) const {
     if (&stream == front_) return true;
+    if (serial) return false;
     // In parallel only while everything outstanding is safe (RFC 9112 section 9.3.2), and never beside an upgrade.
     std::size_t held = 0;
     for (const Http1ServerStream* other = front_; other != nullptr; other = other->next_) {

@@ -46,6 +46,10 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         send_end(trailers);
         state_.finished = true;
         await_peer();
+        if (unsent_bytes() == 0 || send_blocked()) return;
+        // Even a small body may wait for a window, and the handler must learn when the body has left.
+        wire().is.blocked = true;
+        handler_->on_request_blocked();
     }
     void pause_response() override {
         hold_window();
@@ -104,6 +108,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     }
     void on_stream_end(std::span<const http::Field> trailers) override { let_go().on_response_end(trailers); }
     void on_stream_drained() override {
+        if (handler_ == nullptr) return;
         await_peer();
         handler_->on_request_drained();
     }

@@ -145,6 +145,9 @@ void Call::start() {
         request_->body.keep_up_to(kept_body_max());
     }
     if (request_->route->mirror && worker_.random().unit() * 100 < route().mirror->percent) start_mirror();
+    // A pipelined request starts while the previous response ends. The connection with the login becomes idle
+    // only after that, so a tied request waits for the loop's next turn.
+    if (context.tie != 0 && !request_->head().http2) return enter(Phase::kBackoff, Duration(0));
     begin_attempt(false);
 }
 
@@ -493,6 +496,8 @@ bool Call::may_try_again(const http::ClientFailure& failure) const {
 
 // A response that the route wants repeated, or that the other attempt of a hedge may better. False: it is to be passed on.
 bool Call::repeats_answer(Attempt& attempt, const http::ResponseHead& head) {
+    // A retry would close the connection with the login, and get 401 on a new one.
+    if (request_->context.tie != 0) return false;
     const Attempt* other = &attempt != &first_ ? &first_ : second_ ? &*second_ : nullptr;
     const bool another_runs = other != nullptr && other->active();
     const bool listed = route().retry && policy::status_listed(request_->route->retry, attempt.status());

@@ -22,10 +22,10 @@ void Downstream::close() {
 }
 
 void ReservedIdle::add(PooledConnection& connection) {
-    idle_.push_front(connection.reserved_link);
+    (connection.client->tie() != 0 ? tied_ : untied_).push_front(connection.reserved_link);
     ++count_;
     while (count_ > max_.load(std::memory_order_relaxed))
-        idle_.back()->connection.abandon();  // calls remove()
+        (untied_.empty() ? tied_ : untied_).back()->connection.abandon();  // calls remove()
 }
 
 void ReservedIdle::remove(PooledConnection& connection) {

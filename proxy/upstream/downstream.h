@@ -52,6 +52,7 @@ class Downstream final : public RefCounted {
 
 // A worker's idle connections that belong to single clients. Without a bound, each idle client would hold a
 // second open file, and new connections would find none. At the bound the longest idle connection closes.
+// Tied connections close last, because their clients would lose a login.
 class ReservedIdle {
   public:
     explicit ReservedIdle(const std::atomic<std::size_t>& max) : max_(max) {}
@@ -60,8 +61,9 @@ class ReservedIdle {
     void remove(PooledConnection& connection);
 
   private:
-    const std::atomic<std::size_t>& max_;    // at least 1
-    List<PoolLink<PooledConnection>> idle_;  // newest first
+    const std::atomic<std::size_t>& max_;      // at least 1
+    List<PoolLink<PooledConnection>> untied_;  // newest first
+    List<PoolLink<PooledConnection>> tied_;    // newest first
     std::size_t count_ = 0;
 };
 

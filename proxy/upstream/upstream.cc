@@ -212,9 +212,9 @@ Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config
     }
     const std::uint32_t requests_max = settings_.limits.max_requests;
     if (requests_max != 0 && sum(in_flight_) >= requests_max) return Admission::kRequestsBusy;
-    if (open_ < connections_max_) return Admission::kYes;
-    const bool room = protocol == config::Protocol::kHttp2 ? find_stream(endpoint, client, hash == 0)
-                                                           : !endpoint->idle.empty() || make_room(*endpoint);
+    const bool room = protocol == config::Protocol::kHttp2
+                          ? find_stream(endpoint, client, hash == 0)
+                          : open_ < connections_max_ || !endpoint->idle.empty() || make_room(*endpoint);
     return room ? Admission::kYes : Admission::kConnectionsBusy;
 }
 
@@ -241,7 +241,7 @@ bool WorkerCluster::make_room(const Endpoint& wanted) {
         const auto elsewhere = std::find_if(given_up_.begin(), given_up_.end(), [&](const auto* c) {
             return static_cast<const PooledConnection*>(c)->endpoint.get() != &wanted;
         });
-        if (elsewhere == given_up_.end()) return close_idle_http2();
+        if (elsewhere == given_up_.end()) return close_idle_http2(false);
         oldest = *elsewhere;
     }
     oldest->abandon();
@@ -449,7 +449,6 @@ void WorkerCluster::on_connection_idle(http::ClientConnection& idle) {
     const bool spare = client == nullptr || newest_idle(endpoint, client) != nullptr;
     if (client != nullptr) {
         client->idle.push_front(connection.link);
-        reserved_idle_.add(connection);
     } else {
         endpoint.shared_idle.push_front(connection.link);
         ++shared_idle_;
@@ -459,6 +458,8 @@ void WorkerCluster::on_connection_idle(http::ClientConnection& idle) {
     ++total_idle_;
     if (spare && endpoint.idle_count > kIdleKept)
         connection.close_when_idle_for(std::min(settings_.idle_timeout, kSurplusIdle));
+    // This may close the connection, so the connection must be in all its other lists by now.
+    if (client != nullptr) reserved_idle_.add(connection);
     if (waiting_count_ != 0) [[unlikely]]
         release_waiting();
 }

@@ -68,7 +68,7 @@ class Endpoint final : public RefCounted {
     std::vector<Http2Upstream*> http2;
     std::uint32_t http2_streams = UINT32_MAX;  // that its last SETTINGS allowed
 
-    // Counts the connections of tied clients, too.
+    // A stream may be free on the connection of a tied client, where no other client can use it.
     bool has_free_stream() const;
 };
 
@@ -196,7 +196,7 @@ class WorkerCluster final : public RefCounted,
     // release_waiting() from the loop, soon.
     void release_soon() { loop_.schedule(*this, Duration(0)); }
 
-    void on_http2_retired();
+    void free_http2_place(const Downstream* owner);
     // See PooledConnection::cancel().
     void cancel(PooledConnection& connection);
     // Closes what is idle; the rest closes when its exchange ends.
@@ -235,7 +235,8 @@ class WorkerCluster final : public RefCounted,
     Http2Upstream& open_http2(const Ref<Endpoint>& endpoint, Downstream* owner, Duration connect_timeout);
     bool find_stream(Ref<Endpoint>& endpoint, Downstream* client, bool any);
     Endpoint* tied_http2_endpoint(Downstream& client, const Endpoint* avoid);
-    bool close_idle_http2();
+    std::uint32_t& http2_places(const Downstream* owner) { return owner != nullptr ? tied_http2_ : open_; }
+    bool close_idle_http2(bool tied);
     static void retire_http2(Endpoint& endpoint);
     bool is_usable(const Endpoint& endpoint) const;
     void on_timeout(Instant now) override;
@@ -272,6 +273,7 @@ class WorkerCluster final : public RefCounted,
     std::size_t waiting_for_connection_ = 0;  // of them
     std::uint32_t open_ = 0;                  // connections
     std::uint32_t unanswered_ = 0;            // of them, those that have not answered anything yet
+    std::uint32_t tied_http2_ = 0;            // not counted in open_
     std::uint32_t connections_max_ = 0;       // this worker's share
     policy::Recovery recovery_;               // active from an outage until nobody waits any more
     bool panic_ = false;                      // health is disregarded

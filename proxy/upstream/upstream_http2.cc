@@ -1,4 +1,7 @@
 // A cluster's HTTP/2 connections: which one a request takes, and how they count against max_connections.
+//
+// The connections of tied clients have max_connections places of their own. Any client can tie itself, so
+// with common places one hanging request could keep all other clients from their shared connection.
 #include "base/http2/client_connection.h"
 #include "policy/http2_pool.h"
 #include "proxy/upstream/upstream.h"
@@ -34,8 +37,13 @@ class Http2Upstream final : public http2::ClientConnection {
         if (load().spent()) retire();
         if (cluster_->waiting() != 0) cluster_->release_soon();
     }
-    void on_retired() override { cluster_->on_http2_retired(); }
+    // The last stream may last for hours, so a shared connection gives its place back when it retires. A tied
+    // connection keeps its place until it is gone, because its client can retire it at will.
+    void on_retired() override {
+        if (!client_) cluster_->free_http2_place(nullptr);
+    }
     void on_gone() override {
+        if (client_) cluster_->free_http2_place(client_.get());
         std::erase(endpoint_->http2, this);
         link_.leave_list();
         --endpoint_->connections;
@@ -87,13 +95,17 @@ Endpoint* WorkerCluster::tied_http2_endpoint(Downstream& client, const Endpoint*
     return nullptr;
 }
 
-// No connection is left for a request that needs HTTP/2. `any`: the request may go to another endpoint than `endpoint`.
+// Returns true if the request can have a stream, or a place for a new connection. `any`: the request may go
+// to another endpoint than `endpoint`.
 bool WorkerCluster::find_stream(Ref<Endpoint>& endpoint, Downstream* client, bool any) {
-    const auto has_stream = [owner = http2_owner(client)](const Endpoint& e) {
+    const Downstream* const owner = http2_owner(client);
+    if (http2_places(owner) < connections_max_) return true;
+    const auto has_stream = [owner](const Endpoint& e) {
         return choose_http2(e, owner, false).best() != nullptr;
     };
-    if (has_stream(*endpoint) || make_room(*endpoint)) return true;
-    if (!endpoint->idle.empty()) {
+    if (has_stream(*endpoint)) return true;
+    if (owner != nullptr ? close_idle_http2(true) : make_room(*endpoint)) return true;
+    if (owner == nullptr && !endpoint->idle.empty()) {
         endpoint->idle.back()->abandon();
         return true;
     }
@@ -106,9 +118,10 @@ bool WorkerCluster::find_stream(Ref<Endpoint>& endpoint, Downstream* client, boo
     return false;
 }
 
-bool WorkerCluster::close_idle_http2() {
+bool WorkerCluster::close_idle_http2(bool tied) {
     for (const Ref<Endpoint>& endpoint : list_) {
         for (Http2Upstream* const connection : endpoint->http2) {
+            if ((connection->client() != nullptr) != tied) continue;
             if (connection->requests() != 0 || !connection->accepting()) continue;
             connection->retire();
             return true;
@@ -126,7 +139,7 @@ http::ClientStream& WorkerCluster::begin_http2(const Ref<Endpoint>& endpoint, ht
         connection = choice.best();
         if (connection == nullptr) break;
         const bool idle = connection->ready() && connection->requests() == 0;
-        if (choice.replace() && (idle || open_ < connections_max_)) {
+        if (choice.replace() && (idle || http2_places(owner) < connections_max_)) {
             std::exchange(connection, nullptr)->retire();
             break;
         }
@@ -146,16 +159,15 @@ Http2Upstream& WorkerCluster::open_http2(const Ref<Endpoint>& endpoint, Downstre
     auto* const connection = new Http2Upstream(*this, endpoint, owner, *http2_scratch_);
     endpoint->http2.push_back(connection);
     ++endpoint->connections;
-    ++open_;
+    ++http2_places(owner);
     cells_.connections->add(1);
     connection->open(endpoint->address.address, endpoint->address.tls, connect_timeout,
                      settings_.idle_timeout);
     return *connection;
 }
 
-// Its last stream may last for hours, so the connection gives its place under max_connections back at once.
-void WorkerCluster::on_http2_retired() {
-    --open_;
+void WorkerCluster::free_http2_place(const Downstream* owner) {
+    --http2_places(owner);
     if (waiting_count_ != 0) release_soon();
 }
 
