@@ -152,13 +152,28 @@ def test_a_request_that_waits_for_a_connection_is_dropped(serve):
         assert [one.target for one in app.requests] == [b"/first"]
 
 
+def keyed_group(store):
+    group = Group(hold="1m")
+    guard = 'leader_guard = "ledger"\n'
+    for sidecar in group.sidecars:
+        sidecar.body = sidecar.body.replace(guard, guard + 'idempotency = { store = "keys" }\n')
+        sidecar.body += store.table()
+    return group
+
+
+def test_a_request_with_a_key_follows_the_lead_without_its_client():
+    with StoreKind("redis") as store, keyed_group(store) as group:
+        old = group.leader()
+        old.ledger.stop()
+        fire_http2(old, [("idempotency-key", "late")])
+        wait_until(lambda: len(group.written) == 1, 20)
+        wait_until(lambda: info(old, "in_flight") == 0)
+
+
 def test_a_request_with_a_key_waits_for_a_leader_without_its_client():
     with StoreKind("redis") as store:
-        group = Group(hold="1m")
-        guard = 'leader_guard = "ledger"\n'
+        group = keyed_group(store)
         for sidecar in group.sidecars:
-            sidecar.body = sidecar.body.replace(guard, guard + 'idempotency = { store = "keys" }\n')
-            sidecar.body += store.table()
             sidecar.ledger.well = False
         with group:
             first = group.sidecars[0]

@@ -93,10 +93,12 @@ void Exchange::prepare_context() {
     context.from_member = is_from_member(*request_->listener, request_->head());
     context.grpc = grpc::is_call(request_->head());
     context.tie = request_->downstream->tie();
-    // A copy: it may outlive the connection.
-    context.peer_ip =
-        request_->arena.copy(context.from_member ? forwarded_client(request_->head()) : client_->peer_ip());
-    if (context.listener->tls != tls::Mode::kOff) name_caller();
+    if (!detached()) {
+        // A copy: it may outlive the connection.
+        context.peer_ip = request_->arena.copy(context.from_member ? forwarded_client(request_->head())
+                                                                   : client_->peer_ip());
+        if (context.listener->tls != tls::Mode::kOff) name_caller();
+    }
     context.received = worker_.loop().wall();
     context.random = &worker_.random();
     context.arena = &request_->arena;
@@ -217,7 +219,7 @@ void Exchange::run_filters() {
         }
         worker_.loop().schedule(*this, *left);
     }
-    if (context().may_be_silent()) {
+    if (context().may_be_silent() && !detached()) {
         const config::ListenerSettings& listener = *context().listener;
         client_->let_body_rest({.silent = !listener.body_idle_timeout_given,
                                 .slow = !listener.min_body_rate_given,
@@ -306,9 +308,13 @@ void Exchange::on_end(std::span<const http::Field> trailers) {
 }
 
 void Exchange::on_failed(const Failed& failed) {
-    if (detached()) return discard_response();
-    const bool not_begun =
-        failed.failure == Failure::kNotLeading && !failed.may_have_executed && !client_->response_started();
+    const bool lost_lead_first = failed.failure == Failure::kNotLeading && !failed.may_have_executed;
+    if (detached()) {
+        const bool goes_on =
+            lost_lead_first && context().key && !context().from_member && !request_->body.gone();
+        return goes_on ? send_to_leader() : discard_response();
+    }
+    const bool not_begun = lost_lead_first && !client_->response_started();
     const bool no_upstream = failed.failure == Failure::kNoEndpoint ||
                              failed.failure == Failure::kConnectRefused ||
                              failed.failure == Failure::kUpstreamReset ||
@@ -337,6 +343,7 @@ void Exchange::fail(Failure failure, std::string_view detail, Duration retry_aft
 
 void Exchange::answer_problem(const Problem& problem, int status, std::string_view detail,
                               Duration retry_after) {
+    if (detached()) return discard_response();
     request_->own_error = problem.flags.has(filters::Flag::kNR) ? "no route matched" : problem.proxy_status;
     // 421 is for the member that forwarded the request, not for its client.
     if (context().grpc && status != 421) return fail_grpc(problem, status, detail, retry_after);
@@ -364,6 +371,7 @@ void Exchange::answer_problem(const Problem& problem, int status, std::string_vi
 }
 
 void Exchange::answer_locally(const filters::LocalResponse& response) {
+    if (detached()) return discard_response();
     if (response.status >= 400) request_->own_error = "the route's `respond`";
     const std::string via = proxy_status(context().node->name, {}, {});
     filters::Additions& fields = context().response_fields;

@@ -1,5 +1,7 @@
 // The guard of a route: only the sidecar that leads its group lets requests through to the application. The others forward them, as they
 // came, to the leader's sidecar, or wait for one (docs/leadership.md).
+#include <tuple>
+
 #include <openssl/crypto.h>
 
 #include "base/bytes.h"
@@ -138,8 +140,11 @@ void Exchange::send_to_leader() {
     request_->body.take_up();
     for (http::FieldRef& f : request_->head().all())
         f.dropped = f.came_dropped;
-    context().clear();
-    context().request = &client_->request();
+    // These facts come from the client's connection, which may be closed by now.
+    filters::Context& c = context();
+    const auto connection = std::tuple(c.request, c.peer_ip, c.caller, c.secured);
+    c.clear();
+    std::tie(c.request, c.peer_ip, c.caller, c.secured) = connection;
     prepare_context();
     take_route(route);
     paused_ = true;  // not from within the old source
