@@ -240,6 +240,7 @@ class Killer:
         """One disk fails or is full: its node ends, says so, and goes on with what it had when the disk is well again."""
         node = self.victims()[0]
         full = self.rng.random() < 0.5
+        node.child.expect_exit()
         self._make_sick(node, full)
         reason = "No space left on device" if full else "Input/output error"
         wait_for(f"{node.node_name} to end: {reason}", lambda: not node.alive(), PATIENCE)
@@ -269,8 +270,8 @@ class Killer:
             if reason not in str(error)[-400:]:
                 self.world.ended.append(f"{node.node_name} does not say {reason}:\n{error}")
         else:
+            node.child.expect_exit()
             node.kill()
-
 
     def slow(self):
         """Syncs take long, at one node or at all, longer than an election timeout too; sometimes the leader is killed just then. Writing

@@ -44,7 +44,7 @@ def impatient(port, stopping, answered):
     while not stopping.is_set():
         try:
             with RawClient(port, patience=1) as client:
-                while ask(client).status == 200 and not stopping.is_set():
+                while not stopping.is_set() and ask(client).status == 200:
                     answered.append(time.monotonic())
         except (ProtocolError, OSError):
             pass
@@ -72,7 +72,8 @@ def test_an_application_recovers_from_a_pause_under_impatient_clients():
             assert len(late) >= 15, f"{len(late)} answers in 3 s"
             metrics = scrape(sidecar)
             labels = {"listener": "inbound", "route": "all", "cluster": "app"}
-            assert metrics.value("outrider_http_requests_total", code="200", **labels) <= len(answered) + 8
+            # A request that the application already has is still answered for a second after its client's FIN.
+            assert metrics.value("outrider_http_requests_total", code="200", **labels) <= len(answered) + len(clients)
             assert metrics.value("outrider_http_requests_total", code="0", **labels) > 0
 
 

@@ -221,7 +221,7 @@ def test_a_session_is_opened_while_a_member_that_was_met_before_is_away():
 
 
 def test_each_write_takes_effect_once_while_leaders_are_killed():
-    quorum = Quorum(snapshot_entries=200).start()
+    quorum = Quorum(snapshot_entries=200, election_timeout="300ms").start()
     try:
         with writing(quorum.nodes, 4) as writers:
             for _ in range(4):
@@ -244,7 +244,7 @@ def test_each_write_takes_effect_once_while_leaders_are_killed():
 
 
 def test_ctl_says_of_each_write_that_it_was_done_while_leaders_are_killed():
-    quorum = Quorum().start()
+    quorum = Quorum(election_timeout="300ms").start()
     endpoints = ",".join(f"127.0.0.1:{node.port}" for node in quorum.nodes)
     over = threading.Event()
 

@@ -261,6 +261,7 @@ def test_slowhttptest(sidecar, report, kind, tmp_path):
                     break
                 time.sleep(0.1)  # the pause of a poll, bounded by the loop's condition
         finally:
+            child.expect_exit()  # it ends by itself when its connections are gone
             child.kill()
             child.wait(10)
             seen.join(10)
