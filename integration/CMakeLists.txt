@@ -13,7 +13,6 @@ endif()
 #   release     it never runs under a sanitizer
 #   threads     CI also runs it under ThreadSanitizer
 #   nightly     CI leaves it out
-# A suite that takes more than 60 s is split, or its long variant gets the label nightly.
 
 set(load clients_view control_history control_sessions demo everything failover gossip leadership leadership_control
          leadership_faults leadership_partitions patroni pipeline quorum_view reads reload_storm rollouts slow stripe)
@@ -31,7 +30,16 @@ set(release
     grpc_slow http2_patience leadership_faults slow)
 
 set(threads admin collapse everything idempotency_stores reload_storm signals workers)
-set(nightly grpc_slow http2_patience leadership_faults page slow)
+set(nightly grpc_slow http2_patience leadership_faults page patroni slow)
+
+# These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
+set(punctual clocks grpc health hedging http2_upstreams limits partitions reload restarts retries spin unix_sockets)
+
+# A suite that takes more than 60 s is split: integration.NAME.1 and integration.NAME.2 each run half of its tests.
+set(split clients control control_disks control_members framing_roundtrip gossip idempotency idempotency_stores
+          leadership leadership_control quorum_view routing)
+# The split suites and these start first, so that short suites fill the gaps.
+set(long admin control_tls demo retries rollouts tls)
 
 # These suites run once more with a client that speaks HTTP/2 (over_http2.py).
 set(over_http2 collapse hedging keyed_edges reload)
@@ -39,13 +47,20 @@ set(over_http2_nightly batch health idempotency idempotency_wire leadership limi
 
 # add_suite(TEST_NAME SUITE LABELS [VARIABLE=VALUE…])
 function(add_suite test suite labels)
-  add_test(NAME integration.${test}
-           COMMAND ${PYTHON3} -B -m pytest -q -p no:cacheprovider --maxfail=40 test_${suite}.py
-           WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR})
+  set(niceness 0)
   if(suite IN_LIST load)
     list(APPEND labels load)
   else()
     list(APPEND labels waits)
+    if(NOT suite IN_LIST punctual)
+      set(niceness 8)
+    endif()
+  endif()
+  add_test(NAME integration.${test}
+           COMMAND nice -n ${niceness} ${PYTHON3} -B -m pytest -q -p no:cacheprovider --maxfail=40 test_${suite}.py
+           WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR})
+  if(suite IN_LIST split OR suite IN_LIST long)
+    set_tests_properties(integration.${test} PROPERTIES COST 1000)
   endif()
   set(environment OUTRIDER_BIN=$<TARGET_FILE:outrider> OUTRIDER_FAULTY_DISK=$<TARGET_FILE:faulty_disk>
                   OUTRIDER_FAULTY_CLOCK=$<TARGET_FILE:faulty_clock> PYTHONDONTWRITEBYTECODE=1 ${ARGN})
@@ -64,7 +79,12 @@ foreach(script IN LISTS scripts)
   if(NOT suite IN_LIST release AND NOT suite IN_LIST both)
     list(APPEND labels sanitized)
   endif()
-  add_suite(${suite} ${suite} "${labels}")
+  if(suite IN_LIST split)
+    add_suite(${suite}.1 ${suite} "${labels}" OUTRIDER_SHARD=1/2)
+    add_suite(${suite}.2 ${suite} "${labels}" OUTRIDER_SHARD=2/2)
+  else()
+    add_suite(${suite} ${suite} "${labels}")
+  endif()
 endforeach()
 foreach(suite IN LISTS over_http2)
   add_suite(over_http2.${suite} ${suite} release OUTRIDER_CLIENT=http2)

@@ -68,6 +68,13 @@ def pytest_configure(config):
     config.addinivalue_line("markers", "http1_only(reason): the test means nothing over HTTP/2")
 
 
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items):
+    """OUTRIDER_SHARD=2/3 runs the second third of a file's tests."""
+    shard, shards = map(int, os.environ.pop("OUTRIDER_SHARD", "1/1").split("/"))
+    items[:] = items[len(items) * (shard - 1) // shards:len(items) * shard // shards]
+
+
 def pytest_runtest_setup(item):
     if wire.OVER_HTTP2 and (mark := item.get_closest_marker("http1_only")):
         pytest.skip(harness.not_applicable(mark.args[0]))

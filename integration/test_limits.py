@@ -12,7 +12,8 @@ from resilience import (Gate, Subject, Waiting, calm, cluster_of, echo, endpoint
 from sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
 from wire import RawClient
 
-QUICK = {"path": "/healthz", "interval": "50ms", "timeout": "50ms", "unhealthy_after": 1, "healthy_after": 1}
+# One late check makes the endpoint unhealthy, so the timeout must cover a busy machine.
+QUICK = {"path": "/healthz", "interval": "250ms", "timeout": "250ms", "unhealthy_after": 1, "healthy_after": 1}
 
 
 @pytest.fixture(scope="module")

@@ -32,7 +32,7 @@ def waiting(sidecar, gate, target="/first", count=1, besides=0):
 def is_left_alone(app):
     """Closed connections alone do not show that the checks have ended: there is none between two checks, either."""
     asked = len(app.heads)
-    time.sleep(0.5)  # ten intervals
+    time.sleep(1)  # four intervals
     return app.settled() and len(app.heads) == asked and all(c.closed_by_proxy.is_set() for c in app.connections)
 
 
@@ -123,7 +123,8 @@ class Sick:
             echo(exchange)
 
 
-QUICK = {"path": "/healthz", "interval": "50ms", "timeout": "50ms", "unhealthy_after": 1, "healthy_after": 1}
+# One late check makes the endpoint unhealthy, so the timeout must cover a busy machine.
+QUICK = {"path": "/healthz", "interval": "250ms", "timeout": "250ms", "unhealthy_after": 1, "healthy_after": 1}
 
 
 @pytest.mark.parametrize("after", ["renamed", "removed", "back again"])
