@@ -113,9 +113,10 @@ void read_not_executed(TableReader& table, std::vector<std::string>& out) {
     if (table.list("not_executed", listed, parse_not_executed, {0, kNotExecutedMax},
                    TableReader::Integers::kAsText))
         out = std::move(listed);
-    table.removed("record",
-                  "was replaced by not_executed; remove it, and add \"5xx\" to not_executed only if "
-                  "no 5xx response comes after an effect");
+    table.removed(
+        "record",
+        "was replaced by not_executed; remove it. The default of not_executed suits most APIs, and a "
+        "list in the file replaces that default");
 }
 
 // Servers and their libraries send these statuses while a handler is at work, or after it has failed.

@@ -143,6 +143,12 @@ class RouteWarnings {
                     "recognise a repeated item by its content");
         }
         if (!retries && !route_.hedge) return;
+        if (route_.upstream_deduplicates && !route_.batch) {
+            warning(
+                "upstream_deduplicates",
+                "sends a key several times, and this route's store does not prevent that; remove it unless "
+                "the upstream itself executes each key once");
+        }
         const bool idempotent =
             std::any_of(s.methods.begin(), s.methods.end(),
                         [](const std::string& method) { return method == "PUT" || method == "DELETE"; });

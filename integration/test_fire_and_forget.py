@@ -79,7 +79,7 @@ def test_a_request_is_delivered_although_connecting_outlasts_the_client(serve, h
         fire(sidecar, job()) if how == "http1" else fire_http2(sidecar)
         wait_until(lambda: app.connections and info(sidecar, "connections") == 0)
         app.greet.set()
-        # Nobody waits for the response, so the request is cancelled after its delivery.
+        # No client waits for the response, so the request is cancelled after its delivery.
         wait_until(lambda: app.streams and app.streams[0].reset_with == CANCEL)
         assert app.streams[0].body == b"[1]"
 

@@ -131,7 +131,8 @@ void check_store(std::vector<Alert>& out, const Json& store) {
         out.push_back(
             {"unknown " + name, false,
              "Store " + name + ": the outcome of " + count_of(unknown, "key") + " is unknown",
-             "Look each request up in the application. Forget its key only if the request did not take "
+             "Wait until the application cannot be executing these requests any more, then look each one up "
+             "in the application. Forget its key only if the request did not take "
              "effect; otherwise a retry is executed again (docs/idempotency.md, \"Outcome unknown\")."});
     }
 }

@@ -136,7 +136,8 @@ Problem problem_for(Failure failure) {
             return {409,
                     "http_request_error",
                     "This request was already sent with this idempotency key, but with other credentials, by "
-                    "another caller or to another host. It was not executed again. Look the operation up; do "
+                    "another caller or to another host. The first copy may have taken effect; this one was "
+                    "not executed. Look the operation up; do "
                     "not use a new key.",
                     Flag::kIC,
                     false,

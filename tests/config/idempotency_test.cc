@@ -243,7 +243,8 @@ TEST(ConfigIdempotency, RetriesAndHedgesArePointedOutOnlyWhereTheyCanExecuteAKey
     check(route_with,
           {{"retry = { on = [\"connect\"] }", "warning: route[1].retry.on: 'connect' has no effect"},
            {"retry = {}\nhedge = { after = \"p95\" }", ""},
-           {"retry = {}\nupstream_deduplicates = true", ""},
+           {"retry = {}\nupstream_deduplicates = true",
+            "warning: route[1].upstream_deduplicates: sends a key several times"},
            {"upstream_deduplicates = true\nmatch = { path = \"/one\" }\n"
             "batch = { format = \"ndjson\", path = \"/all\" }",
             "warning: route[1].upstream_deduplicates: allows retries of batches, which carry no keys"}});
