@@ -385,6 +385,7 @@ def test_a_paused_leader_tells_nothing_old_when_it_goes_on(quorum):
 
 def test_without_a_majority_nothing_is_promised(quorum):
     leader = quorum.leader()
+    leader.put("before", "x")
     others = quorum.followers()
     for node in others:
         node.pause()
@@ -393,7 +394,7 @@ def test_without_a_majority_nothing_is_promised(quorum):
         assert status == 503 and error in ("etcdserver: request timed out", "etcdserver: no leader",
                                            "etcdserver: leader changed")
         assert leader.get("/health")[0] == 503
-        assert leader.range("each/0", serializable=True) == {"each/0": "value 0"}
+        assert leader.range("before", serializable=True) == {"before": "x"}
     finally:
         for node in others:
             node.resume()
