@@ -42,6 +42,9 @@ def test_keys_from_before_and_after_a_planned_failover_are_replayed():
         # Sentinel looks for replicas at its start, and then only every ten seconds.
         master.ask("SET synced 1")
         wait_until(lambda: replica.ask("EXISTS synced") == b":1", what="the replica's first sync")
+        # After that sync the master may hold new writes back for a second, and a fail-over would lose them.
+        master.ask("SET streamed 1")
+        wait_until(lambda: replica.ask("EXISTS streamed") == b":1", what="the first replicated write")
         with Server("redis-sentinel", f"sentinel monitor m 127.0.0.1 {master.port} 1") as sentinel, \
                 app() as upstream:
             store = {"kind": "redis", "url": f"redis-sentinel://127.0.0.1:{sentinel.port}/m",
@@ -58,5 +61,5 @@ def test_keys_from_before_and_after_a_planned_failover_are_replayed():
                     wait_until(lambda: pay(sidecar, key).status == 200)
                 master.ask("FLUSHALL")  # as its coming resync will
                 for key in "before", *keys:
-                    assert pay(sidecar, key).one("idempotent-replayed") == b"true"
+                    assert pay(sidecar, key).one("idempotent-replayed") == b"true", key
                 assert len(upstream.heads) == 1 + len(keys)
