@@ -19,6 +19,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
 
 CRASH_SIGNALS = {signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV, signal.SIGSYS,
                  signal.SIGTRAP}
@@ -39,6 +40,7 @@ class Child(subprocess.Popen):
 
     def __init__(self, *arguments, **options):
         self.exit_announced = False
+        self.starter = threading.current_thread()
         self.read_log = lambda: ""  # its owner may replace this
         super().__init__(*arguments, **options)
         _watched.append(self)
@@ -58,10 +60,15 @@ class Child(subprocess.Popen):
         return code
 
 
-def _bad_exits():
+def _may_still_be_announced(child):
+    """A thread that runs beside the tests may be about to wait for its child. A later check then decides."""
+    return child.starter is not threading.main_thread() and child.starter.is_alive()
+
+
+def _bad_exits(last):
     for child in list(_watched):
         code = child.poll()
-        if code is None:
+        if code is None or (-code not in CRASH_SIGNALS and not last and _may_still_be_announced(child)):
             continue
         _watched.remove(child)
         name = f"{child.pid} ({str(child.args)[:300]})"
@@ -79,16 +86,16 @@ def _sanitizer_reports():
             yield f"a sanitizer reported in process {path.suffix[1:]}\n{text[:20000]}"
 
 
-def check():
-    """Raises AssertionError for each crash, unannounced exit and sanitizer report since the last call."""
-    found = [*_sanitizer_reports(), *_bad_exits()]
+def check(last=False):
+    """Raises AssertionError for each crash, unannounced exit and sanitizer report since the previous call."""
+    found = [*_sanitizer_reports(), *_bad_exits(last)]
     if found:
         raise AssertionError("\n".join(found))
 
 
 def _check_at_exit():
     try:
-        check()
+        check(last=True)
     except AssertionError as error:
         print(error, file=sys.stderr)
         failed = True

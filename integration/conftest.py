@@ -27,7 +27,7 @@ def children_of_test():
 def children_of_session():
     """The processes of module fixtures end after the last test, and LeakSanitizer reports only then."""
     yield
-    children.check()
+    children.check(last=True)
 
 
 @pytest.fixture(scope="module")

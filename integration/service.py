@@ -140,12 +140,13 @@ class Command(Process):
         return self.words
 
     def ready(self):
+        self.child.expect_exit()  # a command ends by itself
         return True
 
     def ends(self, code, *texts):
         ended, output = self.wait(2 * PATIENCE), self.log(None)
         self.kill()
-        assert ended == code and all(text in output for text in texts) and "Sanitizer" not in output, (ended, output)
+        assert ended == code and all(text in output for text in texts), (ended, output)
         return output
 
 
