@@ -57,12 +57,11 @@ function(outrider_schemas name)
   target_link_libraries(${name} PUBLIC protobuf::libprotobuf)
 endfunction()
 
-# outrider_test(NAME [THREADS | WAITS] LINKS…): one GoogleTest program of every *_test.cc directly in this folder, each test
+# outrider_test(NAME [THREADS] LINKS…): one GoogleTest program of every *_test.cc directly in this folder, each test
 # a ctest of its own. THREADS: its code runs on more than one thread, so CI runs it under ThreadSanitizer too
-# (target `threaded`, ctest label `threads`). WAITS: it starts real quorums, so it never runs beside a simulator
-# (label `waits`). Tests run in the top folder, and name their input files relative to it.
+# (target `threaded`, ctest label `threads`). Tests run in the top folder, and name their input files relative to it.
 function(outrider_test name)
-  cmake_parse_arguments(PARSE_ARGV 1 TEST "THREADS;WAITS" "" "")
+  cmake_parse_arguments(PARSE_ARGV 1 TEST "THREADS" "" "")
   file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*_test.cc)
   add_executable(${name} ${sources})
   # What is tested is optimised, the tests are not: that nearly halves the time in which they compile.
@@ -72,8 +71,6 @@ function(outrider_test name)
   if(TEST_THREADS)
     set(labels LABELS threads)
     add_dependencies(threaded ${name})
-  elseif(TEST_WAITS)
-    set(labels LABELS waits)
   endif()
   gtest_discover_tests(${name} DISCOVERY_TIMEOUT 60 WORKING_DIRECTORY ${CMAKE_SOURCE_DIR}
                        PROPERTIES TIMEOUT 120 ${labels})

@@ -188,7 +188,9 @@ void ServerCluster::start(std::size_t member) {
 
 void ServerCluster::pause(std::size_t member) {
     ::kill(members_[member].pid, SIGSTOP);
-    ::waitpid(members_[member].pid, nullptr, WUNTRACED);
+    int status = 0;
+    const pid_t stopped = ::waitpid(members_[member].pid, &status, WUNTRACED);
+    EXPECT_TRUE(stopped > 0 && WIFSTOPPED(status)) << "a member did not stop; wait status " << status;
 }
 
 void ServerCluster::resume(std::size_t member) {
