@@ -84,7 +84,7 @@ struct ScopeValue {
 
 Digest key_digest(std::span<const ScopeValue> scope, std::string_view route, std::string_view key);
 
-// Who sent a key.
+// A Sender describes who sent a key.
 struct Sender {
     std::string_view host;              // in lower case; several names are joined by ", "
     std::string_view caller;            // by its certificate; empty: none
