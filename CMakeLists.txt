@@ -70,16 +70,13 @@ pkg_check_modules(XXHASH REQUIRED IMPORTED_TARGET libxxhash)
 
 include(cmake/layers.cmake)
 
-# One library per layer; tests/layering_test holds the arrows (overview in ARCHITECTURE.md).
+# One library per layer; tests/layering/layering.py checks their dependencies (see ARCHITECTURE.md).
 add_subdirectory(base)
 add_subdirectory(config)
 add_subdirectory(control)
-add_subdirectory(policy)
 add_subdirectory(filters)
-add_subdirectory(idempotency)
 add_subdirectory(proxy)
 add_subdirectory(cli)
-add_subdirectory(demo)
 if(OUTRIDER_BENCH)
   add_subdirectory(bench)
 endif()

@@ -1,5 +1,6 @@
+add_subdirectory(demo/ledger)
 add_subdirectory(inject)
-outrider_layer(outrider_cli outrider_proxy outrider_node outrider_agent outrider_ledger outrider_inject)
+outrider_layer(outrider_cli outrider_proxy outrider_node outrider_client outrider_ledger outrider_inject)
 add_executable(outrider main.cc)
 target_link_libraries(outrider PRIVATE outrider_cli)
 # Runs once a command: it is to compile quickly.

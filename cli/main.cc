@@ -6,10 +6,10 @@
 #include "base/units.h"
 #include "cli/admin_client.h"
 #include "cli/commands.h"
-#include "cli/ctl.h"
-#include "cli/demo.h"
+#include "cli/ctl/ctl.h"
+#include "cli/demo/demo.h"
+#include "cli/demo/ledger/ledger_command.h"
 #include "cli/inject/inject.h"
-#include "demo/ledger_command.h"
 
 #ifndef OUTRIDER_VERSION
 #define OUTRIDER_VERSION "0.0.0"

@@ -3,6 +3,15 @@ function(outrider_optimised name)
   target_compile_options(${name} PRIVATE $<IF:$<CONFIG:Debug>,-O1,-O2>)
 endfunction()
 
+# outrider_subfolders(): adds each subfolder that has a CMakeLists.txt.
+function(outrider_subfolders)
+  file(GLOB lists CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*/CMakeLists.txt)
+  foreach(list ${lists})
+    get_filename_component(folder ${list} DIRECTORY)
+    add_subdirectory(${folder})
+  endforeach()
+endfunction()
+
 # outrider_layer(NAME LINKS…): a static library of every .cc in this folder and in those below it that are no layer of their own
 # (without a CMakeLists.txt); main.cc is left out. A new file needs no edit here.
 function(outrider_layer name)

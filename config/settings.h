@@ -250,7 +250,7 @@ struct IdempotencySettings {
     Bytes max_response{256 * 1024};  // 0B to 16MiB; above it the answer is not kept
     OnStoreError on_store_error = OnStoreError::kReject;
     OnUnknown on_unknown = OnUnknown::kReject;
-    // Responses with these statuses release the key (idempotency/rules/not_executed.h).
+    // Responses with these statuses release the key (filters/idempotency/rules/not_executed.h).
     std::vector<std::string> not_executed{"307",
                                           "308",
                                           "401",

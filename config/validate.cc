@@ -10,7 +10,7 @@
 #include <arpa/inet.h>
 
 #include "base/url_path.h"
-#include "config/hidden.h"
+#include "config/shadowed_routes.h"
 #include "config/suggest.h"
 #include "config/syntax.h"
 

@@ -3,7 +3,7 @@
 //
 // A request with an idempotency key does not take part, since its response is recorded under its own key.
 // Nor does a request on a tied connection: none of its fields says who is logged in.
-#include "policy/collapse.h"
+#include "filters/policy/collapse.h"
 
 #include <string>
 #include <vector>

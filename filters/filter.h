@@ -19,10 +19,10 @@
 #include "base/time.h"
 #include "config/settings.h"
 #include "filters/flags.h"
+#include "filters/idempotency/rules/key.h"
 #include "filters/key_outcome.h"
 #include "filters/route_policies.h"
 #include "filters/trace_ids.h"
-#include "idempotency/rules/key.h"
 
 namespace outrider::filters {
 
@@ -54,8 +54,8 @@ class Additions {
 };
 
 struct IdempotencyKey {
-    policy::KeyNames names;
-    policy::Digest shared;  // see policy::operation_digest()
+    idempotency::KeyNames names;
+    idempotency::Digest shared;  // see idempotency::operation_digest()
 };
 
 // One request and its response as the filters see them.

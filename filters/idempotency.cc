@@ -9,7 +9,7 @@
 #include "base/bytes.h"
 #include "config/credentials.h"
 #include "filters/filter.h"
-#include "idempotency/rules/key.h"
+#include "filters/idempotency/rules/key.h"
 
 namespace outrider::filters {
 namespace {
@@ -69,17 +69,17 @@ std::optional<std::string_view> scope_value(const Context& c, const config::Scop
 }
 
 IdempotencyKey key_of(const Context& c, const config::IdempotencySettings& settings, std::string_view key) {
-    std::vector<policy::ScopeValue> own;
-    std::vector<policy::ScopeValue> shared;
+    std::vector<idempotency::ScopeValue> own;
+    std::vector<idempotency::ScopeValue> shared;
     for (const config::ScopeEntry& entry : settings.scope) {
-        const policy::ScopeValue value{entry.as_set, scope_value(c, entry)};
+        const idempotency::ScopeValue value{entry.as_set, scope_value(c, entry)};
         if (entry.kind != config::ScopeKind::kCaller) own.push_back(value);
         // Credentials change between a request and its retry, so they do not separate operations.
         if (entry.kind != config::ScopeKind::kCredentials) shared.push_back(value);
     }
     // Host and caller never share a response, whatever `scope` says.
-    return {policy::key_names({client_host(c), c.caller, own}, c.route->name, key),
-            policy::key_digest(shared, c.route->name, key)};
+    return {idempotency::key_names({client_host(c), c.caller, own}, c.route->name, key),
+            idempotency::key_digest(shared, c.route->name, key)};
 }
 
 class Idempotency final : public Filter {
@@ -94,15 +94,16 @@ class Idempotency final : public Filter {
         for (const http::FieldRef& f : c.request->all()) {
             if (iequals(c.request->name(f), settings.header)) lines.push_back(c.request->value(f));
         }
-        const auto syntax = settings.syntax == config::KeySyntax::kStrict ? policy::KeySyntax::kStrict
-                                                                          : policy::KeySyntax::kLenient;
-        const policy::KeyField field = policy::read_idempotency_key(lines, syntax, settings.require);
-        if (std::holds_alternative<policy::NoKey>(field)) return Continue{};
-        if (std::holds_alternative<policy::MissingKey>(field)) {
+        const auto syntax = settings.syntax == config::KeySyntax::kStrict ? idempotency::KeySyntax::kStrict
+                                                                          : idempotency::KeySyntax::kLenient;
+        const idempotency::KeyField field =
+            idempotency::read_idempotency_key(lines, syntax, settings.require);
+        if (std::holds_alternative<idempotency::NoKey>(field)) return Continue{};
+        if (std::holds_alternative<idempotency::MissingKey>(field)) {
             c.key_outcome = KeyOutcome::kMissing;
             return Refuse{Refusal::kKeyMissing, 0, {}, {}};
         }
-        if (const auto* malformed = std::get_if<policy::MalformedKey>(&field)) {
+        if (const auto* malformed = std::get_if<idempotency::MalformedKey>(&field)) {
             c.key_outcome = KeyOutcome::kMalformed;
             return Refuse{Refusal::kKeyMalformed, 0, {}, c.arena->copy(malformed->reason)};
         }
@@ -116,7 +117,7 @@ class Idempotency final : public Filter {
         // The arena holds it, so that requests without a key do not pay for its size.
         static_assert(alignof(IdempotencyKey) == 1 && std::is_trivially_destructible_v<IdempotencyKey>);
         c.key = new (c.arena->take(sizeof(IdempotencyKey)))
-            IdempotencyKey(key_of(c, settings, std::get<policy::SoundKey>(field).key));
+            IdempotencyKey(key_of(c, settings, std::get<idempotency::SoundKey>(field).key));
         return Continue{};
     }
 };

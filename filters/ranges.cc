@@ -3,8 +3,8 @@
 #include <string>
 
 #include "filters/filter.h"
+#include "filters/policy/key_ranges.h"
 #include "filters/request_key.h"
-#include "policy/key_ranges.h"
 
 namespace outrider::filters {
 namespace {

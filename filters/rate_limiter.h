@@ -10,7 +10,7 @@
 #include <string_view>
 
 #include "config/settings.h"
-#include "policy/rate_limit.h"
+#include "filters/policy/rate_limit.h"
 
 namespace outrider::filters {
 

@@ -12,9 +12,9 @@
 #include "base/metrics.h"
 #include "base/ref.h"
 #include "config/settings.h"
-#include "policy/concurrency_limit.h"
-#include "policy/latency_window.h"
-#include "policy/retry_budget.h"
+#include "filters/policy/concurrency_limit.h"
+#include "filters/policy/latency_window.h"
+#include "filters/policy/retry_budget.h"
 
 namespace outrider::filters {
 

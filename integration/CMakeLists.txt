@@ -1,4 +1,4 @@
-# Tests with real processes on loopback. Each test_NAME.py is the ctest integration.NAME, and finds its own ports.
+# Tests with real processes on loopback. Each FOLDER/test_NAME.py is the ctest integration.NAME, and finds its own ports.
 # The program and its demo build without Python; scripts/setup installs it for the tests.
 if(NOT PYTHON3)
   message(WARNING "python3 not found: the tests with real processes are left out (scripts/setup test installs it)")
@@ -57,7 +57,7 @@ function(add_suite test suite labels)
     endif()
   endif()
   add_test(NAME integration.${test}
-           COMMAND nice -n ${niceness} ${PYTHON3} -B -m pytest -q -p no:cacheprovider --maxfail=40 test_${suite}.py
+           COMMAND nice -n ${niceness} ${PYTHON3} -B -m pytest -q -p no:cacheprovider --maxfail=40 ${script_of_${suite}}
            WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR})
   if(suite IN_LIST split OR suite IN_LIST long)
     set_tests_properties(integration.${test} PROPERTIES COST 1000)
@@ -67,9 +67,10 @@ function(add_suite test suite labels)
   set_tests_properties(integration.${test} PROPERTIES TIMEOUT 600 LABELS "${labels}" ENVIRONMENT "${environment}")
 endfunction()
 
-file(GLOB scripts CONFIGURE_DEPENDS RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} test_*.py)
+file(GLOB scripts CONFIGURE_DEPENDS RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} */test_*.py)
 foreach(script IN LISTS scripts)
-  string(REGEX REPLACE "^test_(.*)\\.py$" "\\1" suite ${script})
+  string(REGEX REPLACE "^.*/test_(.*)\\.py$" "\\1" suite ${script})
+  set(script_of_${suite} ${script})
   set(labels)
   foreach(label IN ITEMS release threads nightly)
     if(suite IN_LIST ${label})

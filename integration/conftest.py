@@ -1,20 +1,19 @@
 """Shared fixtures, and the checks that every test gets: no child crashed, and CI skipped nothing."""
 import os
-import pathlib
 import random
-import sys
 import time
 
 import pytest
 
-sys.path.insert(0, str(pathlib.Path(__file__).parent))
-
-import children  # noqa: E402
-import harness  # noqa: E402
-import wire  # noqa: E402
+from harness import children
+import harness
+from harness import wire
 
 REPORT = []
 BEGAN = time.monotonic()
+
+# Some tests start a module of harness/ or soak/ as a process.
+os.environ["PYTHONPATH"] = os.path.dirname(os.path.abspath(__file__))
 
 
 @pytest.fixture(autouse=True)
@@ -60,7 +59,7 @@ def report():
 def http2_was_spoken():
     yield
     if wire.OVER_HTTP2:
-        from over_http2 import Http2Socket
+        from harness.over_http2 import Http2Socket
         assert Http2Socket.requests, "OUTRIDER_CLIENT=http2 had no effect on these tests"
 
 

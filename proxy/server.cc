@@ -37,9 +37,9 @@ std::uint64_t open_descriptors() {
     return fd < 0 ? 0 : static_cast<std::uint64_t>(fd);
 }
 
-agent::ClientOptions quorum_options(const config::Settings& settings,
-                                    std::shared_ptr<const tls::Identity> identity) {
-    agent::ClientOptions out;
+client::ClientOptions quorum_options(const config::Settings& settings,
+                                     std::shared_ptr<const tls::Identity> identity) {
+    client::ClientOptions out;
     out.tls = {settings.control->tls, std::move(identity), tls::Offer::kHttp1, settings.control->server_name};
     for (const config::HostPort& endpoint : settings.control->endpoints)
         out.endpoints.push_back(config::to_string(endpoint));
@@ -246,7 +246,7 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
         }
     }
     if (settings.control)
-        quorum_ = std::make_unique<agent::Client>(loop_, quorum_options(settings, certificates_.identity()));
+        quorum_ = std::make_unique<client::Client>(loop_, quorum_options(settings, certificates_.identity()));
     return leadership_->start(settings, listeners, quorum_.get());
 }
 

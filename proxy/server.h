@@ -145,7 +145,7 @@ class Server {
     std::vector<std::unique_ptr<Worker>> workers_;
     std::unique_ptr<HealthChecker> health_;
     std::unique_ptr<Stores> stores_;
-    std::unique_ptr<agent::Client> quorum_;  // null without [control]
+    std::unique_ptr<client::Client> quorum_;  // null without [control]
     std::unique_ptr<Leadership> leadership_;
     LeaderPoll leader_poll_{loop_, certificates_.identity()};
     std::unique_ptr<Discovery> discovery_;

@@ -1,6 +1,6 @@
 // Connects the server with its service's versions: joins them with the own file, and tells Rollouts how the sidecar is.
 #include "base/process_limits.h"
-#include "config/layers.h"
+#include "config/overlay.h"
 #include "config/source.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/server.h"

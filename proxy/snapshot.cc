@@ -6,8 +6,8 @@
 #include "base/http2/session.h"
 #include "base/random.h"
 #include "base/uv/acceptor.h"
-#include "idempotency/open_store.h"
-#include "policy/balancer.h"
+#include "filters/idempotency/open_store.h"
+#include "filters/policy/balancer.h"
 #include "proxy/leadership/gate.h"
 #include "proxy/upstream/cluster_health.h"
 
@@ -184,16 +184,16 @@ policy::RetryLimits retry_limits(const config::RetrySettings& s) {
 // A claim's lease passes only when its owner is lost: what an exchange may take at most, and what its store may.
 constexpr Duration kLeaseMargin = std::chrono::seconds(5);
 
-policy::IdempotencyPolicy idempotency_policy(const config::RouteSettings& route) {
+idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& route) {
     const config::IdempotencySettings& s = *route.idempotency;
-    policy::IdempotencyPolicy out;
+    idempotency::IdempotencyPolicy out;
     out.window = s.window;
     out.lease = route.timeout + kLeaseMargin;
-    out.in_flight = s.in_flight == config::InFlight::kWait ? policy::InFlightPolicy::kWait
-                                                           : policy::InFlightPolicy::kConflict;
+    out.in_flight = s.in_flight == config::InFlight::kWait ? idempotency::InFlightPolicy::kWait
+                                                           : idempotency::InFlightPolicy::kConflict;
     out.wait_timeout = std::min(s.wait_timeout, route.timeout);
-    out.on_unknown = s.on_unknown == config::OnUnknown::kReject ? policy::OnUnknown::kReject
-                                                                : policy::OnUnknown::kReexecute;
+    out.on_unknown = s.on_unknown == config::OnUnknown::kReject ? idempotency::OnUnknown::kReject
+                                                                : idempotency::OnUnknown::kReexecute;
     return out;
 }
 

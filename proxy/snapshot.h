@@ -16,13 +16,13 @@
 #include "base/uv/tcp_stream.h"
 #include "config/settings.h"
 #include "filters/filter.h"
+#include "filters/idempotency/rules/rules.h"
+#include "filters/idempotency/store.h"
 #include "filters/key_outcome.h"
+#include "filters/policy/retry.h"
+#include "filters/policy/weighted_pick.h"
 #include "filters/rate_limiter.h"
 #include "filters/route_policies.h"
-#include "idempotency/rules/rules.h"
-#include "idempotency/store.h"
-#include "policy/retry.h"
-#include "policy/weighted_pick.h"
 
 namespace outrider::proxy {
 
@@ -96,7 +96,7 @@ struct HedgeView {
 
 // [route.idempotency] of a route.
 struct RouteIdempotency {
-    policy::IdempotencyPolicy policy;
+    idempotency::IdempotencyPolicy policy;
     std::shared_ptr<idempotency::Store> store;
     std::vector<std::array<Counter*, filters::kKeyOutcomes.size()>> cells;  // per worker, by outcome
     std::vector<idempotency::StoreCells> store_cells;                       // per worker

@@ -1,6 +1,6 @@
 #include "proxy/stores.h"
 
-#include "idempotency/open_store.h"
+#include "filters/idempotency/open_store.h"
 
 namespace outrider::proxy {
 

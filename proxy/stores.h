@@ -11,7 +11,7 @@
 #include "base/result.h"
 #include "base/uv/loop.h"
 #include "config/settings.h"
-#include "idempotency/store.h"
+#include "filters/idempotency/store.h"
 
 namespace outrider::proxy {
 

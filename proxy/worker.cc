@@ -11,7 +11,7 @@
 #include "base/http2/server_connection.h"
 #include "base/log.h"
 #include "config/resources.h"
-#include "policy/placement.h"
+#include "filters/policy/placement.h"
 #include "proxy/request/batched.h"
 #include "proxy/request/exchange.h"
 #include "proxy/request/keyed.h"

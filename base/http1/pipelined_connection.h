@@ -2,7 +2,7 @@
 //
 // The mechanism only: bytes, framing, time-outs, and which handler the response under way goes to. Who may ride, what an
 // end means, and what becomes of those left behind is decided by whoever derives from it (proxy/upstream/pipelined_channel.h, by
-// the rules of policy/channel.h) in answer to the line's hooks.
+// the rules of filters/policy/channel.h) in answer to the line's hooks.
 //
 // The write. Requests are collected and leave in one write at the end of the loop's turn, so that what many clients asked
 // in one turn costs one system call. Each is appended whole between push() and request_written().

@@ -12,7 +12,7 @@
 //   * close() cancels everything at once. The loop must turn once more before it is closed, so that
 //   libuv
 //     can let go of the handles. An idle resolver does not keep the loop alive.
-//   * No cache: whoever asks decides when to ask again (policy/dns_refresh.h).
+//   * No cache: whoever asks decides when to ask again (filters/policy/dns_refresh.h).
 //   * System settings (/etc/resolv.conf: servers, search domains, ndots) are read once, at
 //   construction;
 //     /etc/hosts at each look-up.

@@ -1,6 +1,6 @@
 // Reads requests from HTTP: which call a path names, and what its body asks for, in JSON or in gRPC.
 //
-// etcd's gateway decides what is accepted (tests/control_api/golden.json was recorded from it): field names as in the
+// etcd's gateway decides what is accepted (tests/control/api/golden.json was recorded from it): field names as in the
 // schema or in camelCase; fields that it does not know are passed over; a unary call takes the first JSON value of
 // its body and ignores the rest; null and an empty body are an empty request. Texts about malformed JSON are ours: the
 // gateway's are those of Go's parser.

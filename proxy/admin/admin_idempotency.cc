@@ -7,7 +7,7 @@
 #include "base/bytes.h"
 #include "base/http/message.h"
 #include "base/log.h"
-#include "idempotency/rules/key.h"
+#include "filters/idempotency/rules/key.h"
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
 #include "proxy/server.h"
@@ -16,27 +16,27 @@ namespace outrider::proxy {
 
 namespace {
 
-std::string_view phase_name(policy::KeyPhase phase) {
+std::string_view phase_name(idempotency::KeyPhase phase) {
     switch (phase) {
-        case policy::KeyPhase::kAbsent:
+        case idempotency::KeyPhase::kAbsent:
             return "absent";
-        case policy::KeyPhase::kInFlight:
+        case idempotency::KeyPhase::kInFlight:
             return "in_flight";
-        case policy::KeyPhase::kDone:
+        case idempotency::KeyPhase::kDone:
             return "done";
-        case policy::KeyPhase::kUnknown:
+        case idempotency::KeyPhase::kUnknown:
             return "unknown";
     }
     return "";
 }
 
-std::string_view why_name(policy::UnknownWhy why) {
+std::string_view why_name(idempotency::UnknownWhy why) {
     switch (why) {
-        case policy::UnknownWhy::kCut:
+        case idempotency::UnknownWhy::kCut:
             return "the exchange with the application broke off";
-        case policy::UnknownWhy::kLeasePassed:
+        case idempotency::UnknownWhy::kLeasePassed:
             return "its sidecar was lost, or took longer than the route's timeout";
-        case policy::UnknownWhy::kRestart:
+        case idempotency::UnknownWhy::kRestart:
             return "the sidecar was restarted before the response";
     }
     return "";
@@ -68,11 +68,11 @@ Json store_json(const std::string& name, const idempotency::StoreStatus& status,
     return out;
 }
 
-Json key_json(const policy::Digest& key, const idempotency::KeyView& view) {
+Json key_json(const idempotency::Digest& key, const idempotency::KeyView& view) {
     Json out = {{"key", key.hex()}, {"state", phase_name(view.phase)}};
-    if (view.phase == policy::KeyPhase::kAbsent) return out;
-    if (view.phase == policy::KeyPhase::kUnknown) out["why"] = why_name(view.why);
-    if (view.phase == policy::KeyPhase::kDone) {
+    if (view.phase == idempotency::KeyPhase::kAbsent) return out;
+    if (view.phase == idempotency::KeyPhase::kUnknown) out["why"] = why_name(view.why);
+    if (view.phase == idempotency::KeyPhase::kDone) {
         out["status"] = view.status;
         out["replayable"] = view.replayable;
         if (view.replayable) out["answer_bytes"] = view.answer_bytes;
@@ -104,8 +104,8 @@ const config::RouteSettings* find_route_named(const Snapshot& snapshot, std::str
 }
 
 // The key that a path and query mean.
-Result<policy::KeyNames> names_from(const Snapshot& snapshot, std::string_view store,
-                                    std::string_view segment, std::string_view query) {
+Result<idempotency::KeyNames> names_from(const Snapshot& snapshot, std::string_view store,
+                                         std::string_view segment, std::string_view query) {
     const auto routes = all_parameters(query, "route");
     const auto hosts = all_parameters(query, "host");
     const auto scope = all_parameters(query, "scope");
@@ -114,7 +114,7 @@ Result<policy::KeyNames> names_from(const Snapshot& snapshot, std::string_view s
     if (!routes || !hosts || !scope || !callers || !text)
         return Error{"a %XX in the path or query is not one"};
     if (routes->empty()) {
-        if (const auto digest = policy::parse_digest(segment)) return policy::KeyNames{*digest};
+        if (const auto digest = idempotency::parse_digest(segment)) return idempotency::KeyNames{*digest};
         return Error{"the key is neither a digest (64 hexadecimal digits) nor followed by ?route=NAME"};
     }
     const config::RouteSettings* route = find_route_named(snapshot, routes->front());
@@ -125,7 +125,7 @@ Result<policy::KeyNames> names_from(const Snapshot& snapshot, std::string_view s
     if (hosts->empty()) return Error{"add the Host that the request was sent to: &host=NAME"};
     if (scope->size() > settings.scope.size()) return Error{"more scope= than the route's scope has entries"};
     const std::string host = to_lower(hosts->front());
-    std::vector<policy::ScopeValue> values;
+    std::vector<idempotency::ScopeValue> values;
     for (std::size_t i = 0; i < settings.scope.size(); ++i) {  // those that are left out were absent
         std::optional<std::string_view> value;
         if (i < scope->size()) value = (*scope)[i];
@@ -133,16 +133,16 @@ Result<policy::KeyNames> names_from(const Snapshot& snapshot, std::string_view s
             values.push_back({settings.scope[i].as_set, value});
     }
     const std::string caller = callers->empty() ? "" : callers->front();
-    return policy::key_names({host, caller, values}, route->name, *text);
+    return idempotency::key_names({host, caller, values}, route->name, *text);
 }
 
-AdminReply forgotten_reply(const policy::Digest& key, policy::Forgotten forgotten) {
+AdminReply forgotten_reply(const idempotency::Digest& key, idempotency::Forgotten forgotten) {
     switch (forgotten) {
-        case policy::Forgotten::kForgotten:
+        case idempotency::Forgotten::kForgotten:
             return json_reply({{"key", key.hex()}, {"forgotten", true}});
-        case policy::Forgotten::kAbsent:
+        case idempotency::Forgotten::kAbsent:
             return admin_problem(404, "the store has no such key");
-        case policy::Forgotten::kInFlight:
+        case idempotency::Forgotten::kInFlight:
             return admin_problem(409,
                                  "a request with this key is being executed; it cannot be forgotten before "
                                  "its lease is over");
@@ -154,23 +154,24 @@ using Reply = std::function<void(AdminReply)>;
 
 // Both functions try the key's former name if the store lacks the present one.
 void forget_key(const std::shared_ptr<idempotency::Store>& store, const std::string& name,
-                const policy::KeyNames& names, const Reply& done) {
-    store->forget(names.key, [=, weak = std::weak_ptr(store)](const Result<policy::Forgotten>& forgotten) {
-        if (!forgotten) return done(admin_problem(503, forgotten.error()));
-        if (const auto again = weak.lock();
-            again && names.former_key && *forgotten == policy::Forgotten::kAbsent)
-            return forget_key(again, name, {*names.former_key}, done);
-        if (*forgotten == policy::Forgotten::kForgotten)
-            log_info("store {}: an operator forgot key {}", name, names.key.hex());
-        done(forgotten_reply(names.key, *forgotten));
-    });
+                const idempotency::KeyNames& names, const Reply& done) {
+    store->forget(names.key,
+                  [=, weak = std::weak_ptr(store)](const Result<idempotency::Forgotten>& forgotten) {
+                      if (!forgotten) return done(admin_problem(503, forgotten.error()));
+                      if (const auto again = weak.lock();
+                          again && names.former_key && *forgotten == idempotency::Forgotten::kAbsent)
+                          return forget_key(again, name, {*names.former_key}, done);
+                      if (*forgotten == idempotency::Forgotten::kForgotten)
+                          log_info("store {}: an operator forgot key {}", name, names.key.hex());
+                      done(forgotten_reply(names.key, *forgotten));
+                  });
 }
 
-void show_key(const std::shared_ptr<idempotency::Store>& store, const policy::KeyNames& names,
+void show_key(const std::shared_ptr<idempotency::Store>& store, const idempotency::KeyNames& names,
               const Reply& done) {
     store->look(names.key, [=, weak = std::weak_ptr(store)](const Result<idempotency::KeyView>& view) {
         if (!view) return done(admin_problem(503, view.error()));
-        const bool absent = view.value().phase == policy::KeyPhase::kAbsent;
+        const bool absent = view.value().phase == idempotency::KeyPhase::kAbsent;
         if (const auto again = weak.lock(); again && names.former_key && absent)
             return show_key(again, {*names.former_key}, done);
         done(json_reply(key_json(names.key, view.value()), absent ? 404 : 200));

@@ -10,7 +10,7 @@
 #include "base/result.h"
 #include "base/uv/loop.h"
 #include "config/settings.h"
-#include "control/agent/client.h"
+#include "control/client/client.h"
 #include "control/leadership/candidacy.h"
 #include "proxy/leadership/token_files.h"
 
@@ -37,7 +37,7 @@ class Agreement {
     virtual std::string trouble() const { return {}; }
 
     // For a partition, see partitions.h.
-    virtual void leader_told(const agent::v3::Event&) {}
+    virtual void leader_told(const client::v3::Event&) {}
     virtual void set_patience(Duration) {}
 };
 
@@ -54,7 +54,7 @@ std::unique_ptr<Agreement> agree_by_votes(AgreementParts parts, TokenFiles& file
 // `keys`: what stands before the keys of this lead, PREFIXleadership/ledger/ or PREFIXleadership/ledger/7/. A partition leads only after
 // set_patience().
 // The partitions of a group share `trying`, which counts their requests in flight for leads that they do not have.
-std::unique_ptr<Agreement> agree_by_keys(AgreementParts parts, agent::Client& quorum, std::string keys,
+std::unique_ptr<Agreement> agree_by_keys(AgreementParts parts, client::Client& quorum, std::string keys,
                                          std::shared_ptr<unsigned> trying);
 
 }  // namespace outrider::proxy

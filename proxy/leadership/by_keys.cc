@@ -12,7 +12,7 @@
 #include "base/log.h"
 #include "base/uv/acceptor.h"
 #include "config/syntax.h"
-#include "control/agent/watch.h"
+#include "control/client/watch.h"
 #include "control/leadership/key_election.h"
 #include "proxy/leadership/agreement.h"
 
@@ -22,7 +22,7 @@ namespace {
 using namespace std::chrono_literals;
 using Json = nlohmann::ordered_json;
 using Kind = leadership::Request::Kind;
-namespace v3 = agent::v3;
+namespace v3 = client::v3;
 
 constexpr Duration kTimeoutLeast = 500ms;  // of a request to the quorum
 constexpr Duration kNever = 24h * 365;
@@ -77,7 +77,7 @@ leadership::Leader leader_from(const std::string& text) {
 
 class ByKeys final : public Agreement {
   public:
-    ByKeys(AgreementParts parts, agent::Client& quorum, std::string keys, std::shared_ptr<unsigned> trying)
+    ByKeys(AgreementParts parts, client::Client& quorum, std::string keys, std::shared_ptr<unsigned> trying)
         : loop_(parts.loop),
           group_(parts.part),
           name_(parts.node.name),
@@ -92,10 +92,10 @@ class ByKeys final : public Agreement {
 
     Result<void> open() override {
         if (!watches_) return {};
-        agent::WatchOptions options;
-        options.cursor.range = {keys_, agent::prefix_end(keys_)};
-        options.cursor.first = agent::WatchCursor::First::kNow;
-        watch_.emplace(quorum_, std::move(options), [this](const agent::WatchUpdate& update) {
+        client::WatchOptions options;
+        options.cursor.range = {keys_, client::prefix_end(keys_)};
+        options.cursor.first = client::WatchCursor::First::kNow;
+        watch_.emplace(quorum_, std::move(options), [this](const client::WatchUpdate& update) {
             for (const v3::Event& event : update.events) {
                 if (event.kv().key() == keys_ + "leader") leader_told(event);
             }
@@ -181,10 +181,10 @@ class ByKeys final : public Agreement {
         }
     }
 
-    agent::CallOptions options() const {
-        agent::CallOptions out;
+    client::CallOptions options() const {
+        client::CallOptions out;
         out.timeout = std::max(lease_ / 3, kTimeoutLeast);
-        out.lane = agent::Lane::kLeases;
+        out.lane = client::Lane::kLeases;
         return out;
     }
     // Returns what the request added to `trying_`.
@@ -202,7 +202,7 @@ class ByKeys final : public Agreement {
                          *trying_ -= counted;
                          if (closed_) return;
                          const Instant now = uv::read_boot_clock();
-                         if (reply.outcome == agent::Outcome::kRefused) {
+                         if (reply.outcome == client::Outcome::kRefused) {
                              // A lease that has run out needs no person.
                              if (reply.code != static_cast<int>(grpc::Code::kNotFound))
                                  refusal_ = reply.reason;
@@ -226,10 +226,10 @@ class ByKeys final : public Agreement {
     void read(const leadership::Request& request) {
         v3::RangeRequest range;
         range.set_key(keys_);
-        range.set_range_end(agent::prefix_end(keys_));
+        range.set_range_end(client::prefix_end(keys_));
         quorum_.call(range, options(),
                      [this, round = request.round,
-                      counted = count_try()](const agent::Reply<v3::RangeResponse>& reply) {
+                      counted = count_try()](const client::Reply<v3::RangeResponse>& reply) {
                          *trying_ -= counted;
                          if (closed_) return;
                          if (!reply.ok()) {
@@ -284,11 +284,11 @@ class ByKeys final : public Agreement {
     const Duration lease_;
     const bool watches_;      // false: somebody calls leader_told()
     const std::string keys_;  // what stands before `leader` and `token`
-    agent::Client& quorum_;
+    client::Client& quorum_;
     const std::shared_ptr<unsigned> trying_;
     leadership::KeyElection election_;
     const std::function<void()> changed_;
-    std::optional<agent::Watch> watch_;
+    std::optional<client::Watch> watch_;
     std::string failure_;
     std::string refusal_;    // of the latest write, while nobody leads
     bool preferred_ = true;  // no other member comes first
@@ -297,7 +297,7 @@ class ByKeys final : public Agreement {
 
 }  // namespace
 
-std::unique_ptr<Agreement> agree_by_keys(AgreementParts parts, agent::Client& quorum, std::string keys,
+std::unique_ptr<Agreement> agree_by_keys(AgreementParts parts, client::Client& quorum, std::string keys,
                                          std::shared_ptr<unsigned> trying) {
     return std::make_unique<ByKeys>(std::move(parts), quorum, std::move(keys), std::move(trying));
 }

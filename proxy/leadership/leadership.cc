@@ -86,7 +86,7 @@ class Leadership::Group final : public Partitions::Seat, private Timer {
         settle();
         return led;
     }
-    void leader_told(const agent::v3::Event& event) override { agreement_->leader_told(event); }
+    void leader_told(const client::v3::Event& event) override { agreement_->leader_told(event); }
     void set_patience(Duration patience) override { agreement_->set_patience(patience); }
     bool leads() const override { return leads_; }
     bool hands_over() const override { return candidacy().state() == leadership::State::kReleasing; }
@@ -225,7 +225,7 @@ Leadership::~Leadership() = default;
 
 Result<void> Leadership::start(const config::Settings& settings,
                                const std::map<std::string, config::HostPort>& listeners,
-                               agent::Client* quorum) {
+                               client::Client* quorum) {
     const auto votes = [](const config::LeadershipSettings& group) {
         return group.backend == config::LeadershipBackend::kMembers;
     };

@@ -14,7 +14,7 @@
 #include "base/result.h"
 #include "base/uv/loop.h"
 #include "config/settings.h"
-#include "control/agent/client.h"
+#include "control/client/client.h"
 #include "proxy/leadership/gate.h"
 #include "proxy/leadership/partitions.h"
 #include "proxy/leadership/token_files.h"
@@ -48,7 +48,7 @@ class Leadership {
     // Opens the state and the sockets. `listeners`: where this process serves the guarded routes of each group. `quorum`: the client of
     // [control], which must live until close(); null without it. An error is a sentence.
     Result<void> start(const config::Settings& settings,
-                       const std::map<std::string, config::HostPort>& listeners, agent::Client* quorum);
+                       const std::map<std::string, config::HostPort>& listeners, client::Client* quorum);
     // A reload changes `hold` alone.
     void configure(const config::Settings& settings);
     // The group's gate, or one for each of its partitions. None of a group that guards no route.

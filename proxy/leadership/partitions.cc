@@ -13,7 +13,7 @@ namespace outrider::proxy {
 namespace {
 
 using namespace std::chrono_literals;
-namespace v3 = agent::v3;
+namespace v3 = client::v3;
 
 constexpr Duration kHandOverPoll = 20ms;  // while partitions are to be handed over
 constexpr Duration kLook = 1s;            // else
@@ -21,7 +21,7 @@ constexpr std::string_view kMembers = "members/";
 
 }  // namespace
 
-Partitions::Partitions(agent::Client& quorum, Settings settings, std::vector<Seat*> seats)
+Partitions::Partitions(client::Client& quorum, Settings settings, std::vector<Seat*> seats)
     : quorum_(quorum),
       settings_(std::move(settings)),
       seats_(std::move(seats)),
@@ -55,8 +55,8 @@ void Partitions::compare_count() {
     put.set_key(key);
     put.set_value(settings_.division);
     txn.add_failure()->mutable_request_range()->set_key(key);
-    const agent::CallOptions options{.timeout = settings_.lease, .repeatable = true};
-    quorum_.call(txn, options, [this](const agent::Reply<v3::TxnResponse>& reply) {
+    const client::CallOptions options{.timeout = settings_.lease, .repeatable = true};
+    quorum_.call(txn, options, [this](const client::Reply<v3::TxnResponse>& reply) {
         std::string division = settings_.division;
         if (reply.ok() && !reply.body.succeeded()) {
             const bool found =
@@ -78,15 +78,15 @@ void Partitions::compare_count() {
 }
 
 void Partitions::watch() {
-    agent::WatchOptions options;
-    options.cursor.range = {settings_.keys, agent::prefix_end(settings_.keys)};
+    client::WatchOptions options;
+    options.cursor.range = {settings_.keys, client::prefix_end(settings_.keys)};
     watch_.emplace(quorum_, std::move(options),
-                   [this](const agent::WatchUpdate& update) { on_update(update); });
+                   [this](const client::WatchUpdate& update) { on_update(update); });
     keep_registered();
     quorum_.loop().schedule(*this, kLook);
 }
 
-void Partitions::on_update(const agent::WatchUpdate& update) {
+void Partitions::on_update(const client::WatchUpdate& update) {
     bool members = false;
     std::vector<bool> told(seats_.size());
     for (const v3::Event& event : update.events) {
@@ -105,7 +105,7 @@ void Partitions::on_update(const agent::WatchUpdate& update) {
             told[partition] = true;
         }
     }
-    if (update.why == agent::WatchUpdate::Why::kFirst) {  // nobody leads the others
+    if (update.why == client::WatchUpdate::Why::kFirst) {  // nobody leads the others
         v3::Event absent;
         absent.set_type(v3::Event::DELETE);
         for (std::size_t i = 0; i < seats_.size(); ++i) {
@@ -136,8 +136,8 @@ void Partitions::keep_registered() {
             log_warning("{}: this sidecar is not registered any more: {}", settings_.group, reason);
             lease_.reset();  // the next look makes another one
         };
-        lease_ = std::make_unique<agent::Lease>(
-            quorum_, agent::LeaseOptions{std::chrono::ceil<std::chrono::seconds>(settings_.lease).count()},
+        lease_ = std::make_unique<client::Lease>(
+            quorum_, client::LeaseOptions{std::chrono::ceil<std::chrono::seconds>(settings_.lease).count()},
             held, lost);
         return;
     }

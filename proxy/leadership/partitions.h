@@ -15,8 +15,8 @@
 #include <string>
 #include <vector>
 
-#include "control/agent/lease.h"
-#include "control/agent/watch.h"
+#include "control/client/lease.h"
+#include "control/client/watch.h"
 
 namespace outrider::proxy {
 
@@ -26,7 +26,7 @@ class Partitions final : private Timer {
     class Seat {
       public:
         // Its key `leader` was written or deleted.
-        virtual void leader_told(const agent::v3::Event& event) = 0;
+        virtual void leader_told(const client::v3::Event& event) = 0;
         // See KeyElection::set_patience().
         virtual void set_patience(Duration patience) = 0;
         // This process leads it, and no change is under way.
@@ -46,7 +46,7 @@ class Partitions final : private Timer {
     };
 
     // `seats` outlive this object. The quorum's client is destroyed after it, before the loop turns again.
-    Partitions(agent::Client& quorum, Settings settings, std::vector<Seat*> seats);
+    Partitions(client::Client& quorum, Settings settings, std::vector<Seat*> seats);
     ~Partitions() override;
 
     // Whether this member may lead: while it does, it is registered.
@@ -58,18 +58,18 @@ class Partitions final : private Timer {
     void on_timeout(Instant now) override;
     void compare_count();
     void watch();
-    void on_update(const agent::WatchUpdate& update);
+    void on_update(const client::WatchUpdate& update);
     void keep_registered();
     void place();
     bool hand_over_next();
 
-    agent::Client& quorum_;
+    client::Client& quorum_;
     const Settings settings_;
     const std::vector<Seat*> seats_;
     std::string waits_for_;
     bool well_ = false;
-    std::optional<agent::Watch> watch_;  // from when the number of partitions is known to be the same
-    std::unique_ptr<agent::Lease> lease_;
+    std::optional<client::Watch> watch_;  // from when the number of partitions is known to be the same
+    std::unique_ptr<client::Lease> lease_;
     std::set<std::string> members_;  // as registered
     std::vector<bool> own_;          // by partition: it belongs to this member
 };

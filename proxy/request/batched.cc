@@ -4,8 +4,8 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
-#include "idempotency/rules/not_executed.h"
-#include "policy/retry.h"
+#include "filters/idempotency/rules/not_executed.h"
+#include "filters/policy/retry.h"
 #include "proxy/request/kept_response.h"
 #include "proxy/request/whole_body.h"
 #include "proxy/worker.h"
@@ -537,7 +537,7 @@ void BatchLayer::Batch::refused() {
         status_ / 100 == 4 || (route.retry && policy::status_listed(request.route->retry, status_));
     const bool split =
         queued_ && layer_->settings_.split_on_failure &&
-        (route.safe || route.upstream_deduplicates ? worth_retry : policy::is_rejection(status_));
+        (route.safe || route.upstream_deduplicates ? worth_retry : idempotency::is_rejection(status_));
     std::vector<MemberId> one_by_one;
     if (queued_) {
         one_by_one = layer_->groups_.at(group_).failed(*queued_, split).one_by_one;

@@ -1,5 +1,5 @@
 // One call for many small requests (docs/configuration.md, batch). The layer takes in their bodies, puts them into one, and takes the
-// response apart. policy/batch.h decides when a call leaves, and batch_format.h writes its body.
+// response apart. filters/policy/batch.h decides when a call leaves, and batch_format.h writes its body.
 //
 // A batch is a Request of its own; its parts are the clients' requests. It has the head of the part that has the most time left.
 // A group is the set of requests that may share a call, and has one queue.
@@ -17,8 +17,8 @@
 #include "base/timer_wheel.h"
 #include "base/uv/loop.h"
 #include "config/settings.h"
-#include "policy/batch.h"
-#include "policy/batch_format.h"
+#include "filters/policy/batch.h"
+#include "filters/policy/batch_format.h"
 #include "proxy/request/response.h"
 #include "proxy/snapshot.h"
 

@@ -2,9 +2,9 @@
 // attempt and the sink is call_streams.cc's.
 #include "proxy/request/call.h"
 
+#include "filters/policy/deadline.h"
+#include "filters/policy/hedge.h"
 #include "filters/request_key.h"
-#include "policy/deadline.h"
-#include "policy/hedge.h"
 #include "proxy/request/mirror.h"
 #include "proxy/worker.h"
 

@@ -15,7 +15,7 @@
 #include <optional>
 
 #include "base/timer_wheel.h"
-#include "policy/retry.h"
+#include "filters/policy/retry.h"
 #include "proxy/request/attempt.h"
 #include "proxy/request/request.h"
 #include "proxy/request/response.h"

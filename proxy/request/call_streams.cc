@@ -1,5 +1,5 @@
 // A call's two directions while an attempt runs: the request written upstream, the response passed to the sink.
-#include "policy/deadline.h"
+#include "filters/policy/deadline.h"
 #include "proxy/request/call.h"
 #include "proxy/request/mirror.h"
 #include "proxy/worker.h"

@@ -7,8 +7,8 @@
 #include "base/bytes.h"
 #include "base/log.h"
 #include "base/log_throttle.h"
+#include "filters/policy/balancer.h"
 #include "filters/request_key.h"
-#include "policy/balancer.h"
 #include "proxy/request/exchange.h"
 #include "proxy/worker.h"
 

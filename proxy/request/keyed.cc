@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "base/overloaded.h"
 #include "base/units.h"
-#include "idempotency/rules/not_executed.h"
+#include "filters/idempotency/rules/not_executed.h"
 #include "proxy/request/kept_response.h"
 #include "proxy/request/whole_body.h"
 #include "proxy/worker.h"
@@ -21,7 +21,7 @@ constexpr Duration kConflictRetryAfter = std::chrono::seconds(1);
 // A full store has room when its oldest key expires, in a day perhaps; an operator makes some sooner.
 constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
 
-policy::Fingerprint fingerprint_of(const filters::Context& context) {
+idempotency::Fingerprint fingerprint_of(const filters::Context& context) {
     const http::RequestHead& head = *context.request;
     std::optional<std::string_view> content_type;
     for (const http::FieldRef& f :
@@ -74,14 +74,14 @@ class KeyedLayer::Keyed final : public RefCounted,
     void leave() override;
     void on_whole_body() override;
     void on_body_refused(bool too_large) override;
-    void on_verdict(const policy::Verdict& verdict) override;
-    void on_settled(policy::Settled settled, bool durable) override;
+    void on_verdict(const idempotency::Verdict& verdict) override;
+    void on_settled(idempotency::Settled settled, bool durable) override;
     void on_orphan_expired() override { expire(); }
     void on_orphan_dropped() override { held_by_store_.reset(); }
 
-    void forward(const policy::Forward& forward);
-    void give_again(const policy::Replay& replay);
-    void conflicts(const policy::Conflict& conflict);
+    void forward(const idempotency::Forward& forward);
+    void give_again(const idempotency::Replay& replay);
+    void conflicts(const idempotency::Conflict& conflict);
     void without_store(Failure failure, Duration retry_after);
     void tell(const Failed& failed);
     void refuse(KeyOutcome outcome, Failure failure, std::string detail = {}, Duration retry_after = {});
@@ -107,7 +107,7 @@ class KeyedLayer::Keyed final : public RefCounted,
     Ref<Keyed> held_by_store_;  // from a question or a claim until the store has said all
     WholeBody body_in_;
     Stage stage_ = Stage::kBody;
-    policy::Owner owner_;
+    idempotency::Owner owner_;
     Pending inner_;  // from the verdict on
 
     // The response, until it is recorded.
@@ -117,8 +117,8 @@ class KeyedLayer::Keyed final : public RefCounted,
     std::optional<grpc::Code> code_;   // of a gRPC call
     std::string head_;                 // http::kept_head()
     std::string body_;
-    std::shared_ptr<const policy::StoredResponse> record_;  // of the two, when it is whole
-    std::optional<std::uint64_t> length_;                   // of its body, if the upstream said it
+    std::shared_ptr<const idempotency::StoredResponse> record_;  // of the two, when it is whole
+    std::optional<std::uint64_t> length_;                        // of its body, if the upstream said it
     bool streaming_ = false;  // above max_response: it goes to the client as it comes, all but its last byte
     std::optional<char> last_;           // that one
     std::vector<http::Field> trailers_;  // of a streamed response; in the request's arena
@@ -134,14 +134,14 @@ Pending KeyedLayer::ask(const Ref<Request>& request, ResponseSink& sink) {
 // ---- before it is forwarded -------------------------------------------------------------------------------------------
 
 void KeyedLayer::Keyed::on_whole_body() {
-    policy::Fingerprint fingerprint = fingerprint_of(request_->context);
+    idempotency::Fingerprint fingerprint = fingerprint_of(request_->context);
     fingerprint.body(request_->body.text());
     stage_ = Stage::kAsking;
     held_by_store_ = Ref<Keyed>(this);
     const filters::IdempotencyKey& key = *request_->context.key;
-    const policy::Digest print = fingerprint.finish();
-    const policy::Digest operation =
-        policy::operation_digest(key.shared, print, request_->context.partition_field);
+    const idempotency::Digest print = fingerprint.finish();
+    const idempotency::Digest operation =
+        idempotency::operation_digest(key.shared, print, request_->context.partition_field);
     layer_->store_.arrive(*this, {key.names.key, print, operation, key.names.former_key},
                           request_->route->idempotency->policy, layer_->worker_.loop().now());
 }
@@ -167,11 +167,11 @@ void KeyedLayer::Keyed::tell(const Failed& failed) {
     std::exchange(sink_, nullptr)->on_failed(failed);
 }
 
-void KeyedLayer::Keyed::on_verdict(const policy::Verdict& verdict) {
+void KeyedLayer::Keyed::on_verdict(const idempotency::Verdict& verdict) {
     const Ref<Keyed> self = std::move(held_by_store_);
     stage_ = Stage::kOver;
     if (sink_ == nullptr) {
-        if (const auto* forward = std::get_if<policy::Forward>(&verdict)) {
+        if (const auto* forward = std::get_if<idempotency::Forward>(&verdict)) {
             owner_ = forward->owner;
             report(idempotency::Released{});
         }
@@ -179,33 +179,35 @@ void KeyedLayer::Keyed::on_verdict(const policy::Verdict& verdict) {
     }
     std::visit(
         Overloaded{
-            [&](const policy::Forward& allowed) { forward(allowed); },
-            [&](const policy::Replay& replay) { give_again(replay); },
-            [&](const policy::Conflict& conflict) { conflicts(conflict); },
-            [&](const policy::Mismatch&) { refuse(KeyOutcome::kMismatch, Failure::kKeyReused); },
-            [&](const policy::OtherCredentials&) {
+            [&](const idempotency::Forward& allowed) { forward(allowed); },
+            [&](const idempotency::Replay& replay) { give_again(replay); },
+            [&](const idempotency::Conflict& conflict) { conflicts(conflict); },
+            [&](const idempotency::Mismatch&) { refuse(KeyOutcome::kMismatch, Failure::kKeyReused); },
+            [&](const idempotency::OtherCredentials&) {
                 refuse(KeyOutcome::kOtherCredentials, Failure::kKeyOtherCredentials);
             },
-            [&](const policy::OutcomeUnknown& unknown) {
+            [&](const idempotency::OutcomeUnknown& unknown) {
                 // The refusal names the digest under which an operator finds the key.
-                policy::KeyNames& names = request_->context.key->names;
+                idempotency::KeyNames& names = request_->context.key->names;
                 if (unknown.former_key) names.key = *names.former_key;
-                refuse(KeyOutcome::kUnknown, unknown.why == policy::UnknownWhy::kCut
+                refuse(KeyOutcome::kUnknown, unknown.why == idempotency::UnknownWhy::kCut
                                                  ? Failure::kKeyUnknownCut
                                                  : Failure::kKeyUnknownLost);
             },
-            [&](const policy::StoreFull& full) {
+            [&](const idempotency::StoreFull& full) {
                 without_store(Failure::kKeyStoreFull,
                               std::min(full.room_at - layer_->worker_.loop().now(), kFullRetryAfterMax));
             },
-            [&](const policy::StoreFailed&) { without_store(Failure::kKeyStoreFailed, kConflictRetryAfter); },
-            [&](const policy::Unprotected&) { without_store(Failure::kKeyStoreFailed, Duration(0)); },
-            [&](const policy::Wait&) { require(false, "a store parks who has to wait"); },
+            [&](const idempotency::StoreFailed&) {
+                without_store(Failure::kKeyStoreFailed, kConflictRetryAfter);
+            },
+            [&](const idempotency::Unprotected&) { without_store(Failure::kKeyStoreFailed, Duration(0)); },
+            [&](const idempotency::Wait&) { require(false, "a store parks who has to wait"); },
         },
         verdict);
 }
 
-void KeyedLayer::Keyed::forward(const policy::Forward& allowed) {
+void KeyedLayer::Keyed::forward(const idempotency::Forward& allowed) {
     stage_ = Stage::kOwner;
     held_by_store_ = Ref<Keyed>(this);
     owner_ = allowed.owner;
@@ -228,10 +230,10 @@ void KeyedLayer::Keyed::without_store(Failure failure, Duration retry_after) {
     inner_->start();
 }
 
-void KeyedLayer::Keyed::conflicts(const policy::Conflict& conflict) {
+void KeyedLayer::Keyed::conflicts(const idempotency::Conflict& conflict) {
     Failure failure = Failure::kKeyInFlight;
-    if (conflict.why == policy::ConflictWhy::kWaitedTooLong) failure = Failure::kKeyWaitedTooLong;
-    if (conflict.why == policy::ConflictWhy::kDoneNotReplayable) failure = Failure::kKeyDone;
+    if (conflict.why == idempotency::ConflictWhy::kWaitedTooLong) failure = Failure::kKeyWaitedTooLong;
+    if (conflict.why == idempotency::ConflictWhy::kDoneNotReplayable) failure = Failure::kKeyDone;
     std::string detail;
     if (failure == Failure::kKeyDone) {
         detail = "The first request with this key was done with status " + std::to_string(conflict.status) +
@@ -241,10 +243,10 @@ void KeyedLayer::Keyed::conflicts(const policy::Conflict& conflict) {
     refuse(KeyOutcome::kConflict, failure, std::move(detail), kConflictRetryAfter);
 }
 
-void KeyedLayer::Keyed::give_again(const policy::Replay& replay) {
+void KeyedLayer::Keyed::give_again(const idempotency::Replay& replay) {
     http::KeptHead kept;
     if (!kept.parse(replay.response->headers, replay.status)) {
-        conflicts({policy::ConflictWhy::kDoneNotReplayable, replay.status});
+        conflicts({idempotency::ConflictWhy::kDoneNotReplayable, replay.status});
         return;
     }
     request_->context.key_outcome = waited ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
@@ -252,7 +254,7 @@ void KeyedLayer::Keyed::give_again(const policy::Replay& replay) {
     request_->context.response_fields.add("Idempotent-Replayed", "true");
     for (http::FieldRef& f : kept.head().all())
         f.dropped |= iequals(kept.head().name(f), "Idempotent-Replayed");
-    const std::shared_ptr<const policy::StoredResponse> response = replay.response;
+    const std::shared_ptr<const idempotency::StoredResponse> response = replay.response;
     tell_kept(*std::exchange(sink_, nullptr), kept, response->body, has_no_body(*request_, replay.status));
 }
 
@@ -329,8 +331,8 @@ void KeyedLayer::Keyed::on_end(std::span<const http::Field> trailers) {
             trailers_.push_back({request_->arena.copy(f.name), request_->arena.copy(f.value)});
     } else {
         if (!length_) body_.shrink_to_fit();  // it may stay for as long as the key's window
-        record_ = std::make_shared<const policy::StoredResponse>(
-            policy::StoredResponse{std::move(head_), std::move(body_)});
+        record_ = std::make_shared<const idempotency::StoredResponse>(
+            idempotency::StoredResponse{std::move(head_), std::move(body_)});
     }
     report(outcome());
 }
@@ -348,11 +350,11 @@ idempotency::Report KeyedLayer::Keyed::outcome() const {
     // A server's library sends these two codes while its handler may still be at work.
     if (code_ == grpc::Code::kDeadlineExceeded || code_ == grpc::Code::kCanceled) return idempotency::Cut{};
     const int counted = code_ ? grpc::status_for(*code_) : status_;
-    policy::Answer answer;
+    idempotency::Answer answer;
     if (!head_too_large_) answer.response = record_;
     // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
     answer.status = static_cast<std::uint16_t>(answer.response ? status_ : counted);
-    answer.rejected = only_attempt && policy::is_rejection(counted);
+    answer.rejected = only_attempt && idempotency::is_rejection(counted);
     return idempotency::Answered{std::move(answer)};
 }
 
@@ -369,7 +371,7 @@ void KeyedLayer::Keyed::report(idempotency::Report report) {
     layer_->store_.settle(*this, request_->context.key->names.key, owner_, std::move(report));
 }
 
-void KeyedLayer::Keyed::on_settled(policy::Settled, bool durable) {
+void KeyedLayer::Keyed::on_settled(idempotency::Settled, bool durable) {
     const Ref<Keyed> self = std::move(held_by_store_);
     stage_ = Stage::kOver;
     if (!durable) request_->context.flags.set(filters::Flag::kIS);

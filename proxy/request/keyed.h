@@ -9,7 +9,7 @@
 // reports to the store what became of it.
 #pragma once
 
-#include "idempotency/store.h"
+#include "filters/idempotency/store.h"
 #include "proxy/request/response.h"
 
 namespace outrider::proxy {

@@ -4,7 +4,7 @@
 
 #include "base/grpc_code_names.h"
 #include "base/tls/caller.h"
-#include "idempotency/rules/not_executed.h"
+#include "filters/idempotency/rules/not_executed.h"
 #include "proxy/telemetry/trace_spans.h"
 #include "proxy/worker.h"
 
@@ -104,7 +104,7 @@ void Request::copy_head(const Request& other) {
 
 bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const {
     const std::vector<std::string>& listed = route->settings->idempotency->not_executed;
-    if (!context.grpc) return policy::lists_status(listed, status, retry_after);
+    if (!context.grpc) return idempotency::lists_status(listed, status, retry_after);
     // A server that does not speak gRPC sends no code, but its client reads one from these statuses.
     if (!code && (status == 401 || status == 403 || status == 404)) code = grpc::code_seen_for(status);
     return code &&

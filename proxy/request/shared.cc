@@ -4,7 +4,7 @@
 
 #include "base/check.h"
 #include "base/http/kept_head.h"
-#include "policy/collapse.h"
+#include "filters/policy/collapse.h"
 #include "proxy/request/request.h"
 #include "proxy/request/shared_body.h"
 #include "proxy/worker.h"

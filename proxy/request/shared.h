@@ -1,5 +1,5 @@
 // One call for identical requests (docs/configuration.md, collapse). The first request makes the call. Requests that come before
-// its response begins wait for that response, and each reads it at its own speed. policy/collapse.h says what may be shared.
+// its response begins wait for that response, and each reads it at its own speed. filters/policy/collapse.h says what may be shared.
 //
 // A group is a call with its readers. The upstream is read as fast as the quickest reader takes the response. What the slower ones
 // have not taken is kept once for all of them. A response of known length is shared only up to kKeptMax, so that no reader can fall

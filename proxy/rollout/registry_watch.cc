@@ -5,30 +5,30 @@ namespace {
 
 constexpr Duration kRegistryPatience = std::chrono::seconds(2);
 
-agent::WatchOptions registry_options(const rollout::Keys& keys) {
-    agent::WatchOptions options;
+client::WatchOptions registry_options(const rollout::Keys& keys) {
+    client::WatchOptions options;
     options.cursor.range = rollout::range_of(keys.registry());
     return options;
 }
 
 }  // namespace
 
-RegistryWatch::RegistryWatch(agent::Client& quorum, const rollout::Keys& keys, Discovery& discovery)
+RegistryWatch::RegistryWatch(client::Client& quorum, const rollout::Keys& keys, Discovery& discovery)
     : loop_(quorum.loop()),
       discovery_(discovery),
       service_(keys.service),
       watch_(
-          quorum, registry_options(keys), [this](const agent::WatchUpdate& update) { on_update(update); },
+          quorum, registry_options(keys), [this](const client::WatchUpdate& update) { on_update(update); },
           [this](const std::string& reason) { on_trouble(reason); }) {
     loop_.schedule(*this, kRegistryPatience);
 }
 
-void RegistryWatch::on_update(const agent::WatchUpdate& update) {
-    for (const agent::v3::Event& event : update.events) {
+void RegistryWatch::on_update(const client::WatchUpdate& update) {
+    for (const client::v3::Event& event : update.events) {
         auto& known = registrations_[event.kv().key()];
         // Discovery must see "not ready" before the key goes. Otherwise the instance counts as lost, and may be spared.
         if (known && !known->ready && known.modified > published_) publish();
-        if (event.type() != agent::v3::Event::PUT) {
+        if (event.type() != client::v3::Event::PUT) {
             registrations_.erase(event.kv().key());
             continue;
         }

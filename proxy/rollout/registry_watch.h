@@ -4,7 +4,7 @@
 #include <map>
 #include <string>
 
-#include "control/agent/watch.h"
+#include "control/client/watch.h"
 #include "control/rollout/keys.h"
 #include "proxy/upstream/discovery.h"
 
@@ -13,10 +13,10 @@ namespace outrider::proxy {
 class RegistryWatch final : private Timer {
   public:
     // `quorum` and `discovery` outlive this object.
-    RegistryWatch(agent::Client& quorum, const rollout::Keys& keys, Discovery& discovery);
+    RegistryWatch(client::Client& quorum, const rollout::Keys& keys, Discovery& discovery);
 
   private:
-    void on_update(const agent::WatchUpdate& update);
+    void on_update(const client::WatchUpdate& update);
     void on_trouble(const std::string& reason);
     void on_timeout(Instant now) override;
     void publish();
@@ -27,7 +27,7 @@ class RegistryWatch final : private Timer {
     std::map<std::string, rollout::Stored<rollout::Registration>> registrations_;  // by key
     std::string trouble_ = "no answer in 2 s";  // empty while the watch works
     store::Revision published_;
-    agent::Watch watch_;
+    client::Watch watch_;
 };
 
 }  // namespace outrider::proxy

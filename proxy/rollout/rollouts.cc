@@ -5,7 +5,7 @@
 #include "base/log.h"
 #include "base/uv/acceptor.h"
 #include "config/diagnostics.h"
-#include "control/agent/transact.h"
+#include "control/client/transact.h"
 
 namespace outrider::proxy {
 namespace {
@@ -22,7 +22,8 @@ constexpr Duration kWatchCheck = 35s;
 
 }  // namespace
 
-Rollouts::Rollouts(agent::Client& quorum, Discovery& discovery, const config::Settings& settings, Hooks hooks)
+Rollouts::Rollouts(client::Client& quorum, Discovery& discovery, const config::Settings& settings,
+                   Hooks hooks)
     : loop_(quorum.loop()),
       quorum_(quorum),
       discovery_(discovery),
@@ -98,12 +99,12 @@ void Rollouts::take_lease() {
         loop_.after(uniform(100ms, 500ms, quorum_.choice().random()), [this] { take_lease(); });
         refresh();
     };
-    lease_.emplace(quorum_, agent::LeaseOptions{rollout::kLease / 1s}, on_held, on_lost);
+    lease_.emplace(quorum_, client::LeaseOptions{rollout::kLease / 1s}, on_held, on_lost);
 }
 
 // Each lease gets a new watch: what ended the last lease has most likely broken the stream, too.
 void Rollouts::watch() {
-    agent::WatchOptions options;
+    client::WatchOptions options;
     options.cursor.range = rollout::range_of(keys_.rollouts());
     options.check_interval = kWatchCheck;
     const auto read_again = [this](const auto&) {
@@ -124,7 +125,7 @@ void Rollouts::set_failure(const std::string& reason) {
 }
 
 void Rollouts::carry_out(const Participant::Ask& ask) {
-    agent::transact(quorum_, ask.txn, kQuorumCall, [this](const Result<rollout::Answer>& answer) {
+    client::transact(quorum_, ask.txn, kQuorumCall, [this](const Result<rollout::Answer>& answer) {
         if (closed_) return;
         rollout::Presence& presence = participant_->presence();
         answer ? presence.on_answer(loop_.now(), *answer) : presence.on_no_answer(loop_.now());
@@ -133,7 +134,7 @@ void Rollouts::carry_out(const Participant::Ask& ask) {
             log_info("took the name {} from an older process at {}", name_,
                      config::printable(older->address));
             // A process that still lives learns of the takeover through the end of its lease.
-            agent::v3::LeaseRevokeRequest revoke;
+            client::v3::LeaseRevokeRequest revoke;
             revoke.set_id(older.lease.value);
             quorum_.call(revoke, {}, [](const auto&) {});
         }
@@ -168,7 +169,7 @@ void Rollouts::carry_out(const Participant::Fetch& fetch) {
 
 void Rollouts::fetch_from_quorum(const rollout::VersionId& id) {
     const store::TxnRequest read{{}, {rollout::get(keys_.version(id.number))}, {}};
-    agent::transact(quorum_, read, kQuorumCall, [this, id](const Result<rollout::Answer>& answer) {
+    client::transact(quorum_, read, kQuorumCall, [this, id](const Result<rollout::Answer>& answer) {
         participant_->on_text(loop_.now(), id,
                               answer ? Text(keys_.view_of(*answer).versions[id.number]->text) : std::nullopt);
         refresh();

@@ -11,7 +11,7 @@
 #include <optional>
 #include <string>
 
-#include "control/agent/lease.h"
+#include "control/client/lease.h"
 #include "control/rollout/participant.h"
 #include "proxy/rollout/registry_watch.h"
 #include "proxy/rollout/version_files.h"
@@ -36,7 +36,7 @@ class Rollouts final : private Timer {
     using AskNeighbours = std::function<void(const std::string& sha256, std::function<void(Text)> done)>;
 
     // `settings` has [control] and node.service.
-    Rollouts(agent::Client& quorum, Discovery& discovery, const config::Settings& settings, Hooks hooks);
+    Rollouts(client::Client& quorum, Discovery& discovery, const config::Settings& settings, Hooks hooks);
     // Reads the directory `state`, and begins. Call this before discovery is configured.
     Result<void> open(const std::string& state);
 
@@ -82,15 +82,15 @@ class Rollouts final : private Timer {
     void finish();
 
     uv::Loop& loop_;
-    agent::Client& quorum_;
+    client::Client& quorum_;
     Discovery& discovery_;
     const rollout::Keys keys_;
     const std::string name_;
     const Hooks hooks_;
     AskNeighbours ask_neighbours_;
     std::optional<Participant> participant_;
-    std::optional<agent::Lease> lease_;
-    std::optional<agent::Watch> watch_;
+    std::optional<client::Lease> lease_;
+    std::optional<client::Watch> watch_;
     std::map<std::string, RegistryWatch> registries_;  // by service
     std::vector<Lookup> lookups_;
     std::string failure_;

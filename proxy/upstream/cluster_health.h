@@ -22,7 +22,7 @@
 
 #include "base/time.h"
 #include "config/settings.h"
-#include "policy/outlier.h"
+#include "filters/policy/outlier.h"
 
 namespace outrider::proxy {
 

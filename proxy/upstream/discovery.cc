@@ -9,7 +9,7 @@
 #include "base/tls/context.h"
 #include "base/uv/acceptor.h"
 #include "config/syntax.h"
-#include "policy/dns_refresh.h"
+#include "filters/policy/dns_refresh.h"
 
 namespace outrider::proxy {
 

@@ -19,8 +19,8 @@
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
 #include "config/settings.h"
-#include "policy/balancer.h"
-#include "policy/roster.h"
+#include "filters/policy/balancer.h"
+#include "filters/policy/roster.h"
 #include "proxy/snapshot.h"
 #include "proxy/upstream/health_checker.h"
 

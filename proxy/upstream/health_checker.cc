@@ -4,7 +4,7 @@
 
 #include "base/log.h"
 #include "base/uv/acceptor.h"
-#include "policy/health_detector.h"
+#include "filters/policy/health_detector.h"
 
 namespace outrider::proxy {
 

@@ -8,8 +8,8 @@
 #pragma once
 
 #include "base/http1/pipelined_connection.h"
-#include "policy/channel.h"
-#include "policy/channel_depth.h"
+#include "filters/policy/channel.h"
+#include "filters/policy/channel_depth.h"
 
 namespace outrider::proxy {
 

@@ -3,7 +3,7 @@
 // The connections of tied clients have max_connections places of their own. Any client can tie itself, so
 // with common places one hanging request could keep all other clients from their shared connection.
 #include "base/http2/client_connection.h"
-#include "policy/http2_pool.h"
+#include "filters/policy/http2_pool.h"
 #include "proxy/upstream/upstream.h"
 
 namespace outrider::proxy {

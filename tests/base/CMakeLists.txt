@@ -1,1 +1,2 @@
 outrider_test(base_test THREADS outrider_base)
+outrider_subfolders()

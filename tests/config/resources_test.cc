@@ -1,7 +1,7 @@
 #include "config/resources.h"
 
 #include "config/control_settings.h"
-#include "config/layers.h"
+#include "config/overlay.h"
 #include "tests/config/config_helpers.h"
 
 namespace outrider::config::resources_test {

@@ -1,4 +1,4 @@
-// A disk that fails when it is told to, under a real process: LD_PRELOAD=libfaulty_disk.so. integration/faulty_disk.py drives it and
+// A disk that fails when it is told to, under a real process: LD_PRELOAD=libfaulty_disk.so. integration/harness/faulty_disk.py drives it and
 // carries out power losses.
 //
 // What the process does to files below FAULTY_DISK_ROOT goes to the real file system and, in order, into a journal

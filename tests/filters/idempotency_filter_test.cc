@@ -56,8 +56,8 @@ TEST_F(IdempotencyFilter, OnlyAHostWithADefaultPortHasAFormerKey) {
     kept("", "h:8080");
     EXPECT_FALSE(one_.context.key->names.former_key);
     kept("", "H:80");
-    const policy::ScopeValue as_before[] = {{"host", "h:80"}, {"credentials", std::nullopt}};
-    EXPECT_EQ(one_.context.key->names.former_key, policy::key_digest(as_before, one_.route.name, "1"));
+    const idempotency::ScopeValue as_before[] = {{"host", "h:80"}, {"credentials", std::nullopt}};
+    EXPECT_EQ(one_.context.key->names.former_key, idempotency::key_digest(as_before, one_.route.name, "1"));
 }
 
 TEST_F(IdempotencyFilter, OnlyScopeEntriesOtherThanCredentialsSeparateOperations) {

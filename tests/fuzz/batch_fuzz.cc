@@ -14,7 +14,7 @@
 #include <vector>
 
 #include "base/check.h"
-#include "policy/batch_format.h"
+#include "filters/policy/batch_format.h"
 
 namespace {
 using namespace outrider;

@@ -2,7 +2,7 @@
 //
 // A value that was read once comes back as it was. No value or text ends the process, and no text reveals a foreign variable.
 #include "base/check.h"
-#include "config/layers.h"
+#include "config/overlay.h"
 #include "control/rollout/judge.h"
 
 namespace {

@@ -11,13 +11,13 @@
 #include <vector>
 
 #include "base/check.h"
-#include "control/agent/stream_reader.h"
-#include "control/agent/watch_cursor.h"
-#include "control/agent/wire.h"
+#include "control/client/stream_reader.h"
+#include "control/client/watch_cursor.h"
+#include "control/client/wire.h"
 
 namespace {
 using namespace outrider;
-using namespace outrider::agent;
+using namespace outrider::client;
 
 constexpr std::size_t kLineMax = 4096;
 

@@ -33,12 +33,12 @@ LAYERS: Dict[str, Sequence[str]] = {
     "base/wal": ("base",),
     "config": ("base", "base/tls"),
     "control/raft": ("base",),
-    "policy": ("base",),
-    "idempotency/rules": ("base",),
-    "filters": (*BASE, "config", "idempotency/rules", "policy"),
-    "idempotency": (*BASE, "base/wal", "config", "idempotency/rules", "policy"),
-    "proxy": (*BASE, "base/wal", "config", "control/agent", "control/leadership", "control/mesh", "control/proto", "filters", "idempotency",
-              "control/rollout", "control/swim", "idempotency/rules", "policy"),
+    "filters/policy": ("base",),
+    "filters/idempotency/rules": ("base",),
+    "filters": (*BASE, "config", "filters/idempotency/rules", "filters/policy"),
+    "filters/idempotency": (*BASE, "base/wal", "config", "filters/idempotency/rules", "filters/policy"),
+    "proxy": (*BASE, "base/wal", "config", "control/client", "control/leadership", "control/mesh", "control/proto", "filters", "filters/idempotency",
+              "control/rollout", "control/swim", "filters/idempotency/rules", "filters/policy"),
     "control/mesh": BASE,
     "control/swim": ("base", "control/proto"),
     "control/proto": (),
@@ -46,19 +46,19 @@ LAYERS: Dict[str, Sequence[str]] = {
     "control/leadership": ("base", "control/proto"),
     "control/rollout": ("base", "control/store"),
     "control/api": ("base", "base/http", "control/proto", "control/store"),
-    "control/agent": (*BASE, "control/proto", "control/store", "control/api", "control/rollout"),
+    "control/client": (*BASE, "control/proto", "control/store", "control/api", "control/rollout"),
     "control/node": (*BASE, "base/wal", "config", "control/api", "control/proto", "control/raft", "control/store"),
-    "cli": (*BASE, "base/wal", "config", "control/agent", "control/node", "control/proto", "filters", "policy", "proxy",
-            "demo", "cli/inject", "control/rollout"),
+    "cli": (*BASE, "base/wal", "config", "control/client", "control/node", "control/proto", "filters", "filters/policy", "proxy",
+            "cli/demo/ledger", "cli/inject", "control/rollout"),
     "cli/inject": ("base",),
     # The demo's application and the bench's peers are programs of their own beside the proxy.
-    "demo": BASE,
+    "cli/demo/ledger": BASE,
     "bench": BASE,
     "tests": ALL,
     "integration": ALL,
 }
 UV_FOLDER = "base/uv"
-UV_TESTS = "tests/base_uv"  # drives a loop to test what stands on it
+UV_TESTS = "tests/base/uv"  # drives a loop to test what stands on it
 CLOCK_FOLDERS = ("base/uv", "tests", "integration", "bench")
 SLEEPLESS_FOLDERS = ("tests",)
 

@@ -28,10 +28,10 @@ class Layers(unittest.TestCase):
             "base/uv/loop.cc": '#include "base/uv/loop.h"\n#include "base/time.h"\n#include <uv.h>\n',
             "base/http/codec.cc": '#include "base/uv/loop.h"\n#include <llhttp.h>\n',
             "config/load.cc": '#include "config/settings.h"\n#include "base/units.h"\n#include <toml++/toml.h>\n',
-            "policy/limit.cc": '#include "policy/limit.h"\n#include "base/time.h"\n',
-            "filters/limit.cc": '#include "policy/limit.h"\n#include "base/http/message.h"\n',
+            "filters/policy/limit.cc": '#include "filters/policy/limit.h"\n#include "base/time.h"\n',
+            "filters/limit.cc": '#include "filters/policy/limit.h"\n#include "base/http/message.h"\n',
             "proxy/request/router.cc": '#include "filters/chain.h"\n#include "config/settings.h"\n',
-            "cli/main.cc": '#include "proxy/router.h"\n#include "demo/ledger.h"\n',
+            "cli/main.cc": '#include "proxy/router.h"\n#include "cli/demo/ledger/ledger.h"\n',
             "tests/proxy/router_test.cc": '#include "proxy/router.h"\n#include "tests/fake.h"\n',
         }))
 
@@ -45,15 +45,15 @@ class Layers(unittest.TestCase):
                 ("base/http/codec.cc", "filters/chain.h"),
                 ("config/load.cc", "base/uv/loop.h"),
                 ("config/load.cc", "proxy/router.h"),
-                ("policy/limit.cc", "base/uv/loop.h"),
-                ("policy/limit.cc", "base/http/message.h"),
-                ("policy/limit.cc", "config/settings.h"),
-                ("policy/limit.cc", "filters/chain.h"),
+                ("filters/policy/limit.cc", "base/uv/loop.h"),
+                ("filters/policy/limit.cc", "base/http/message.h"),
+                ("filters/policy/limit.cc", "config/settings.h"),
+                ("filters/policy/limit.cc", "filters/chain.h"),
                 ("filters/limit.cc", "proxy/router.h"),
                 ("proxy/request/router.cc", "cli/main.h"),
                 ("proxy/request/router.cc", "tests/fake.h"),
                 ("cli/main.cc", "tests/fake.h"),
-                ("demo/ledger.cc", "proxy/router.h"),
+                ("cli/demo/ledger/ledger.cc", "proxy/router.h"),
         ]:
             with self.subTest(file=file, header=header):
                 self.assertEqual([f"{file}:2: layer"], rules({file: f'\n#include "{header}"\n'}))
@@ -99,7 +99,7 @@ class Clock(unittest.TestCase):
                 "int n = 1'000 + f(2'000); auto t = time(nullptr); int m = 3'000;",
         ]:
             with self.subTest(code=code):
-                self.assertEqual(["policy/a.cc:2: clock"], rules({"policy/a.cc": "\n" + code + "\n"}))
+                self.assertEqual(["filters/policy/a.cc:2: clock"], rules({"filters/policy/a.cc": "\n" + code + "\n"}))
 
     def test_only_base_uv_tests_and_bench_may(self):
         code = "auto t = std::chrono::steady_clock::now();\n"

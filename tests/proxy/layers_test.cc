@@ -65,12 +65,12 @@ Pending Upstream::ask(const Ref<Request>& request, ResponseSink& sink) {
 // A store that answers when the test says so, never within a question.
 class Store final : public idempotency::StoreClient {
   public:
-    void arrive(idempotency::Claimant& claimant, const policy::RequestDigests& request,
-                const policy::IdempotencyPolicy&, Instant) override {
+    void arrive(idempotency::Claimant& claimant, const idempotency::RequestDigests& request,
+                const idempotency::IdempotencyPolicy&, Instant) override {
         open_.push_back({&claimant, request.key.hex(), false, {}});
     }
     void leave(idempotency::Claimant&) override {}
-    void settle(idempotency::Claimant& claimant, const policy::Digest& key, const policy::Owner&,
+    void settle(idempotency::Claimant& claimant, const idempotency::Digest& key, const idempotency::Owner&,
                 idempotency::Report report) override {
         open_.push_back({&claimant, key.hex(), true, std::move(report)});
     }
@@ -86,13 +86,13 @@ class Store final : public idempotency::StoreClient {
             if (const auto* answered = std::get_if<idempotency::Answered>(&question.report);
                 answered != nullptr && answered->answer.response)
                 done_[question.key] = {answered->answer.status, answered->answer.response};
-            question.claimant->on_settled(policy::Settled::kRecorded, random.below(10) != 0);
+            question.claimant->on_settled(idempotency::Settled::kRecorded, random.below(10) != 0);
         } else if (const auto done = done_.find(question.key); done != done_.end()) {
             question.claimant->on_verdict(done->second);
         } else if (claimed_.insert(question.key).second) {
-            question.claimant->on_verdict(policy::Forward{{}, now + 1h, false});
+            question.claimant->on_verdict(idempotency::Forward{{}, now + 1h, false});
         } else {
-            question.claimant->on_verdict(policy::Conflict{});
+            question.claimant->on_verdict(idempotency::Conflict{});
         }
     }
 
@@ -105,7 +105,7 @@ class Store final : public idempotency::StoreClient {
     };
     std::vector<Question> open_;
     std::set<std::string> claimed_;
-    std::map<std::string, policy::Replay> done_;
+    std::map<std::string, idempotency::Replay> done_;
 };
 
 // A client that checks what it hears.
@@ -216,7 +216,7 @@ class Layers : public testing::Test, private Timer {
             if (kind != 0) context.batch_group = "group";
             if (random_.below(2) == 0)
                 context.key = new (made->arena.take(sizeof(filters::IdempotencyKey))) filters::IdempotencyKey{
-                    {policy::key_digest({}, "route", "key " + std::to_string(random_.below(40)))}, {}};
+                    {idempotency::key_digest({}, "route", "key " + std::to_string(random_.below(40)))}, {}};
         }
         made->body.replace(body_);
         return made;

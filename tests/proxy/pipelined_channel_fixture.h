@@ -11,7 +11,7 @@
 #include <gtest/gtest.h>
 
 #include "proxy/upstream/pipelined_channel.h"
-#include "tests/base_uv/loop_fixture.h"
+#include "tests/base/uv/loop_fixture.h"
 
 namespace outrider::proxy::test {
 using namespace std::chrono_literals;

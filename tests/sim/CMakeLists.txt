@@ -1,6 +1,6 @@
 # Whole clusters on virtual time. What is shared by the programs and by their variants with deliberate bugs:
 add_library(sim_cluster OBJECT chronicle.cc cluster.cc harm.cc history.cc kv_client.cc process.cc profile.cc
-            ../raft/describe.cc ../raft/disk.cc ../raft/invariants.cc)
+            ../control/raft/describe.cc ../control/raft/disk.cc ../control/raft/invariants.cc)
 set(clients key_space.cc lease_client.cc runner.cc watch_client.cc)
 add_library(sim_clients OBJECT ${clients})
 foreach(target sim_cluster sim_clients)

@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "tests/raft/describe.h"
+#include "tests/control/raft/describe.h"
 
 namespace outrider::sim {
 using namespace std::chrono_literals;

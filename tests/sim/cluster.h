@@ -21,7 +21,7 @@
 #include <vector>
 
 #include "base/random.h"
-#include "tests/raft/invariants.h"
+#include "tests/control/raft/invariants.h"
 #include "tests/sim/application.h"
 #include "tests/sim/process.h"
 #include "tests/sim/profile.h"

@@ -13,7 +13,7 @@
 #include <vector>
 
 #include "control/node/node.h"
-#include "tests/raft/disk.h"
+#include "tests/control/raft/disk.h"
 
 namespace outrider::sim {
 

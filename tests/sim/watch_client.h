@@ -1,5 +1,5 @@
 // A client that watches: from a revision on, through any node, reconnecting where it left off, reading anew when compaction has
-// overtaken it, as control/agent's coordination client does. Everything it gets is held against the Chronicle: each change of
+// overtaken it, as control/client's coordination client does. Everything it gets is held against the Chronicle: each change of
 // its range that it wants, once, in order.
 #pragma once
 

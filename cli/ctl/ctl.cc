@@ -1,0 +1,102 @@
+#include "cli/ctl/ctl.h"
+
+#include <mutex>
+
+#include "base/bytes.h"
+#include "base/log.h"
+#include "base/units.h"
+#include "base/uv/identity_files.h"
+#include "control/client/client.h"
+
+namespace outrider::cli {
+
+namespace {
+
+// Endpoints are written as URLs elsewhere, too.
+std::string_view without_scheme(std::string_view endpoint) {
+    if (!endpoint.starts_with("http://") && !endpoint.starts_with("https://")) return endpoint;
+    endpoint.remove_prefix(endpoint.find("//") + 2);
+    if (!endpoint.empty() && endpoint.back() == '/') endpoint.remove_suffix(1);
+    return endpoint;
+}
+
+// The first three have etcdctl's names.
+void add_tls_options(CLI::App& ctl, CtlOptions& options) {
+    ctl.add_option("--cacert", options.certificates.ca, "Use TLS, and trust the roots in this file")
+        ->envname("OUTRIDER_CACERT");
+    ctl.add_option("--cert", options.certificates.certificate, "Show the certificate in this file")
+        ->envname("OUTRIDER_CERT");
+    ctl.add_option("--key", options.certificates.key, "The file with the key of --cert")
+        ->envname("OUTRIDER_KEY");
+    ctl.add_option("--server-name", options.server_name,
+                   "The members' DNS name or SPIFFE id (default: each endpoint's host)")
+        ->envname("OUTRIDER_SERVER_NAME");
+}
+
+}  // namespace
+
+tls::Options CtlOptions::tls_options() const {
+    if (certificates == tls::Files{} && server_name.empty() &&
+        endpoints.find("https://") == std::string::npos)
+        return {};
+    if (certificates.certificate.empty() != certificates.key.empty() ||
+        (!certificates.key.empty() && certificates.ca.empty()))
+        throw CLI::ValidationError("--cert and --key need each other, and --cacert");
+    const auto identity = uv::read_identity(certificates);
+    if (!identity) throw CLI::ValidationError(identity.error());
+    // The log says why a handshake failed. It belongs on stderr.
+    static std::once_flag once;
+    std::call_once(once, init_log);
+    return {certificates.ca.empty() ? tls::Mode::kPublic : tls::Mode::kMutual, *identity, tls::Offer::kHttp1,
+            server_name};
+}
+
+std::vector<std::string> CtlOptions::endpoint_list() const {
+    std::vector<std::string> list;
+    for_each_list_element(endpoints,
+                          [&](std::string_view element) { list.emplace_back(without_scheme(element)); });
+    return list;
+}
+
+Duration CtlOptions::timeout_value() const {
+    return *parse_duration(timeout);
+}
+
+void add_ctl(CLI::App& app, int& code) {
+    auto options = std::make_shared<CtlOptions>();
+    options->code = &code;
+    options->endpoints = "127.0.0.1:2379";
+    auto* ctl =
+        app.add_subcommand("ctl",
+                           "Talk to the quorum: keys, watches, leases, members, status, backups, rollouts. "
+                           "Leadership, gossip: ask a sidecar");
+    ctl->require_subcommand(1);
+    ctl->fallthrough();
+    ctl->add_option("--endpoints", options->endpoints,
+                    "Members to ask, host:port,… (default 127.0.0.1:2379, or $OUTRIDER_ENDPOINTS)")
+        ->envname("OUTRIDER_ENDPOINTS")
+        ->check([options](const std::string& text) {
+            CtlOptions given;
+            given.endpoints = text;
+            const auto checked = client::check_endpoints(given.endpoint_list());
+            return checked ? std::string() : checked.error();
+        });
+    ctl->add_option("--timeout", options->timeout, "Give up after this long (default 8s)")
+        ->check([](const std::string& text) {
+            const auto parsed = parse_duration(text);
+            if (!parsed) return parsed.error();
+            return *parsed > Duration(0) ? std::string() : "a timeout is above 0";
+        });
+    ctl->add_flag("--json", options->json, "Print what the API answers, one JSON object a line");
+    add_tls_options(*ctl, *options);
+    add_ctl_kv(*ctl, options);
+    add_ctl_watch(*ctl, options);
+    add_ctl_lease(*ctl, options);
+    add_ctl_member(*ctl, options);
+    add_ctl_rollout(*ctl, options);
+    add_ctl_snapshot(*ctl, options);
+    add_ctl_leadership(*ctl, options);
+    add_ctl_gossip(*ctl, options);
+}
+
+}  // namespace outrider::cli

@@ -1,0 +1,320 @@
+// `outrider ctl rollout`: apply and undo are the shell of rollout::Coordinator; status and history only read.
+#include <charconv>
+#include <csignal>
+#include <cstdio>
+
+#include <fmt/format.h>
+
+#include "base/bytes.h"
+#include "base/uv/acceptor.h"
+#include "cli/ctl/run.h"
+#include "config/overlay.h"
+#include "config/source.h"
+#include "config/syntax.h"
+#include "control/client/lease.h"
+#include "control/client/transact.h"
+#include "control/rollout/coordinator.h"
+#include "proxy/admin/admin_reply.h"
+
+namespace outrider::cli {
+namespace {
+
+using namespace std::chrono_literals;
+using rollout::Coordinator;
+
+constexpr Duration kRolloutCall = 4s;
+constexpr Duration kReleasePatience = 1s;
+
+struct RolloutCommand {
+    CtlOptionsPtr options;
+    rollout::Plan plan;
+    std::string path;
+    std::optional<std::uint64_t> shown;  // history N
+};
+
+std::string json_line(const proxy::Json& value) {
+    return value.dump(-1, ' ', false, proxy::Json::error_handler_t::replace) + "\n";
+}
+
+class RolloutRun final : private Timer {
+  public:
+    RolloutRun(CtlRun& run, rollout::Plan plan)
+        : run_(run),
+          plan_(std::move(plan)),
+          lease_(
+              run.client(), {rollout::kLease / 1s}, [this] { begin(); },
+              [this](const std::string& reason) { interrupt("this command lost its lease: " + reason); }),
+          signals_(run.loop(), {SIGINT, SIGTERM, SIGHUP}, [this](int) { on_signal(); }) {
+        run_.loop().schedule(*this, run_.options().timeout_value());
+    }
+
+  private:
+    void begin() {
+        plan_.at = proxy::rfc3339(run_.loop().wall());
+        coordinator_.emplace(std::move(plan_), lease_.id(), uv::random_seed(), run_.loop().now());
+        step();
+    }
+    void on_signal() {
+        if (std::exchange(signalled_, true)) return run_.fail("interrupted twice; a trial ends within 10 s");
+        interrupt("the command was interrupted");
+    }
+    void interrupt(const std::string& reason) {
+        if (!coordinator_) return run_.fail(reason);
+        coordinator_->abort(run_.loop().now(), reason);
+        step();
+    }
+    void on_timeout(Instant) override {
+        const uv::Loop::Event event(run_.loop());
+        coordinator_ ? step() : run_.fail("the quorum granted no lease in time; nothing has changed");
+    }
+
+    void step() {
+        for (const Coordinator::Line& line : coordinator_->take_lines())
+            print(line);
+        if (const auto ending = coordinator_->ending())
+            return end(*ending == Coordinator::Ending::kDone ? 0 : 1);
+        if (const auto txn = coordinator_->poll(run_.loop().now())) {
+            client::transact(run_.client(), *txn, kRolloutCall,
+                             [this](const Result<rollout::Answer>& answer) {
+                                 const Instant now = run_.loop().now();
+                                 answer ? coordinator_->on_answer(now, *answer)
+                                        : coordinator_->on_no_answer(now, answer.error());
+                                 step();
+                             });
+        }
+        if (const Instant at = coordinator_->wake_at(); at != Instant::max())
+            run_.loop().timers().schedule(*this, at);
+    }
+    void end(int code) {
+        if (std::exchange(ended_, true)) return;
+        lease_.release([this, code](bool) { run_.finish(code); });
+        run_.loop().after(kReleasePatience, [this, code] { run_.finish(code); });
+    }
+    // A closed terminal must not end the run before the trial is taken back, so errors of the output are ignored.
+    void print(const Coordinator::Line& line) const {
+        std::string text = fmt::format("{:<7} {}", line.step, printable(line.text));
+        proxy::Json json{
+            {"step", line.step}, {"text", line.text}, {"version", coordinator_->version().number}};
+        if (line.took) {
+            json["seconds"] = seconds_of(*line.took);
+            text = fmt::format("{:<84} {:4.{}f} s", text, seconds_of(*line.took), *line.took < 10s ? 1 : 0);
+        }
+        std::fputs((run_.json() ? json_line(json) : text + "\n").c_str(), stdout);
+        std::fflush(stdout);
+    }
+
+    CtlRun& run_;
+    rollout::Plan plan_;
+    std::optional<Coordinator> coordinator_;
+    client::Lease lease_;
+    uv::Signals signals_;
+    bool signalled_ = false;
+    bool ended_ = false;
+};
+
+// Reads the keys, and ends the run with the reason if the quorum does not answer.
+void read_view(CtlRun& run, const rollout::Keys& keys, std::vector<store::Op> reads,
+               std::function<void(const rollout::View&)> done) {
+    client::transact(run.client(), {{}, std::move(reads), {}}, {},
+                     [&run, keys, done = std::move(done)](const Result<rollout::Answer>& answer) {
+                         answer ? done(keys.view_of(*answer)) : run.fail(answer.error());
+                     });
+}
+
+int lead_rollout(const RolloutCommand& command) {
+    CtlRun run(*command.options);
+    std::optional<RolloutRun> leading;
+    const rollout::Keys& keys = command.plan.keys;
+    // A lease asks for ever and gives no reason, so a read finds out whether the quorum is there.
+    return run.run([&] {
+        read_view(run, keys, {rollout::get(keys.current())},
+                  [&](const rollout::View&) { leading.emplace(run, command.plan); });
+    });
+}
+
+int apply_file(RolloutCommand& command) {
+    const auto complain = [](const std::string& reason) {
+        std::fprintf(stderr, "outrider ctl: %s\n", reason.c_str());
+    };
+    Result<std::string> text = config::read_file(command.path);
+    if (!text) {
+        complain(command.path + " " + text.error());
+        return 2;
+    }
+    if (text->size() > rollout::kTextBytesMax) {
+        complain(command.path + " is larger than 512 KiB");
+        return 1;
+    }
+    const auto mistakes = config::check_version_syntax({command.path, *text});
+    for (const config::Diagnostic& mistake : mistakes)
+        complain(config::to_string(mistake));
+    if (!mistakes.empty()) return 1;
+    command.plan.text = std::move(*text);
+    command.plan.file = command.path.substr(command.path.rfind('/') + 1);
+    return lead_rollout(command);
+}
+
+// ---- status and history -----------------------------------------------------------------------------------------------
+
+std::string why_it_serves(const rollout::View& view, const rollout::View::Sidecar& sidecar) {
+    const rollout::Report& report = sidecar.report.value;
+    const std::uint64_t current = view.current->id.number;
+    if (!sidecar.report) return "has written no report";
+    if (report.draining) return "drains";
+    if (!report.why.empty())
+        return fmt::format("refuses version {}: {}", report.checked.number, report.why.front());
+    if (view.next && report.serves == view.next->id.number) return "canary";
+    if (report.serves > current)
+        return fmt::format(
+            "keeps version {}, since the current version {} is older; the next apply brings all to one "
+            "version",
+            report.serves, current);
+    return report.serves == current ? "current" : fmt::format("has not switched to version {} yet", current);
+}
+
+void print_status(CtlRun& run, const std::string& service, const rollout::View& view) {
+    const rollout::VersionId& current = view.current->id;
+    const bool own_files = current.number == 0 || current.sha256 == rollout::sha256_of("");
+    std::string head = fmt::format("{}: version {} is current{}\n", service, current.number,
+                                   own_files ? " (each sidecar's own file)" : "");
+    proxy::Json json{{"service", service}, {"current", current.number}, {"sidecars", proxy::Json::array()}};
+    if (view.next) {
+        const rollout::Next& next = view.next.value;
+        json["next"] = {{"version", next.id.number}, {"by", next.by}, {"canaries", next.canaries}};
+        const std::string stage = next.canaries.empty() ? "the sidecars check it"
+                                                        : "on trial at " + rollout::some_names(next.canaries);
+        head += printable(fmt::format("{} rolls out version {}: {}", next.by, next.id.number, stage)) + "\n";
+    }
+    Table table({"SIDECAR", "ADDRESS", "READY", "OUTRIDER", "SERVES", "WHY"});
+    for (const auto& [name, sidecar] : view.sidecars) {
+        if (!sidecar.registration) continue;
+        const rollout::Registration& registration = sidecar.registration.value;
+        const std::string why = why_it_serves(view, sidecar);
+        table.add({printable(name), registration.address.empty() ? "-" : printable(registration.address),
+                   registration.ready ? "yes" : "no", printable(sidecar.report->outrider),
+                   std::to_string(sidecar.report->serves), printable(why)});
+        json["sidecars"].push_back({{"name", name},
+                                    {"address", registration.address},
+                                    {"ready", registration.ready},
+                                    {"outrider", sidecar.report->outrider},
+                                    {"serves", sidecar.report->serves},
+                                    {"why", why}});
+    }
+    run.print(run.json() ? json_line(json)
+                         : head + (table.empty() ? "no sidecar is registered\n" : table.text()));
+}
+
+// A later commit does not rewrite older records, and a killed `ctl` writes nothing.
+std::string result_now(const rollout::View& view, std::uint64_t number, const std::string& stored) {
+    if (stored == rollout::kInUse && number != view.current->id.number) return "replaced";
+    if (stored != rollout::kProposed) return stored;
+    return number == view.next->id.number ? "under way" : "undone: its command ended without a result";
+}
+
+void print_history(CtlRun& run, const rollout::View& view, std::optional<std::uint64_t> shown) {
+    if (shown && view.versions.empty()) return run.fail(fmt::format("the quorum has no version {}", *shown));
+    Table table({"VERSION", "AT", "BY", "RESULT"});
+    for (const auto& [number, record] : view.versions) {
+        const std::string result = result_now(view, number, record->result);
+        table.add({std::to_string(number), printable(record->at), printable(record->by), printable(result)});
+        proxy::Json json{{"version", number}, {"at", record->at}, {"by", record->by}, {"result", result}};
+        if (shown) json["text"] = record->text;
+        if (run.json() || shown) run.print(run.json() ? json_line(json) : record->text);
+    }
+    if (!run.json() && !shown) run.print(table.text());
+}
+
+int show_rollouts(const RolloutCommand& command, bool history) {
+    using rollout::get;
+    const rollout::Keys& keys = command.plan.keys;
+    std::vector<store::Op> reads{get(keys.rollouts()), get(keys.registry()), get(keys.reports())};
+    if (history)
+        reads = {get(keys.rollouts()), get(command.shown ? keys.version(*command.shown) : keys.versions())};
+    CtlRun run(*command.options);
+    return run.run([&] {
+        read_view(run, keys, reads, [&](const rollout::View& view) {
+            history ? print_history(run, view, command.shown) : print_status(run, keys.service, view);
+            run.finish();
+        });
+    });
+}
+
+// ---- the command line -------------------------------------------------------------------------------------------------
+
+void take_canaries(const std::string& text, rollout::Plan& plan) {
+    double percent = 0;
+    const char* const end = std::from_chars(text.data(), text.data() + text.size(), percent).ptr;
+    if (std::string_view(end) == "%" && percent > 0 && percent <= 100) {
+        plan.canary_share = percent / 100;
+    } else if (const auto count = parse_decimal(text);
+               count && *count >= 1 && *count <= rollout::kCanariesMax) {
+        plan.canary_count = *count;
+    } else {
+        throw CLI::ValidationError("--canary",
+                                   "give a share such as 10%, or a number of sidecars from 1 to 50");
+    }
+}
+
+void add_rollout_apply(CLI::App& apply, const std::shared_ptr<RolloutCommand>& command) {
+    apply.add_option("file", command->path, "A sidecar's file, whose routes and clusters are rolled out")
+        ->required();
+    apply.add_option_function<std::string>(
+        "--canary", [command](const std::string& text) { take_canaries(text, command->plan); },
+        "The share or number of sidecars that try the version (default 10%)");
+    const auto take_watch = [command](const std::string& text) {
+        const Result<Duration> time = parse_duration(text);
+        if (!time) throw CLI::ValidationError("--watch", time.error());
+        command->plan.watch = *time;
+    };
+    apply.add_option_function<std::string>("--watch", take_watch, "How long the trial lasts (default 60s)");
+    apply.add_flag_callback("--now", [command] { command->plan.trial = false; }, "Skip the trial");
+    apply.callback([command] { *command->options->code = apply_file(*command); });
+}
+
+}  // namespace
+
+void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
+    const auto command = std::make_shared<RolloutCommand>();
+    command->options = options;
+    rollout::Plan& plan = command->plan;
+    plan.keys.prefix = config::QuorumSettings{}.prefix;
+    plan.by = config::process_environment()("USER").value_or("ctl") + "@" + config::host_name();
+    auto* group =
+        ctl.add_subcommand("rollout", "One version of routes and clusters for all sidecars of a service");
+    group->fallthrough()->require_subcommand(1);
+    const auto add = [&](const char* name, const char* description) {
+        CLI::App* const one = group->add_subcommand(name, description)->fallthrough();
+        one->add_option("--service", plan.keys.service, "The sidecars' node.service (or $OUTRIDER_SERVICE)")
+            ->envname("OUTRIDER_SERVICE")
+            ->required()
+            ->check([](const std::string& text) {
+                const Result<std::string> right = config::parse_node_name(text);
+                return right ? std::string() : right.error();
+            });
+        one->add_option("--prefix", plan.keys.prefix, "The sidecars' control.prefix (default outrider/)");
+        return one;
+    };
+    CLI::App* const apply = add("apply", "Ask all sidecars, try the file on a few, then use it everywhere");
+    CLI::App* const undo = add("undo", "End a trial, or restore the previous version everywhere at once");
+    for (CLI::App* const one : {apply, undo}) {
+        one->add_option("--without", plan.without, "Go on without the votes of these sidecars")
+            ->delimiter(',')
+            ->allow_extra_args(false);
+        one->add_option("--by", plan.by, "Who rolls out, for the history (default USER@HOST)");
+    }
+    add_rollout_apply(*apply, command);
+    undo->add_option("--to", plan.to, "The version to restore; 0 is each sidecar's own file")
+        ->check(whole_number(0));
+    undo->callback([command] {
+        command->plan.undo = true;
+        *command->options->code = lead_rollout(*command);
+    });
+    add("status", "Which sidecar serves what, and why")->callback([command] {
+        *command->options->code = show_rollouts(*command, false);
+    });
+    CLI::App* const history = add("history", "The last 20 versions with their results, or the text of one");
+    history->add_option("version", command->shown, "Print the text of this version")->check(whole_number(1));
+    history->callback([command] { *command->options->code = show_rollouts(*command, true); });
+}
+
+}  // namespace outrider::cli

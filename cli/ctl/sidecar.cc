@@ -1,0 +1,180 @@
+// `outrider ctl leadership` and `outrider ctl gossip`: the commands that ask a sidecar's admin interface.
+#include <array>
+#include <cstdio>
+
+#include <nlohmann/json.hpp>
+#include <openssl/evp.h>
+#include <openssl/rand.h>
+
+#include "base/units.h"
+#include "cli/admin_client.h"
+#include "cli/ctl/run.h"
+#include "config/syntax.h"
+
+namespace outrider::cli {
+
+namespace {
+using Json = nlohmann::json;
+
+struct SidecarCommand {
+    CtlOptionsPtr options;
+    AdminTarget target;
+    std::string group;
+    std::string endpoint;
+    std::string avoid_for = "1h";
+};
+
+int sidecar_failed(const std::string& reason) {
+    std::fprintf(stderr, "outrider ctl: %s\n", reason.c_str());
+    return 1;
+}
+
+// The answer, or nothing after the reason has been printed.
+std::optional<Json> ask_sidecar(const SidecarCommand& command, const char* method, const std::string& path) {
+    const auto address = admin_address(command.target);
+    if (!address) {
+        sidecar_failed(address.error());
+        return std::nullopt;
+    }
+    const auto answer = admin_call(*address, method, path, command.options->timeout_value());
+    const Json body = answer ? Json::parse(answer->body, nullptr, false) : Json();
+    if (body.is_object() && answer->status == 200) return body;
+    sidecar_failed(!answer            ? "no sidecar at " + config::to_string(*address) + ": " + answer.error()
+                   : body.is_object() ? body.value("detail", answer->body)
+                                      : answer->body);
+    return std::nullopt;
+}
+
+int list_leaders(const SidecarCommand& command) {
+    const auto answer = ask_sidecar(command, "GET", "/leader");
+    if (!answer) return 1;
+    if (command.options->json) {
+        std::printf("%s\n", answer->dump().c_str());
+        return 0;
+    }
+    Table table({"GROUP", "LEADER", "TOKEN", "SINCE", "LEASE"});
+    for (const Json& group : answer->at("groups")) {
+        if (!group.contains("leader")) {
+            table.add({group["group"], "-", "-", "-", "-"});
+            continue;
+        }
+        const std::chrono::seconds since(group["since_seconds"].get<std::int64_t>());
+        char remaining[32] = "-";  // a member of a group that has a quorum does not know it
+        if (group.contains("lease_left_seconds"))
+            std::snprintf(remaining, sizeof remaining, "%.1fs", group["lease_left_seconds"].get<double>());
+        table.add({group["group"], group["leader"], std::to_string(group["token"].get<std::uint64_t>()),
+                   to_string(since), remaining});
+    }
+    std::fputs(table.text().c_str(), stdout);
+    return 0;
+}
+
+int transfer_lead(const SidecarCommand& command) {
+    const auto answer = ask_sidecar(command, "POST", "/leader/" + command.group + "/transfer");
+    if (!answer) return 1;
+    std::printf("%s", command.options->json ? (answer->dump() + "\n").c_str()
+                                            : "this sidecar hands the lead over; `list` shows who leads\n");
+    return 0;
+}
+
+int print_gossip_key() {
+    std::array<unsigned char, 32> key{};
+    std::array<unsigned char, 45> base64{};
+    if (RAND_bytes(key.data(), key.size()) != 1) return sidecar_failed("the system gives no random bytes");
+    EVP_EncodeBlock(base64.data(), key.data(), key.size());
+    std::puts(reinterpret_cast<const char*>(base64.data()));
+    return 0;
+}
+
+int list_gossip_members(const SidecarCommand& command) {
+    const auto answer = ask_sidecar(command, "GET", "/members");
+    if (!answer) return 1;
+    if (!answer->contains("self")) return sidecar_failed("this sidecar has no [gossip]");
+    if (command.options->json) {
+        std::printf("%s\n", answer->dump().c_str());
+        return 0;
+    }
+    const auto cell = [](const Json& text) { return text == "" ? "-" : text.get<std::string>(); };
+    Table members({"NAME", "SERVICE", "STATE", "READY", "ADDRESS", "GOSSIP"});
+    for (const Json& member : answer->at("members"))
+        members.add({cell(member["name"]), cell(member["service"]), cell(member["state"]),
+                     member["ready"].get<bool>() ? "yes" : "no", cell(member["address"]),
+                     cell(member["gossip"])});
+    std::fputs(members.text().c_str(), stdout);
+    Table marks({"ENDPOINT", "MARK", "BY", "FOR"});
+    for (const Json& mark : answer->at("marks")) {
+        const std::chrono::seconds remaining(mark.value("remaining_seconds", 0));
+        marks.add({cell(mark["endpoint"]), cell(mark["mark"]), cell(mark["by"]),
+                   mark["mark"] == "avoid" ? to_string(remaining) : "-"});
+    }
+    if (!answer->at("marks").empty()) std::printf("\n%s", marks.text().c_str());
+    return 0;
+}
+
+int mark_endpoint(const SidecarCommand& command, bool avoid) {
+    const std::string path = avoid ? "/members/avoid?for=" + command.avoid_for + "&" : "/members/allow?";
+    const auto answer = ask_sidecar(command, "POST", path + "endpoint=" + command.endpoint);
+    if (!answer) return 1;
+    const std::string sentence = avoid ? "members avoid " + command.endpoint + " for " + command.avoid_for +
+                                             "; marks remove at most half of a cluster"
+                                       : "members may use " + command.endpoint + " again";
+    std::puts((command.options->json ? answer->dump() : sentence).c_str());
+    if (avoid && answer->at("avoided_in").empty())
+        std::fputs(
+            "warning: the mark has no effect on this sidecar: no cluster has that endpoint, or too few "
+            "others\n",
+            stderr);
+    return 0;
+}
+
+std::string check_marked_endpoint(const std::string& text) {
+    const auto endpoint = config::parse_host_port(text);
+    return endpoint && config::is_ip_literal(endpoint->host) ? "" : "'" + text + "' is not IP:PORT";
+}
+
+}  // namespace
+
+void add_ctl_gossip(CLI::App& ctl, const CtlOptionsPtr& options) {
+    auto* gossip = ctl.add_subcommand(
+        "gossip", "Members without a quorum: list them, avoid an endpoint (asks a sidecar)");
+    gossip->fallthrough()->require_subcommand(1);
+    const auto command = std::make_shared<SidecarCommand>();
+    command->options = options;
+    add_admin_options(*gossip, command->target);
+    gossip->add_subcommand("keygen", "Print a new key for gossip.keys")->callback([options] {
+        *options->code = print_gossip_key();
+    });
+    gossip->add_subcommand("members", "List all members and marks")->callback([command] {
+        *command->options->code = list_gossip_members(*command);
+    });
+    auto* avoid = gossip->add_subcommand("avoid", "Make all members avoid an endpoint");
+    auto* allow = gossip->add_subcommand("allow", "Let all members use an endpoint again");
+    for (CLI::App* one : {avoid, allow}) {
+        one->add_option("endpoint", command->endpoint, "IP:PORT")->required()->check(check_marked_endpoint);
+        one->callback(
+            [command, avoids = one == avoid] { *command->options->code = mark_endpoint(*command, avoids); });
+    }
+    avoid->add_option("--for", command->avoid_for, "How long, up to 30d (default 1h)")
+        ->check([](const std::string& text) {
+            const auto time = parse_duration(text);
+            return time ? std::string() : time.error();
+        });
+}
+
+void add_ctl_leadership(CLI::App& ctl, const CtlOptionsPtr& options) {
+    auto* leadership =
+        ctl.add_subcommand("leadership", "Groups with one leader: who leads, hand over (asks a sidecar)");
+    leadership->fallthrough()->require_subcommand(1);
+    const auto command = std::make_shared<SidecarCommand>();
+    command->options = options;
+    add_admin_options(*leadership, command->target);
+    leadership->add_subcommand("list", "Who leads the sidecar's groups")->fallthrough()->callback([command] {
+        *command->options->code = list_leaders(*command);
+    });
+    auto* transfer =
+        leadership->add_subcommand("transfer", "The sidecar that leads hands over to another one");
+    transfer->fallthrough()->add_option("group", command->group, "The group's name")->required();
+    transfer->callback([command] { *command->options->code = transfer_lead(*command); });
+}
+
+}  // namespace outrider::cli

@@ -1,0 +1,118 @@
+// ctl watch: events as they come, over disconnects and compactions, until Ctrl-C.
+#include "control/client/watch.h"
+
+#include <csignal>
+
+#include "base/uv/acceptor.h"
+#include "cli/ctl/run.h"
+
+namespace outrider::cli {
+namespace {
+
+struct WatchArguments {
+    std::string key;
+    std::string end;
+    bool prefix = false;
+    bool previous = false;
+    bool state = false;
+    std::int64_t revision = 0;
+    std::int64_t count = 0;
+
+    client::WatchOptions options(Duration timeout) const {
+        client::WatchOptions out;
+        out.check_timeout = timeout / 2;
+        out.cursor.range.key = key.empty() ? std::string(1, '\0') : key;
+        out.cursor.range.end = prefix ? client::prefix_end(key) : end;
+        out.cursor.first = state          ? client::WatchCursor::First::kState
+                           : revision > 0 ? client::WatchCursor::First::kRevision
+                                          : client::WatchCursor::First::kNow;
+        out.cursor.revision = {revision};
+        out.cursor.prev_kv = previous;
+        return out;
+    }
+};
+
+class WatchRun {
+  public:
+    WatchRun(CtlRun& run, const WatchArguments& arguments)
+        : run_(run),
+          arguments_(arguments),
+          watch_(
+              run.client(), arguments.options(run.options().timeout_value()),
+              [this](const client::WatchUpdate& update) { show(update); },
+              [this](const std::string& reason) { trouble(reason); }),
+          signals_(run.loop(), {SIGINT, SIGTERM}, [this](int) { run_.finish(); }) {
+        // A watch that stands goes on for ever; one that never came to stand is a failure.
+        run.loop().after(run.options().timeout_value(), [this] {
+            if (!watch_.ever_streamed()) run_.fail("no endpoint answered: " + last_trouble_);
+        });
+    }
+
+  private:
+    void show(const client::WatchUpdate& update) {
+        std::string text;
+        const bool lost = update.why == client::WatchUpdate::Why::kCompacted ||
+                          update.why == client::WatchUpdate::Why::kHistoryLost;
+        if (lost) {
+            std::fprintf(stderr, "outrider ctl: %s; the next lines show the difference at revision %lld\n",
+                         update.why == client::WatchUpdate::Why::kCompacted
+                             ? "some events were compacted before they could be sent"
+                             : "the cluster lost its history",
+                         static_cast<long long>(update.revision.value));
+        }
+        for (const v3::Event& event : update.events) {
+            text += run_.json() ? client::to_json(event) + "\n" : line_of(event);
+            if (arguments_.count != 0 && ++shown_ == arguments_.count) break;
+        }
+        run_.print(text);
+        if (arguments_.count != 0 && shown_ >= arguments_.count) run_.finish();
+    }
+    static std::string line_of(const v3::Event& event) {
+        const bool deleted = event.type() == v3::Event::DELETE;
+        std::string line = (deleted ? "DELETE " : "PUT    ") + std::to_string(event.kv().mod_revision()) +
+                           "  " + printable(event.kv().key());
+        if (!deleted) line += "  " + printable(event.kv().value());
+        if (event.has_prev_kv()) line += "  (before: " + printable(event.prev_kv().value()) + ")";
+        return line + "\n";
+    }
+    // Once for a row of failures: the watch tries again by itself.
+    void trouble(const std::string& reason) {
+        const bool known = std::exchange(last_trouble_, reason) == reason;
+        if (watch_.ever_streamed() && !known)
+            std::fprintf(stderr, "outrider ctl: the watch continues after a failure: %s\n", reason.c_str());
+    }
+
+    CtlRun& run_;
+    const WatchArguments& arguments_;
+    client::Watch watch_;
+    uv::Signals signals_;
+    std::string last_trouble_;
+    std::int64_t shown_ = 0;
+};
+
+}  // namespace
+
+void add_ctl_watch(CLI::App& ctl, const CtlOptionsPtr& options) {
+    auto arguments = std::make_shared<WatchArguments>();
+    auto* watch =
+        ctl.add_subcommand("watch", "Print changes of a key or a range as they happen, until Ctrl-C")
+            ->fallthrough();
+    watch->add_option("key", arguments->key, "The key, or the first of a range")->required();
+    auto* end = watch->add_option("end", arguments->end, "The first key after the range");
+    watch->add_flag("--prefix", arguments->prefix, "Every key that begins with this text (\"\" is every key)")
+        ->excludes(end);
+    auto* revision =
+        watch->add_option("--revision", arguments->revision, "Start with the changes of this revision")
+            ->check(whole_number(1));
+    watch->add_flag("--state", arguments->state, "Start with the current keys, each as a PUT")
+        ->excludes(revision);
+    watch->add_flag("--previous", arguments->previous, "Print the previous values, too");
+    watch->add_option("--count", arguments->count, "End after this many changes")->check(whole_number(1));
+    watch->callback([arguments, options] {
+        CtlRun run(*options);
+        std::unique_ptr<WatchRun> watching;
+        *options->code = run.run([&] { watching = std::make_unique<WatchRun>(run, *arguments); });
+    });
+}
+
+}  // namespace outrider::cli

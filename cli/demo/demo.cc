@@ -1,0 +1,163 @@
+// outrider demo: a restart under load, a payment that is sent three times, and then everything is the reader's.
+#include "cli/demo/demo.h"
+
+#include <atomic>
+#include <csignal>
+#include <cstdio>
+#include <filesystem>
+#include <fstream>
+#include <thread>
+#include <vector>
+
+#include "cli/admin_client.h"
+#include "cli/demo/parts.h"
+
+namespace outrider::cli {
+
+namespace {
+using namespace std::chrono_literals;
+namespace fs = std::filesystem;
+
+constexpr const char* kPayment = "{\"from\":1,\"to\":2,\"amount\":100}";
+
+std::string payment_fields(std::string_view key) {
+    return "Content-Type: application/json\r\nIdempotency-Key: \"" + std::string(key) + "\"\r\n";
+}
+
+std::string sidecar_config(std::uint16_t port, std::uint16_t admin, const std::string& ledger,
+                           const fs::path& folder) {
+    return "# Written by outrider demo.\n[node]\nname = \"demo-sidecar\"\nservice = "
+           "\"ledger\"\n\n[runtime]\nworkers = 1\nmax_connections = 1000\n\n"
+           "[admin]\nlisten = \"127.0.0.1:" +
+           std::to_string(admin) + "\"\n\n[log]\naccess = \"" + (folder / "access.log").string() +
+           "\"\n\n[drain]\ndelay = \"0s\"\n\n[[listener]]\nname = \"inbound\"\n"
+           "listen = \"127.0.0.1:" +
+           std::to_string(port) +
+           "\"\n\n[[route]]\nname = \"ledger\"\nlistener = \"inbound\"\n"
+           "cluster = \"ledger\"\ntimeout = \"15s\"\n\n"
+           "[route.idempotency]                 # a POST with an Idempotency-Key takes effect once\n"
+           "store = \"keys\"\n\n[[cluster]]\nname = \"ledger\"\nendpoints = [\"" +
+           ledger + "\"]\n\n[store.keys]\nkind = \"memory\"\n";
+}
+
+// The ledger is killed while requests arrive, and started again two seconds later. Half of them are payments.
+void restart_under_load(std::uint16_t port, Child& ledger, Child& sidecar, const std::string& address) {
+    constexpr int kRequests = 200;
+    constexpr Duration kEvery = 20ms;
+    constexpr int kKilledAt = 50;    // after a second
+    constexpr int kStartedAt = 150;  // after three
+    std::printf(
+        "1. A restart. 50 requests a second, half of them payments; the application gets kill -9 and is back "
+        "two seconds later.\n");
+    std::fflush(stdout);
+    std::atomic<int> answered{0};
+    std::vector<std::thread> clients;
+    for (int i = 0; i < kRequests && interrupted == 0; ++i) {
+        if (i == kKilledAt) stop(ledger, SIGKILL);
+        if (i == kStartedAt) {
+            if (auto again = start({kSelf, "ledger", "--quiet", "--listen", address}, true)) ledger = *again;
+        }
+        clients.emplace_back([port, i, &answered] {
+            const Answer answer = i % 2 == 0 ? ask(port, "GET", "/accounts/1")
+                                             : ask(port, "POST", "/transfers", kPayment,
+                                                   payment_fields("load-" + std::to_string(i)));
+            if (answer.status == 200 || answer.status == 201) ++answered;
+        });
+        pause_for(kEvery);
+    }
+    if (interrupted != 0) stop(sidecar, SIGINT);  // ends waiting requests
+    for (std::thread& client : clients)
+        client.join();
+    if (interrupted != 0) return;
+    std::printf("   %d of %d requests were answered, %d failed. New requests waited in the sidecar.\n\n",
+                answered.load(), kRequests, kRequests - answered.load());
+}
+
+// Three times the same payment under one key, as a client sends it that lost the answer.
+void pay_three_times(std::uint16_t port, const std::string& ledger) {
+    const auto ledger_port = static_cast<std::uint16_t>(std::stoi(ledger.substr(ledger.rfind(':') + 1)));
+    const auto transfers = [&] {
+        const std::string all = ask(ledger_port, "GET", "/transfers").body;
+        int count = 0;
+        for (std::size_t i = all.find("\"amount\""); i != std::string::npos;
+             i = all.find("\"amount\"", i + 1))
+            ++count;
+        return count;
+    };
+    std::printf("2. A payment, sent three times with one Idempotency-Key.\n");
+    const int before = transfers();
+    for (int i = 1; i <= 3; ++i) {
+        const Answer answer = ask(port, "POST", "/transfers", kPayment, payment_fields("demo"));
+        std::printf("   answer %d: %d %s\n", i, answer.status,
+                    answer.body.substr(0, answer.body.find('\n')).c_str());
+    }
+    std::printf("   The ledger booked %d: the retries got the stored response.\n", transfers() - before);
+}
+
+void print_what_to_try(std::uint16_t port, std::uint16_t admin, const fs::path& folder) {
+    std::printf(
+        "\nThe ledger and the sidecar keep running. Try them yourself:\n\n"
+        "  curl -i http://127.0.0.1:%u/transfers -H 'Idempotency-Key: \"order-1\"' "
+        "-H 'Content-Type: application/json' -d '%s'\n"
+        "  curl -s http://127.0.0.1:%u/transfers                 shows all transfers\n"
+        "  curl -s http://127.0.0.1:%u/clusters                  the sidecar's admin endpoint; open / in a "
+        "browser\n"
+        "  tail -f %s\n"
+        "\nIts configuration: %s\nCtrl-C ends everything.\n\n",
+        port, kPayment, port, admin, (folder / "access.log").c_str(), (folder / "sidecar.toml").c_str());
+    std::fflush(stdout);
+}
+
+// Returns at a signal, or when a child ends by itself.
+void wait_for_end(Child& ledger, Child& sidecar) {
+    while (interrupted == 0) {
+        for (Child* child : {&ledger, &sidecar}) {
+            if (!ended(*child)) continue;
+            demo_failed(std::string("the ") + (child == &ledger ? "ledger" : "sidecar") + " ended by itself");
+            return;
+        }
+        pause_for(100ms);
+    }
+}
+
+}  // namespace
+
+int demo(const DemoOptions& options) {
+    catch_signals();
+    const DemoFolder temporary;
+    const fs::path& folder = temporary.path;
+    if (folder.empty()) return 1;
+    Child ledger;
+    Child sidecar;
+    if (auto started = start({kSelf, "ledger", "--quiet", "--listen", "127.0.0.1:0"}, true); !started) {
+        demo_failed(started.error());
+    } else if (ledger = *started; const auto address = first_address(ledger.out)) {
+        const std::uint16_t port = free_port(options.port);
+        const std::uint16_t admin = free_port(options.admin_port);
+        const fs::path config = folder / "sidecar.toml";
+        std::ofstream(config) << sidecar_config(port, admin, *address, folder);
+        if (auto run = start({kSelf, "run", "-c", config.string()}, false); !run) {
+            demo_failed(run.error());
+        } else if (sidecar = *run; !becomes_ready(admin, sidecar)) {
+            if (interrupted == 0) demo_failed("the sidecar did not become ready");
+        } else {
+            std::printf(
+                "\nA ledger application runs on http://%s, a sidecar in front of it on "
+                "http://127.0.0.1:%u.\n\n",
+                address->c_str(), port);
+            restart_under_load(port, ledger, sidecar, *address);
+            if (interrupted == 0) pay_three_times(port, *address);
+            if (interrupted == 0) print_what_to_try(port, admin, folder);
+            wait_for_end(ledger, sidecar);
+        }
+    } else {
+        demo_failed("the ledger did not start");
+    }
+    stop(sidecar, SIGTERM);
+    stop(ledger, SIGTERM);
+    if (interrupted == 0) return 1;
+    std::printf("\nEverything is stopped.\n");
+    return 0;
+}
+
+}  // namespace outrider::cli

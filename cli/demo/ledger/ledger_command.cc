@@ -1,0 +1,204 @@
+// outrider ledger: the application that the demonstration and the integration tests put behind the sidecar.
+//
+// stdout: one line "listening on http://IP:PORT" when it serves; a line a request on stderr unless --quiet.
+// --journal FILE: each transfer that took effect is appended to it as one line, "REFERENCE ID FROM TO AMOUNT" (REFERENCE "-": it had
+// none), before it is answered. What is there outlives a kill -9 of this process, though not the machine: nothing is synced. It is never
+// read: whoever wants to know how often something took effect counts the lines.
+// --shared: several ledgers keep one journal. Each applies what the others appended, and lines end with the fencing token of their
+// request. A write whose token is below the highest in the journal is refused: its sender no longer leads.
+// SIGTERM, SIGINT: stops accepting, answers what it has, exit 0; a second one, or --drain-timeout: at once.
+// Exit codes: 0 clean, 1 cannot start (reason on stderr), 2 usage.
+#include "cli/demo/ledger/ledger_command.h"
+
+#include <cerrno>
+#include <charconv>
+#include <csignal>
+#include <cstdlib>
+#include <fstream>
+#include <iostream>
+#include <memory>
+#include <string>
+
+#include <CLI/CLI.hpp>
+#include <fcntl.h>
+#include <sys/file.h>
+#include <unistd.h>
+
+#include "base/log.h"
+#include "base/units.h"
+#include "cli/demo/ledger/ledger_server.h"
+
+namespace outrider::demo {
+namespace {
+
+struct Options {
+    std::string listen = "127.0.0.1:3000";
+    std::uint32_t accounts = 100;
+    std::int64_t initial = 100'000;
+    std::string latency = "0s";
+    std::string drain_timeout = "10s";
+    double fail_percent = 0;
+    std::string journal;
+    bool shared = false;
+    bool quiet = false;
+};
+
+// Records every transfer that took effect. One write(2) a line in append mode: whole, and in the kernel's hands when it returns.
+class Journal {
+  public:
+    bool open(const std::string& path) {
+        file_ = ::open(path.c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0644);
+        lines_.open(path);
+        return file_ >= 0 && lines_.is_open();
+    }
+    // Applies what other ledgers have appended. Null: the token is missing, or the journal has a higher one.
+    std::shared_ptr<void> lock(std::uint64_t token, Ledger& ledger) {
+        while (::flock(file_, LOCK_EX) != 0 && errno == EINTR) {
+        }
+        std::shared_ptr<void> locked(this, [](Journal* journal) { ::flock(journal->file_, LOCK_UN); });
+        std::string reference;
+        Transfer read;
+        lines_.clear();  // of the end that it reached last time
+        while (lines_ >> reference >> read.id.value >> read.from.value >> read.to.value >>
+               read.amount.value >> token_) {
+            if (read.id > ledger.last_transfer()) ledger.transfer(read.from, read.to, read.amount);
+            applied_ = token_;
+        }
+        if (token < token_ || token == 0) return nullptr;
+        token_ = token;
+        return locked;
+    }
+    // The token of the last transfer that the ledger has applied; 0 unless shared.
+    std::uint64_t applied() const { return applied_; }
+    void append(std::string_view reference, const Transfer& transfer) {
+        if (file_ < 0) return;
+        applied_ = token_;
+        const std::string line =
+            std::string(reference.empty() ? "-" : reference) + " " + std::to_string(transfer.id.value) + " " +
+            std::to_string(transfer.from.value) + " " + std::to_string(transfer.to.value) + " " +
+            std::to_string(transfer.amount.value) + (token_ != 0 ? " " + std::to_string(token_) : "") + "\n";
+        if (::write(file_, line.data(), line.size()) == static_cast<ssize_t>(line.size())) return;
+        log_error("the journal cannot be written, so the ledger stops before the next transfer");
+        std::_Exit(1);
+    }
+
+  private:
+    int file_ = -1;  // until the process ends
+    std::ifstream lines_;
+    std::uint64_t token_ = 0;  // the highest; 0 unless shared
+    std::uint64_t applied_ = 0;
+};
+
+// "127.0.0.1:3000", "[::1]:3000", "unix:/run/app.sock".
+Result<uv::SocketAddress> parse_listen(const std::string& text) {
+    if (text.starts_with("unix:")) return uv::SocketAddress::parse(text, 0);
+    const Error wrong{"'" + text + "' is not an address to listen on, such as 127.0.0.1:3000 or [::1]:3000"};
+    const std::size_t colon = text.rfind(':');
+    if (colon == std::string::npos) return wrong;
+    std::string ip = text.substr(0, colon);
+    if (ip.size() >= 2 && ip.front() == '[' && ip.back() == ']') ip = ip.substr(1, ip.size() - 2);
+    std::uint16_t port = 0;
+    const char* const end = text.data() + text.size();
+    const auto [stop, error] = std::from_chars(text.data() + colon + 1, end, port);
+    if (error != std::errc() || stop != end) return wrong;
+    auto address = uv::SocketAddress::parse(ip, port);
+    return address ? std::move(address) : Result<uv::SocketAddress>(wrong);
+}
+
+std::string check_duration(const std::string& text) {
+    const auto parsed = parse_duration(text);
+    return parsed ? std::string() : parsed.error();
+}
+
+void describe(CLI::App& app, Options& options) {
+    app.add_option("--listen", options.listen, "host:port or unix:/path; port 0 takes a free one")
+        ->capture_default_str();
+    app.add_option("--accounts", options.accounts, "number of accounts, with the ids 1 to N")
+        ->check(CLI::Range(1u, Ledger::kAccountsMax))
+        ->capture_default_str();
+    app.add_option("--initial", options.initial, "balance of each account at the beginning, in cents")
+        ->check(CLI::Range(std::int64_t{0}, Ledger::kInitialMax.value))
+        ->capture_default_str();
+    app.add_option("--latency", options.latency, "between a request's effect and its answer, such as 20ms")
+        ->check(check_duration)
+        ->capture_default_str();
+    app.add_option("--drain-timeout", options.drain_timeout, "after a signal, for requests in flight")
+        ->check(check_duration)
+        ->capture_default_str();
+    app.add_option("--fail-percent", options.fail_percent, "of requests that are answered with 503")
+        ->check(CLI::Range(0.0, 100.0))
+        ->capture_default_str();
+    app.add_option("--journal", options.journal, "a file that each transfer's effect is appended to");
+    app.add_flag(
+           "--shared", options.shared,
+           "several ledgers keep this journal: apply what others append, refuse outdated fencing tokens")
+        ->needs("--journal");
+    app.add_flag("--quiet", options.quiet, "no line a request");
+}
+
+int serve(const Options& options) {
+    const auto address = parse_listen(options.listen);
+    if (!address) {
+        std::cerr << "outrider ledger: " << address.error() << "\n";
+        return 2;
+    }
+    init_log();
+    std::signal(SIGPIPE, SIG_IGN);  // a write to a client that left is an error of that connection
+    uv::raise_open_files();
+    Ledger ledger(options.accounts, {options.initial});
+    Journal journal;
+    if (!options.journal.empty() && !journal.open(options.journal)) {
+        std::cerr << "outrider ledger: cannot open the journal " << options.journal << "\n";
+        return 1;
+    }
+    LedgerApi::TakeLock take_lock;
+    if (options.shared) take_lock = [&](std::uint64_t token) { return journal.lock(token, ledger); };
+    LedgerApi api(
+        ledger,
+        [&journal](std::string_view reference, const Transfer& transfer) {
+            journal.append(reference, transfer);
+        },
+        take_lock);
+    api.controls().latency_ms = static_cast<std::uint32_t>(
+        std::min<std::int64_t>(millis_of(*parse_duration(options.latency)), LedgerApi::kLatencyMax));
+    api.controls().fail_percent = options.fail_percent;
+
+    uv::Loop loop;
+    const auto applied = [&] {
+        return journal.applied() == 0
+                   ? std::string()
+                   : std::to_string(journal.applied()) + "." + std::to_string(ledger.last_transfer().value);
+    };
+    LedgerServer server(loop, api, {.log_requests = !options.quiet, .applied = applied}, uv::random_seed());
+    const auto listening = server.listen(*address);
+    if (!listening) {
+        std::cerr << "outrider ledger: " << listening.error() << "\n";
+        return 1;
+    }
+    const uv::SocketAddress at = server.address();
+    bool draining = false;
+    const uv::Signals signals(loop, {SIGTERM, SIGINT}, [&](int) {
+        if (draining) {
+            server.kill();
+            return;
+        }
+        draining = true;
+        server.drain([&] { loop.stop(); });
+        loop.after(*parse_duration(options.drain_timeout), [&] { server.kill(); });
+    });
+    std::cout << "listening on " << (at.is_unix() ? "" : "http://") << at.text() << std::endl;
+    loop.run();
+    return 0;
+}
+
+}  // namespace
+
+void add_ledger(CLI::App& app, int& code) {
+    auto* ledger =
+        app.add_subcommand("ledger", "Run an example application: accounts and transfers over HTTP");
+    const auto options = std::make_shared<Options>();
+    describe(*ledger, *options);
+    ledger->callback([options, &code] { code = serve(*options); });
+}
+
+}  // namespace outrider::demo

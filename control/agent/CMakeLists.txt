@@ -1,2 +1,0 @@
-outrider_layer(outrider_agent outrider_rollout outrider_http1 outrider_api)
-outrider_optimised(outrider_agent)

@@ -1,0 +1,26 @@
+// Counts failures in a row, and says how long to wait before the next try (base/backoff.h).
+#pragma once
+
+#include "base/backoff.h"
+
+namespace outrider::client {
+
+struct BackoffOptions {
+    Duration first = std::chrono::milliseconds(100);
+    Duration max = std::chrono::seconds(5);
+};
+
+class Backoff {
+  public:
+    explicit Backoff(const BackoffOptions& options) : options_(options) {}
+
+    Duration next(Random& random) { return backoff(failures_++, options_.first, options_.max, random); }
+    void reset() { failures_ = 0; }
+    unsigned failures() const { return failures_; }
+
+  private:
+    BackoffOptions options_;
+    unsigned failures_ = 0;
+};
+
+}  // namespace outrider::client

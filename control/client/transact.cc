@@ -1,0 +1,37 @@
+#include "control/client/transact.h"
+
+#include "control/api/convert.h"
+
+namespace outrider::client {
+
+CallId transact(Client& client, const store::TxnRequest& txn, Duration timeout,
+                std::function<void(const Result<rollout::Answer>&)> done) {
+    v3::TxnRequest request;
+    api::to_proto(txn, request);
+    CallOptions options;
+    options.timeout = timeout;
+    options.repeatable = true;
+    return client.call(request, options, [done = std::move(done)](const Reply<v3::TxnResponse>& reply) {
+        if (!reply.ok()) {
+            const bool refused = reply.outcome == Outcome::kRefused;
+            return done(
+                Error{(refused ? "the quorum refuses: " : "the quorum does not answer: ") + reply.reason});
+        }
+        // An empty answer must not look like a service without keys.
+        if (reply.body.header().revision() < 1)
+            return done(Error{reply.endpoint + " sent a response without a revision"});
+        rollout::Answer answer{{reply.body.header().revision()}, {}};
+        for (const auto& response : reply.body.responses()) {
+            for (const v3::KeyValue& kv : response.response_range().kvs())
+                answer.keys.push_back({kv.key(),
+                                       {kv.create_revision()},
+                                       {kv.mod_revision()},
+                                       kv.version(),
+                                       kv.value(),
+                                       {kv.lease()}});
+        }
+        done(std::move(answer));
+    });
+}
+
+}  // namespace outrider::client

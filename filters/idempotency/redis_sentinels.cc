@@ -1,0 +1,191 @@
+#include "filters/idempotency/redis_sentinels.h"
+
+#include <utility>
+
+#include "base/bytes.h"
+#include "base/log.h"
+#include "filters/idempotency/redis_connection.h"
+#include "filters/idempotency/redis_finder.h"
+#include "filters/idempotency/redis_scripts.h"
+
+namespace outrider::idempotency {
+namespace {
+
+// Reads the reply to SENTINEL MASTER, a list of names and values. An ACL may forbid that command; the
+// address alone is then followed.
+SentinelAnswer read_details(const redisReply& reply) {
+    SentinelAnswer answer;
+    for (std::size_t i = 0; reply.type == REDIS_REPLY_ARRAY && i + 1 < reply.elements; i += 2) {
+        const std::string_view name = text_of(*reply.element[i]);
+        const std::string_view value = text_of(*reply.element[i + 1]);
+        if (name == "config-epoch") answer.epoch = parse_decimal(value).value_or(0);
+        if (name == "failover-state")
+            answer.promoting =
+                value == "select_slave" || value == "send_slaveof_noone" || value == "wait_promotion";
+    }
+    return answer;
+}
+
+Result<config::HostPort> read_address(const redisReply& reply) {
+    if (reply.type == REDIS_REPLY_NIL) return Error{"the Sentinel knows no master of that name"};
+    std::uint64_t port = 0;
+    if (reply.type == REDIS_REPLY_ARRAY && reply.elements == 2)
+        port = parse_decimal(text_of(*reply.element[1])).value_or(0);
+    if (port == 0 || port > 65535) {
+        const std::string said(text_of(reply));
+        return Error{said.empty() ? "the Sentinel's reply is not an address" : said};
+    }
+    return config::HostPort{std::string(text_of(*reply.element[0])), static_cast<std::uint16_t>(port)};
+}
+
+}  // namespace
+
+// Subscribes to one Sentinel's announcements of fail-overs.
+class RedisSentinels::Announcements final : private RedisConnection::Listener {
+  public:
+    explicit Announcements(std::function<void()> announced) : announced_(std::move(announced)) {}
+
+    void keep_open(uv::Loop& loop, const RedisAddress& to) {
+        if (connection_ != nullptr) return;
+        if (auto opened = RedisConnection::open(loop, to, *this)) connection_ = std::move(opened.value());
+    }
+    void close() { connection_.reset(); }
+
+  private:
+    void on_connected() override {
+        // The Sentinel that leads a fail-over sends +switch-master only at the very end.
+        for (const char* channel : {"+failover-state-select-slave", "+promoted-slave", "+switch-master"}) {
+            std::string command;
+            RedisCommand(command, 2).word("SUBSCRIBE").word(channel);
+            connection_->channel_command(command);
+        }
+    }
+    void on_reply(const redisReply&) override {}
+    void on_channel(std::string_view kind, std::string_view) override {
+        if (kind == "message") announced_();
+    }
+    void on_broken(const std::string&) override { close(); }
+
+    const std::function<void()> announced_;
+    std::unique_ptr<RedisConnection> connection_;
+};
+
+// While a question is open, the timer is its deadline. Otherwise the timer starts the next question.
+class RedisSentinels::Sentinel final : private RedisConnection::Listener, private Timer {
+  public:
+    Sentinel(RedisSentinels& owner, std::size_t index)
+        : owner_(owner),
+          index_(index),
+          host_(owner.settings_.url.hosts[index]),
+          finder_(owner.loop_),
+          announcements_([this] { ask(); }) {
+        owner_.loop_.schedule(*this, Duration(0));
+    }
+
+  private:
+    void ask() {
+        // The answer to an open question may be older than the announcement.
+        ask_again_ = asking_;
+        if (asking_) return;
+        asking_ = true;
+        owner_.loop_.schedule(*this, owner_.settings_.connect_timeout);
+        connection_ != nullptr ? send() : connect();
+    }
+    void connect() {
+        finder_.find(host_, [this](const Result<std::vector<RedisAddress>>& found) {
+            if (!found) return fail(found.error());
+            address_ = (*found)[connects_++ % found->size()];
+            auto opened = RedisConnection::open(owner_.loop_, address_, *this);
+            if (!opened) return fail(opened.error());
+            connection_ = std::move(opened.value());
+        });
+    }
+    void send() {
+        for (const char* question : {"master", "get-master-addr-by-name"}) {
+            std::string command;
+            RedisCommand(command, 3).word("SENTINEL").word(question).word(owner_.settings_.url.service);
+            connection_->command(command);
+        }
+    }
+    void fail(const std::string& why) {
+        finder_.cancel();
+        connection_.reset();
+        announcements_.close();
+        ask_again_ = false;
+        finish({.failure = to_string(host_) + ": " + why});
+    }
+    void finish(SentinelState state) {
+        asking_ = false;
+        answer_.reset();
+        owner_.loop_.schedule(*this, std::exchange(ask_again_, false) ? Duration(0) : owner_.ask_every_);
+        owner_.update(index_, std::move(state));
+    }
+
+    void on_connected() override { send(); }
+    void on_reply(const redisReply& reply) override {
+        if (!answer_) {
+            if (reply.type == REDIS_REPLY_ERROR && text_of(reply).starts_with("NOPERM") &&
+                !std::exchange(warned_, true)) {
+                log_warning(
+                    "store {}: the Sentinel at {} refuses SENTINEL MASTER, so a planned fail-over can lose "
+                    "keys; "
+                    "permit that command and SUBSCRIBE in its ACL",
+                    owner_.settings_.name, to_string(host_));
+            }
+            answer_ = read_details(reply);
+            return;
+        }
+        const Result<config::HostPort> address = read_address(reply);
+        if (!address) return fail(address.error());
+        answer_->master = *address;
+        announcements_.keep_open(owner_.loop_, address_);
+        finish({.answer = answer_});
+    }
+    void on_channel(std::string_view, std::string_view) override {}
+    void on_broken(const std::string& why) override { fail(why); }
+    void on_timeout(Instant) override {
+        if (!asking_) return ask();
+        // If this thread was late, the replies have arrived.
+        if (connection_ != nullptr) connection_->read_now();
+        if (asking_) fail("no answer within connect_timeout");
+    }
+
+    RedisSentinels& owner_;
+    const std::size_t index_;
+    const config::HostPort host_;
+    RedisFinder finder_;
+    Announcements announcements_;
+    RedisAddress address_;
+    std::size_t connects_ = 0;
+    std::unique_ptr<RedisConnection> connection_;
+    std::optional<SentinelAnswer> answer_;  // between the two replies
+    bool warned_ = false;
+    bool asking_ = false;
+    bool ask_again_ = false;
+};
+
+RedisSentinels::RedisSentinels(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master,
+                               Duration ask_every)
+    : loop_(loop),
+      settings_(settings),
+      master_(master),
+      ask_every_(ask_every),
+      chooser_(settings.url.service),
+      states_(settings.url.hosts.size()) {
+    for (std::size_t i = 0; i < states_.size(); ++i)
+        sentinels_.push_back(std::make_unique<Sentinel>(*this, i));
+}
+
+RedisSentinels::~RedisSentinels() = default;
+
+void RedisSentinels::update(std::size_t index, SentinelState state) {
+    states_[index] = std::move(state);
+    MasterChoice choice = chooser_.choose(states_);
+    if (choice.master && choice.master != master_.get().master) {
+        log_info("store {}: Sentinel names {} as the master of \"{}\"", settings_.name,
+                 to_string(*choice.master), settings_.url.service);
+    }
+    master_.set(std::move(choice));
+}
+
+}  // namespace outrider::idempotency

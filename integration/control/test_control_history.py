@@ -1,0 +1,77 @@
+"""A long history on real nodes: what reads it, what bounds it, and what goes over all of it."""
+import concurrent.futures
+import json
+
+import pytest
+
+from harness.quorum import PATIENCE, Quorum, raw, text, wait_for
+from harness.sidecar import run
+
+KEYS = 1000
+AT_ONCE = 100  # puts of a transaction: etcd's bound is 128
+VALUE = "v" * 500
+
+
+def fill(node, rounds, keys=KEYS):
+    """Puts every key once a round; the revision of each transaction."""
+    revisions = []
+    for turn in range(rounds):
+        for first in range(0, keys, AT_ONCE):
+            puts = [{"requestPut": {"key": text(f"h/{i:05}"), "value": text(f"{VALUE}{turn}")}}
+                    for i in range(first, first + AT_ONCE)]
+            revisions.append(int(node.call("/kv/txn", {"success": puts})["header"]["revision"]))
+    return revisions
+
+
+@pytest.fixture
+def quorum():
+    quorum = Quorum().start()
+    yield quorum
+    quorum.stop()
+
+
+def test_all_of_a_history_that_fits_can_be_read(quorum):
+    leader = quorum.leader()
+    revisions = fill(leader, 20)
+    with leader.stream("/watch", {"create_request": {"key": text("h/00500"), "start_revision": "1"}}) as stream:
+        values = [raw(event["kv"]["value"]).decode() for event in stream.events(20)]
+    assert values == [f"{VALUE}{turn}" for turn in range(20)]
+    old = quorum.followers()[0].range("h/", range_end=text("h0"), revision=str(revisions[99]))
+    assert old == {f"h/{i:05}": f"{VALUE}9" for i in range(KEYS)}
+
+
+def test_history_takes_at_most_64_mib_of_memory(quorum):
+    """Three times as much is written within its hour, into a store that has room for all of it."""
+    leader = quorum.leader()
+    large = "v" * (1 << 20)
+    revisions = [int(leader.put("large", f"{large}{turn}")["header"]["revision"]) for turn in range(200)]
+    for node in quorum.nodes:
+        wait_for("all of it", lambda node=node: node.metric("outrider_control_revision") == revisions[-1])
+        wait_for("the compaction", lambda node=node: node.metric("outrider_control_history_bytes") <= 64 << 20)
+    assert leader.range("large", revision=str(revisions[-20])) == {"large": f"{large}180"}
+
+
+def test_hashes_backups_and_writes_beside_a_large_compaction(quorum, tmp_path):
+    leader = quorum.leader()
+    last = fill(leader, 30)[-1]  # three times what is collected at once
+    full = leader.metric("outrider_control_store_bytes")
+    leader.call("/kv/compaction", {"revision": str(last)})
+    file = tmp_path / "beside.snap"
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        hashes = [pool.submit(node.call, "/maintenance/hash") for node in quorum.nodes for _ in range(3)]
+        saved = pool.submit(run, "ctl", "--endpoints", f"127.0.0.1:{leader.port}", "--json", "snapshot", "save", file)
+        for i in range(50):
+            leader.put("beside", str(i))
+        assert all(int(done.result()["hash"]) > 0 for done in hashes)
+    assert json.loads(saved.result().stdout)["keys"] in (KEYS, KEYS + 1)
+    leader.call("/kv/deleterange", {"key": text("beside")})
+    revision = int(leader.put("last", "1")["header"]["revision"])
+
+    def agreed():
+        found = [node.call("/maintenance/hash") for node in quorum.nodes]
+        return {(each["header"]["revision"], each["hash"]) for each in found if each["header"]["revision"] == str(revision)}
+
+    wait_for("one hash", lambda: len(agreed()) == 1, PATIENCE)
+    for node in quorum.nodes:
+        wait_for("what was compacted to be gone", lambda: node.metric("outrider_control_store_bytes") < full / 20)
+        assert node.range("h/00000", serializable=True) == {"h/00000": VALUE + "29"}

@@ -1,0 +1,224 @@
+"""TLS for the quorum: its API, its peers, `ctl`, sidecars and operators (docs/tls.md)."""
+import contextlib
+import http.client
+import os
+import subprocess
+
+import pytest
+
+from harness.pki import ADMIN, DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, client_context, tls_section
+from harness.quorum import ControlNode, Quorum, refused, text, wait_for
+from harness.sidecar import RawClient, app, ask, cluster, free_port, route, run, toml_table
+
+CORE = ROOT.issue(f"{DOMAIN}/core", "localhost", "127.0.0.1")
+DENIED = (403, "etcdserver: permission denied", 7)
+
+
+class TlsNode(ControlNode):
+    own = CORE
+    caller = ADMIN  # of the test's calls
+
+    def command(self):
+        command = super().command()
+        self.config.write_text(self.config.read_text() + tls_section(self.own.directory))
+        return command
+
+    def connect(self, patience):
+        if self.settings["tls"] == "off":
+            return super().connect(patience)
+        return http.client.HTTPSConnection(self.host, self.port, timeout=patience, context=client_context(self.caller))
+
+
+@contextlib.contextmanager
+def running(quorum):
+    try:
+        yield quorum.start()
+    finally:
+        quorum.stop()
+
+
+def files_of(own):
+    return ["--cacert", str(ROOT.ca), "--cert", str(own.certificate), "--key", str(own.key)]
+
+
+def ctl(node, *arguments, own=ADMIN):
+    return run("ctl", "--endpoints", f"127.0.0.1:{node.port}", *(files_of(own) if own else []), *arguments)
+
+
+@pytest.fixture(scope="module")
+def node():
+    with running(Quorum(1, TlsNode, tls="mutual", operators=[f"{DOMAIN}/ops/*"])) as quorum:
+        yield quorum.nodes[0]
+
+
+def test_ctl(node, tmp_path):
+    assert ctl(node, "kv", "put", "a", "first", own=WEB).returncode == 0
+    assert "first" in ctl(node, "--server-name", CORE.name, "kv", "get", "a").stdout
+    assert f"https://127.0.0.1:{node.port}" in ctl(node, "member", "list").stdout
+    assert ctl(node, "snapshot", "save", tmp_path / "backup").returncode == 0
+    for own, more, words in [(None, [], "expects TLS"), (STRANGER.issue(ADMIN.name), [], "unknown ca"),
+                             (ADMIN, ["--server-name", WEB.name], "not valid for the server's name")]:
+        done = ctl(node, *more, "--timeout", "1s", "kv", "get", "a", own=own)
+        assert (done.returncode, done.stdout) == (1, "") and words in done.stderr, done
+    assert CORE.name.encode() in node.get("/certificates")[1]
+    assert node.metric("outrider_tls_certificate_expiry_seconds") > 0
+
+
+def test_etcdctl(node):
+    def etcdctl(own, *arguments):
+        return subprocess.run(["etcdctl", "--endpoints", f"https://localhost:{node.port}", "--dial-timeout", "10s", *files_of(own), *arguments],
+                              env={"PATH": os.environ["PATH"]}, capture_output=True, text=True, timeout=30)
+    assert etcdctl(ADMIN, "put", "outrider/versions/etcdctl/1", "x").stdout == "OK\n"
+    assert "permission denied" in etcdctl(WEB, "del", "--prefix", "outrider/").stderr
+    assert etcdctl(WEB, "get", "--print-value-only", "outrider/versions/etcdctl/1").stdout == "x\n"
+
+
+def test_only_operators_change_rollouts_and_members(node, monkeypatch):
+    key = text("outrider/rollouts/a/next")
+    lease = node.call("/lease/grant", {"TTL": 600})["ID"]
+    node.put("outrider/rollouts/a/next", "1", lease=lease)
+    session = node.call("/session/open")["session"]
+    monkeypatch.setattr(node, "caller", WEB)
+    assert refused(node.call, "/kv/txn", session=(session, 1)) == DENIED
+    with TlsClient(node.port) as client:
+        assert b"permission denied" in ask(client, "/v3/lease/keepalive", method="POST", body=b'{"ID":"%s"}' % lease.encode()).body
+    node.call("/lease/revoke", {"ID": node.call("/lease/grant", {"TTL": 600})["ID"]}, session=(node.call("/session/open")["session"], 1))
+    for path, body in [("/kv/put", {"key": key}), ("/kv/put", {"key": text("outrider/versions/a/1")}), ("/kv/deleterange", {"key": key}),
+                       ("/kv/deleterange", {"key": text("\0"), "range_end": text("\0")}),
+                       ("/kv/deleterange", {"key": text("outrider/s"), "range_end": text("outrider/w")}),
+                       ("/kv/txn", {"failure": [{"request_txn": {"success": [{"request_put": {"key": key}}]}}]}),
+                       ("/lease/revoke", {"ID": lease}), ("/lock/unlock", {"key": key}), ("/lock/lock", {"name": text("outrider/versions")}),
+                       ("/election/proclaim", {"leader": {"key": key, "name": text("a"), "rev": 2, "lease": lease}, "value": text("2")}),
+                       ("/session/close", {"session": session}), ("/kv/compaction", {"revision": 1}), ("/maintenance/snapshot", {}),
+                       ("/cluster/member/add", {"peerURLs": ["https://web.internal:1"]})]:
+        assert refused(node.call, path, body)[1] == DENIED[1], path
+    assert refused(node.put, "outrider/rollouts/a/next", "2") == DENIED
+    node.put("outrider/registry/versions/a", "1")
+    node.call("/kv/txn", {"success": [{"request_range": {"key": key}},
+                                      {"request_delete_range": {"key": text("outrider/registry/"), "range_end": text("outrider/rollouts/")}}]})
+    assert node.range("outrider/rollouts/a/next") == {"outrider/rollouts/a/next": "1"}
+
+
+def test_a_sidecar_writes_only_its_services_keys():
+    bank = ROOT.issue(f"{DOMAIN}/bank")
+
+    def sidecar_of(service):
+        return TlsSidecar(toml_table("[node]", {"name": "a", "service": service})
+                          + toml_table("[control]", {"endpoints": [f"localhost:{one.port}"], "tls": "mutual"})
+                          + toml_table(f"[leadership.{service}]", {"secret": "s" * 32, "backend": "control"})
+                          + route(cluster="app", leader_guard=service) + cluster("app", upstream.port, health={"timeout": "2s"}))
+
+    services = {"shop": [WEB.name, LEDGER.name], "shop0": [bank.name]}
+    with running(Quorum(1, TlsNode, tls="mutual", operators=[ADMIN.name], services=services)) as quorum, app() as upstream:
+        one = quorum.nodes[0]
+        with sidecar_of("shop") as honest, sidecar_of("shop0") as impostor:
+            wait_for("a leader", lambda: honest.admin("/leader/shop").status == 200 and honest.json("/rollout")["registered"])
+            for words in ("cannot lead: ", "the quorum refuses: "):
+                wait_for("the refusal", lambda: words + DENIED[1] in impostor.log(None))
+            assert not [key for key in one.range("outrider/", range_end=text("p")) if "shop0" in key]
+        one.caller = bank
+        lease = one.call("/lease/grant", {"TTL": 600})["ID"]
+        one.put("outrider/leadership/shop0/7/leader", "bank", lease=lease)
+        one.caller = WEB
+        for folder in ("outrider/registry", "outrider/reports", "outrider/leadership"):
+            for key in ("shop0/a", "unlisted/a", "shop", "/shop/a"):
+                assert refused(one.put, f"{folder}/{key}", "x") == DENIED, key
+            for first, end in [("/shop/", folder + "/shop1"), ("/shop/", "\0"), ("", folder + "/shop0")]:
+                assert refused(one.call, "/kv/deleterange", {"key": text(folder + first), "range_end": text(end)}) == DENIED
+            assert refused(one.put, f"{folder}/shop/b", "x", lease=lease) == DENIED
+            assert refused(one.call, "/lock/lock", {"name": text(f"{folder}/shop"), "lease": lease})[1] == DENIED[1]
+            one.put(f"{folder}/shop/b", "x")
+            assert one.call("/kv/deleterange", {"key": text(f"{folder}/shop/"), "range_end": text(f"{folder}/shop0")})["deleted"]
+        assert refused(one.call, "/lease/revoke", {"ID": lease}) == refused(one.call, "/lease/leases", {}) == DENIED
+        one.caller = bank
+        one.call("/lease/revoke", {"ID": lease})
+
+
+def test_an_operators_session_survives_a_snapshot():
+    with running(Quorum(1, TlsNode, tls="mutual", operators=[ADMIN.name], snapshot_entries=100)) as quorum:
+        one = quorum.nodes[0]
+        session = (one.call("/session/open")["session"], 1)
+        first = one.call("/kv/put", {"key": text("a")}, session=session)
+        with TlsClient(one.port) as client:
+            wait_for("a snapshot", lambda: ask(client, "/v3/kv/put", method="POST", body=b'{"key":"Yg=="}') and list(one.data.rglob("*.snap")))
+        one.stop_keeping_data()
+        quorum.start()
+        assert one.call("/kv/put", {"key": text("a")}, session=session)["header"]["revision"] == first["header"]["revision"]
+
+
+def test_an_operator_rolls_out_to_a_sidecar(node, tmp_path):
+    (version := tmp_path / "next.toml").write_text(route(respond={"body": "new"}))
+    with TlsSidecar(toml_table("[node]", {"name": "a", "service": "shop", "state": str(tmp_path / "state")})
+                    + toml_table("[control]", {"endpoints": [f"localhost:{node.port}"], "tls": "mutual"})
+                    + route(respond={"body": "own"})) as sidecar, TlsClient(sidecar.port) as client:
+        wait_for("its report", lambda: node.range("outrider/reports/shop/a"))
+        words = ["rollout", "apply", version, "--now", "--service", "shop"]
+        assert "permission denied" in ctl(node, *words, own=WEB).stdout
+        assert ask(client).body == b"own"
+        assert ctl(node, *words).returncode == 0
+        wait_for("the version", lambda: ask(client).body == b"new")
+
+
+def test_sidecars_elect_and_hand_over_by_tls(node):
+    def member(name):
+        return TlsSidecar(toml_table("[node]", {"name": name})
+                          + toml_table("[control]", {"endpoints": [f"127.0.0.1:{node.port}"], "tls": "mutual", "server_name": CORE.name})
+                          + toml_table("[leadership.ledger]", {"secret": "s" * 32, "backend": "control"})
+                          + route(cluster="app", leader_guard="ledger") + cluster("app", upstream.port, health={"timeout": "2s"}))
+
+    with app() as upstream, member("a") as first:
+        wait_for("a leader", lambda: first.admin("/leader/ledger").status == 200)
+        with member("b") as second, TlsClient(second.port) as client:
+            assert ask(client).status == 200
+            wait_for("watches", lambda: node.metric("outrider_control_watchers") >= 2)
+            first.admin("/drain", "POST")
+            wait_for("the next leader", lambda: second.admin("/leader/ledger").status == 200)
+
+
+def whole(quorum):
+    return all(node.metric("outrider_control_peers_connected") == len(quorum.nodes) - 1 for node in quorum.nodes)
+
+
+def test_two_rolling_restarts_move_a_quorum():
+    with running(Quorum(3, TlsNode, tls="off")) as quorum:
+        for mode in ("optional", "mutual"):
+            for one in quorum.nodes:
+                one.stop_keeping_data()
+                one.settings["tls"] = mode
+                one.start()
+                wait_for("all connections", lambda: whole(quorum))
+                one.put(f"{mode}/{one.node_name}", "x")
+        assert len(quorum.leader().range("a", range_end=text("z"))) == 6
+        with RawClient(quorum.nodes[0].port) as plain:
+            assert ask(plain, "/health").status == 400
+        port = free_port()
+        assert ctl(quorum.leader(), "member", "add", f"https://127.0.0.1:{port}").returncode == 0
+        quorum.nodes.append(TlsNode("core-3", free_port(), port, {**quorum.peers, "core-3": f"127.0.0.1:{port}"}, join=True, tls="mutual"))
+        quorum.nodes[3].start()
+        wait_for("the new member", lambda: whole(quorum))
+
+
+@pytest.mark.parametrize("name, accepted", [("core-0.shop.test", False), ("*.shop.test", True)])
+def test_a_wildcard_names_a_peer_only_if_this_node_has_it_too(name, accepted):
+    peers = {f"core-{i}.shop.test": f"127.0.0.1:{free_port()}" for i in range(2)}
+    first, second = (TlsNode(key, free_port(), address.split(":")[1], peers, tls="mutual") for key, address in peers.items())
+    first.own, second.own = ROOT.issue(name), ROOT.issue(WEB.name, "*.shop.test")
+    with first, second:
+        words = ["joining consensus"] if accepted else ["neither this node's SPIFFE id", "not valid for the server's name"]
+        wait_for("the verdict", lambda: all(word in first.log(None) for word in words))
+
+
+def test_a_service_cannot_be_a_peer():
+    quorum = Quorum(3, TlsNode, tls="mutual")
+    for one in quorum.nodes:
+        one.own = ROOT.issue(one.node_name)
+    impostor = quorum.nodes.pop()
+    with running(quorum):
+        quorum.nodes.append(impostor)
+        for own, mode, words in [(ROOT.issue(WEB.name, "127.0.0.1"), "mutual", ["neither this node's SPIFFE id", "not valid for the server's name"]),
+                                 (CORE, "off", ["the client sent plain text"])]:
+            impostor.own, impostor.settings["tls"] = own, mode
+            impostor.start()
+            wait_for("refusals", lambda: all(word in quorum.nodes[0].log(None) for word in words))
+            assert [one.metric("outrider_control_peers_connected") for one in (quorum.nodes[0], impostor)] == [1, 0]
+            impostor.kill()

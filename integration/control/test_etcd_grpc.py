@@ -1,0 +1,202 @@
+"""etcd's own clients, which speak gRPC, against outrider's quorum: etcdctl, python3-etcd3, and grpcio for what no client sends."""
+import concurrent.futures
+import contextlib
+import json
+import os
+import queue
+import random
+import re
+import signal
+import subprocess
+import threading
+
+import etcd3
+import grpc
+import pytest
+from etcd3 import etcdrpc
+
+from harness.coordination import PATIENCE, EtcdCluster, OutriderCluster, closed_port, key
+from harness import node_environment
+from harness.sidecar import run, wait_until
+
+ETCDCTL = os.environ.get("OUTRIDER_ETCDCTL", "etcdctl")  # for another version than Debian's
+Code = grpc.StatusCode
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with OutriderCluster() as running:
+        yield running
+        for member in running.members:
+            member.stop()
+
+
+def command(endpoints, *words):
+    return [ETCDCTL, "--endpoints", endpoints, "--dial-timeout", "20s", "--command-timeout", "20s", *map(str, words)]
+
+
+def etcdctl(endpoints, *words, text="", check=True):
+    done = subprocess.run(command(endpoints, *words), input=text, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 0 or not check, done
+    return done.stdout if done.returncode == 0 else done.stderr.splitlines()[-1]
+
+
+def at(member):
+    return f"127.0.0.1:{member.port}"
+
+
+def channel(member):
+    return grpc.insecure_channel(at(member), options=[("grpc.enable_http_proxy", 0)])
+
+
+def failure(call):
+    with pytest.raises(grpc.RpcError) as raised:
+        call()
+    return raised.value.code(), raised.value.details()
+
+
+def watch(connection, name, **options):
+    """A stream whose client has no more to say."""
+    request = etcdrpc.WatchRequest(create_request=etcdrpc.WatchCreateRequest(key=name))
+    stream = etcdrpc.WatchStub(connection).Watch(iter([request]), timeout=PATIENCE, **options)
+    assert next(stream).created
+    return stream
+
+
+def test_etcdctl_prints_the_same_for_etcd_and_for_outrider():
+    script = ["put a 1", "put b 2", "put a 3 --prev-kv", "get a --rev 2", "get a --from-key --order DESCEND --limit 1", "txn", "txn",
+              "del b --prev-kv", "compaction 4", "get a --rev 2", "get a --rev 99", "put c 1 --lease 7b", "lease timetolive 7b",
+              "lease list", "alarm list", "get a --consistency s", "member remove 7b"]
+    txn = 'value("a") = "3"\n\nput a 4\n\nget a\n\n'
+    with EtcdCluster(1) as theirs, OutriderCluster(1) as ours:
+        for line in script:
+            assert (etcdctl(ours.endpoints, *line.split(), text=txn, check=False)
+                    == etcdctl(theirs.endpoints, *line.split(), text=txn, check=False)), line
+        assert ours.get("a") == "4"
+
+
+def test_etcdctl_keeps_leases_and_locks(cluster):
+    lease = etcdctl(cluster.endpoints, "lease", "grant", 100).split()[1]
+    etcdctl(cluster.endpoints, "put", "leased", "x", "--lease", lease)
+    assert "keepalived with TTL(100)" in etcdctl(cluster.endpoints, "lease", "keep-alive", "--once", lease)
+    assert "attached keys([leased])" in etcdctl(cluster.endpoints, "lease", "timetolive", "--keys", lease)
+    etcdctl(cluster.endpoints, "lease", "revoke", lease)
+    assert cluster.get("leased") is None
+    assert etcdctl(cluster.endpoints, "lock", "door", "echo", "inside") == "inside\n"
+
+
+def test_etcdctl_operates_the_cluster(cluster):
+    etcdctl(cluster.endpoints, "endpoint", "health")
+    etcdctl(cluster.endpoints, "defrag")
+    wait_until(lambda: len({line.split(", ")[1] for line in etcdctl(cluster.endpoints, "endpoint", "hashkv").splitlines()}) == 1)
+    ids = {member["name"]: member["ID"] for member in json.loads(etcdctl(cluster.endpoints, "member", "list", "-w", "json"))["members"]}
+    assert sorted(ids) == ["m0", "m1", "m2"]
+    target = (cluster.leader() + 1) % 3
+    etcdctl(cluster.endpoints, "move-leader", f"{ids[f'm{target}']:x}")
+    assert cluster.leader() == target
+    assert "bad leader transferee" in etcdctl(cluster.endpoints, "move-leader", "7b", check=False)
+    added = etcdctl(cluster.endpoints, "member", "add", "m3", "--learner", "--peer-urls", f"http://127.0.0.1:{closed_port()}")
+    etcdctl(cluster.endpoints, "member", "remove", re.search(r"Member +(\w+) added", added)[1])
+
+
+def test_a_backup_of_etcdctl_is_one_that_outrider_reads(cluster, tmp_path):
+    revision = cluster.put("large", "x" * 900_000)
+    cluster.ok("/v3/kv/range", key("x"), cluster.members[0])  # this node has the write now
+    etcdctl(at(cluster.members[0]), "snapshot", "save", tmp_path / "backup")
+    assert json.loads(run("ctl", "--json", "snapshot", "status", tmp_path / "backup").stdout)["revision"] == revision
+
+
+def test_a_watch_of_etcdctl_misses_nothing_in_a_rolling_restart(cluster):
+    first = cluster.put("rolling", "start")
+    with subprocess.Popen(["timeout", "120", *command(cluster.endpoints, "watch", "rolling", "--rev", first)],
+                          stdout=subprocess.PIPE, text=True) as watcher:
+        try:
+            assert [watcher.stdout.readline() for _ in range(3)] == ["PUT\n", "rolling\n", "start\n"]
+            for index, member in enumerate(cluster.members):
+                member.signal(signal.SIGTERM)
+                assert member.wait() == 0
+                cluster.restart(index)
+                cluster.put("rolling", str(index))
+                assert [watcher.stdout.readline() for _ in range(3)] == ["PUT\n", "rolling\n", f"{index}\n"]
+        finally:
+            watcher.terminate()
+
+
+def test_npms_etcd3(cluster):
+    script = os.path.join(os.path.dirname(__file__), "etcd3_client.js")
+    assert subprocess.check_output(["node", script, at(cluster.members[0])], env=node_environment("etcd3"),
+                                   timeout=60) == b"done\n"
+
+
+@pytest.mark.filterwarnings("ignore:Exception in thread etcd3_watch")  # the library's thread outlives its channel
+def test_python_etcd3_and_a_json_client_watch_the_same_key(cluster):
+    member = cluster.members[0]
+    with etcd3.client("127.0.0.1", member.port, timeout=PATIENCE, grpc_options=[("grpc.enable_http_proxy", 0)]) as client, \
+            cluster.watch(key("both"), member=member) as lines:
+        assert lines.line()["created"]
+        responses = queue.Queue()
+        client.add_watch_callback("both", responses.put)
+        lease = client.lease(100)
+        client.put("both", b"\xff\0", lease)
+        assert responses.get(timeout=PATIENCE).events[0].value == b"\xff\0"
+        assert lines.events(1)[0][2] == "\xff\0"
+        assert lease.refresh()[0].TTL == 100
+        assert client.replace("both", b"\xff\0", "new") and not client.replace("both", "other", "newer")
+        assert client.get("both")[0] == b"new"
+        assert client.status().leader.name in ("m0", "m1", "m2")
+
+
+def test_other_services_and_malformed_messages_are_refused(cluster):
+    with channel(cluster.members[0]) as connection:
+        def code(path, *messages, **options):
+            return failure(lambda: list(connection.stream_stream(path)(iter(messages), timeout=PATIENCE, **options)))[0]
+
+        for path in ("/etcdserverpb.Auth/UserList", "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign", "/v3/kv/range"):
+            assert code(path, b"") == Code.UNIMPLEMENTED
+        put = etcdrpc.PutRequest(key=b"never", value=b"x" * 1000).SerializeToString()
+        for messages in ([b"\xff"], [], [put, put], [b"x" * (5 << 20)]):
+            assert code("/etcdserverpb.KV/Put", *messages) == Code.INVALID_ARGUMENT
+        assert code("/etcdserverpb.KV/Put", put, compression=grpc.Compression.Gzip) == Code.INVALID_ARGUMENT
+        assert code("/etcdserverpb.Lease/LeaseKeepAlive", b"", b"\xff") == Code.INVALID_ARGUMENT
+    assert cluster.get("never") is None
+
+
+def test_calls_that_are_cancelled_at_any_time_do_no_harm(cluster):
+    def client(seed):
+        draw, done = random.Random(seed), threading.Event()
+        create = etcdrpc.WatchRequest(create_request=etcdrpc.WatchCreateRequest(key=b"mix")).SerializeToString()
+        calls = {"KV/Put": [etcdrpc.PutRequest(key=b"mix", value=b"x" * 30_000).SerializeToString()], "Watch/Watch": [create] * 5,
+                 "Lease/LeaseKeepAlive": [b""] * 20, "Maintenance/Snapshot": [b""], "Maintenance/HashKV": [b""]}
+        for _ in range(int(os.environ.get("OUTRIDER_GRPC_ROUNDS", "5"))):
+            with channel(draw.choice(cluster.members)) as connection:
+                begun = [connection.stream_stream(f"/etcdserverpb.{name}")(iter(calls[name]), metadata=[("hasleader", "true")])
+                         for name in draw.choices(list(calls), k=8)]
+                for call in begun[:6]:  # the others end with their connection
+                    done.wait(draw.uniform(0, 0.02))
+                    call.cancel()
+
+    with concurrent.futures.ThreadPoolExecutor(3) as pool:
+        list(pool.map(client, range(3)))
+    for member in cluster.members:
+        wait_until(lambda: cluster.serves(member), PATIENCE)
+        wait_until(lambda: re.search(r"^outrider_control_watchers 0$", cluster.ask("/metrics", "", member, "GET")[1], re.M), PATIENCE)
+
+
+def test_without_a_leader_only_calls_that_require_one_end(cluster):
+    required = {"metadata": [("hasleader", "true")]}
+    with channel(cluster.members[0]) as connection, contextlib.ExitStack() as later:
+        health = connection.unary_unary("/grpc.health.v1.Health/Check")
+        assert health(b"", timeout=PATIENCE) == b"\x08\x01"  # SERVING
+        strict, patient = watch(connection, b"k", **required), watch(connection, b"k")
+        for member in cluster.members[1:]:
+            member.signal(signal.SIGSTOP)
+            later.callback(member.signal, signal.SIGCONT)
+        assert failure(lambda: next(strict)) == (Code.UNAVAILABLE, "etcdserver: no leader")
+        status = connection.unary_unary("/etcdserverpb.Maintenance/Status")
+        assert failure(lambda: status(b"", timeout=PATIENCE, **required)) == (Code.UNAVAILABLE, "etcdserver: no leader")
+        late = watch(connection, b"k", **required)  # it may begin, since a leader usually comes within moments
+        assert failure(lambda: next(late)) == (Code.UNAVAILABLE, "etcdserver: no leader")
+        assert health(b"", timeout=PATIENCE) == b"\x08\x02"  # NOT_SERVING
+        later.close()
+        wait_until(lambda: cluster.ask("/v3/kv/put", key("k"))[0] == 200, PATIENCE)
+        assert next(patient).events[0].kv.key == b"k"

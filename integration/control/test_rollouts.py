@@ -1,0 +1,496 @@
+"""Rollouts and the registry with real processes, on outrider's quorum and on Debian's etcd-server.
+
+Most scenes wait for a lease of 10 s. So several run at once, each with a quorum of its own. The full size runs them one by one:
+
+    OUTRIDER_BIN=build/release/cli/outrider PYTHONPATH=integration python3 -m control.test_rollouts --sidecars 30 --namespaces [pytest's arguments]
+
+OUTRIDER_LONG=1 makes the random mix long, and the crowd 2,000.
+"""
+import argparse
+import asyncio
+import concurrent.futures
+import hashlib
+import json
+import os
+import pathlib
+import random
+import re
+import signal
+import subprocess
+import sys
+import time
+
+import pytest
+
+from harness import links
+from harness.coordination import KINDS
+from harness.crowd import Crowd
+from harness.dns_server import DnsServer
+from harness import SEED, not_applicable
+from harness.service import PATIENCE, Service, eventually, says
+from harness.sidecar import PROGRAM, cluster, free_port, keeps_what_it_frees, namespace_or_skip, route, run
+
+LONG = "OUTRIDER_LONG" in os.environ
+SCENES = {}
+# A sanitizer learns nothing new from the second kind of quorum, and its processes need several times the CPU.
+QUORUMS, SCENES_AT_ONCE = (["outrider"], 4) if keeps_what_it_frees() else (sorted(KINDS), 8)
+STORE = '[store.keys]\nkind = "memory"\n'
+KEYED = route("pay", match={"path": "/pay"}, cluster="app", idempotency={"store": "keys"}) + cluster("app", 9)
+CALLER = route(cluster="ledger") + cluster("ledger", discover="registry:ledger", limits={"hold": "0s"})
+
+
+def scene(function):
+    SCENES[function.__name__] = function
+    return function
+
+
+def endpoints(caller):
+    return len(json.loads(caller.page("/clusters")[1])["clusters"][0]["endpoints"])
+
+
+@scene
+def a_killed_ctl_takes_its_check_or_trial_along(service):
+    slow = service.start()[0]
+    slow.signal(signal.SIGSTOP)
+    command = service.apply(says("one"), "--now")
+    eventually(lambda: service.keys("rollouts"), "the proposal")
+    command.kill()
+    slow.signal(signal.SIGCONT)
+    service.ctl("undo").ends(0, "version 1 is undone")
+    command, _ = service.trial("two")
+    command.kill()
+    service.all_say("own")
+    assert service.keys("rollouts") == {}
+    assert service.ctl("history").ends(0).count("ended without a result") == 2
+
+
+@scene
+def a_canary_that_is_cut_off_goes_back_and_catches_up_later(service):
+    service.start()
+    command, canary = service.trial("one")
+    canary.cut()
+    command.ends(1, "undone", canary.member)
+    eventually(lambda: canary.log(None).count("serving version 0") == 2, "the way back")
+    service.apply(says("two"), "--now").ends(0)
+    service.heal()
+    service.all_say("two")
+    service.registered()
+
+
+@scene
+def a_silent_sidecar_stops_a_rollout_and_keeps_what_it_can_serve(service):
+    service.start(says("own") + STORE)
+    away = service.new("away").start()
+    eventually(lambda: "away" in service.keys("registry"), "its registration")
+    service.apply(says("one"), "--now").ends(0)
+    away.signal(signal.SIGSTOP)
+    service.apply(says("two"), "--now").ends(1, "away: silent", "--without away")
+    service.apply(KEYED + says("three"), "--now", "--without", "away").ends(0)
+    away.signal(signal.SIGCONT)
+    eventually(lambda: service.keys("reports").get("away", {}).get("why"), "its refusal")
+    assert (away.word(), away.page("/ready")[0]) == ("one", 200)
+    assert "does not serve the current version 3" in away.page("/overview")[1]
+    assert re.search(r"away .* refuses version 3: .*no store named 'keys'", service.ctl("status").ends(0))
+
+
+@scene
+def everybody_goes_on_without_the_quorum(service):
+    service.start()
+    service.apply(says("one"), "--now").ends(0)
+    command, canary = service.trial("two")
+    service.quorum.members[0].kill()
+    old = next(one for one in service.sidecars if one is not canary)
+    old.end()
+    assert old.start().word() == "one"
+    fresh = service.new("fresh").start()
+    assert fresh.word() == "own" and fresh.page("/ready")[0] == 200
+    command.ends(1, "undone")
+    service.all_say("one")
+    assert "outrider_control_connected 0" in canary.page("/metrics")[1]
+    assert "has lost the quorum" in canary.page("/overview")[1]
+    service.quorum.restart(0)
+    service.registered()
+    assert canary.word() == "one", "the quorum still has `next`, and the canary stays back"
+    eventually(lambda: fresh.word() == "one", "the version")
+    old.end()
+    old.control = ""
+    assert old.start().word() == "own"
+
+
+@scene
+def expired_registrations_never_empty_a_cluster(service):
+    sidecars = service.start(size=max(4, service.size))
+    caller = service.new("shop-0", CALLER, "shop").start()
+    eventually(lambda: endpoints(caller) == len(sidecars), "all endpoints")
+    with service.traffic([caller]) as statuses:
+        for sidecar in sidecars:
+            sidecar.cut()
+        eventually(lambda: not service.keys("registry"), "the end of all leases")
+        caller.logs("lost more than half")
+        assert endpoints(caller) == (len(sidecars) + 1) // 2
+        service.heal()
+        eventually(lambda: endpoints(caller) == len(sidecars), "all endpoints again")
+    assert set(statuses) == {200}
+
+
+@scene
+def a_quorum_that_stood_still_ends_no_registration(service):
+    if service.quorum.kind == "etcd":
+        pytest.skip(not_applicable("etcd gives no time back"))
+    service.start()
+    service.quorum.put("idle", "x", lease=service.quorum.ok("/v3/lease/grant", {"TTL": 9})["ID"])
+    service.quorum.members[0].signal(signal.SIGSTOP)
+    for sidecar in service.sidecars:
+        sidecar.logs("the registration has ended")
+    time.sleep(3)  # all leases are overdue
+    service.quorum.members[0].signal(signal.SIGCONT)
+    service.quorum.put("behind the expiries")
+    assert service.quorum.get("idle") == "x" and len(service.keys("registry")) == service.size
+    service.registered()
+
+
+@scene
+def a_node_that_stands_still_silences_no_sidecar(service):
+    relays = service.start()[0].relays
+    used = max(range(3), key=lambda index: relays[index].requests)
+    service.quorum.members[used].signal(signal.SIGSTOP)
+    other = service.quorum.members[used - 1]
+    eventually(lambda: service.quorum.serves(other), "a leader")
+    service.apply(says("one"), "--now").ends(0, f"{service.size} of {service.size}")
+
+
+@scene
+def the_judge_undoes_a_version_that_fails_now_and_then(service):
+    service.start()
+    with service.traffic():
+        service.apply(says("one", fault={"percent": 15, "abort": 503})).ends(1, "three reports in a row (503 by outrider")
+    service.all_say("own")
+
+
+@scene
+def the_judge_undoes_a_broken_version_and_waits_for_requests(service):
+    service.start()
+    with service.traffic():
+        service.apply(says("one", match={"path": "/typo"})).ends(1, "404 by outrider: no route matched")
+    service.all_say("own")
+    command = service.apply(says("two"), "--watch", "1s")
+    eventually(lambda: "waiting for more" in command.log(), "the wait")
+    with service.traffic() as statuses:
+        command.ends(0, "0.0% of", f"{service.size} sidecars serve version 2")
+    assert set(statuses) == {200} and set(service.words()) == {"two"}
+
+
+@scene
+def a_restored_quorum_takes_no_sidecar_back(service):
+    first = service.start()[0]
+    service.apply(says("one"), "--now").ends(0)
+    service.back_up()
+    service.apply(says("two"), "--now").ends(0)
+    service.restore()
+    eventually(lambda: [one["serves"] for one in service.keys("reports").values()] == [2] * service.size, "the reports")
+    first.end()
+    first.start()
+    service.registered()
+    assert set(service.words()) == {"two"}
+    service.ctl("status").ends(0, "keeps version 2, since the current version 1 is older")
+    service.apply(says("three"), "--now").ends(0, "serve version 3")
+    assert set(service.words()) == {"three"}
+
+
+@scene
+def versions_come_and_go_without_a_lost_request(service):
+    first = service.start()[0]
+    assert service.keys("registry")["ledger-0"]["address"] == f"{first.host}:{first.port}"
+    service.ctl("undo").ends(1, "nothing to undo")
+    with service.traffic() as statuses:
+        service.apply(says("one") + '[drain]\ndelay = "9s"\n', "--now", "--by", "ci").ends(
+            0, f"check   {service.size} of {service.size} sidecars accept version 1", "[drain] differs")
+        service.apply(says("two"), "--now").ends(0)
+        for words, word in (((), "one"), (("--to", 0), "own"), (("--to", 1), "one")):
+            service.ctl("undo", *words).ends(0)
+            assert set(service.words()) == {word}
+    assert set(statuses) == {200}
+    service.ctl("undo", "--to", 99).ends(1, "no version 99")
+    assert re.search(r"^1 .* ci +replaced$.*^5 .* in use$", service.ctl("history").ends(0), re.M | re.S)
+    assert 'outrider_rollout_version{service="ledger"} 5' in first.page("/metrics")[1]
+    assert service.new("late").start().word() == "one"
+    first.routes = says("edited")
+    first.write()
+    first.signal(signal.SIGHUP)
+    first.logs("stay unused")
+    assert first.word() == "one"
+    service.ctl("undo", "--to", 0).ends(0)
+    assert first.word() == "edited"
+
+
+@scene
+def bad_texts_change_nothing(service):
+    service.apply(says("one")).ends(1, "no sidecar is registered")
+    first = service.start()[0]
+    for text, reason in ((says("x") + "#" * 512 * 1024, "larger than 512 KiB"), ("[[route", "not valid TOML"), ("", "at least one [[route]]"),
+                         (says("x", listener="other"), "sidecar.toml:3:12: route[1].listener: there is no listener"),
+                         (KEYED, "no store named 'keys'"), (says("${SECRET}"), "may not read the environment variable SECRET")):
+        assert "hunter2" not in service.apply(text).ends(1, reason)
+    assert service.keys("rollouts") == {} and "outrider_config_generation 1\n" in first.page("/metrics")[1]
+    for junk in ("\xff[", '{"version":-1,"canaries":7}', '{"version":1,"sha256":"../../x"}'):
+        for name in ("next", "current"):
+            service.quorum.put(f"outrider/rollouts/ledger/{name}", junk)
+    first.logs("SHA-256")
+    assert set(service.words()) == {"own"}
+    service.ctl("undo", "--to", 0).ends(0)
+
+
+@scene
+def one_no_stops_all_also_that_of_a_newcomer(service):
+    service.start(says("own") + STORE)
+    command = service.apply(KEYED + says("one"))
+    service.canary("one")
+    picky = service.new("picky").start()
+    command.ends(1, "undone  picky: sidecar.toml:")
+    service.all_say("own")
+    service.apply(KEYED + says("two"), "--now").ends(1, "refused picky")
+    assert not any("serving version 2" in one.log(None) for one in service.sidecars)
+    service.apply(KEYED + says("three"), "--now", "--without", "picky").ends(0, "picky: not on version 3")
+    picky.end()
+    assert picky.start().word() == "own"
+    eventually(lambda: "cannot serve version 3" in picky.page("/ready")[1], "the reason")
+    picky.routes += STORE
+    picky.write()
+    picky.signal(signal.SIGHUP)
+    eventually(lambda: picky.word() == "three" and picky.page("/ready")[0] == 200, "the version")
+    service.apply(says("four")).ends(1, "--now allows the change")
+
+
+@scene
+def a_trial_has_one_operator_and_ends_with_ctrl_c_or_undo(service):
+    service.start()
+    rivals = {name: service.apply(says(name), "--by", name) for name in ("ann", "bob")}
+    winner = eventually(lambda: service.keys("rollouts").get("next"), "a proposal")["by"]
+    rivals["ann" if winner == "bob" else "bob"].ends(1, f"{winner} was first")
+    canary = service.canary(winner)
+    canary.signal(signal.SIGHUP)
+    canary.logs("reload refused: a rollout is under way")
+    rivals[winner].signal(signal.SIGINT)
+    rivals[winner].ends(1, "interrupted")
+    service.all_say("own")
+    command, canary = service.trial("two")
+    canary.end()
+    assert service.canary("two") is not canary and command.alive()
+    service.ctl("undo").ends(0)
+    command.ends(1, "`rollout undo` ended")
+    service.all_say("own")
+
+
+@scene
+def undo_ends_a_bad_text_also_after_two_applies_and_beside_another_undo(service):
+    hung = service.start()[0]
+    for text, code in ((says("good"), 0), (KEYED, 1), (says("bad"), 0), (says("bad"), 0)):
+        service.apply(text, "--now").ends(code)
+    service.ctl("undo", "--to", 2).ends(1, "never in use")
+    hung.signal(signal.SIGSTOP)
+    first = service.ctl("undo")
+    eventually(lambda: "next" in service.keys("rollouts"), "the proposal")
+    service.ctl("undo", "--without", hung.member).ends(0)
+    hung.signal(signal.SIGCONT)
+    first.ends(1)
+    service.all_say("good")
+
+
+@scene
+def a_version_that_crashed_a_sidecar_is_not_loaded_again(service):
+    service.start()
+    service.apply(says("one"), "--now").ends(0)
+    command, canary = service.trial("two")
+    canary.kill()
+    assert canary.start().word() == "one"
+    command.ends(1, "undone", "crashed")
+    service.apply(says("three"), "--now").ends(0)
+    assert (canary.state / "trying").exists()
+    for _ in range(2):
+        canary.kill()
+        assert canary.start().word() == "one"
+        service.registered()
+        service.ctl("status").ends(0, "refuses version 3: this sidecar crashed")
+    service.apply(says("four"), "--now").ends(0)
+    assert canary.word() == "four"
+    canary.end()
+    assert not (canary.state / "trying").exists() and len(list(canary.state.glob("version.*"))) == 2
+    for path in canary.state.glob("version.*"):
+        path.write_text(says("damaged"))
+    canary.start()
+    service.all_say("four")
+
+
+@scene
+def a_service_of_one_skips_the_trial_and_history_is_bounded(service):
+    service.start(size=1)
+    service.apply(says("one")).ends(0, "try     skipped", "1 sidecar serves")
+    for number in range(2, 30):
+        service.quorum.put(f"outrider/versions/ledger/{number}", "{}")
+    service.apply(KEYED).ends(1)
+    assert sorted(map(int, service.keys("versions"))) == [1, *range(11, 31)]
+
+
+@scene
+def a_name_belongs_to_its_newest_registration(service):
+    older = service.start()[0]
+    newer = service.new(older.member).start()
+    older.logs(f"this one at {older.host}:{older.port} stays out of the registry while the newer one at {newer.host}:{newer.port}")
+    service.apply(says("one"), "--now").ends(0)
+    service.all_say("one")
+    assert service.keys("registry")[older.member]["address"].endswith(f":{newer.port}")
+    newer.end()
+    service.registered()
+
+
+@scene
+def callers_leave_a_sidecar_that_drains(service):
+    first = service.start()[0]
+    banks = [service.new(f"bank-{number}", says("bank"), "bank").start() for number in range(3)]
+    eventually(lambda: all(bank.view()["registered"] and bank.page("/ready")[0] == 200 for bank in banks), "the banks")
+    with service.traffic([first]) as statuses:
+        service.apply(CALLER.replace("registry:ledger", "registry:bank"), "--now").ends(0)
+        eventually(lambda: endpoints(first) == 3, "the endpoints")
+    assert set(statuses) == {200} and first.word() == "bank"
+    for remaining in (2, 1):
+        banks[remaining].end()
+        eventually(lambda count=remaining: endpoints(first) == count, "one endpoint less")
+
+
+@scene
+def whatever_happens_nobody_serves_a_refused_version(service):
+    """Kills `ctl` at any step, beside restarts, reloads and the loss of one of three nodes."""
+    print(f"OUTRIDER_SEED={SEED}")
+    rng = random.Random(SEED)
+    sidecars = service.start(says("own") + STORE)
+    service.new("picky").start()
+    eventually(lambda: "picky" in service.keys("registry"), "its registration")
+    refused = set()
+    for turn in range(200 if LONG else 10):
+        command = service.apply(rng.choice(("", "", KEYED)) + says(str(turn)), *rng.choice(((), ("--now",))))
+        time.sleep(rng.uniform(0, 0.3))  # any moment
+        victim, node = rng.choice(sidecars), rng.randrange(3)
+        rng.choice((victim.kill, victim.end, lambda one=victim: one.signal(signal.SIGHUP), service.quorum.members[node].kill))()
+        time.sleep(rng.uniform(0, 0.1))
+        command.signal(rng.choice((signal.SIGKILL, signal.SIGINT)))
+        if not victim.alive():
+            victim.start()
+        if not service.quorum.members[node].alive():
+            service.quorum.restart(node)
+        assert command.wait(PATIENCE) in (0, 1, -signal.SIGKILL, -signal.SIGINT) and "Sanitizer" not in command.log(), command.log()
+        if "next" in service.keys("rollouts"):
+            service.ctl("undo").wait(PATIENCE)
+        refused |= {number for number, record in service.keys("versions").items() if KEYED in record["text"]}
+    eventually(lambda: "next" not in service.keys("rollouts"), "the end of the last proposal")
+    service.registered()
+    service.apply(says("last"), "--now").ends(0)
+    service.all_say("last")
+    assert not refused & {number for one in sidecars for number in re.findall(r"serving version (\d+)", one.log(None))}, SEED
+
+
+def play(name, kind):
+    if missing := KINDS[kind].missing():
+        pytest.skip(missing)
+    with Service(KINDS[kind](3 if name.startswith(("whatever", "a_node")) else 1)) as service:
+        SCENES[name](service)
+
+
+@pytest.fixture(scope="module")
+def plays(request):
+    """Starts the selected scenes."""
+    chosen = [item.callspec.params for item in request.session.items if item.function is test_scene]
+    with concurrent.futures.ThreadPoolExecutor(1 if Service.size > 3 or Service.network else SCENES_AT_ONCE) as pool:
+        yield {(one["name"], one["kind"]): pool.submit(play, **one) for one in chosen}
+        pool.shutdown(cancel_futures=True)
+
+
+@pytest.mark.parametrize("kind", QUORUMS)
+@pytest.mark.parametrize("name", SCENES)
+def test_scene(plays, name, kind):
+    plays[name, kind].result()
+
+
+@pytest.mark.parametrize("kind", QUORUMS)
+def test_a_large_text_arrives_whole(kind):
+    """It is no scene, because under a sanitizer it needs the cores for itself: the text costs each process seconds of CPU."""
+    if missing := KINDS[kind].missing():
+        pytest.skip(missing)
+    large = says("large") + "#" + '"' * 500_000
+    with Service(KINDS[kind](1)) as service:
+        service.start()
+        with service.traffic() as statuses:
+            service.apply(large, "--now").ends(0)
+        assert set(statuses) == {200} and set(service.words()) == {"large"}
+        assert service.keys("rollouts")["current"]["sha256"] == hashlib.sha256(large.encode()).hexdigest()
+        assert service.ctl("history", 1).ends(0) == large
+
+
+def test_a_crowd_starts_at_once_and_takes_a_version():
+    count = 2000 if LONG else 100
+
+    async def gather(service):
+        crowd = Crowd(service.quorum.ports)
+        await asyncio.wait_for(crowd.start(count), PATIENCE)
+        await asyncio.to_thread(service.apply(says("one"), "--now").ends, 0, f"{count:,} sidecars serve version 1")
+        crowd.close()
+
+    with Service(KINDS["outrider"](1)) as service:
+        asyncio.run(gather(service))
+
+
+def test_new_names_are_looked_up_before_the_switch(tmp_path):
+    (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.1\n")
+    namespace = namespace_or_skip(pytest, files={"/etc/resolv.conf": tmp_path / "resolv.conf"})
+    with namespace.entered(), DnsServer({("app.test", "A"): (60, ["127.0.0.1"])}) as dns, Service(KINDS["outrider"](1)) as service:
+        service.network = None
+        app, slow, sidecar = service.new("app", says("app"), "app"), service.new("slow"), service.new("ledger-0")
+        slow.prefix = sidecar.prefix = namespace.prefix
+        service.sidecars = [slow.start(), sidecar.start()]
+        app.start()
+        service.registered()
+        slow.signal(signal.SIGSTOP)
+        command = service.apply(route(cluster="app") + cluster("app", f"app.test:{app.port}", limits={"hold": "0s"})
+                                + cluster("typo", "typo.test:80"), "--now")
+        eventually(lambda: sidecar.view()["checked"] == 1, "the vote")
+        dns.failing = True
+        slow.signal(signal.SIGCONT)
+        command.ends(0, "typo.test:80: ")
+        assert sidecar.word() == "app"
+        service.apply(route(cluster="app") + cluster("app", "typo.test:80", limits={"hold": "0s"}), "--now").ends(0)
+        assert sidecar.fetch("/", sidecar.port)[0] == 503, "the former endpoints must not hide a wrong name"
+    namespace.close()
+
+
+def test_wrong_usage_ends_with_2():
+    for words in (["status"], ["apply", "/no/file", "--service", "a"], ["status", "--service", "a/b"], ["undo", "--service", "a", "--to", "x"],
+                  ["apply", __file__, "--service", "a", "--canary", "0%"], ["apply", __file__, "--service", "a", "--watch", "5"]):
+        assert run("ctl", "rollout", *words).returncode == 2, words
+
+
+def test_the_first_rollout_of_the_docs(tmp_path):
+    """Runs the shell blocks on free ports. Each line of the output blocks must appear, apart from its numbers."""
+    page = (pathlib.Path(__file__).parents[2] / "docs" / "rollouts.md").read_text().split("\n## ")[1]
+    ports = {}
+    script = re.sub(r"\b(23(79|80)|808\d|990\d)\b", lambda found: ports.setdefault(found[0], str(free_port())),
+                    "".join(re.findall(r"```sh\n(.*?)```", page, re.S)))
+    with subprocess.Popen(["bash", "-c", script], cwd=tmp_path, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, process_group=0,
+                          env={**os.environ, "PATH": f"{os.path.dirname(PROGRAM)}:{os.environ['PATH']}", "no_proxy": "*"}) as shell:
+        try:
+            output = shell.communicate(timeout=2 * PATIENCE)[0]
+        except subprocess.TimeoutExpired:
+            os.killpg(shell.pid, signal.SIGKILL)
+            raise
+    for line in "".join(re.findall(r"```text\n(.*?)```", page, re.S)).splitlines():
+        assert re.sub(r"[\d., ]+", " ", line) in re.sub(r"[\d., ]+", " ", output), output
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
+    parser.add_argument("--sidecars", type=int, default=30)
+    parser.add_argument("--namespaces", action="store_true")
+    arguments, rest = parser.parse_known_args()
+    Service.size = arguments.sidecars
+    if arguments.namespaces:
+        links.enter()
+        Service.network = links.Network(arguments.sidecars + 3)
+    sys.exit(pytest.main([__file__, "-p", "no:cacheprovider", *rest]))

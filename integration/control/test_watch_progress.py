@@ -1,0 +1,55 @@
+"""A progress notice speaks for all watches of its stream, so no event at or below its revision follows."""
+import json
+
+import pytest
+
+from harness.quorum import Quorum, text
+
+VALUE = "x" * 500_000
+
+
+@pytest.fixture(scope="module")
+def node():
+    quorum = Quorum(count=1).start()
+    yield quorum.nodes[0]
+    quorum.stop()
+
+
+def fill(node, key, count):
+    """Returns the revisions of `count` large puts."""
+    return [int(node.put(key, VALUE)["header"]["revision"]) for _ in range(count)]
+
+
+def create(key, start=0):
+    return {"create_request": {"key": text(key), "start_revision": str(start)}}
+
+
+def send_together(stream, *messages):
+    data = "".join(json.dumps(message) for message in messages).encode()
+    stream.socket.sendall(b"%x\r\n%s\r\n" % (len(data), data))
+
+
+def read_to_notice(stream):
+    """Returns the revision of the next notice, and those of the events before it."""
+    seen = []
+    while (message := stream.next()).get("watch_id") != "-1":
+        seen += [int(event["kv"]["mod_revision"]) for event in message.get("events", ())]
+    return int(message["header"]["revision"]), seen
+
+
+def test_a_notice_waits_for_a_watch_that_fell_behind_after_the_request(node):
+    # The backlog is larger than the socket's buffers, so the notice waits until the client reads.
+    backlog = fill(node, "old", 24)
+    with node.stream("/watch") as stream:
+        send_together(stream, create("new"), {"progress_request": {}}, create("old", backlog[0]))
+        assert stream.next()["created"]
+        later = fill(node, "new", 30)
+        notice, seen = read_to_notice(stream)
+    assert (notice, sorted(seen)) == (later[-1], backlog + later)
+
+
+def test_a_notice_waits_for_a_watch_that_was_created_after_the_request(node):
+    backlog = fill(node, "history", 6)
+    with node.stream("/watch") as stream:
+        send_together(stream, create("idle"), {"progress_request": {}}, create("history", backlog[0]))
+        assert read_to_notice(stream) == (backlog[-1], backlog)

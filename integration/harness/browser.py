@@ -1,0 +1,106 @@
+"""Debian's headless Chromium, steered by chromedriver over the W3C WebDriver protocol: no Python package is needed."""
+import base64
+import contextlib
+import json
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+import urllib.error
+import urllib.request
+
+from harness import free_port
+from harness.sidecar import wait_until
+
+MISSING = [program for program in ("chromium", "chromedriver") if not shutil.which(program)]
+ELEMENT = "element-6066-11e4-a52e-4f735466cecf"
+KEYS = {"Tab": "\ue004", "Enter": "\ue007", "Left": "\ue012"}
+
+
+class Browser:
+    """One window. `scripts=False`: JavaScript is off."""
+
+    def __init__(self, width=1200, height=900, scripts=True, dark=False):
+        self.port = free_port()
+        self.home = tempfile.TemporaryDirectory(prefix="outrider-browser-", ignore_cleanup_errors=True)
+        self.driver = subprocess.Popen(["chromedriver", f"--port={self.port}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, process_group=0,
+                                       env={"HOME": self.home.name, "PATH": "/usr/bin:/bin", "TMPDIR": self.home.name})
+        self.session = ""
+        try:
+            wait_until(self._listens, 20, "chromedriver")
+            arguments = ["--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--disable-background-networking",
+                         "--disable-component-update", "--no-first-run", f"--user-data-dir={self.home.name}/profile",
+                         f"--window-size={width},{height}"]
+            options = {"args": arguments, "prefs": {} if scripts else {"profile.managed_default_content_settings.javascript": 2}}
+            started = self._call("POST", "/session", {"capabilities": {"alwaysMatch": {
+                "goog:chromeOptions": options, "goog:loggingPrefs": {"browser": "ALL"}}}})
+            self.session = f"/session/{started['sessionId']}"
+            # A window has a least width; a phone has not.
+            self.command("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=width < 500)
+            self.command("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": "dark" if dark else "light"}])
+        except BaseException:
+            self.close()
+            raise
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.close()
+
+    def close(self):
+        if self.session:
+            with contextlib.suppress(OSError, AssertionError):
+                self._call("DELETE", self.session)
+        # The browser is of the driver's group; it would outlive a driver whose session never began.
+        os.killpg(self.driver.pid, signal.SIGKILL)
+        self.driver.wait(10)
+        self.home.cleanup()
+
+    def _call(self, method, path, body=None):
+        request = urllib.request.Request(f"http://127.0.0.1:{self.port}{path}", method=method,
+                                         data=None if method != "POST" else json.dumps(body or {}).encode(),
+                                         headers={"Content-Type": "application/json"})
+        try:
+            with urllib.request.urlopen(request, timeout=120) as answer:
+                return json.load(answer)["value"]
+        except urllib.error.HTTPError as error:
+            raise AssertionError(json.load(error)["value"]["message"]) from None
+
+    def _listens(self):
+        try:
+            return self._call("GET", "/status")["ready"]
+        except OSError:
+            return False
+
+    def command(self, name, **parameters):
+        """One of the DevTools protocol."""
+        return self._call("POST", f"{self.session}/goog/cdp/execute", {"cmd": name, "params": parameters})
+
+    def open(self, url):
+        """Complaints of the page before are forgotten."""
+        self._call("POST", f"{self.session}/url", {"url": "about:blank"})
+        self.complaints()
+        self._call("POST", f"{self.session}/url", {"url": url})
+
+    def run(self, script, *arguments):
+        return self._call("POST", f"{self.session}/execute/sync", {"script": script, "args": list(arguments)})
+
+    def text(self, selector="body"):
+        found = self._call("POST", f"{self.session}/element", {"using": "css selector", "value": selector})
+        return self._call("GET", f"{self.session}/element/{found[ELEMENT]}/text")
+
+    def press(self, *keys):
+        actions = [{"type": kind, "value": KEYS[key]} for key in keys for kind in ("keyDown", "keyUp")]
+        self._call("POST", f"{self.session}/actions", {"actions": [{"type": "key", "id": "keys", "actions": actions}]})
+
+    def complaints(self):
+        """What the console says: errors of scripts, what the content policy refused."""
+        return [entry["message"] for entry in self._call("POST", f"{self.session}/se/log", {"type": "browser"})]
+
+    def picture(self, path):
+        """The whole page, as high as it is."""
+        shot = self.command("Page.captureScreenshot", captureBeyondViewport=True)
+        with open(path, "wb") as file:
+            file.write(base64.b64decode(shot["data"]))

@@ -1,0 +1,137 @@
+"""An application as many people write it, killed and started again under load: what its clients see.
+
+The application is Python's own http.server, whose accept queue holds 5 connections. Clients do not retry. bench/restart compares
+proxies with this; test_restarts.py holds outrider to it.
+"""
+import collections
+import http.client
+import signal
+import subprocess
+import sys
+import threading
+import time
+
+from harness.sidecar import ask, accepts, free_port, wait_until
+from harness.wire import OVER_HTTP2, ProtocolError, RawClient
+
+APPLICATION = """
+import http.server, signal, socket, sys, threading, time
+kind, port, keep_alive, service = sys.argv[1], int(sys.argv[2]), sys.argv[3] == "keep-alive", float(sys.argv[4])
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1" if keep_alive else "HTTP/1.0"
+    disable_nagle_algorithm = True
+    def do_GET(self):
+        self.rfile.read(int(self.headers.get("Content-Length") or 0))
+        time.sleep(service)
+        self.send_response(200)
+        self.send_header("Content-Length", "3")
+        self.end_headers()
+        self.wfile.write(b"ok\\n")
+    do_POST = do_GET
+    def log_message(self, *_): pass
+server = getattr(http.server, kind)(("127.0.0.1", port), Handler)
+signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=server.shutdown).start())
+server.serve_forever()
+"""
+
+
+class Application:
+    """`threads`: a thread for each connection, else one request at a time."""
+
+    def __init__(self, threads=True, keep_alive=True, service=0.002):
+        self.port = free_port()
+        self.arguments = ["ThreadingHTTPServer" if threads else "HTTPServer", str(self.port),
+                          "keep-alive" if keep_alive else "close", str(service)]
+        self.child = None
+        self.ends = []  # each: when it got the signal, when it was gone
+
+    def __enter__(self):
+        self.start()
+        wait_until(lambda: accepts(self.port), 10, "the application's start")
+        return self
+
+    def __exit__(self, *_):
+        self.kill()
+
+    def start(self):
+        self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", sys.executable, "-S", "-c", APPLICATION, *self.arguments],
+                                      stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+
+    def kill(self, number=signal.SIGKILL):
+        signalled = time.monotonic()
+        if self.child.poll() is None:
+            self.child.send_signal(number)
+        self.child.wait(10)
+        self.ends.append((signalled, time.monotonic()))
+
+    def was_executing(self, failure):
+        """The request was under way when the application ended."""
+        return any(failure.began < gone and failure.ended >= signalled for signalled, gone in self.ends)
+
+
+Failure = collections.namedtuple("Failure", "number method outcome began ended")
+
+
+class Requests:
+    """`count` requests at `rate` a second, every other one a POST, each on a connection of its own and sent once."""
+
+    def __init__(self, port, count=120, rate=50):
+        self.port, self.count, self.rate = port, count, rate
+        self.outcomes = collections.Counter()
+        self.failed = []
+        self.slowest = 0.0
+        self.lock = threading.Lock()
+
+    def one(self, number):
+        method = "POST" if number % 2 else "GET"
+        began = time.monotonic()
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)
+        try:
+            body = b"hello" if number % 2 else None
+            if OVER_HTTP2:
+                with RawClient(self.port, patience=30) as client:
+                    answer = ask(client, f"/{number}", method=method, body=body)
+            else:
+                connection.request(method, f"/{number}", body)
+                answer = connection.getresponse()
+                answer.read()
+            outcome = answer.status
+        except (OSError, ProtocolError, http.client.HTTPException) as error:
+            outcome = type(error).__name__
+        finally:
+            connection.close()
+        with self.lock:
+            self.outcomes[outcome] += 1
+            ended = time.monotonic()
+            self.slowest = max(self.slowest, ended - began)
+            if outcome != 200:
+                self.failed.append(Failure(number, method, outcome, began, ended))
+
+    def run(self, events=()):
+        """`events`: (seconds after the start, what is done then), in order."""
+        threads = []
+        events = collections.deque(events)
+        self.began = time.monotonic()
+        for number in range(self.count):
+            due = self.began + number / self.rate
+            while events and events[0][0] <= number / self.rate:
+                events.popleft()[1]()
+            time.sleep(max(0.0, due - time.monotonic()))  # the load's own clock
+            threads.append(threading.Thread(target=self.one, args=(number,)))
+            threads[-1].start()
+        for _, event in events:
+            event()
+        for thread in threads:
+            thread.join()
+        return self
+
+
+def kill_and_start(port, application):
+    """kill -9 after 0.2 s, back 2 s later, 120 requests meanwhile."""
+    return Requests(port).run([(0.2, application.kill), (2.2, application.start)])
+
+
+def lost(requests, *applications):
+    """A POST that an application was executing when it ended is nobody's to repeat."""
+    return [one for one in requests.failed
+            if not (one.method == "POST" and one.outcome in (502, "ConnectionResetError") and any(a.was_executing(one) for a in applications))]

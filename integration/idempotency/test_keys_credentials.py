@@ -1,0 +1,114 @@
+"""The same key and request are never executed twice on a route, whoever sends them."""
+import contextlib
+
+import pytest
+
+from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, forget, fresh_key, key_fields, post, posted,
+                   problem_of, waiting)
+from harness.resilience import Gate, Turns, closes, endpoints, heads, status
+from harness.sidecar import wait_until
+
+OLD, NEW = [("Authorization", "Bearer old")], [("Authorization", "Bearer new")]
+BOOKS = status(201, b"secret", [(b"X-Secret", b"1")])
+
+
+@pytest.fixture(scope="module", params=KINDS)
+def subject(request):
+    with StoreKind(request.param) as store:
+        made = KeyedSubject(store).start()
+        yield made
+        made.sidecar.stop()
+
+
+def post_to(sidecar, key, host, fields=(), body=b"amount=1"):
+    return sidecar.get("/pay", host=host, fields=key_fields(key, fields), method="POST", body=body)
+
+
+@pytest.mark.parametrize("host, fields", [("test", NEW), ("test", []), ("test", [*OLD, ("Cookie", "lb=2")]),
+                                          ("other", OLD), ("test:8080", OLD)])
+def test_a_retry_with_other_credentials_is_refused_and_learns_nothing(subject, host, fields):
+    with endpoints(BOOKS) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        first = post(sidecar, key, fields=OLD)
+        refusal = post_to(sidecar, key, host, fields)
+        problem = problem_of(refusal, 409, "other-credentials")
+        assert "do not use a new key" in problem["detail"]
+        assert problem["error"] == {"code": problem["type"], "message": problem["detail"]}
+        assert b"secret" not in refusal.body
+        assert not refusal.all("x-secret") and not refusal.all("retry-after")
+        assert_replay(post(sidecar, key, fields=OLD), first)
+        assert heads(app) == 1
+        subject.wait_for_outcomes(first=1, other_credentials=1, replayed=1)
+
+
+def test_letter_case_and_default_port_of_the_host_make_no_difference(subject):
+    with endpoints(BOOKS) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        first = post_to(sidecar, key, "Test:80")
+        for host in ("test", "TEST", "test:80", "test:443"):
+            assert_replay(post_to(sidecar, key, host), first)
+        problem_of(post_to(sidecar, key, "test", body=b"amount=2"), 422, "reused")
+
+
+def test_another_request_with_other_credentials_is_another_callers_key(subject):
+    with endpoints(BOOKS) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        assert post(sidecar, key, fields=OLD).status == 201
+        assert post(sidecar, key, fields=NEW, body=b"amount=2").status == 201
+        assert heads(app) == 2
+
+
+def test_a_scope_entry_other_than_credentials_separates_callers_fully(subject):
+    with endpoints(BOOKS) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"scope": ["credentials", "header:X-Shop"]})
+        key = fresh_key()
+        assert [post(sidecar, key, fields=[*OLD, ("X-Shop", shop)]).status for shop in "ab"] == [201, 201]
+        problem_of(post(sidecar, key, fields=[*NEW, ("X-Shop", "a")]), 409, "other-credentials")
+        assert heads(app) == 2
+
+
+def test_the_host_separates_callers_fully_if_the_scope_names_it(subject):
+    with endpoints(BOOKS) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"scope": ["credentials", "header:Host"]})
+        key = fresh_key()
+        assert ([post_to(sidecar, key, host).status for host in "aba"], heads(app)) == ([201] * 3, 2)
+
+
+@pytest.mark.parametrize("code, binds_all", [(400, False), (402, False), (422, False), (302, True),
+                                             (408, True), (409, True), (500, True)])
+def test_a_stored_rejection_binds_only_its_own_credentials(subject, code, binds_all):
+    with endpoints(Turns(status(code), BOOKS)) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        first = post(sidecar, key, fields=OLD)
+        second = post(sidecar, key, fields=NEW)
+        if binds_all:
+            problem_of(second, 409, "other-credentials")
+        assert heads(app) == (1 if binds_all else 2)
+        assert_replay(post(sidecar, key, fields=OLD), first)
+
+
+def test_an_unknown_key_binds_all_credentials_until_an_operator_forgets_it(subject):
+    with endpoints(Turns(closes, BOOKS)) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        assert post(sidecar, key, fields=OLD).status == 502
+        problem_of(post(sidecar, key, fields=NEW), 409, "other-credentials")
+        digest = problem_of(post(sidecar, key, fields=OLD), 409, "unknown")["key"]
+        assert forget(sidecar, digest).status == 200
+        assert post(sidecar, key, fields=NEW).status == 201
+
+
+@pytest.mark.parametrize("code, statuses", [(201, [409, 409, 409]), (401, [201, 409, 409]),
+                                            (400, [201, 409, 409])])
+def test_copies_with_other_credentials_wait_for_the_first(subject, code, statuses):
+    gate = Gate(status(code))
+    with endpoints(Turns(gate, BOOKS)) as (app,), contextlib.ExitStack() as stack:
+        sidecar, key = subject.serve(app.port), fresh_key()
+        first = stack.enter_context(posted(sidecar, key, fields=OLD))
+        wait_until(lambda: gate.waiting == 1)
+        copies = [stack.enter_context(posted(sidecar, key, fields=[("Authorization", name)]))
+                  for name in "abc"]
+        wait_until(lambda: waiting(sidecar) == 3)
+        gate.open()
+        assert first.response().status == code
+        assert sorted(copy.response().status for copy in copies) == statuses
+        assert heads(app) == 1 + statuses.count(201)

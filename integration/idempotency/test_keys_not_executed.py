@@ -1,0 +1,88 @@
+"""not_executed: a response that says that nothing was done releases its key. With each kind of store."""
+import contextlib
+
+import pytest
+
+from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, post, posted, problem_of,
+                   state_of, waiting)
+from harness.resilience import AMPLE, Gate, Turns, endpoints, heads, ports, resets, silent, status
+from harness.sidecar import wait_until
+
+LATER = [(b"Retry-After", b"0")]
+BOOKS = status(201, b"booked")
+
+
+@pytest.fixture(scope="module", params=KINDS)
+def subject(request):
+    with StoreKind(request.param) as store:
+        made = KeyedSubject(store).start()
+        yield made
+        made.sidecar.stop()
+
+
+def test_by_default_the_retry_after_a_refusal_is_executed(subject):
+    codes = [307, 308, 401, 403, 404, 405, 421, 425, 429]
+    with endpoints(Turns(*map(status, codes), status(503, fields=LATER), BOOKS)) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        for code in [*codes, 503]:
+            answer = post(sidecar, key)
+            assert (answer.status, answer.body) == (code, b"from the upstream")
+            assert state_of(sidecar, key) == "absent"
+        first = post(sidecar, key)
+        assert first.status == 201
+        assert_replay(post(sidecar, key), first)
+
+
+@pytest.mark.parametrize("listed, code, released", [
+    ([], 429, False), (["4xx"], 400, True), (["4xx"], 500, False), (["5xx"], 429, False), ([503], 503, True)])
+def test_a_list_in_the_file_replaces_the_default(subject, listed, code, released):
+    with endpoints(Turns(status(code), BOOKS)) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency={"not_executed": listed}), fresh_key()
+        assert [post(sidecar, key).status for _ in range(2)] == [code, 201 if released else code]
+
+
+def test_a_refusal_above_max_response_releases_its_key_too(subject):
+    with endpoints(Turns(status(404, b"x" * 5000), BOOKS)) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency={"max_response": "1KiB"}), fresh_key()
+        assert [post(sidecar, key).body for _ in range(2)] == [b"x" * 5000, b"booked"]
+
+
+def test_after_a_release_one_waiting_copy_is_executed_and_the_others_go_on_waiting(subject):
+    refusal, booking = Gate(status(429)), Gate(BOOKS)
+    with endpoints(Turns(refusal, booking)) as (app,), contextlib.ExitStack() as stack:
+        sidecar, key = subject.serve(app.port), fresh_key()
+        first = stack.enter_context(posted(sidecar, key))
+        wait_until(lambda: refusal.waiting == 1)
+        copies = [stack.enter_context(posted(sidecar, key)) for _ in range(4)]
+        wait_until(lambda: waiting(sidecar) == 4)
+        refusal.open()
+        assert first.response().status == 429
+        wait_until(lambda: booking.waiting == 1 and waiting(sidecar) == 3)
+        booking.open()
+        assert [copy.response().body for copy in copies] == [b"booked"] * 4
+        assert heads(app) == 2
+
+
+@pytest.mark.parametrize("earlier, state", [(resets, "unknown"), (status(502), "unknown"),
+                                            (status(503, fields=LATER), "absent")])
+def test_no_status_releases_a_key_after_an_attempt_that_may_have_been_executed(subject, earlier, state):
+    with endpoints(Turns(earlier, status(429))) as (app,):
+        sidecar, key = subject.serve(app.port, upstream_deduplicates=True, retry=AMPLE), fresh_key()
+        assert (post(sidecar, key).status, heads(app), state_of(sidecar, key)) == (429, 2, state)
+
+
+def test_the_refusal_of_a_hedge_releases_nothing(subject):
+    turns = Turns(silent, status(429))
+    with endpoints(turns, turns) as group:
+        sidecar = subject.serve(*ports(group), upstream_deduplicates=True, retry=AMPLE,
+                                hedge={"after": "10ms"})
+        key = fresh_key()
+        assert post(sidecar, key).status == 429
+        problem_of(post(sidecar, key), 409, "unknown")
+
+
+def test_a_rejection_after_an_attempt_that_may_have_been_executed_binds_all_credentials(subject):
+    with endpoints(Turns(resets, status(400))) as (app,):
+        sidecar, key = subject.serve(app.port, upstream_deduplicates=True, retry=AMPLE), fresh_key()
+        assert post(sidecar, key).status == 400
+        problem_of(post(sidecar, key, fields=[("Authorization", "new")]), 409, "other-credentials")

@@ -1,0 +1,43 @@
+"""Requests with different values of partition_by never get each other's response."""
+import pytest
+
+from harness.coordination import KINDS
+from harness.keyed import StoreKind, assert_replay, post, problem_of, wait_for_store, warm_up_body
+from harness.ledger_group import SECRET
+from harness.sidecar import Sidecar, cluster, route, toml_table, wait_until
+from harness.upstream import ScriptedUpstream
+
+
+def tells_account(exchange):
+    exchange.read_body()
+    exchange.reply(body=exchange.request.one("x-account") or b"")
+
+
+def of(account):
+    return [("X-Account", account)]
+
+
+@pytest.fixture(scope="module")
+def sidecar():
+    with KINDS["outrider"]() as quorum, StoreKind("redis") as store, ScriptedUpstream(tells_account) as app:
+        group = {"secret": SECRET, "backend": "control", "hold": "20s", "partitions": 2,
+                 "partition_by": "header:X-Account"}
+        body = (toml_table("[control]", {"endpoints": quorum.endpoints.split(",")})
+                + toml_table("[leadership.g]", group) + warm_up_body()
+                + route(cluster="app", leader_guard="g", idempotency={"store": "keys"})
+                + cluster("app", app.port, health={"path": "/healthz", "interval": "200ms",
+                                                   "timeout": "200ms", "healthy_after": 1,
+                                                   "unhealthy_after": 50})
+                + store.table())
+        with Sidecar(body) as made:
+            wait_for_store(made)
+            wait_until(lambda: all(view["leads"] for view in made.json("/leader")["groups"]), 20)
+            yield made
+
+
+def test_a_key_with_another_account_is_another_request(sidecar):
+    first = post(sidecar, "invoice-1", fields=of("first"))
+    assert first.body == b"first"
+    for account in "abcdef":
+        problem_of(post(sidecar, "invoice-1", fields=of(account)), 422, "reused")
+    assert_replay(post(sidecar, "invoice-1", fields=of("first")), first)

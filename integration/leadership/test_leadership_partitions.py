@@ -1,0 +1,83 @@
+"""One leader for each partition of a group, with the leases of Debian's etcd-server and of outrider's quorum."""
+import collections
+import signal
+
+import pytest
+
+from harness.coordination import KINDS
+from harness.ledger_group import Group, Writers, post
+from harness.sidecar import wait_until
+
+PARTITIONS = 16
+
+
+@pytest.fixture(scope="module", params=sorted(KINDS))
+def quorum(request):
+    kind = KINDS[request.param]
+    if kind.missing():
+        pytest.skip(kind.missing())
+    with kind() as cluster:
+        Group.quorum = cluster
+        yield cluster
+        Group.quorum = None
+
+
+def led_by(sidecar):
+    return {view["group"] for view in sidecar.json("/leader")["groups"] if view["leads"]}
+
+
+def shares(sidecars):
+    return sorted(len(led_by(sidecar)) for sidecar in sidecars)
+
+
+def test_partitions_spread_over_the_members_and_requests_find_them(quorum):  # pylint: disable=unused-argument
+    with Group(partitions=PARTITIONS, partition_by="header:X-Account") as group:
+        wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 15, "even shares")
+        seen = collections.defaultdict(set)
+        for number in range(40):
+            for sidecar in group.sidecars:
+                account = f"account-{number}"
+                assert post(sidecar, f"{number} {sidecar.member}".encode(), fields=[("X-Account", account)]).status == 200
+        for sidecar in group.sidecars:
+            for partition, token in sidecar.ledger.partitions:
+                seen[partition].add(token)
+        assert len(seen) > PARTITIONS / 2  # a partition may still move while members find their even share
+
+        leader = group.sidecars[0]
+        part = sorted(led_by(leader))[0]
+        assert leader.admin(f"/leader/{part}").status == 200
+        assert group.sidecars[1].admin(f"/leader/{part}").status == 503
+        assert leader.admin(f"/leader/{part}/transfer", "POST").status == 409
+        assert post(leader, b"whose?", fields=[("X-Account", "a"), ("X-Account", "b")]).status == 400
+
+        # One member ends in order, comes back, and is killed: the others' shares grow and shrink, and writes go on.
+        with Writers(group) as writers:
+            leader.signal(signal.SIGTERM)
+            assert leader.wait() == 0
+            wait_until(lambda: shares(group.sidecars[1:]) == [8, 8], 15, "two shares")
+            group.start(leader)
+            wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 15, "three shares again")
+            assert not writers.refused()
+            leader.kill()
+            wait_until(lambda: shares(group.sidecars[1:]) == [8, 8], 15, "two shares")
+            count = len(writers.acknowledged())
+            wait_until(lambda: len(writers.acknowledged()) > count + 100)
+        tokens = collections.defaultdict(int)
+        bodies = [body for _, body in group.written]
+        assert set(writers.acknowledged()) <= set(bodies) and len(bodies) == len(set(bodies))
+        for partition, token in group.partitions:
+            assert token >= tokens[partition], "a token fell"
+            tokens[partition] = token
+
+
+def test_a_member_with_another_number_of_partitions_takes_no_part(quorum):  # pylint: disable=unused-argument
+    with Group(partitions=PARTITIONS, partition_by="header:X-Account") as group:
+        wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 15, "even shares")
+        odd = group.sidecars[2]
+        odd.kill()
+        odd.body = odd.body.replace(f"partitions = {PARTITIONS}", "partitions = 8")
+        odd.ready = lambda: 'the group has partitions "16 by header:X-Account", and this sidecar\'s file has "8 by' in odd.log()
+        group.start(odd)
+        assert odd.admin("/ready").status == 503
+        wait_until(lambda: shares(group.sidecars[:2]) == [8, 8], 15, "two shares")
+        assert not led_by(odd)

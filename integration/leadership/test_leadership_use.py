@@ -1,0 +1,83 @@
+"""[leadership] as its users meet it: `outrider ctl leadership`, and the applications of docs/leadership.md."""
+import pathlib
+import re
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from harness import accepts
+from harness.sidecar import free_port, run, wait_until
+from test_leadership import Group, post
+
+PAGE = pathlib.Path(__file__).parents[2] / "docs" / "leadership.md"
+COMMANDS = {"python": [sys.executable], "js": [shutil.which("node")]}
+
+
+@pytest.fixture(scope="module")
+def group():
+    with Group() as one:
+        one.leader()
+        yield one
+
+
+def ctl(sidecar, *words):
+    return run("ctl", "leadership", *words, "--admin", f"127.0.0.1:{sidecar.admin_port}")
+
+
+def test_each_member_lists_the_leader(group):
+    leader = group.leader()
+    for sidecar in group.sidecars:
+        heading, row = wait_until(lambda at=sidecar: "ledger-" in (out := ctl(at, "list").stdout) and out).splitlines()
+        assert heading.split() == ["GROUP", "LEADER", "TOKEN", "SINCE", "LEASE"]
+        assert re.fullmatch(rf"ledger  {leader.member}  \d{{13}}  \d+s +\d\.\ds", row), row
+
+
+def test_the_leader_hands_over(group):
+    old = group.leader()
+    other = next(sidecar for sidecar in group.sidecars if sidecar is not old)
+    refused = ctl(other, "transfer", "ledger")
+    assert (refused.returncode, refused.stderr) == (1, f"outrider ctl: this sidecar does not lead ledger; ask {old.member}\n")
+    assert ctl(old, "transfer", "ledger").returncode == 0
+    group.leader(besides=(old,))
+    unknown = ctl(other, "transfer", "other")
+    assert (unknown.returncode, unknown.stderr) == (1, "outrider ctl: this sidecar is in no group named other\n")
+
+
+@pytest.mark.parametrize("language", COMMANDS)
+def test_the_applications_of_the_page_refuse_an_outdated_token(language, tmp_path):
+    if not COMMANDS[language][0]:
+        pytest.skip("node is not installed")
+    code = tmp_path / "app"
+    code.write_text(re.search(rf"```{language}\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.S)[1])
+    storage = tmp_path / "storage"
+    storage.mkdir()
+    group = Group()
+    apps = []
+    try:
+        for sidecar, ledger in zip(group.sidecars, group.ledgers):
+            sidecar.app_port = free_port()
+            sidecar.body = sidecar.body.replace(f'"127.0.0.1:{ledger.port}"', f'"127.0.0.1:{sidecar.app_port}"')
+            apps.append(subprocess.Popen([*COMMANDS[language], str(code), str(sidecar.app_port), str(storage)], stderr=subprocess.DEVNULL))
+            wait_until(lambda port=sidecar.app_port: accepts(port))
+        with group:
+            old = group.leader()
+            token = old.json("/leader/ledger")["token"]
+            assert [post(sidecar, b"note").status for sidecar in group.sidecars] == [201] * 3
+            assert write_past_the_guard(old, token) == 201
+            assert old.admin("/leader/ledger/transfer", "POST").status == 200
+            new = group.leader(besides=(old,))
+            assert [post(sidecar, b"note").status for sidecar in group.sidecars] == [201] * 3
+            assert write_past_the_guard(old, token) == 409
+            assert write_past_the_guard(new, 0) == 409
+            assert all(note.stat().st_nlink <= 2 for note in storage.iterdir()), "several notes are one file"
+    finally:
+        for app in apps:
+            app.kill()
+            app.wait()
+
+
+def write_past_the_guard(sidecar, token):
+    """As a request that its sidecar let through long ago."""
+    return sidecar.get(method="POST", body=b"old", port=sidecar.app_port, fields=[("Outrider-Fencing-Token", str(token))]).status

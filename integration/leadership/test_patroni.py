@@ -1,0 +1,167 @@
+"""PostgreSQL under Debian's Patroni, which keeps its leader's lease in the quorum: both leaders are killed at once, and no row that was
+acknowledged is lost."""
+import glob
+import json
+import os
+import pathlib
+import shutil
+import signal
+import threading
+import urllib.error
+import urllib.request
+
+import pytest
+
+from harness import Process, free_port
+from harness.quorum import Quorum, wait_for
+
+FAILOVER = 60.0  # Patroni's lease lasts for 20 s: less is not allowed
+BIN = sorted(glob.glob("/usr/lib/postgresql/*/bin"))
+MISSING = "" if shutil.which("patroni") and BIN else "Debian's patroni and postgresql are not installed (scripts/setup test)"
+
+pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+
+
+class Member(Process):
+    """One Patroni and the PostgreSQL that it starts, which does not run as root."""
+
+    name = "patroni"
+
+    def __init__(self, name, quorum):
+        super().__init__()
+        self.member_name = name
+        self.port, self.api_port = free_port(), free_port()
+        self.data = self.directory / "data"
+        listen, api = (f"127.0.0.1:{port}" for port in (self.port, self.api_port))
+        trust = [f"{kind} {database} all {where} trust" for database in ("all", "replication")
+                 for kind, where in (("local", ""), ("host", "127.0.0.1/32"))]
+        config = {
+            "scope": "rows", "name": name, "restapi": {"listen": api, "connect_address": api},
+            # There are no users in the quorum: Patroni has to go on without.
+            "etcd3": {"hosts": [f"127.0.0.1:{node.port}" for node in quorum.nodes], "username": "patroni", "password": "secret"},
+            "bootstrap": {"dcs": {"ttl": 20, "loop_wait": 1, "retry_timeout": 5, "synchronous_mode": True},
+                          "initdb": [{"encoding": "UTF8"}, {"auth": "trust"}]},
+            "postgresql": {"listen": listen, "connect_address": listen, "data_dir": str(self.data), "bin_dir": BIN[-1], "pg_hba": trust,
+                           "pgpass": str(self.directory / "pgpass"),
+                           "authentication": {"superuser": {"username": "postgres"}, "replication": {"username": "replicator"}},
+                           "parameters": {"unix_socket_directories": str(self.directory), "shared_buffers": "16MB"}},
+        }
+        self.config = self.directory / "patroni.yml"
+        self.config.write_text(json.dumps(config))  # which is YAML, too
+        if os.getuid() == 0:
+            shutil.chown(self.directory, "postgres", "postgres")
+
+    def command(self):
+        as_postgres = ["--reuid", "postgres", "--regid", "postgres", "--init-groups"] if os.getuid() == 0 else []
+        return ["setpriv", *as_postgres, "--pdeathsig", "KILL", "patroni", str(self.config)]
+
+    def ready(self):
+        return bool(self.ask("/patroni"))
+
+    def ask(self, path):
+        """Its answer, whatever the status says; None when there is none."""
+        try:
+            with urllib.request.urlopen(f"http://127.0.0.1:{self.api_port}{path}", timeout=5) as answer:
+                return json.load(answer)
+        except urllib.error.HTTPError as answer:
+            return json.load(answer)
+        except OSError:
+            return None
+
+    def kill(self):
+        """With its PostgreSQL, which has a session of its own; its children end when they miss it."""
+        super().kill()
+        pid = self.data / "postmaster.pid"
+        if pid.exists():
+            postmaster = int(pid.read_text().split()[0])
+            if pathlib.Path(f"/proc/{postmaster}/cwd").exists() and os.readlink(f"/proc/{postmaster}/cwd") == str(self.data):
+                os.kill(postmaster, signal.SIGKILL)
+
+
+def roles(members):
+    """Name -> role, as a living member sees the cluster."""
+    for member in members:
+        told = member.ask("/cluster") if member.alive() else None
+        if told:
+            return {row["name"]: row["role"] for row in told["members"] if row["state"] in ("running", "streaming")}
+    return {}
+
+
+class Writer(threading.Thread):
+    """Inserts one number after the other at whoever is the primary, and remembers those that were acknowledged."""
+
+    def __init__(self, members):
+        super().__init__(daemon=True)
+        self.address = {"host": ",".join("127.0.0.1" for _ in members), "port": ",".join(str(member.port) for member in members)}
+        self.acknowledged = []
+        self.over = threading.Event()
+
+    def connect(self):
+        psycopg2 = pytest.importorskip("psycopg2")
+        connection = psycopg2.connect(dbname="postgres", user="postgres", connect_timeout=2, target_session_attrs="read-write",
+                                      **self.address)
+        connection.autocommit = True
+        return connection
+
+    def run(self):
+        import psycopg2
+        number, connection = 0, None
+        while not self.over.is_set():
+            number += 1
+            try:
+                connection = connection or self.connect()
+                with connection.cursor() as cursor:
+                    cursor.execute("INSERT INTO rows VALUES (%s)", (number,))
+                self.acknowledged.append(number)
+            except psycopg2.Error:
+                connection = None
+                self.over.wait(0.1)
+
+    def rows(self):
+        with self.connect().cursor() as cursor:
+            cursor.execute("SELECT number FROM rows")
+            return {number for number, in cursor.fetchall()}
+
+
+def test_no_acknowledged_row_is_lost_when_both_leaders_are_killed():
+    quorum = Quorum(heartbeat="100ms", election_timeout="500ms").start()
+    members = []
+    try:
+        members = [Member(f"pg{i}", quorum) for i in range(3)]
+        for member in members:
+            member.start()
+        wait_for("a primary and two replicas, one of them synchronous",
+                 lambda: sorted(roles(members).values()) == ["leader", "replica", "sync_standby"], FAILOVER)
+        assert "Etcd authentication is not enabled" in members[0].log(None)
+        writer = Writer(members)
+        with writer.connect().cursor() as cursor:
+            cursor.execute("CREATE TABLE rows (number integer PRIMARY KEY)")
+        writer.start()
+        wait_for("rows", lambda: len(writer.acknowledged) > 100)
+
+        # The quorum's alone: PostgreSQL's primary stays.
+        before = roles(members)
+        dead = quorum.leader()
+        dead.kill()
+        count = len(writer.acknowledged)
+        wait_for("rows without the quorum's leader", lambda: len(writer.acknowledged) > count + 100)
+        dead.start()
+        quorum.leader()
+        assert [name for name, role in roles(members).items() if role == "leader"] == [
+            name for name, role in before.items() if role == "leader"]
+
+        # Both at once.
+        primary = next(member for member in members if roles(members).get(member.member_name) == "leader")
+        quorum.leader().kill()
+        primary.kill()
+        count = len(writer.acknowledged)
+        wait_for("rows at another primary", lambda: len(writer.acknowledged) > count + 100, FAILOVER)
+        writer.over.set()
+        writer.join()
+        assert set(writer.acknowledged) <= writer.rows()
+        assert roles(members)[primary.member_name] != "leader" if primary.member_name in roles(members) else True
+    finally:
+        for member in members:
+            member.kill()
+            shutil.rmtree(member.directory, ignore_errors=True)
+        quorum.stop(check=False)

@@ -1,0 +1,287 @@
+"""reads = "followers": three sidecars, and three of the demonstration's ledgers, which share a journal."""
+import contextlib
+import http.client
+import json
+import os
+import random
+import re
+import signal
+import subprocess
+import tempfile
+import threading
+import time
+
+import pytest
+
+from harness import SEED
+from harness.ledger_group import LEASE, Group
+from harness.sidecar import PROGRAM, free_port, wait_until
+from harness.wire import ProtocolError, Truncated
+
+STALENESS = 1.0  # seconds
+
+
+@contextlib.contextmanager
+def reading_group(**keys):
+    """Followers answer reads."""
+    with tempfile.NamedTemporaryFile(prefix="journal-") as journal:
+        with Group(kind=lambda: SharedLedger(journal.name), reads="followers", max_staleness=f"{STALENESS:g}s", **keys) as group:
+            group.leader()
+            yield group
+
+
+class SharedLedger:
+    def __init__(self, journal):
+        self.journal, self.port = journal, free_port()
+        self.start()
+
+    def start(self):
+        command = ["setpriv", "--pdeathsig", "KILL", PROGRAM, "ledger", "--quiet", "--listen", f"127.0.0.1:{self.port}", "--initial", "1000000000",
+                   "--journal", self.journal, "--shared"]
+        self.child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
+        assert self.port == int(re.search(r":(\d+)$", self.child.stdout.readline())[1])
+
+    def control(self, **members):
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=15)) as connection:
+            connection.request("POST", "/control", json.dumps(members), {"Content-Type": "application/json"})
+            assert connection.getresponse().status == 200
+
+    def stop(self):
+        self.child.kill()
+        self.child.wait()
+        self.child.stdout.close()
+
+
+def write(sidecar, session=None):
+    """The number of the transfer, or None; and the response's session."""
+    answer = sidecar.get("/transfers", method="POST", body=b'{"from":1,"to":2,"amount":1}',
+                         fields=[("Content-Type", "application/json"), *fields_of(session)])
+    return (json.loads(answer.body)["id"], session_of(answer)) if answer.status == 201 else (None, session)
+
+
+def fields_of(session):
+    return [("Outrider-Session", session)] if session else []
+
+
+def session_of(answer):
+    values = answer.all("outrider-session")
+    assert len(values) <= 1 and not answer.all("outrider-applied")
+    return values[0].decode() if values else None
+
+
+def read(sidecar, session=None):
+    """All transfers are between accounts 1 and 2: how many the answer knows, or None; and the response."""
+    answer = sidecar.get("/accounts/1", fields=fields_of(session))
+    return (json.loads(answer.body)["transfers"] if answer.status == 200 else None), answer
+
+
+def by_itself(sidecar):
+    """How many reads its own application has answered while it did not lead."""
+    found = re.search(rb'guarded_requests_total\{group="ledger",outcome="follower"\} (\d+)', sidecar.admin("/metrics").body)
+    return int(found[1])
+
+
+def answers_itself(sidecar):
+    before = by_itself(sidecar)
+    read(sidecar)
+    return by_itself(sidecar) > before
+
+
+def followers(group):
+    leader = group.leader()
+    return [sidecar for sidecar in group.sidecars if sidecar is not leader]
+
+
+@pytest.fixture(scope="module")
+def group():
+    with reading_group() as one:
+        yield one
+
+
+def test_a_follower_answers_reads_itself(group):
+    follower = followers(group)[0]
+    number, session = write(follower)
+    assert re.fullmatch(r"\d+\.%d" % number, session)
+    wait_until(lambda: answers_itself(follower), what="a read by the follower")
+    seen, answer = read(follower, session)
+    assert seen == number and session_of(answer) == session
+    # Its application gets neither a token nor the members' password.
+    before = by_itself(follower)
+    echo = follower.get("/echo", fields=[("Outrider-Fencing-Token", "99")])
+    assert by_itself(follower) == before + 1
+    names = [name.lower() for name, _ in json.loads(echo.body)["headers"] if name.lower().startswith("outrider-")]
+    assert names == ["outrider-deadline-ms"]
+    assert not any("/leader/" in line["path"] for sidecar in group.sidecars for line in sidecar.access_lines())
+
+
+def test_whoever_sends_its_session_sees_its_writes_also_at_a_frozen_follower(group):
+    follower, other = followers(group)
+    write(other)
+    wait_until(lambda: answers_itself(follower))
+    follower.ledger.control(frozen=True)
+    try:
+        number, session = write(other)
+        written = time.monotonic()
+        assert read(follower, session)[0] == number
+        old = 0
+        while time.monotonic() < written + STALENESS + 0.2:
+            began = time.monotonic()
+            seen = read(follower)[0]
+            old += seen < number
+            assert seen == number or began < written + STALENESS, "older than max_staleness"
+        assert old > 0, "it was read before"
+        assert not answers_itself(follower)
+    finally:
+        follower.ledger.control(frozen=False)
+    wait_until(lambda: answers_itself(follower), what="a read by the follower")
+
+
+@pytest.mark.parametrize("session", ["9007199254740991.1", "1.2.3", "another thing", ""])
+def test_a_session_that_means_nothing_is_the_leaders(group, session):
+    follower = followers(group)[0]
+    number, _ = write(follower)
+    wait_until(lambda: answers_itself(follower))
+    before = by_itself(follower)
+    answer = follower.get("/accounts/1", fields=[("Outrider-Session", session)])
+    assert json.loads(answer.body)["transfers"] == number
+    assert by_itself(follower) == before
+
+
+def test_without_its_application_a_followers_reads_are_the_leaders(group):
+    follower = followers(group)[0]
+    number, _ = write(follower)
+    wait_until(lambda: answers_itself(follower))
+    follower.ledger.control(healthy=False)
+    try:
+        wait_until(lambda: not answers_itself(follower))
+        began = time.monotonic()
+        assert read(follower)[0] == number
+        assert time.monotonic() - began < 1, "nothing waits for the application"
+    finally:
+        follower.ledger.control(healthy=True)
+
+
+def test_the_next_leader_first_has_the_former_ones_last_write(group):
+    def change():
+        """How long nobody takes writes, and the first write's number."""
+        old = group.leader()
+        number, _ = write(old)
+        began = time.monotonic()
+        assert old.admin("/leader/ledger/transfer", "POST").status == 200
+        assert write(old)[0] == number + 1
+        return time.monotonic() - began
+
+    assert min(change() for _ in range(3)) < 0.9
+    followers_now = followers(group)
+    for follower in followers_now:
+        follower.ledger.control(frozen=True)
+    try:
+        assert change() >= 1, "it waits for its application, and leads without it after a second"
+    finally:
+        for follower in followers_now:
+            follower.ledger.control(frozen=False)
+
+
+def test_while_nobody_leads_a_follower_is_read_for_max_staleness_only():
+    with reading_group(hold="1s") as group:
+        follower, other = followers(group)
+        number, _ = write(follower)
+        wait_until(lambda: answers_itself(follower))
+        for sidecar in (group.leader(), other):
+            sidecar.kill()
+        killed = time.monotonic()
+        assert read(follower)[0] == number
+        last = killed
+        while time.monotonic() < killed + STALENESS + 1:
+            began = time.monotonic()
+            if read(follower)[0] is None:
+                break
+            last = began
+        assert last < killed + STALENESS
+        seen, answer = read(follower)
+        assert seen is None and answer.status == 503
+
+
+class SessionReader:
+    """Writes and reads through any sidecar, and sends the latest session with each request. `wrong`: answers that know less than it."""
+
+    def __init__(self, group, seed):
+        self.group, self.draw = group, random.Random(seed)
+        self.writes, self.reads, self.wrong = 0, 0, []
+        self.stopping = threading.Event()
+        self.thread = threading.Thread(target=self.run)
+
+    def run(self):
+        known, session = 0, None
+        while not self.stopping.is_set():
+            sidecar = self.draw.choice(self.group.sidecars)
+            try:
+                if self.draw.random() < 0.2:
+                    number, session = write(sidecar, session)
+                    self.writes += number is not None
+                    known = max(known, number or 0)
+                    continue
+                seen, answer = read(sidecar, session)
+            except (OSError, ProtocolError, Truncated):  # this sidecar is gone, or was
+                self.stopping.wait(0.02)
+                continue
+            if seen is None:
+                continue
+            self.reads += 1
+            if seen < known:
+                self.wrong.append(f"{sidecar.member}: {seen} of {known}, session {session}, answered {session_of(answer)}")
+            known, session = max(known, seen), session_of(answer)
+
+
+# `scripts/soak leader` takes more steps.
+STEPS = int(os.environ.get("OUTRIDER_LEADER_STEPS", "12"))
+
+
+def test_whatever_happens_a_session_never_goes_back():
+    draw = random.Random(SEED)
+    with reading_group(hold="4s") as group:
+        def kill(sidecar):
+            sidecar.kill()
+            group.start(sidecar)
+
+        def stop(sidecar):
+            sidecar.signal(signal.SIGSTOP)
+            time.sleep(draw.uniform(0.1, 1.5 * LEASE))  # what is tested: a pause of this length
+            sidecar.signal(signal.SIGCONT)
+
+        def transfer(sidecar):
+            sidecar.admin("/leader/ledger/transfer", "POST")
+
+        def kill_application(sidecar):
+            sidecar.ledger.stop()
+            time.sleep(draw.uniform(0, 0.5))  # what is tested: it is away for so long
+            sidecar.ledger.start()
+
+        def freeze(sidecar):
+            sidecar.ledger.control(frozen=True)
+            time.sleep(draw.uniform(0.1, 1.5 * STALENESS))  # so, too
+            sidecar.ledger.control(frozen=False)
+
+        readers = [SessionReader(group, SEED * 100 + number) for number in range(6)]
+        for reader in readers:
+            reader.thread.start()
+        try:
+            for step in range(STEPS):
+                event = draw.choice((kill, stop, transfer, freeze, kill_application))
+                sidecar = group.leader() if draw.random() < 0.7 else draw.choice(group.sidecars)
+                print(f"{step}: {event.__name__} {sidecar.member}")
+                event(sidecar)
+            group.leader()
+            count = sum(reader.writes for reader in readers)
+            wait_until(lambda: sum(reader.writes for reader in readers) > count + 50)
+            # A restart resets a sidecar's counter, and a follower needs the new leader's position before it
+            # answers. So the readers go on until followers have answered after the last fault.
+            count = sum(map(by_itself, group.sidecars))
+            wait_until(lambda: sum(map(by_itself, group.sidecars)) > count + 20, what="reads by followers")
+        finally:
+            for reader in readers:
+                reader.stopping.set()
+            for reader in readers:
+                reader.thread.join()
+        assert not [wrong for reader in readers for wrong in reader.wrong]
+        print(sum(reader.reads for reader in readers), "reads,", [by_itself(sidecar) for sidecar in group.sidecars], "by followers")

@@ -1,0 +1,83 @@
+"""reads = "followers" with applications that catch up only when a request has a token, as docs/leadership.md allows."""
+import concurrent.futures
+import threading
+import time
+import types
+
+import pytest
+
+from harness.coordination import OutriderCluster
+from harness.ledger_group import Group, Ledger, post
+from harness.sidecar import RawClient, ask, wait_until
+
+
+class Lazy(Ledger):
+    """Each response's body is the application's position."""
+    applied = b"1.1"
+
+    def serve(self, exchange):
+        exchange.read_body()
+        target, storage = exchange.request.target, self.storage
+        for token in exchange.request.all("outrider-fencing-token"):
+            if target == b"/append":
+                self.everywhere.append((int(token), len(self.everywhere)))
+                storage.last = b"%s.%d" % (token, len(self.everywhere) + 1)
+            self.applied = storage.last
+        applied = self.applied
+        if target == b"/slow" and exchange.request.all("outrider-fencing-token"):
+            storage.slow.append(applied)
+            storage.go_on.wait(20)
+        exchange.reply(body=applied, fields=[(b"Outrider-Applied", applied)])
+
+
+@pytest.fixture
+def group(monkeypatch):
+    with OutriderCluster(1) as quorum:
+        monkeypatch.setattr(Group, "quorum", quorum)
+        one = Group(kind=Lazy, lease=4, hold="10s", reads="followers", max_staleness="1s")
+        one.storage = types.SimpleNamespace(last=b"1.1", slow=[], go_on=threading.Event())
+        for sidecar in one.sidecars:
+            sidecar.ledger.storage = one.storage
+            sidecar.runtime["workers"] = 1
+            sidecar.body = sidecar.body.replace("leader_guard =", "collapse = {}\nleader_guard =")
+        with one:
+            yield one
+
+
+def test_a_read_with_a_session_shares_no_call_from_before_its_write(group):
+    leader = group.leader()
+    follower = next(sidecar for sidecar in group.sidecars if sidecar is not leader)
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        before = post(leader, b"").body
+        wait_until(lambda: follower.get("/").body == before, what="the follower knowing that it is behind")
+        first = pool.submit(follower.get, "/slow")
+        wait_until(lambda: group.storage.slow)
+        session = post(leader, b"").one("outrider-session")
+        second = pool.submit(follower.get, "/slow", fields=[("Outrider-Session", session.decode())])
+        wait_until(lambda: len(group.storage.slow) == 2, what="a call of its own")
+        group.storage.go_on.set()
+        assert (first.result().body, second.result().body) == (before, session)
+
+
+def test_after_a_crash_followers_do_not_believe_a_leader_that_is_behind(group):
+    old = group.leader()
+    written = post(old, b"").body
+    old.kill()
+    new = group.leader(besides=(old,))
+    time.sleep(2)  # what is tested: max_staleness passes without a request
+    follower, = set(group.sidecars) - {old, new}
+    assert follower.get("/").body == written
+
+
+def test_a_lead_that_is_handed_over_while_it_catches_up_lets_nothing_through(group):
+    old = group.leader()
+    assert [post(sidecar, b"").status for sidecar in group.sidecars] == [200] * 3
+    old.admin("/leader/ledger/transfer", "POST")
+    brief = group.leader(besides=(old,))
+    ends = brief.json("/leader/ledger")["token"] / 1000 + 1  # catching up takes a second at most
+    time.sleep(max(0, ends - 0.015 - time.time()))
+    with RawClient(brief.admin_port) as admin:  # each request prolongs the release
+        while time.time() < ends + 0.1:
+            ask(admin, "/leader/ledger/transfer", "localhost", method="POST", body=b"")
+    assert [post(sidecar, b"").status for sidecar in (group.leader(besides=(brief,)), brief)] == [200, 200]
+    group.check()

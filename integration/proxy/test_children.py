@@ -1,0 +1,71 @@
+"""Proves that conftest.py fails a test whose child crashes, exits unannounced or leaves a sanitizer report.
+
+Each case is a small test file that a second pytest runs with this folder's conftest.py.
+"""
+import os
+import pathlib
+import subprocess
+import sys
+
+import pytest
+
+INTEGRATION = pathlib.Path(__file__).parents[1]
+PREAMBLE = """\
+import os, signal, subprocess, pytest
+from harness import not_applicable
+from harness.ledger_group import Group
+from harness.quorum import Quorum
+from harness.sidecar import Sidecar, route, wait_until
+
+def kill_from_outside(process, number):
+    os.kill(process.child.pid, number)
+    wait_until(lambda: not process.alive())
+
+def test_case():
+"""
+
+
+def outcome(folder, body, **environment):
+    (folder / "test_case.py").write_text(PREAMBLE + "".join(f"    {line}\n" for line in body))
+    return subprocess.run([sys.executable, "-B", "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "conftest"],
+                          cwd=folder, env={**os.environ, "PYTHONPATH": str(INTEGRATION), **environment},
+                          capture_output=True, text=True, timeout=120)
+
+
+def test_a_follower_that_crashes_fails_its_test(tmp_path):
+    done = outcome(tmp_path, ["with Group() as group:",
+                              "    leader = group.leader()",
+                              "    kill_from_outside(next(s for s in group.sidecars if s is not leader), signal.SIGABRT)"])
+    assert done.returncode == 1 and "crashed with SIGABRT" in done.stdout, done.stdout
+
+
+def test_a_quorum_node_that_ends_unannounced_fails_its_test(tmp_path):
+    done = outcome(tmp_path, ["quorum = Quorum(1).start()",
+                              "kill_from_outside(quorum.nodes[0], signal.SIGTERM)",
+                              "quorum.stop()"])
+    assert done.returncode == 1 and "ended with 0, and the test did not announce" in done.stdout, done.stdout
+
+
+def test_a_crash_counts_although_the_test_ignores_the_status(tmp_path):
+    done = outcome(tmp_path, ["subprocess.run(['sh', '-c', 'ulimit -c 0; kill -SEGV $$'])"])
+    assert done.returncode == 1 and "crashed with SIGSEGV" in done.stdout, done.stdout
+
+
+def test_a_sanitizer_report_of_a_grandchild_without_output_fails_its_test(tmp_path):
+    source = "int main(int count, char**) { return 2147483647 + count; }"
+    subprocess.run(["g++", "-fsanitize=undefined", "-x", "c++", "-", "-o", tmp_path / "overflow"],
+                   input=source, text=True, check=True, timeout=120)
+    done = outcome(tmp_path, ["subprocess.run(['sh', '-c', './overflow 2>/dev/null; true'])"])
+    assert done.returncode == 1 and "signed integer overflow" in done.stdout, done.stdout
+
+
+def test_an_announced_kill_passes(tmp_path):
+    done = outcome(tmp_path, ["Sidecar(route(respond={'body': 'x'})).start().kill()"])
+    assert done.returncode == 0, done.stdout
+
+
+@pytest.mark.parametrize("reason, ci, code", [("'no tool'", "true", 1), ("'no tool'", "", 0),
+                                              ("not_applicable('by design')", "true", 0)])
+def test_ci_accepts_no_skip_for_a_missing_tool(tmp_path, reason, ci, code):
+    done = outcome(tmp_path, [f"pytest.skip({reason})"], CI=ci)
+    assert done.returncode == code, done.stdout

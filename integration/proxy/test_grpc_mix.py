@@ -1,0 +1,102 @@
+"""Calls with and without keys, while clients cancel, upstreams refuse and break, and the sidecar reloads, drains and is killed.
+
+No call takes effect twice, each success took effect, and each response is its own call's. OUTRIDER_SEED and OUTRIDER_MIX_ROUNDS
+make other and longer runs.
+"""
+import collections
+import concurrent.futures
+import itertools
+import os
+import random
+import signal
+import threading
+import time
+
+from harness.grpc_peers import begin, channel, result
+from harness import SEED
+from harness.http2_upstream import INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, REFUSED_STREAM, Http2Upstream
+from harness.keyed import StoreKind
+from harness.resilience import AMPLE, calm
+from harness.sidecar import Sidecar, cluster, route, wait_until
+
+ROUNDS = int(os.environ.get("OUTRIDER_MIX_ROUNDS", 12))
+
+
+class Mix:
+    def __init__(self):
+        self.rng = random.Random(SEED)
+        self.executed, self.succeeded, self.replays = [], [], []
+        self.stopping = threading.Event()
+
+    def serve(self, stream):
+        name, luck, connection = stream.body[5:].rstrip(), self.rng.random(), stream.connection
+        if luck < 0.05:
+            return stream.reset(REFUSED_STREAM)
+        if luck < 0.08 and stream.id == max(connection.streams):
+            return connection.goaway(max(0, stream.id - 2))
+        self.executed.append(name)
+        if luck < 0.11:
+            stream.reset(INTERNAL_ERROR)
+        elif luck < 0.12:
+            connection.close()
+        elif luck < 0.5:
+            threading.Timer(luck / 20, stream.grpc_reply, [name]).start()
+        else:
+            stream.grpc_reply(name)
+            if luck > 0.99:
+                connection.close()
+
+    def client(self, through, number):
+        rng = random.Random(f"{SEED} {number}")
+        for count in itertools.takewhile(lambda _: not self.stopping.is_set(), itertools.count()):
+            kind = rng.choice(["keyed", "keyed", "plain", "safe"])
+            name = f"{kind}-{number}-{count}"
+            message = name.encode().ljust(rng.choice([0, 0, 0, 20_000, 90_000]))
+            keys = {"idempotency_key": name} if kind == "keyed" else {}
+            for _ in range(2 if keys else 1):
+                timeout = rng.choice([60] * 9 + [0.01])
+                calls = [begin(through, message, f"/{kind}/M", timeout, wait_for_ready=True, **keys) for _ in range(rng.randint(1, 2) if keys else 1)]
+                if rng.random() < 0.2:
+                    time.sleep(rng.random() / 100)
+                    calls[0].cancel()
+                for got in map(result, calls):
+                    assert got.messages in ([], [name.encode()]) and (got.code != 4 or timeout < 1), got
+                    if got.code == 0:
+                        self.succeeded.append(got.messages[0])
+                        self.replays.append("idempotent-replayed" in got.head)
+
+
+def test_no_call_takes_effect_twice():
+    mix, rng = Mix(), random.Random(SEED)
+    with Http2Upstream(mix.serve) as wide, Http2Upstream(mix.serve, {MAX_CONCURRENT_STREAMS: 2}) as narrow, StoreKind("log") as store:
+        def settings():
+            name = rng.choice("ab")
+            return (route("safe", match={"path_prefix": "/safe"}, cluster=name, safe=True, retry=AMPLE, hedge={"after": "5ms"},
+                          mirror={"cluster": "shadow"})
+                    + route("plain", match={"path_prefix": "/plain"}, cluster=name, retry=AMPLE)
+                    + route(cluster=name, idempotency={"store": "keys"}) + store.table() + cluster("shadow", narrow.port)
+                    + cluster(name, *rng.sample([wide.port, narrow.port], rng.randint(1, 2)), idle_timeout=rng.choice(["2ms", "1m"]),
+                              connect_timeout="20s", limits={"max_connections": rng.choice([0, 0, 2, 4])}))
+
+        with Sidecar(settings(), workers=2) as sidecar:
+            with channel(sidecar.port) as one, channel(sidecar.port) as other, concurrent.futures.ThreadPoolExecutor(8) as threads:
+                clients = [threads.submit(mix.client, through, number) for number, through in enumerate([one, other] * 4)]
+                try:
+                    for number in range(1, ROUNDS + 1):
+                        if number % 12 == 5:
+                            sidecar.signal(signal.SIGTERM)
+                            assert sidecar.wait() == 0
+                        if number % 6 == 5:
+                            assert sidecar.child.poll() in (None, 0)
+                            sidecar.kill()
+                            sidecar.start()
+                        assert sidecar.reload(settings())[0] == 200
+                        enough = len(mix.succeeded) + 50
+                        wait_until(lambda: len(mix.succeeded) > enough, 30, "progress")
+                finally:
+                    mix.stopping.set()
+                for client in clients:
+                    client.result()
+            calm(sidecar)
+    assert [name for name, times in collections.Counter(mix.executed).items() if times > 1 and not name.startswith(b"safe")] == []
+    assert set(mix.succeeded) <= set(mix.executed) and any(mix.replays)

@@ -1,0 +1,75 @@
+"""Default bounds follow the cgroup's memory limit. The limit is a file that the sidecar alone sees."""
+import pathlib
+import re
+import subprocess
+
+import pytest
+
+from harness import not_applicable
+from harness.sidecar import Sidecar, app, ask, cluster, keeps_what_it_frees, route, toml_table
+
+MIB = 1 << 20
+BODY = b"x" * 200_000
+
+
+@pytest.fixture
+def limited(tmp_path):
+    """Returns a function that makes a sidecar with one store under a limit in MiB."""
+    (tmp_path / "cgroup").mkdir()
+    prefix = ["unshare", "-m", "sh", "-c", 'mount --bind "$0" /sys/fs/cgroup && exec "$@"',
+              str(tmp_path / "cgroup")]
+    if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode != 0:
+        pytest.skip("this user cannot mount over /sys/fs/cgroup")
+
+    def make(limit, kind):
+        (tmp_path / "cgroup/memory.max").write_text(f"{limit * MIB}\n")
+        store = {"kind": kind, **({"path": str(tmp_path / "keys"), "sync": "none"} if kind == "log" else {})}
+        return Sidecar(route(cluster="app", idempotency={"store": "s"}) + cluster("app", upstream.port)
+                       + toml_table("[store.s]", store), prefix=prefix)
+
+    with app() as upstream:
+        yield make
+
+
+def pay(client, key):
+    return ask(client, method="POST", body=BODY, fields=[("Idempotency-Key", f"key-{key}")])
+
+
+def fill(sidecar):
+    """Returns how many responses the store has taken."""
+    with sidecar.client() as client:
+        for key in range(1000):
+            if pay(client, key).status != 200 or pay(client, key).status != 200:
+                return key
+    raise AssertionError("the store is never full")
+
+
+def peak_memory(sidecar):
+    status = pathlib.Path(f"/proc/{sidecar.child.pid}/status").read_text()
+    return int(re.search(r"VmHWM:\s*(\d+) kB", status)[1]) * 1024
+
+
+def test_the_default_store_is_full_below_the_limit(limited):
+    with limited(64, "memory") as sidecar:
+        assert 30 * MIB < fill(sidecar) * len(BODY) <= 32 * MIB
+        assert keeps_what_it_frees() or peak_memory(sidecar) < 64 * MIB
+
+
+def test_a_reload_that_would_shrink_an_open_store_says_so(limited):
+    with limited(64, "memory") as sidecar:
+        assert sidecar.reload()[0] == 200
+        status, page = sidecar.reload(sidecar.body + toml_table("[store.t]", {"kind": "memory"}))
+        assert status != 200 and "max_memory would go from 32MiB to 16MiB" in str(page)
+
+
+def test_a_log_that_no_longer_fits_names_the_limit_and_loses_no_key(limited):
+    if keeps_what_it_frees():
+        pytest.skip(not_applicable("a sanitizer's own memory counts against the limit"))
+    with limited(64, "log") as sidecar:
+        stored = fill(sidecar)
+    with pytest.raises(RuntimeError, match="does not fit into the memory limit of 32MiB"):
+        limited(32, "log").start()
+    for limit in 60, 64:
+        with limited(limit, "log") as sidecar, sidecar.client() as client:
+            assert all(pay(client, key).one("idempotent-replayed") == b"true" for key in range(stored))
+            assert ("max_memory is 30MiB" in sidecar.log()) == (limit == 60)

@@ -1,0 +1,91 @@
+"""The page for people on call in a real browser: what it shows and how quickly, without a mouse, without scripts."""
+import os
+import signal
+import time
+
+import pytest
+
+from harness.browser import MISSING, Browser
+from harness import not_applicable
+from harness.on_call import EVIL, eject, evil_sidecar, half_well
+from harness.sidecar import wait_until
+
+pytestmark = pytest.mark.skipif(bool(MISSING), reason=f"no {' and no '.join(MISSING)}: apt-get install chromium chromium-driver")
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with Browser() as one:
+        yield one
+
+
+@pytest.fixture
+def pair():
+    with half_well() as sidecar:
+        yield sidecar
+
+
+def test_the_page_shows_an_ejected_endpoint_within_two_seconds(pair, browser):
+    browser.open(f"http://127.0.0.1:{pair.admin_port}/")
+    assert browser.text("h1") == "All is well"
+    eject(pair)
+    began = time.monotonic()
+    wait_until(lambda: "1 of 2 endpoints out" in browser.text(), 5, "the alert")
+    assert time.monotonic() - began < 2
+    assert "ejected" in browser.text("#clusters") and browser.text("h1") != "All is well"
+    assert browser.complaints() == []
+
+
+@pytest.mark.skipif("OUTRIDER_MEASURE" not in os.environ, reason=not_applicable("a measurement for a quiet machine (OUTRIDER_MEASURE=1)"))
+def test_the_first_paint_takes_less_than_100_ms(pair, browser):
+    """Other work on the machine can only make it later, so one of several counts."""
+    times = []
+
+    def quick():
+        browser.open(f"http://127.0.0.1:{pair.admin_port}/")
+        paint = "return performance.getEntriesByName('first-contentful-paint')[0]?.startTime"
+        times.append(wait_until(lambda: browser.run(paint), 10, "a paint"))
+        return times[-1] < 100
+
+    wait_until(quick, 30, f"a first paint within 100 ms (in ms: {times})")
+
+
+def test_the_keyboard_alone_opens_a_route(pair, browser):
+    eject(pair)
+    browser.open(f"http://127.0.0.1:{pair.admin_port}/")
+    for _ in range(10):
+        if browser.run("return document.activeElement.tagName") == "SUMMARY":
+            break
+        browser.press("Tab")
+    browser.press("Enter")
+    assert "the application answered 500" in browser.text("#routes")
+    before = pair.json("/overview")["time"]
+    wait_until(lambda: browser.run("return data.time") > before, 10, "a newer answer")
+    assert "the application answered 500" in browser.text("#routes")  # it stays open
+    assert browser.run("return document.activeElement.tagName") == "SUMMARY"
+
+
+def test_the_page_says_when_the_sidecar_does_not_answer(pair, browser):
+    browser.open(f"http://127.0.0.1:{pair.admin_port}/")
+    pair.child.send_signal(signal.SIGSTOP)
+    try:
+        wait_until(lambda: browser.text("h1") == "The sidecar does not answer", 15, "the sentence")
+    finally:
+        pair.child.send_signal(signal.SIGCONT)
+    wait_until(lambda: browser.text("h1") == "All is well", 15, "the recovery")
+
+
+def test_the_page_works_without_scripts(pair):
+    eject(pair)
+    with Browser(scripts=False) as browser:
+        browser.open(f"http://127.0.0.1:{pair.admin_port}/")
+        text = browser.text()
+        assert "1 of 2 endpoints out" in text and pair.bad in text and "ejected" in text and "pay" in text
+
+
+def test_names_from_outside_run_no_script(browser):
+    with evil_sidecar() as sidecar:
+        browser.open(f"http://127.0.0.1:{sidecar.admin_port}/")
+        assert EVIL in browser.text("#now")
+        assert browser.run("return document.querySelectorAll('img').length") == 0
+        assert browser.complaints() == []

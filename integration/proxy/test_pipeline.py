@@ -1,0 +1,371 @@
+"""Pipelined connections to an upstream ([cluster.channel]): who rides, in which order, and what an end of the socket costs.
+
+The upstreams here answer in order whatever is written to them, some milliseconds after it came, so that what they can do
+stands out from what a busy machine adds: a request rides only while answers are quick and alike.
+"""
+import asyncio
+import contextlib
+import socket
+import struct
+import threading
+import time
+
+import pytest
+
+from harness import not_applicable
+from harness.pki import LEDGER, WEB, TlsSidecar, server_context
+from harness.sidecar import RawClient, Sidecar, ask, cluster, request_bytes, route, wait_until
+from harness.wire import ProtocolError
+
+LATENCY = 0.005
+CLIENTS = 16
+
+
+class PipeliningUpstream:
+    """Answers GET /x with the body /x, in order, LATENCY after each request came. `hook(connection, target)` may return
+    bytes to send instead, "reset", or seconds to be later."""
+
+    def __init__(self, hook=None, tls=None):
+        self.tls = tls
+        self.hook = hook or (lambda connection, target: None)
+        self.waiting = {}      # by connection: requests behind the one that is being answered
+        self.connections = []  # lists of targets, in the order of arrival
+        self.most = 0          # requests that waited on one connection at once
+        self.answered = {}     # by connection: how many
+        self.shared = set()    # connections on which a request came before the one in front of it was answered
+        self.loop = asyncio.new_event_loop()
+        self.thread = threading.Thread(target=self.loop.run_forever, daemon=True)
+
+    def __enter__(self):
+        self.thread.start()
+
+        async def start():
+            self.server = await asyncio.start_server(self.serve, "127.0.0.1", 0, ssl=self.tls)
+
+        asyncio.run_coroutine_threadsafe(start(), self.loop).result(5)
+        self.port = self.server.sockets[0].getsockname()[1]
+        return self
+
+    def __exit__(self, *_):
+        async def stop():
+            self.server.close()
+            for task in asyncio.all_tasks():
+                if task is not asyncio.current_task():
+                    task.cancel()
+
+        asyncio.run_coroutine_threadsafe(stop(), self.loop).result(5)
+        self.loop.call_soon_threadsafe(self.loop.stop)
+        self.thread.join(5)
+
+    async def serve(self, reader, writer):
+        seen = []
+        number = len(self.connections)
+        self.connections.append(seen)
+        queue = asyncio.Queue()
+        answering = asyncio.ensure_future(self.answer(number, queue, writer))
+        try:
+            while True:
+                head = await reader.readuntil(b"\r\n\r\n")
+                target = head.split(b" ")[1].decode()
+                method = head.split(b" ")[0].decode()
+                length = [line for line in head.lower().split(b"\r\n") if line.startswith(b"content-length:")]
+                if length:
+                    await reader.readexactly(int(length[0].split(b":")[1]))
+                seen.append((method, target))
+                if len(seen) - self.answered.get(number, 0) >= 2:
+                    self.shared.add(number)
+                queue.put_nowait((self.loop.time() + LATENCY, target))
+                self.most = max(self.most, queue.qsize())
+        except (asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError):
+            pass
+        finally:
+            answering.cancel()
+            with contextlib.suppress(Exception):
+                writer.close()
+
+    async def answer(self, number, queue, writer):
+        while True:
+            due, target = await queue.get()
+            self.waiting[number] = queue.qsize()
+            verdict = self.hook(number, target)
+            if isinstance(verdict, float):
+                due += verdict
+            await asyncio.sleep(max(0.0, due - self.loop.time()))
+            if verdict == "reset":
+                sock = writer.get_extra_info("socket")
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                writer.transport.abort()
+                return
+            body = target.encode()
+            self.answered[number] = self.answered.get(number, 0) + 1
+            writer.write(verdict if isinstance(verdict, bytes) else
+                         b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+
+    def deepest(self):
+        return max((len(c) for c in self.connections), default=0)
+
+
+class Clients:
+    """Many clients that ask one thing after the other, until told to stop; whatever is not their own answer is wrong."""
+
+    def __init__(self, port, count=CLIENTS, method="GET"):
+        self.port, self.method = port, method
+        self.stopping = threading.Event()
+        self.lock = threading.Lock()
+        self.answers, self.wrong, self.statuses = 0, [], {}
+        self.threads = [threading.Thread(target=self.run, args=(i,), daemon=True) for i in range(count)]
+
+    def run(self, number):
+        count = 0
+        with RawClient(self.port) as client:
+            while not self.stopping.is_set():
+                count += 1
+                target = f"/{number}/{count}"
+                try:
+                    answer = ask(client, target, method=self.method)
+                except ProtocolError as error:
+                    self.wrong.append(f"{target}: {error}")
+                    return
+                with self.lock:
+                    self.answers += 1
+                    self.statuses[answer.status] = self.statuses.get(answer.status, 0) + 1
+                    if answer.status == 200 and answer.body != target.encode():
+                        self.wrong.append(f"{target}: {answer.body[:100]!r}")
+                if answer.closes:
+                    return
+
+    def __enter__(self):
+        for thread in self.threads:
+            thread.start()
+        return self
+
+    def __exit__(self, *_):
+        self.stopping.set()
+        for thread in self.threads:
+            thread.join(20)
+        assert not self.wrong, self.wrong[:5]
+
+
+def pipelined(port, route_keys=None, **keys):
+    return route(cluster="app", **(route_keys or {})) + cluster("app", port, channel={"mode": "pipelined", **keys})
+
+
+def counted(sidecar, name):
+    total = 0
+    for line in sidecar.admin("/metrics").body.decode().splitlines():
+        if line.startswith("outrider_" + name) and not line.startswith("#"):
+            total += float(line.rsplit(" ", 1)[1])
+    return total
+
+
+def rides(sidecar):
+    return counted(sidecar, "pipeline_requests_total")
+
+
+@contextlib.contextmanager
+def riding(upstream, at_least=200, patience=60, must=False, **keys):
+    """A sidecar before it and clients, once that many requests have ridden. On a machine so busy that one answer in 200 is
+    late nothing rides, as it should: then a test that is not the one to show that anything does (`must`) is skipped."""
+    with upstream, Sidecar(pipelined(upstream.port, **keys)) as sidecar, Clients(sidecar.port) as clients:
+        wait_or_skip(lambda: rides(sidecar) >= at_least, patience, f"{at_least} rides", must)
+        yield sidecar, clients
+
+
+def wait_or_skip(condition, patience, what, must=False):
+    try:
+        wait_until(condition, patience, what)
+    except AssertionError:
+        if must:
+            raise
+        pytest.skip(not_applicable("answers vary too much on this machine now for anything to ride"))
+
+
+def test_many_requests_share_a_socket_and_nobody_gets_anothers_answer():
+    upstream = PipeliningUpstream()
+    with riding(upstream, 200, must=True) as (sidecar, clients):
+        wait_until(lambda: upstream.most >= 3, 20, "requests that wait behind others")
+        endpoint = sidecar.json("/clusters")["clusters"][0]["endpoints"][0]
+        assert endpoint["channels"] >= 1 and "channel_depth" in endpoint and "stalls" in endpoint
+        assert "pooled_because" not in endpoint
+    assert set(clients.statuses) == {200}
+
+
+def test_requests_ride_inside_tls():
+    with PipeliningUpstream(tls=server_context(LEDGER)) as upstream, TlsSidecar(pipelined(upstream.port) + 'tls = "mutual"\n', WEB, "off") as sidecar, \
+            Clients(sidecar.port) as clients:
+        wait_until(lambda: upstream.most >= 3, 60, "requests that wait behind others")
+    assert set(clients.statuses) == {200}
+
+
+def test_with_one_connection_requests_arrive_in_the_order_in_which_they_were_sent():
+    upstream = PipeliningUpstream()
+    with riding(upstream, 200, connections=1) as (sidecar, clients):
+        assert sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["channels"] == 1
+        # One client, many requests at once: they come to the upstream in its order, but for those that did not ride.
+        with RawClient(sidecar.port) as client:
+            client.send(b"".join(request_bytes(f"/ordered/{i}") for i in range(8)))
+            for i in range(8):
+                assert client.response().body == b"/ordered/%d" % i
+    longest = max(upstream.connections, key=len)
+    for number in range(CLIENTS):
+        order = [int(t.rsplit("/", 1)[1]) for m, t in longest if t.startswith(f"/{number}/")]
+        assert order == sorted(order) and len(order) == len(set(order))
+    order = [int(t.rsplit("/", 1)[1]) for m, t in longest if t.startswith("/ordered/")]
+    assert order == sorted(order)
+
+
+def test_a_reset_costs_no_client_its_answer():
+    answered, broken = {}, []
+
+    def hook(connection, _):
+        # The first sockets on which others wait break off in the middle of their line.
+        answered[connection] = answered.get(connection, 0) + 1
+        if upstream.waiting[connection] >= 1 and answered[connection] > 20 and len(broken) < 3:
+            broken.append(connection)
+            return "reset"
+        return None
+
+    upstream = PipeliningUpstream(hook)
+    with riding(upstream, 100) as (sidecar, clients):
+        wait_until(lambda: counted(sidecar, "pipeline_replays_total") >= 1, 60, "a replay")
+        before = clients.answers
+        wait_until(lambda: clients.answers > before + 200, 20, "more answers")
+    assert set(clients.statuses) == {200}, clients.statuses
+
+
+def test_a_reset_after_each_number_of_answers_repeats_each_request_once_at_most():
+    """On sockets on which others wait: reset before the first of them is answered, after one, after two, …"""
+    left, answered, done = {}, {}, []
+    wanted = list(range(4))
+
+    def hook(connection, _):
+        answered[connection] = answered.get(connection, 0) + 1
+        if connection in left:
+            left[connection][1] -= 1
+            if left[connection][1] < 0:
+                done.append(left.pop(connection)[0])
+                return "reset"
+        elif not left and len(done) < len(wanted) and answered[connection] > 20:
+            k = wanted[len(done)]
+            if upstream.waiting[connection] >= k + 1:
+                left[connection] = [k, k]
+        return None
+
+    upstream = PipeliningUpstream(hook)
+    with riding(upstream, 100, depth=8) as (sidecar, clients):
+        try:
+            wait_until(lambda: len(done) == len(wanted), 60, "resets")
+        except AssertionError:
+            if not done:
+                pytest.skip(not_applicable("too busy a machine for requests to wait behind others"))
+        assert counted(sidecar, "pipeline_replays_total") >= 1
+        before = clients.answers
+        wait_until(lambda: clients.answers > before + 200, 30, "more answers")
+    assert set(clients.statuses) == {200}, clients.statuses
+    seen = {}
+    for connection in upstream.connections:
+        for request in connection:
+            seen[request] = seen.get(request, 0) + 1
+    assert max(seen.values()) <= 2, [request for request, times in seen.items() if times > 2]
+
+
+def test_a_post_without_a_key_never_rides():
+    upstream = PipeliningUpstream()
+    with riding(upstream, 100) as (sidecar, clients):
+        for i in range(30):
+            assert sidecar.get(f"/post/{i}", method="POST", body=b"x").body == b"/post/%d" % i
+    assert upstream.shared
+    for number in upstream.shared:
+        assert not any(method == "POST" for method, _ in upstream.connections[number])
+
+
+def test_head_never_rides():
+    """This upstream answers HEAD with a body: all answers behind it would be another client's."""
+    with riding(PipeliningUpstream(), 200) as (sidecar, clients):
+        for number in range(50):
+            assert sidecar.get(f"/head/{number}", method="HEAD").status == 200
+        before = clients.answers
+        wait_until(lambda: clients.answers > before + 100)
+
+
+def test_an_upstream_that_closes_after_each_answer_gets_pooled_connections():
+    def hook(_, target):
+        body = target.encode()
+        return b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
+
+    upstream = PipeliningUpstream(hook)
+    with upstream, Sidecar(pipelined(upstream.port)) as sidecar, Clients(sidecar.port, 8) as clients:
+        wait_or_skip(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, 40, "the fall-back")
+        endpoint = sidecar.json("/clusters")["clusters"][0]["endpoints"][0]
+        assert "closes" in endpoint["pooled_because"]
+        before = clients.answers
+        wait_until(lambda: clients.answers > before + 50, 20, "more answers")
+        assert sidecar.log(limit=None).count("takes pooled connections") == 1
+    assert set(clients.statuses) == {200}, clients.statuses
+
+
+def test_an_upstream_of_http_1_0_gets_pooled_connections():
+    def hook(_, target):
+        body = target.encode()
+        return b"HTTP/1.0 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
+
+    upstream = PipeliningUpstream(hook)
+    with upstream, Sidecar(pipelined(upstream.port)) as sidecar, Clients(sidecar.port, 8) as clients:
+        wait_or_skip(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, 40, "the fall-back")
+    assert set(clients.statuses) == {200}, clients.statuses
+
+
+def test_a_stall_is_counted_and_new_requests_go_elsewhere():
+    stalled = threading.Event()
+    slow = []
+
+    def hook(connection, target):
+        if stalled.is_set() and not slow and self_depth() > 200:
+            slow.append(connection)
+            return 3.0
+        return None
+
+    upstream = PipeliningUpstream(hook)
+
+    def self_depth():
+        return upstream.deepest()
+
+    with riding(upstream, 100, stall_timeout="100ms") as (sidecar, clients):
+        stalled.set()
+        wait_until(lambda: slow, 20, "the slow answer")
+        began = time.monotonic()
+        before = clients.answers
+        wait_until(lambda: clients.answers > before + 50, 2.5, "answers beside the one that is late")
+        assert time.monotonic() - began < 3
+    assert set(clients.statuses) == {200}
+
+
+def test_who_leaves_costs_the_others_nothing():
+    upstream = PipeliningUpstream()
+    with riding(upstream, 100) as (sidecar, clients):
+        for i in range(50):
+            with RawClient(sidecar.port) as client:
+                client.send(request_bytes(f"/gone/{i}"))
+        before = clients.answers
+        wait_until(lambda: clients.answers > before + 200, 20, "more answers")
+        wait_until(lambda: all(e["in_flight"] <= CLIENTS for e in
+                               sidecar.json("/clusters")["clusters"][0]["endpoints"]), 5, "nothing left behind")
+    assert set(clients.statuses) == {200}
+
+
+def test_reloads_and_the_end_lose_nothing():
+    upstream, other = PipeliningUpstream(), PipeliningUpstream()
+    with other, riding(upstream, 100) as (sidecar, clients):
+        status, _ = sidecar.reload(route(cluster="app") + cluster("app", upstream.port))  # pooled
+        assert status == 200
+        wait_until(lambda: "channels" not in sidecar.json("/clusters")["clusters"][0]["endpoints"][0], 20, "pooled")
+        wait_until(lambda: counted(sidecar, "pipeline_depth") == 0, 10, "the last answers")
+        before = clients.answers
+        wait_until(lambda: clients.answers > before + 100, 20, "answers from the pool")
+        status, _ = sidecar.reload(pipelined(upstream.port))
+        assert status == 200
+        ridden = rides(sidecar)
+        wait_until(lambda: rides(sidecar) > ridden + 100, 30, "rides again")
+        sidecar.reload(pipelined(other.port))  # the endpoint goes, another comes
+        wait_until(lambda: other.deepest() > 20, 20, "requests at the other")
+    assert set(clients.statuses) == {200}, clients.statuses

@@ -1,0 +1,184 @@
+"""What a request keeps when the configuration changes under it: everything that it began with, until its end."""
+import contextlib
+import time
+
+import pytest
+
+from harness.exposition import scrape
+from harness import accepts, toml_table
+from harness.resilience import AMPLE, Gate, Subject, Waiting, calm, cluster_of, echo, endpoints, status, wait_for_state
+from harness.sidecar import Sidecar, cluster, listener, request_bytes, route, wait_until
+from harness.wire import RawClient
+
+
+@pytest.fixture(scope="module")
+def subject():
+    one = Subject()
+    with one.sidecar:
+        yield one
+
+
+@contextlib.contextmanager
+def waiting(sidecar, gate, target="/first", count=1, besides=0):
+    """Clients whose requests wait at the application. `besides` counts the requests that wait there already."""
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(RawClient(sidecar.port)) for _ in range(count)]
+        for client in clients:
+            client.send(request_bytes(target))
+        wait_until(lambda: gate.waiting >= count + besides)
+        yield clients
+
+
+def is_left_alone(app):
+    """Closed connections alone do not show that the checks have ended: there is none between two checks, either."""
+    asked = len(app.heads)
+    time.sleep(1)  # four intervals
+    return app.settled() and len(app.heads) == asked and all(c.closed_by_proxy.is_set() for c in app.connections)
+
+
+RATE = {"rate_limit": {"rate": 1000}}
+POLICIES = {
+    "retry": {"retry": {**AMPLE, "attempts": 3}},
+    "hedge": {"hedge": {"after": "20s"}},
+    "concurrency": {"concurrency": {"min": 1, "max": 100}},
+    "fault": {"fault": {"percent": 0, "abort": 500}},
+    "rate_limit": RATE,
+    "nothing": {},
+}
+
+
+@pytest.mark.parametrize("after", POLICIES)
+@pytest.mark.parametrize("before", POLICIES)
+def test_policies_change_while_a_request_waits(subject, before, after):
+    """In each pair the request ends as its own configuration says, and what follows on its connection as the new one does."""
+    gate = Gate(status(503))
+    with endpoints(gate) as (app,):
+        sidecar = subject.serve(app.port, **POLICIES[before])
+        with waiting(sidecar, gate) as (client,):
+            subject.serve(app.port, **POLICIES[after])
+            gate.open()
+            assert client.response().status == 503
+            assert gate.waiting == (3 if before == "retry" else 1), "attempts as they were configured"
+            # The exchange goes back to its pool: the next ones must not have anything of it.
+            subject.serve(app.port)
+            for _ in range(3):
+                assert client.request(request_bytes("/next")).status == 503
+        calm(sidecar)
+
+
+def test_a_place_under_a_limit_is_given_back_to_that_limit(subject):
+    """The limit is taken away and comes back while requests hold places."""
+    limit = {"concurrency": {"min": 1, "max": 2}}
+    gate = Gate()
+    with endpoints(gate) as (app,):
+        sidecar = subject.serve(app.port, **limit)
+        with waiting(sidecar, gate, count=2):
+            assert sidecar.get("/shed").status == 503
+            subject.serve(app.port)
+            subject.serve(app.port, **limit)
+            with waiting(sidecar, gate, count=2, besides=2) as late:
+                assert sidecar.get("/shed").status == 503
+                gate.open()
+                assert [client.response().status for client in late] == [200, 200]
+        calm(sidecar)
+
+
+def test_a_request_keeps_the_settings_of_its_cluster(subject):
+    """read_timeout is the cluster's, and yet the request's own."""
+    gate = Gate()
+    with endpoints(gate) as (app,):
+        sidecar = subject.serve(app.port, cluster_keys={"read_timeout": "20s"}, retry={**AMPLE, "attempts": 2, "per_try_timeout": "300ms"})
+        with waiting(sidecar, gate) as (client,):
+            subject.serve(app.port, cluster_keys={"read_timeout": "1ms"})
+            wait_until(lambda: gate.waiting == 2)  # the second attempt begins after the reload
+            gate.open()
+            assert client.response().status == 200
+        calm(sidecar)
+
+
+def test_no_answer_of_the_old_configuration_is_shared_with_the_new_one(subject):
+    gate = Gate()
+    with endpoints(gate, echo) as (old, new):
+        sidecar = subject.serve(old.port, collapse={})
+        with waiting(sidecar, gate, "/same") as (client,):
+            body = route(cluster="next", collapse={}) + cluster("next", new.port)
+            assert sidecar.reload(body)[0] == 200
+            assert sidecar.get("/same").status == 200, "it waits for nobody"
+            gate.open()
+            assert client.response().status == 200
+        assert len(old.heads) == len(new.heads) == 1
+        calm(sidecar)
+
+
+class Sick:
+    """Well or not, as its health page says."""
+
+    def __init__(self):
+        self.well = False
+
+    def __call__(self, exchange):
+        if exchange.request.target == b"/healthz" and not self.well:
+            status(500)(exchange)
+        else:
+            echo(exchange)
+
+
+# One late check makes the endpoint unhealthy, so the timeout must cover a busy machine.
+QUICK = {"path": "/healthz", "interval": "250ms", "timeout": "250ms", "unhealthy_after": 1, "healthy_after": 1}
+
+
+@pytest.mark.parametrize("after", ["renamed", "removed", "back again"])
+def test_requests_that_wait_for_a_cluster_that_is_gone(subject, after):
+    """They hear of its endpoints as before."""
+    script = Sick()
+    with endpoints(script) as (app,), Waiting(subject.sidecar.port) as waiting:
+        keys = {"health": QUICK, "limits": {"hold": "300s"}}
+        sidecar = subject.serve(app.port, cluster_keys=keys)
+        wait_for_state(sidecar, app.port, "unhealthy")
+        clients = [waiting.send(f"/{number}") for number in range(3)]
+        wait_until(lambda: cluster_of(sidecar)["pending"] == 3)
+        gone = route(respond={"body": "x"})
+        assert sidecar.reload(gone if after == "removed" else route(cluster="new") + cluster("new", app.port, **keys))[0] == 200
+        if after == "back again":
+            assert sidecar.reload(gone)[0] == 200
+            subject.serve(app.port, cluster_keys=keys)
+        script.well = True
+        assert [waiting.answer(client).status for client in clients] == [200] * 3
+        assert sidecar.reload(gone)[0] == 200
+        wait_until(lambda: is_left_alone(app), what="the end of the health checks")
+        calm(sidecar)
+
+
+@pytest.mark.parametrize("way", ["idle", "within a request"])
+def test_a_listener_that_is_gone_lets_its_clusters_go(way):
+    """Its routes are kept for the connections that it still has, and no longer."""
+    script = Sick()
+    script.well = True
+    gate = Gate()
+
+    def answer(exchange):
+        (gate if exchange.request.target == b"/gate" else script)(exchange)
+
+    def both(sidecar):
+        return listener(sidecar.port) + listener(sidecar.status_port, name="other")
+
+    body = route(cluster="app") + cluster("app", 1)
+    with endpoints(answer) as (app,):
+        other = toml_table("[[route]]", {"name": "other", "listener": "other", "cluster": "second"})
+        with Sidecar(body + other + cluster("second", app.port, health=QUICK), workers=2, listeners=both) as sidecar:
+            with RawClient(sidecar.status_port) as client:
+                assert client.request(request_bytes("/first")).status == 200
+                if way != "idle":
+                    client.send(request_bytes("/gate"))
+                    wait_until(lambda: gate.waiting)
+                sidecar.listeners = None
+                assert sidecar.reload(body)[0] == 200
+                if way != "idle":
+                    asked = len(app.heads)
+                    wait_until(lambda: len(app.heads) > asked + 2, what="checks while a request is under way")
+                    gate.open()
+                    assert client.response().status == 200
+                client.assert_closed()
+            wait_until(lambda: not accepts(sidecar.status_port))
+            wait_until(lambda: scrape(sidecar).sum("outrider_http_downstream_connections") == 0)
+            wait_until(lambda: is_left_alone(app), what="the end of the health checks")

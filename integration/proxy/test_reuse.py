@@ -1,0 +1,371 @@
+"""Which client connections use an upstream connection (docs/http.md, "Connections to the application")."""
+import contextlib
+import json
+import socket
+
+import pytest
+
+from harness.frames import FrameClient
+from harness.http2_upstream import Http2Upstream
+from harness.ledger_group import Group, Ledger
+from harness.resilience import Gate, Subject, calm, cluster_of, endpoints, ports
+from harness.sidecar import Sidecar, ask, cluster, namespace_or_skip, request_bytes, route, wait_until
+from harness.upstream import ScriptedUpstream
+
+STORE = '\n[store.keys]\nkind = "memory"\n'
+MODES = {"default": {}, "always": {"reuse": "always"}, "pipelined": {"channel": {"mode": "pipelined"}}}
+
+
+@pytest.fixture(scope="module")
+def running():
+    one = Subject()
+    with one.sidecar:
+        yield one
+
+
+@pytest.fixture
+def serve(running):
+    yield lambda *arguments, more="", **keys: running.serve(*arguments, more=STORE + more, **keys)
+    calm(running.sidecar)
+
+
+def numbered(exchange):
+    """Answers with the number of the connection."""
+    exchange.read_body()
+    exchange.reply(body=b"%d" % exchange.connection.number)
+
+
+def with_login(exchange):
+    """Authenticates connections in two steps, as NTLM does, and answers with the user's name."""
+    exchange.read_body()
+    connection = exchange.connection
+    said = exchange.request.one("authorization") or exchange.request.one("proxy-authorization") or b""
+    token = said.partition(b" ")[2]
+    if token == b"hello":
+        connection.challenged = True
+    elif token and getattr(connection, "challenged", False):
+        connection.user = token
+    user = getattr(connection, "user", None)
+    exchange.reply(200 if user else 401, body=user or b"")
+
+
+def log_in(client, user="alice", scheme="NTLM", field="Authorization"):
+    assert ask(client, fields=[(field, f"{scheme} hello")]).status == 401
+    assert ask(client, fields=[(field, f"{scheme} {user}")]).body == user.encode()
+
+
+def open_connections(*apps):
+    return [one.number for app in apps for one in app.connections if not one.closed_by_proxy.is_set()]
+
+
+def pay(client, key):
+    return ask(client, method="POST", body=b"1", fields=[("Idempotency-Key", key)])
+
+
+# ---- one client connection ---------------------------------------------------------------------------------
+
+
+def test_a_connection_serves_one_client_connection_and_closes_with_it(serve):
+    with endpoints(numbered) as (app,):
+        sidecar = serve(app.port)
+        with sidecar.client() as first:
+            with sidecar.client() as second:
+                assert [ask(client).body for client in (first, second) * 2] == [b"0", b"1"] * 2
+            assert app.wait_for(lambda: open_connections(app) == [0])
+        assert app.wait_for(lambda: open_connections(app) == [])
+
+
+@pytest.mark.parametrize("mode", ["always", "pipelined"])
+def test_clients_share_connections_where_the_cluster_says_so(serve, mode):
+    with endpoints(numbered) as (app,):
+        sidecar = serve(app.port, cluster_keys=MODES[mode])
+        assert [sidecar.get(method="POST", body=b"x").body for _ in range(3)] == [b"0"] * 3
+
+
+def test_clients_share_connections_to_other_hosts():
+    namespace = namespace_or_skip(pytest, addresses=["192.0.2.1"])
+    with contextlib.closing(namespace), namespace.entered():
+        with ScriptedUpstream(numbered, host="192.0.2.1") as app:
+            with Sidecar(route(cluster="app") + cluster("app", f"192.0.2.1:{app.port}")) as sidecar:
+                assert [sidecar.get().body for _ in range(3)] == [b"0"] * 3
+
+
+def test_a_connection_to_a_unix_socket_serves_one_client_connection(serve, tmp_path):
+    with socket.create_server(str(tmp_path / "app"), family=socket.AF_UNIX) as listening:
+        listening.settimeout(20)
+        sidecar = serve(f"unix:{tmp_path}/app")
+        with sidecar.client() as client:
+            client.send(request_bytes())
+            upstream = listening.accept()[0]
+            upstream.settimeout(20)
+            upstream.recv(4096)
+            upstream.sendall(b"HTTP/1.1 204 No Content\r\n\r\n")
+            assert client.response().status == 204
+        with upstream:
+            assert upstream.recv(1) == b""
+
+
+def test_the_streams_of_an_http2_client_use_only_its_own_connections(serve):
+    gate = Gate(numbered)
+    with endpoints(gate) as (app,):
+        sidecar = serve(app.port)
+        with FrameClient(sidecar.port) as client:
+            streams = [client.request() for _ in range(3)]
+            wait_until(lambda: gate.waiting == 3)
+            gate.open()
+            own = {bytes(client.response(stream).body) for stream in streams}
+            assert sidecar.get().body not in own
+            assert bytes(client.get().body) in own
+        assert app.wait_for(lambda: open_connections(app) == [])
+
+
+def test_a_reload_keeps_own_connections_and_hands_out_no_shared_one(serve):
+    with endpoints(numbered) as (app,):
+        sidecar = serve(app.port, cluster_keys={"reuse": "always"})
+        with sidecar.client() as client:
+            assert ask(client).body == b"0"
+            serve(app.port)
+            assert ask(client).body == b"1"
+            serve(app.port, timeout="1m")
+            assert ask(client).body == b"1"
+            serve(app.port, cluster_keys={"reuse": "always"})
+            assert sidecar.get().body == b"0"
+
+
+def test_at_the_limit_the_longest_idle_connection_makes_room(serve):
+    with endpoints(numbered) as (app,):
+        sidecar = serve(app.port, cluster_keys={"limits": {"max_connections": 2}})
+        with sidecar.client() as first, sidecar.client() as second, sidecar.client() as third:
+            assert [ask(client).body for client in (first, second, third, second)] == [b"0", b"1", b"2", b"1"]
+            assert app.wait_for(lambda: open_connections(app) == [1, 2])
+
+
+def test_a_waiting_request_does_not_inherit_the_connection_that_becomes_free(serve):
+    gate = Gate(numbered)
+    with endpoints(gate) as (app,):
+        sidecar = serve(app.port, cluster_keys={"limits": {"max_connections": 1}})
+        with sidecar.client() as first, sidecar.client() as second:
+            first.send(request_bytes())
+            wait_until(lambda: gate.waiting == 1)
+            second.send(request_bytes())
+            wait_until(lambda: cluster_of(sidecar)["pending"] == 1)
+            gate.open()
+            assert [first.response().body, second.response().body] == [b"0", b"1"]
+
+
+def let_connections_age(sidecar):
+    """Returns when the sidecar's own clock has passed the age limit for keys, which is one second."""
+    assert sidecar.get("/later").status == 200
+
+
+LATER = route("later", match={"path": "/later"}, respond={"body": "x"},
+              fault={"delay": "1100ms"})
+
+
+@pytest.mark.parametrize("mode", ["default", "always"])
+def test_a_connection_that_is_too_old_for_a_key_is_closed(serve, mode):
+    with endpoints(numbered) as (app,):
+        sidecar = serve(app.port, match={"path": "/"}, idempotency={"store": "keys"}, more=LATER,
+                        cluster_keys=MODES[mode])
+        with sidecar.client() as client:
+            assert ask(client).body == b"0"
+            let_connections_age(sidecar)
+            assert pay(client, f"old-{mode}").body == b"1"
+            assert app.wait_for(lambda: open_connections(app) == [1])
+
+
+def test_the_connection_of_a_request_that_outlives_its_client_closes_after_the_response(serve):
+    gate = Gate(numbered)
+    with endpoints(gate) as (app,):
+        sidecar = serve(app.port, idempotency={"store": "keys"})
+        with sidecar.client() as client:
+            client.send(request_bytes(method="POST", body=b"1", fields=[("Idempotency-Key", "orphan")]))
+            wait_until(lambda: gate.waiting == 1)
+            client.reset()
+        wait_until(lambda: sidecar.json("/server_info")["connections"] == 0)
+        gate.open()
+        assert app.wait_for(lambda: open_connections(app) == [])
+        with sidecar.client() as client:
+            assert pay(client, "orphan").one("idempotent-replayed") == b"true"
+
+
+def test_mirrored_requests_of_two_clients_share_no_connection(serve):
+    with endpoints(numbered, numbered) as (app, shadow):
+        sidecar = serve(app.port, mirror={"cluster": "shadow"}, more=cluster("shadow", shadow.port))
+        with sidecar.client() as first, sidecar.client() as second:
+            ask(first)
+            wait_until(lambda: cluster_of(sidecar, "shadow")["endpoints"][0]["idle"] == 1)
+            ask(second)
+            assert shadow.wait_for(lambda: len(shadow.connections) == 2)
+        assert shadow.wait_for(lambda: open_connections(shadow) == [])
+
+
+# ---- NTLM and Negotiate ------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("field, scheme", [("Authorization", "NTLM"), ("authorization", "negotiate"),
+                                           ("Proxy-Authorization", "NTLM")])
+def test_a_login_serves_its_own_client_and_no_stranger(serve, mode, field, scheme):
+    with endpoints(with_login, with_login) as apps:
+        sidecar = serve(*ports(apps), cluster_keys=MODES[mode])
+        with sidecar.client() as alice:
+            assert ask(alice).status == 401
+            log_in(alice, scheme=scheme, field=field)
+            for _ in range(10):
+                assert (sidecar.get().status, ask(alice).body) == (401, b"alice")
+        (tied,) = [one for app in apps for one in app.connections if hasattr(one, "user")]
+        assert tied.closed_by_proxy.wait(20)
+
+
+def test_a_login_stays_with_one_of_several_weighted_clusters():
+    with endpoints(with_login, with_login) as (a, b):
+        split = route(clusters=[{"name": "a", "weight": 1}, {"name": "b", "weight": 1}])
+        body = split + cluster("a", a.port) + cluster("b", b.port)
+        with Sidecar(body) as sidecar, sidecar.client() as alice:
+            log_in(alice)
+            assert {ask(alice).body for _ in range(20)} == {b"alice"}
+
+
+def test_tied_requests_are_neither_collapsed_nor_hedged(serve):
+    gate = Gate(with_login)
+    with endpoints(lambda e: (gate if e.request.target == b"/me" else with_login)(e)) as (app,):
+        sidecar = serve(app.port, match={"path_prefix": "/"}, collapse={}, hedge={"after": "1ms"})
+        with sidecar.client() as alice, sidecar.client() as bob:
+            log_in(alice)
+            log_in(bob, "bob")
+            for client in (alice, bob):
+                client.send(request_bytes("/me"))
+            wait_until(lambda: gate.waiting >= 2)
+            # The hedge of this later request shows that the time for a hedge has passed.
+            with sidecar.client() as stranger:
+                stranger.send(request_bytes("/me"))
+                wait_until(lambda: gate.waiting >= 4)
+                gate.open()
+                assert [one.response().body for one in (alice, bob, stranger)] == [b"alice", b"bob", b""]
+        assert gate.waiting == 4
+
+
+def test_tied_requests_are_not_batched(serve):
+    with endpoints(with_login) as (app,):
+        sidecar = serve(app.port, batch={"format": "json-array", "path": "/bulk"})
+        with sidecar.client() as alice:
+            log_in(alice)
+            answer = ask(alice, "/item", method="POST", body=json.dumps({}).encode(),
+                         fields=[("Content-Type", "application/json")])
+        assert (answer.body, app.requests[-1].target) == (b"alice", b"/item")
+
+
+def test_the_tied_connection_is_the_credential_of_a_key_at_any_age(serve):
+    with endpoints(with_login) as (app,):
+        sidecar = serve(app.port, match={"path": "/"}, idempotency={"store": "keys"}, more=LATER)
+        with sidecar.client() as alice, sidecar.client() as bob, sidecar.client() as stranger:
+            log_in(alice)
+            log_in(bob, "bob")
+            let_connections_age(sidecar)
+            assert pay(alice, "tied").body == b"alice"
+            assert pay(alice, "tied").one("idempotent-replayed") == b"true"
+            assert b"alice" not in pay(bob, "tied").body + pay(stranger, "tied").body
+
+
+@pytest.mark.parametrize("protocol", ["http1", "http2"])
+def test_a_tie_passes_through_two_sidecars(serve, protocol):
+    with endpoints(with_login) as (app,):
+        inner = serve(app.port)
+        body = route(cluster="inner") + cluster("inner", inner.port, protocol=protocol, reuse="always")
+        with Sidecar(body) as outer:
+            with outer.client() as alice:
+                assert outer.get().status == 401
+                log_in(alice)
+                for _ in range(3):
+                    assert (outer.get().status, ask(alice).body) == (401, b"alice")
+            (tied,) = [one for one in app.connections if hasattr(one, "user")]
+            assert tied.closed_by_proxy.wait(20)
+
+
+@pytest.mark.parametrize("method, body", [("POST", b"1"), ("GET", None)])
+def test_pipelined_requests_of_a_tied_client_all_use_its_login(serve, method, body):
+    with endpoints(with_login) as (app,), serve(app.port).client() as alice:
+        log_in(alice)
+        alice.send(request_bytes(method=method, body=body) * 5)
+        assert [alice.response().body for _ in range(5)] == [b"alice"] * 5
+        assert len(app.connections) == 1
+
+
+def test_a_response_to_a_tied_request_is_not_retried(serve):
+    def script(exchange):
+        exchange.reply(503, body=b"busy") if exchange.request.target == b"/busy" else with_login(exchange)
+
+    with endpoints(script) as (app,), serve(app.port, retry={"on": ["503"]}).client() as alice:
+        log_in(alice)
+        assert [ask(alice, "/busy").body, ask(alice).body] == [b"busy", b"alice"]
+        assert len(app.connections) == 1
+
+
+def test_idle_connections_of_strangers_do_not_evict_a_login():
+    few_files = ["sh", "-c", 'ulimit -n 300 && exec "$@"', "sh"]
+    with endpoints(with_login) as (app,), contextlib.ExitStack() as stack:
+        body = route(cluster="app") + cluster("app", app.port)
+        sidecar = stack.enter_context(Sidecar(body, prefix=few_files))
+        alice = stack.enter_context(sidecar.client())
+        log_in(alice)
+        for _ in range(100):
+            assert ask(stack.enter_context(sidecar.client())).status == 401
+        assert app.wait_for(lambda: 1 not in open_connections(app))
+        assert ask(alice).body == b"alice"
+        # When logins alone fill the bound, a stranger's connection closes as soon as it is idle.
+        for _ in range(50):
+            log_in(stack.enter_context(sidecar.client()), "bob")
+        assert ask(alice).status == ask(stack.enter_context(sidecar.client())).status == 401
+
+
+ONE_HTTP2_CONNECTION = {"protocol": "http2", "limits": {"max_connections": 1}}
+NTLM = ("Authorization", "NTLM x")
+
+
+def test_a_tied_http2_connection_counts_until_it_is_gone(serve):
+    with Http2Upstream(lambda stream: None) as app:
+        sidecar = serve(app.port, cluster_keys=ONE_HTTP2_CONNECTION, idempotency={"store": "keys"})
+        for n in range(3):
+            with sidecar.client() as client:
+                key = ("Idempotency-Key", f"counts-{n}")
+                client.send(request_bytes(method="POST", body=b"1", fields=[NTLM, key]))
+                wait_until(lambda: app.streams and len(app.streams) + cluster_of(sidecar)["pending"] == n + 1)
+                client.reset()
+            wait_until(lambda: sidecar.json("/server_info")["connections"] == 0)
+        assert (len(app.connections), cluster_of(sidecar)["pending"]) == (1, 2)
+        for n in range(3):
+            wait_until(lambda: len(app.streams) == n + 1 and app.streams[n].ended_by is not None)
+            app.streams[n].reply()
+
+
+def test_tied_requests_that_hang_do_not_keep_others_from_the_shared_http2_connection(serve):
+    with Http2Upstream(lambda stream: None if stream.path == "/hang" else stream.reply()) as app:
+        sidecar = serve(app.port, cluster_keys=ONE_HTTP2_CONNECTION)
+        with sidecar.client() as first, sidecar.client() as second:
+            first.send(request_bytes("/hang", fields=[NTLM]))
+            wait_until(lambda: app.streams)
+            second.send(request_bytes(fields=[NTLM]))
+            wait_until(lambda: cluster_of(sidecar)["pending"] == 1)
+            assert [sidecar.get().status for _ in range(3)] == [200] * 3
+            assert len(app.connections) == 2
+            app.streams[0].reply()
+            assert [first.response().status, second.response().status] == [200, 200]
+
+
+class LedgerWithLogin(Ledger):
+    def serve(self, exchange):
+        script = {b"/": with_login, b"/number": numbered}.get(exchange.request.target, super().serve)
+        script(exchange)
+
+
+def test_requests_that_a_follower_forwards_share_no_connection_to_the_application():
+    with Group(kind=LedgerWithLogin) as group:
+        leader = group.leader()
+        follower = next(one for one in group.sidecars if one is not leader)
+        wait_until(lambda: follower.get("/number").status == 200)
+        assert len({follower.get("/number").body for _ in range(6)}) == 6
+        with follower.client() as alice:
+            log_in(alice)
+            for _ in range(4):
+                assert (follower.get().status, ask(alice).body) == (401, b"alice")

@@ -1,0 +1,108 @@
+"""Logs that nobody reads: a pipe that is full must stop neither a worker, nor the main thread, nor the end of the process."""
+import fcntl
+import os
+import signal
+import threading
+import time
+
+import pytest
+
+from harness.exposition import scrape
+from harness.sidecar import Sidecar, app, ask, cluster, route, wait_until
+
+PIPE_BYTES = 4096
+
+
+class Unread:
+    """A sidecar whose stdout and stderr are one small pipe."""
+
+    def __init__(self, body, **options):
+        self.sidecar = Sidecar(body, log={"access": "stdout"}, **options)
+        os.mkfifo(self.sidecar.log_path)
+        self.reader = os.open(self.sidecar.log_path, os.O_RDONLY | os.O_NONBLOCK)
+        fcntl.fcntl(self.reader, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+        self.text = b""
+        self.reading = threading.Thread(target=self._read, daemon=True)
+
+    def _read(self):
+        while self.sidecar.alive():
+            self.take()
+            time.sleep(0.01)  # the pause of a poll, bounded by the process's life
+        self.take()
+
+    def take(self):
+        try:
+            while data := os.read(self.reader, 1 << 16):
+                self.text += data
+        except BlockingIOError:
+            pass
+
+    def __enter__(self):
+        self.sidecar.start()
+        return self
+
+    def __exit__(self, *_):
+        if self.sidecar.alive():
+            self.sidecar.child.kill()
+            self.sidecar.child.wait(10)
+        self.sidecar._forget()
+        os.close(self.reader)
+
+
+@pytest.fixture
+def upstream():
+    def answer(exchange):
+        exchange.read_body()
+        if exchange.request.target.startswith(b"/bad"):
+            exchange.connection.reset()
+        else:
+            exchange.reply(body=exchange.request.target)
+
+    with app(script=answer) as one:
+        yield one
+
+
+def body_of(upstream):
+    return (route("bad", match={"path_prefix": "/bad"}, cluster="bad") + route("good", cluster="good")
+            + cluster("bad", upstream.port, f"127.0.0.2:{upstream.port}", outlier={"consecutive_failures": 1, "ejection": "10ms", "max_ejected_percent": 100})
+            + cluster("good", upstream.port))
+
+
+def fill(unread):
+    """Access log lines fill the pipe; then endpoints are ejected, which the application log tells."""
+    sidecar = unread.sidecar
+    with sidecar.client() as client:
+        for number in range(200):
+            assert ask(client, f"/good/{number}").status == 200
+        for number in range(20):
+            assert ask(client, f"/bad/{number}").status in (502, 503)
+        assert ask(client, "/good/after").status == 200
+
+
+def test_nobody_waits_for_a_full_pipe(upstream):
+    with Unread(body_of(upstream), workers=2) as unread:
+        sidecar = unread.sidecar
+        fill(unread)
+        for _ in range(3):
+            assert sidecar.admin("/live").status == 200
+            assert sidecar.get("/good").status == 200
+        # More than the log may keep: these lines are dropped, and counted.
+        sidecar.write("no TOML " + "x" * 3000)
+        wait_until(lambda: [sidecar.admin("/reload", "POST").status for _ in range(50)]
+                   and scrape(sidecar).value("outrider_log_dropped_total") > 0, 30, "lines that are dropped")
+        began = time.monotonic()
+        sidecar.signal(signal.SIGTERM)
+        assert sidecar.wait(10) == 0
+        assert time.monotonic() - began < 8
+
+
+def test_the_last_lines_are_written_when_somebody_reads_again(upstream):
+    with Unread(body_of(upstream), workers=2) as unread:
+        fill(unread)
+        unread.sidecar.signal(signal.SIGTERM)
+        unread.reading.start()
+        assert unread.sidecar.wait(10) == 0
+        unread.reading.join(10)
+        own = [line for line in unread.text.decode().splitlines() if not line.startswith("{")]
+        assert any("is ejected" in line or "is unhealthy" in line for line in own), own
+        assert own[-1].endswith("drained"), own[-3:]

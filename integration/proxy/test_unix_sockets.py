@@ -1,0 +1,190 @@
+"""Unix sockets where an address may stand: endpoints, listeners, the admin interface."""
+import http.client
+import http.server
+import os
+import pathlib
+import signal
+import socket
+import socketserver
+import subprocess
+import threading
+
+import pytest
+
+from harness.sidecar import PROGRAM, RawClient, Sidecar, cluster, free_port, route, toml_table, wait_until
+
+
+class Application(socketserver.ThreadingUnixStreamServer):
+    """Answers with the request's Host and X-Forwarded-For."""
+    daemon_threads = True
+    request_queue_size = 5  # Python's default
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_GET(self):
+            body = f"{self.path} {self.headers['Host']} {self.headers['X-Forwarded-For']}".encode()
+            self.send_response(503 if self.path == "/healthz" and self.server.is_sick else 200)
+            self.send_header("Content-Length", str(len(body)))
+            if not self.server.keeps:
+                self.send_header("Connection", "close")
+            self.end_headers()
+            self.wfile.write(body)
+
+        def log_message(self, *_): pass
+
+    def __init__(self, path, keeps=True):
+        path.unlink(missing_ok=True)
+        self.keeps = keeps  # connections; their threads outlive the server
+        self.is_sick = False
+        super().__init__(str(path), self.Handler)
+        threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self.server_close()
+
+
+class Connection(http.client.HTTPConnection):
+    def __init__(self, path):
+        super().__init__("localhost", timeout=20)
+        self.path = str(path)
+
+    def connect(self):
+        self.sock = socket.socket(socket.AF_UNIX)
+        self.sock.settimeout(self.timeout)
+        self.sock.connect(self.path)
+
+
+def ask(path, target="/", method="GET"):
+    connection = Connection(path)
+    try:
+        connection.request(method, target)
+        answer = connection.getresponse()
+        return answer.status, answer.read().decode()
+    finally:
+        connection.close()
+
+
+def body(application, **keys):
+    return route(cluster="app") + cluster("app", f"unix:{application}", **keys)
+
+
+def inbound(path, name="inbound"):
+    return toml_table("[[listener]]", {"name": name, "listen": f"unix:{path}"})
+
+
+@pytest.mark.parametrize("workers", [1, 3])
+def test_a_request_goes_through_two_sockets(tmp_path, workers):
+    application, door = tmp_path / "app.sock", tmp_path / "door.sock"
+    with Application(application), Sidecar(body(application), workers=workers, listeners=inbound(door)) as sidecar:
+        for number in range(30):
+            assert ask(door, f"/{number}") == (200, f"/{number} localhost unix:")
+        assert sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["endpoint"] == f"unix:{application}"
+        wait_until(lambda: len(sidecar.access_lines()) == 30)
+        assert {(line["endpoint"], line["client"]) for line in sidecar.access_lines()} == {(f"unix:{application}", "unix:")}
+
+
+def test_many_at_once_lose_nothing(tmp_path):
+    """More than the application's queue holds: a full queue is no refusal."""
+    application, door = tmp_path / "app.sock", tmp_path / "door.sock"
+    with Application(application), Sidecar(body(application), listeners=inbound(door)):
+        answers = []
+        clients = [threading.Thread(target=lambda: answers.append(ask(door)[0])) for _ in range(60)]
+        for client in clients:
+            client.start()
+        for client in clients:
+            client.join(30)
+        assert answers == [200] * 60
+
+
+def test_a_request_waits_while_the_application_is_away(tmp_path):
+    application = tmp_path / "app.sock"
+    with Sidecar(body(application)) as sidecar:
+        answers = []
+        for there in (False, True):  # no file yet; a file on which nobody listens any more
+            assert application.exists() == there
+            client = threading.Thread(target=lambda: answers.append(sidecar.get("/").status))
+            client.start()
+            wait_until(lambda: sidecar.json("/clusters")["clusters"][0]["pending"] == 1)
+            with Application(application, keeps=False):
+                client.join(20)
+        assert answers == [200, 200]
+
+
+def test_health_checks(tmp_path):
+    """They go through the socket, and their outcome counts: sick, well again, gone."""
+    path = tmp_path / "app.sock"
+    checked = body(path, health={"path": "/healthz", "interval": "100ms", "timeout": "50ms", "healthy_after": 1})
+    with Sidecar(checked) as sidecar:
+        def becomes(state):
+            wait_until(lambda: sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["state"] == state, what=state)
+
+        with Application(path, keeps=False) as application:
+            becomes("healthy")
+            application.is_sick = True
+            becomes("unhealthy")
+            application.is_sick = False
+            becomes("healthy")
+        becomes("unhealthy")
+
+
+def test_the_complete_example(tmp_path):
+    """examples/unix-sockets.toml in a folder of the test, with the ledger as its application."""
+    example = pathlib.Path(__file__).parents[2] / "examples/unix-sockets.toml"
+    config, folder, port = tmp_path / "sidecar.toml", f"unix:{tmp_path}", free_port()
+    config.write_text(example.read_text().replace("unix:/run/outrider", folder).replace("0.0.0.0:8080", f"127.0.0.1:{port}"))
+    with subprocess.Popen([PROGRAM, "ledger", "--quiet", "--listen", f"{folder}/app.sock"], stdout=subprocess.PIPE, text=True) as ledger:
+        try:
+            assert ledger.stdout.readline() == f"listening on {folder}/app.sock\n"
+            with subprocess.Popen([PROGRAM, "run", "-c", str(config)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as sidecar:
+                try:
+                    subprocess.run([PROGRAM, "wait", "-c", str(config)], check=True, timeout=20)
+                    with RawClient(port) as client:
+                        assert client.request(b"GET /accounts/1 HTTP/1.1\r\nHost: test\r\n\r\n").status == 200
+                    assert ask(tmp_path / "outbound.sock", "/accounts/1")[0] == 200
+                finally:
+                    sidecar.kill()
+        finally:
+            ledger.terminate()
+    assert ledger.returncode == 0
+
+
+def test_a_socket_that_a_killed_process_left_is_used_again(tmp_path):
+    application, door = tmp_path / "app.sock", tmp_path / "door.sock"
+    with Application(application), Sidecar(body(application), listeners=inbound(door)) as sidecar:
+        sidecar.kill()
+        assert door.exists()
+        sidecar.start()
+        assert ask(door)[0] == 200
+        # Another process does not take it away, and a listener that gets another name keeps it.
+        with pytest.raises(RuntimeError, match="in use"):
+            Sidecar(body(application), listeners=inbound(door)).start()
+        sidecar.listeners = inbound(door, "renamed")
+        sidecar.body = sidecar.body.replace('"inbound"', '"renamed"')
+        assert sidecar.reload()[0] == 200
+        wait_until(lambda: ask(door)[0] == 200)
+
+
+def test_another_file_is_left_alone(tmp_path):
+    door = tmp_path / "notes.txt"
+    door.write_text("important")
+    with pytest.raises(RuntimeError, match="in use"):
+        Sidecar(body(tmp_path / "app.sock"), listeners=inbound(door)).start()
+    assert door.read_text() == "important"
+
+
+def test_the_admin_interface(tmp_path):
+    config, admin = tmp_path / "sidecar.toml", tmp_path / "admin.sock"
+    config.write_text(toml_table("[admin]", {"listen": f"unix:{admin}"}) + inbound(tmp_path / "door.sock") + body(tmp_path / "app.sock"))
+    with subprocess.Popen([PROGRAM, "run", "-c", str(config)], stderr=subprocess.DEVNULL) as sidecar:
+        try:
+            wait_until(admin.exists)
+            wait_until(lambda: ask(admin, "/ready")[0] == 200)
+            assert ask(admin, "/reload", "POST")[0] == 200
+            for where in (["-c", str(config)], ["--admin", f"unix:{admin}"]):
+                subprocess.run([PROGRAM, "drain", *where], check=True, timeout=20)
+            assert sidecar.wait(20) == 0
+        finally:
+            if sidecar.poll() is None:
+                os.kill(sidecar.pid, signal.SIGKILL)

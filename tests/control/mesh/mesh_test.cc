@@ -1,0 +1,163 @@
+// Real members on loopback and on one loop.
+#include "control/mesh/mesh.h"
+
+#include <memory>
+#include <set>
+
+#include <gmock/gmock.h>
+
+#include "tests/base/uv/loop_fixture.h"
+
+namespace outrider::mesh::mesh_test {
+namespace {
+
+using http::test::LoopRun;
+using ::testing::HasSubstr;
+
+constexpr const char* kSecret = "a secret of thirty-two characters";
+
+class MeshTest : public ::testing::Test {
+  protected:
+    // One address is literal, one is known without a look-up, and one has to be resolved.
+    MeshTest() {
+        std::vector<std::unique_ptr<uv::UdpSocket>> held;
+        for (const char* host : {"127.0.0.1", "localhost", "c.localhost"}) {
+            held.push_back(uv::UdpSocket::open(run_.loop(), 0, [](const auto&, auto) {}).value());
+            const std::string name(1, static_cast<char>('a' + members_.size()));
+            members_[name] = {host, held.back()->port()};
+        }
+    }
+    ~MeshTest() override {
+        meshes_.clear();
+        run_.settle();
+    }
+
+    void start(const std::string& name, const std::string& secret = kSecret) {
+        meshes_.erase(name);
+        meshes_[name] = std::make_unique<Mesh>(
+            run_.loop(), Mesh::Settings{name, members_, secret},
+            [this, name](std::string_view from, std::string_view host, std::string_view payload) {
+                EXPECT_EQ(host, "127.0.0.1");
+                got_.insert(std::string(from) + ">" + name + " " + std::string(payload));
+            });
+        const auto opened = meshes_[name]->open();
+        ASSERT_TRUE(opened) << opened.error();
+    }
+    bool arrives(const std::string& what) {
+        return run_.until([&] { return got_.count(what) == 1; });
+    }
+
+    LoopRun run_;
+    std::map<std::string, Mesh::Address> members_;
+    std::map<std::string, std::unique_ptr<Mesh>> meshes_;
+    std::multiset<std::string> got_;
+};
+
+TEST_F(MeshTest, EachMemberReachesEachOther) {
+    for (const char* name : {"a", "b", "c"})
+        start(name);
+    for (const auto& [from, mesh] : meshes_) {
+        for (const auto& [to, address] : members_) {
+            if (to != from) mesh->send(to, "hello");
+        }
+    }
+    EXPECT_TRUE(run_.until([&] { return got_.size() == 6; }));
+    EXPECT_EQ(std::set<std::string>(got_.begin(), got_.end()),
+              (std::set<std::string>{"a>b hello", "a>c hello", "b>a hello", "b>c hello", "c>a hello",
+                                     "c>b hello"}));
+    const std::string longest(kPayloadMax, 'x');
+    meshes_["a"]->send("c", longest);
+    EXPECT_TRUE(arrives("a>c " + longest));
+}
+
+TEST_F(MeshTest, APayloadWaitsForAMemberThatStartsLater) {
+    start("a");
+    meshes_["a"]->send("b", "early");
+    run_.settle();
+    start("b");
+    EXPECT_TRUE(arrives("a>b early"));
+}
+
+TEST_F(MeshTest, ARestartedMemberIsReachedAgain) {
+    start("a");
+    start("b");
+    meshes_["a"]->send("b", "before");
+    ASSERT_TRUE(arrives("a>b before"));
+    start("b");
+    meshes_["b"]->send("a", "back");
+    ASSERT_TRUE(arrives("b>a back"));
+    meshes_["a"]->send("b", "after");
+    EXPECT_TRUE(arrives("a>b after"));
+}
+
+TEST_F(MeshTest, AnotherSecretIsCountedAndLoggedOnce) {
+    start("a");
+    ::testing::internal::CaptureStdout();
+    start("b", "another secret of 32 characters");
+    for (int i = 0; i < 5; ++i)
+        meshes_["b"]->send("a", "secret");
+    EXPECT_TRUE(run_.until([&] {
+        const auto& dropped = meshes_["a"]->dropped();
+        return dropped.count("not_decrypted") == 1 && dropped.at("not_decrypted") >= 6;
+    }));
+    const std::string log = ::testing::internal::GetCapturedStdout();
+    const std::string warning = "cannot decrypt datagrams from member b at 127.0.0.1";
+    EXPECT_THAT(log, HasSubstr(warning));
+    EXPECT_EQ(log.find(warning), log.rfind(warning)) << log;
+    EXPECT_TRUE(got_.empty());
+}
+
+// A restarted pod has a new address, and perhaps nobody to tell it.
+TEST_F(MeshTest, SilentMembersAreAskedAgainEveryFiveSeconds) {
+    // One ping goes to every address of a name, and newer versions of c-ares give "c.localhost" two.
+    std::set<std::string> to_b, to_c;
+    const auto listen = [&](const char* name, std::set<std::string>& pings) {
+        const auto keep = [&pings](const uv::SocketAddress&, std::string_view ping) { pings.emplace(ping); };
+        return uv::UdpSocket::open(run_.loop(), members_[name].port, keep).value();
+    };
+    const auto b = listen("b", to_b);
+    const auto c = listen("c", to_c);
+    const Instant before = run_.loop().now();
+    start("a");
+    ASSERT_TRUE(run_.until([&] { return !to_b.empty() && !to_c.empty(); }));
+    const auto advance_to = [&](Instant time) {
+        run_.in_event([&] { run_.loop().timers().advance(time); });
+        run_.settle();
+    };
+    advance_to(before + std::chrono::milliseconds(4500));
+    EXPECT_EQ(to_b.size(), 1u);
+    EXPECT_EQ(to_c.size(), 1u);
+    advance_to(run_.loop().now() + std::chrono::milliseconds(5010));
+    EXPECT_TRUE(run_.until([&] { return to_b.size() >= 2 && to_c.size() >= 2; }));
+}
+
+TEST_F(MeshTest, AUsedPortIsAnError) {
+    start("a");
+    Mesh second(run_.loop(), {"a", members_, kSecret}, [](auto, auto, auto) {});
+    const auto opened = second.open();
+    ASSERT_FALSE(opened);
+    EXPECT_THAT(opened.error(), HasSubstr("cannot listen on UDP port"));
+}
+
+TEST_F(MeshTest, APayloadMayCloseItsReceiver) {
+    start("a");
+    start("b");
+    Mesh::Settings settings{"c", members_, kSecret};
+    int heard = 0;
+    Mesh* closing = nullptr;
+    Mesh c(run_.loop(), settings, [&](auto, auto, auto) {
+        ++heard;
+        closing->close();
+    });
+    closing = &c;
+    ASSERT_TRUE(c.open());
+    meshes_["a"]->send("c", "one");
+    meshes_["a"]->send("c", "two");
+    EXPECT_TRUE(run_.until([&] { return heard == 1; }));
+    run_.settle();
+    EXPECT_EQ(heard, 1);
+    c.send("a", "nothing");
+}
+
+}  // namespace
+}  // namespace outrider::mesh::mesh_test

@@ -1,0 +1,1 @@
+outrider_test(rollout_test outrider_rollout)

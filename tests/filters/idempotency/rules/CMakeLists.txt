@@ -1,0 +1,1 @@
+outrider_test(rules_test outrider_rules)

@@ -1,0 +1,148 @@
+// One operation under several keys: the same request with the same key, sent with other credentials.
+#include <string>
+#include <vector>
+
+#include <gtest/gtest.h>
+
+#include "filters/idempotency/rules/not_executed.h"
+#include "filters/idempotency/rules/table.h"
+
+namespace outrider::idempotency::idempotency_operation_test {
+namespace {
+using namespace std::chrono_literals;
+
+const Instant t0{1000s};
+const ClockAnchor kAnchor{t0, {1'700'000'000'000'000}};
+
+Digest digest_of(const std::string& name) {
+    return key_digest({}, "test", name);
+}
+
+RequestDigests from(const std::string& sender, const std::string& body = "pay",
+                    const std::string& partition = "") {
+    return {digest_of(sender), digest_of(body),
+            operation_digest(digest_of("key"), digest_of(body), partition)};
+}
+
+class Operations : public testing::Test {
+  protected:
+    template <typename V>
+    bool gets(const RequestDigests& request) {
+        last_ = table_->arrive({request, {++tokens_}, now_, now_}, policy_);
+        write(last_.persist);
+        if (const auto* forward = std::get_if<Forward>(&last_.verdict)) owner_ = forward->owner;
+        return std::holds_alternative<V>(last_.verdict);
+    }
+    void respond(const std::string& sender, std::uint16_t status) {
+        const Answer answer{status, std::make_shared<const StoredResponse>(), is_rejection(status)};
+        write(table_->answered(digest_of(sender), owner_, answer, now_).persist);
+    }
+    void write(const std::optional<Record>& record) {
+        if (record) append_record(log_.emplace_back(), *record);
+    }
+    void restart() {
+        table_.emplace(TableLimits{}, kAnchor, 2);
+        for (std::size_t i = 0; i < log_.size(); ++i)
+            table_->recover(decode_record(log_[i]).value(), i, now_);
+    }
+
+    std::optional<IdempotencyTable> table_{std::in_place, TableLimits{}, kAnchor, 1};
+    IdempotencyPolicy policy_{.window = 1h, .lease = 30s};
+    Instant now_ = t0;
+    ArrivalEffects last_;
+    Owner owner_;
+    std::uint64_t tokens_ = 0;
+    std::vector<std::string> log_;
+};
+
+TEST_F(Operations, OtherCredentialsWaitAndAreThenRefusedUntilTheWindowEnds) {
+    ASSERT_TRUE(gets<Forward>(from("alice")));
+    EXPECT_TRUE(gets<Wait>(from("bob")));
+    EXPECT_EQ(last_.awaited, digest_of("alice"));
+    respond("alice", 201);
+    restart();
+    now_ += 1h - 1us;
+    EXPECT_TRUE(gets<OtherCredentials>(from("bob")));
+    EXPECT_TRUE(gets<Replay>(from("alice")));
+    EXPECT_EQ(table_->counts().all(), 1u);
+    now_ += 1us;
+    EXPECT_TRUE(gets<Forward>(from("bob")));
+    EXPECT_TRUE(gets<Wait>(from("alice")));
+}
+
+TEST_F(Operations, AnotherRequestWithOtherCredentialsIsAnotherCallersKey) {
+    ASSERT_TRUE(gets<Forward>(from("alice")));
+    EXPECT_TRUE(gets<Forward>(from("bob", "refund")));
+}
+
+TEST_F(Operations, AnotherPartitionIsAnotherRequest) {
+    ASSERT_TRUE(gets<Forward>(from("alice", "pay", "first")));
+    EXPECT_TRUE(gets<Mismatch>(from("alice", "pay", "second")));
+}
+
+TEST_F(Operations, AReleaseFreesKeyAndOperation) {
+    ASSERT_TRUE(gets<Forward>(from("alice")));
+    write(table_->released(digest_of("alice"), owner_, now_).persist);
+    EXPECT_EQ(table_->bytes(), 0u);
+    restart();
+    EXPECT_TRUE(gets<Forward>(from("bob")));
+}
+
+TEST_F(Operations, ARejectionBindsOnlyItsOwnCredentials) {
+    ASSERT_TRUE(gets<Forward>(from("stranger")));
+    respond("stranger", 400);
+    restart();
+    ASSERT_TRUE(gets<Forward>(from("alice")));
+    respond("alice", 201);
+    EXPECT_TRUE(gets<Replay>(from("stranger")));
+    table_->forget(digest_of("stranger"), now_);
+    EXPECT_TRUE(gets<OtherCredentials>(from("stranger")));
+}
+
+TEST_F(Operations, OnlyItsOwnCredentialsExecuteAnUnknownKeyAgain) {
+    policy_.on_unknown = OnUnknown::kReexecute;
+    ASSERT_TRUE(gets<Forward>(from("alice")));
+    restart();
+    EXPECT_TRUE(gets<OtherCredentials>(from("bob")));
+    ASSERT_TRUE(gets<Forward>(from("alice")));
+    respond("alice", 400);
+    EXPECT_TRUE(gets<OtherCredentials>(from("bob"))) << "the first execution may have taken effect";
+}
+
+TEST_F(Operations, AReleaseThatIsMissingInTheLogDoesNotHideTheNextHolder) {
+    ASSERT_TRUE(gets<Forward>(from("alice")));
+    table_->released(digest_of("alice"), owner_, now_);
+    ASSERT_TRUE(gets<Forward>(from("bob")));
+    respond("bob", 201);
+    for (const std::string sender : {"alice", "bob"}) {
+        restart();
+        EXPECT_EQ(table_->forget(digest_of(sender), now_).forgotten, Forgotten::kForgotten);
+        EXPECT_TRUE(gets<OtherCredentials>(from(sender)));
+    }
+}
+
+TEST_F(Operations, AKeyOfAnEarlierVersionIsFoundUnderItsFormerName) {
+    const WallTime expires{kAnchor.wall.unix_micros + 1'000'000};
+    write(UnknownRecord{{digest_of("alice:80"), digest_of("pay"), {1}, kAnchor.wall, expires},
+                        UnknownWhy::kCut});
+    restart();
+    RequestDigests request = from("alice");
+    request.former_key = digest_of("alice:80");
+    ASSERT_TRUE(gets<OutcomeUnknown>(request));
+    EXPECT_TRUE(std::get<OutcomeUnknown>(last_.verdict).former_key);
+    now_ += 1s;
+    EXPECT_TRUE(gets<Forward>(request));
+}
+
+TEST(NotExecuted, ListsStatusesClassesAndStatusesWithRetryAfter) {
+    const std::vector<std::string> listed{"307", "4xx", "503+retry-after", "INTERNAL"};
+    for (const int status : {307, 400, 499})
+        EXPECT_TRUE(lists_status(listed, status, false)) << status;
+    for (const int status : {200, 308, 500})
+        EXPECT_FALSE(lists_status(listed, status, true)) << status;
+    EXPECT_TRUE(lists_status(listed, 503, true));
+    EXPECT_FALSE(lists_status(listed, 503, false));
+}
+
+}  // namespace
+}  // namespace outrider::idempotency::idempotency_operation_test

@@ -1,1 +1,0 @@
-outrider_test(rollout_test outrider_rollout outrider_config)
