@@ -33,7 +33,7 @@ if(NOT OUTRIDER_POOLS)
   add_compile_definitions(OUTRIDER_NO_POOLS)
 endif()
 if(OUTRIDER_SANITIZE)
-  # Build time is what CI has least of: only what loops is optimised (outrider_optimised).
+  # Build time is scarce in CI, so only loop-heavy code is optimised (outrider_optimised).
   set(CMAKE_CXX_FLAGS_DEBUG "-O0 -g1 -D_GLIBCXX_ASSERTIONS")
   add_compile_options(-fsanitize=${OUTRIDER_SANITIZE} -fno-sanitize-recover=all)
   add_link_options(-fsanitize=${OUTRIDER_SANITIZE})
@@ -51,7 +51,7 @@ set(OUTRIDER_SPDLOG spdlog::spdlog)
 if(OUTRIDER_STATIC)
   set(CMAKE_FIND_LIBRARY_SUFFIXES .a)
   set(Protobuf_USE_STATIC_LIBS ON)
-  # Debian has no archive of spdlog and fmt: their headers have all of them.
+  # Debian has no static libraries of spdlog and fmt, so both are used header-only.
   add_library(spdlog_headers INTERFACE)
   target_compile_definitions(spdlog_headers INTERFACE SPDLOG_FMT_EXTERNAL FMT_HEADER_ONLY)
   set(OUTRIDER_SPDLOG spdlog_headers)

@@ -1,7 +1,7 @@
-# One file and the certificates: no shell, no package to patch. From the repository's root: docker build -t outrider .
+# The image has one binary and the CA certificates: no shell, no package to patch. From the repository's root: docker build -t outrider .
 FROM debian:13-slim AS build
 WORKDIR /src
-# In a layer of its own: it only runs again when the scripts change.
+# Setup has its own layer, so it runs again only when the scripts change.
 COPY scripts/ scripts/
 RUN scripts/setup build && apt-get install -y --no-install-recommends ca-certificates
 COPY . .
@@ -17,7 +17,7 @@ FROM scratch
 COPY --from=build /out/ /
 ENV PATH=/usr/bin
 USER 65532:65532
-# Traffic as configured; 9902 if admin.status_listen says so.
+# The configuration sets the traffic ports; 9902 is for admin.status_listen.
 EXPOSE 8080 9902
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["outrider"]

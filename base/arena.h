@@ -1,4 +1,5 @@
-// Short-lived text of one exchange: taken piece by piece, let go all at once. The first block is kept for the next user.
+// Holds the short-lived text of one exchange: allocated piece by piece, freed all at once. The first block is
+// kept for reuse.
 #pragma once
 
 #include <algorithm>
@@ -28,7 +29,7 @@ class Arena {
         char* const out = take(total);
         char* at = out;
         for (const std::string_view p : parts)
-            at = std::copy(p.begin(), p.end(), at);  // unlike memcpy it takes a null pointer for nothing
+            at = std::copy(p.begin(), p.end(), at);  // unlike memcpy, accepts null
         return {out, total};
     }
     // Everything taken becomes invalid.

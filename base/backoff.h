@@ -1,5 +1,6 @@
-// How long to wait before the next try: twice as long after each failure in a row. The later half is random, so that many who failed
-// together do not come back together, and no wait is none ("equal jitter": Brooker, "Exponential backoff and jitter"). Pure.
+// Exponential backoff: the delay doubles after each consecutive failure. Pure.
+// Its upper half is random, so clients that failed together do not retry together, and the delay is never
+// zero ("equal jitter": Brooker, "Exponential backoff and jitter").
 #pragma once
 
 #include <algorithm>
@@ -9,9 +10,10 @@
 
 namespace outrider {
 
-// `failures` in a row before this one. The wait is between half of and the whole of min(most, first x 2^failures).
-inline Duration backoff(unsigned failures, Duration first, Duration most, Random& random) {
-    const Duration whole = std::min(most, first * (std::int64_t{1} << std::min(failures, 20U)));
+// `failures` counts the consecutive failures before this one. The delay lies between 50% and 100% of
+// min(delay_max, first x 2^failures).
+inline Duration backoff(unsigned failures, Duration first, Duration delay_max, Random& random) {
+    const Duration whole = std::min(delay_max, first * (std::int64_t{1} << std::min(failures, 20U)));
     return uniform(whole / 2, whole, random);
 }
 

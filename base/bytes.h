@@ -34,12 +34,12 @@ inline constexpr std::string_view trim_ows(std::string_view s) {
     return s;
 }
 
-// Decimal digits only: no sign, no white space, nothing behind; nothing on overflow of 2^63-1.
+// Accepts decimal digits only: no sign, white space or suffix. Returns nullopt above 2^63-1.
 std::optional<std::uint64_t> parse_decimal(std::string_view s);
 
 std::string to_lower(std::string_view s);
 
-// %XX replaced by the byte it stands for (RFC 3986 section 2.1); nothing when a '%' is not followed by two digits.
+// Decodes %XX escapes (RFC 3986 section 2.1). Returns nullopt if a '%' lacks its two hex digits.
 std::optional<std::string> percent_decoded(std::string_view s);
 
 // Calls f(element) for each comma-separated element, trimmed, empty ones skipped (RFC 9110 section 5.6.1).
@@ -54,7 +54,7 @@ void for_each_list_element(std::string_view list, F&& f) {
     }
 }
 
-// Length of the well-formed UTF-8 sequence that s starts with (Unicode table 3-7), 0 when there is none.
+// Returns the length of the well-formed UTF-8 sequence that starts s (Unicode table 3-7), or 0.
 std::size_t utf8_sequence(std::string_view s);
 
 // Appends s as the inside of a JSON string: quotes, backslashes and control bytes escaped, bytes that

@@ -1,9 +1,8 @@
-// The text that GET /metrics answers: Prometheus text 0.0.4 and OpenMetrics 1.0.0.
+// Formats the body of GET /metrics: Prometheus text 0.0.4 and OpenMetrics 1.0.0.
 //
-// Pure: strings in, strings out. The two differ in what this file knows and nobody else needs to:
-// OpenMetrics names a counter's family without "_total", escapes quotes in HELP, and ends with "#
-// EOF". Histogram bounds are written alike in both ("1.0"), so that negotiating another format
-// never starts new series.
+// Pure: strings in, strings out. Only this file knows how the formats differ: OpenMetrics names a counter's
+// family without "_total", escapes quotes in HELP, and ends with "# EOF". Histogram bounds are written alike
+// in both ("1.0"), so negotiating another format never starts new series.
 #pragma once
 
 #include <cstdint>
@@ -20,9 +19,8 @@ struct Exposition {
     std::string_view content_type;  // static storage
 };
 
-// Chooses by the request's Accept value (RFC 9110 section 12.5.1): OpenMetrics only when it is
-// named (any or no version other than 1.0.0 excepted), acceptable and not ranked below text/plain;
-// text for everything else.
+// Chooses the format from the Accept header (RFC 9110 section 12.5.1). OpenMetrics must be named with version
+// 1.0.0 or no version, and must not rank below text/plain. Everything else gets text.
 Exposition negotiate(std::string_view accept);
 
 enum class MetricKind : std::uint8_t { kCounter, kGauge, kHistogram };

@@ -1,11 +1,11 @@
-// A doubly linked list whose links lie in its objects: it allocates nothing, and an object that is destroyed leaves its list.
+// An intrusive doubly linked list. It never allocates, and a destroyed object unlinks itself.
 //
-// An object is in one list at most. To add it takes it out of the list in which it is.
+// An object is in at most one list. Adding an object removes it from its current list.
 #pragma once
 
 namespace outrider {
 
-// Base of the objects.
+// List elements derive from this class.
 class Linked {
   public:
     Linked() = default;
@@ -32,7 +32,7 @@ class Linked {
         previous_->next_ = other.previous_ = this;
     }
 
-    Linked* previous_ = this;  // a ring, so that nothing asks for ends
+    Linked* previous_ = this;  // circular: no null checks
     Linked* next_ = this;
 };
 
@@ -46,7 +46,7 @@ class List {
     void push_front(T& object) { static_cast<Linked&>(object).put_before(*ends_.next_); }
     void push_back(T& object) { static_cast<Linked&>(object).put_before(ends_); }
 
-    // The object at which a loop is must stay until the next one.
+    // The current element must stay linked until the iterator advances.
     class Iterator {
       public:
         explicit Iterator(Linked* at) : at_(at) {}

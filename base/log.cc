@@ -20,13 +20,13 @@ namespace outrider {
 
 namespace {
 
-constexpr std::size_t kWaitingMax = 256 * 1024;  // bytes of lines that stderr has not taken
-constexpr std::chrono::seconds kFlushPatience{2};
+constexpr std::size_t kWaitingMax = 256 * 1024;  // bytes queued for stderr
+constexpr std::chrono::seconds kFlushTimeout{2};
 
-// Hands lines to a thread that writes them, so that who logs never waits for who reads stderr.
+// Hands lines to a writer thread, so that logging never blocks on the reader of stderr.
 class StderrSink final : public spdlog::sinks::base_sink<std::mutex> {
   public:
-    // The thread's whole life.
+    // The writer thread runs this loop forever.
     void run() {
         std::string lines;
         std::unique_lock lock(mutex_);
@@ -45,7 +45,7 @@ class StderrSink final : public spdlog::sinks::base_sink<std::mutex> {
 
     void wait_until_written() {
         std::unique_lock lock(mutex_);
-        written_.wait_for(lock, kFlushPatience, [this] { return waiting_.empty() && !writing_; });
+        written_.wait_for(lock, kFlushTimeout, [this] { return waiting_.empty() && !writing_; });
     }
 
     std::uint64_t dropped() const { return dropped_.load(std::memory_order_relaxed); }
@@ -86,7 +86,7 @@ class StderrSink final : public spdlog::sinks::base_sink<std::mutex> {
     std::atomic<std::uint64_t> dropped_{0};
 };
 
-// Never destroyed: its thread may still wait for a reader when the process ends.
+// The sink is never destroyed: its thread may still be blocked on stderr when the process exits.
 std::shared_ptr<StderrSink>* stderr_sink = nullptr;
 
 }  // namespace
@@ -118,7 +118,7 @@ void init_log() {
     // Milliseconds, UTC: the same time stamp as the access log's.
     logger->set_pattern("%Y-%m-%dT%H:%M:%S.%eZ %l %v", spdlog::pattern_time_type::utc);
     spdlog::set_default_logger(std::move(logger));
-    // The thread takes no signals, which belong to the main loop. So a closed pipe is an error of write(2).
+    // The thread blocks all signals, which belong to the main loop. A closed pipe is then a write(2) error.
     sigset_t all;
     sigset_t before;
     sigfillset(&all);
@@ -141,7 +141,7 @@ ssize_t write_lines_if_ready(int fd, std::string_view bytes) {
         const std::size_t end = bytes.rfind('\n', PIPE_BUF - 1);
         bytes = bytes.substr(0, end == std::string_view::npos ? PIPE_BUF : end + 1);
     }
-    // A pipe that is writable takes PIPE_BUF without blocking (pipe(7)), unless another thread writes in between.
+    // A writable pipe accepts PIPE_BUF bytes without blocking (pipe(7)), unless another thread writes first.
     static std::mutex turn;
     const std::lock_guard lock(turn);
     pollfd poll{fd, POLLOUT, 0};

@@ -1,10 +1,11 @@
-// Writes the application log (spdlog behind one door). The access log is proxy/'s own.
+// Writes the application log, as a thin wrapper around spdlog. The access log is in proxy/.
 //
 // Invariants, once init_log() was called:
-//   * no caller waits for stderr: a thread of the log's own writes; lines that stderr does not take in time are dropped and counted
-//   * lines that were logged before exit() are written while somebody reads (flush_log() runs there)
+//   * no caller blocks on stderr: a dedicated thread writes, and lines that overflow its queue are dropped
+//     and counted
+//   * exit() calls flush_log(), so earlier lines are written as long as stderr has a reader
 //
-// Never log a secret: header values of Authorization or Cookie, keys, configuration values from the environment.
+// Never log a secret: Authorization or Cookie values, keys, or configuration values from the environment.
 #pragma once
 
 #include <cstdint>
@@ -22,17 +23,17 @@ namespace outrider {
 Result<void> set_log_level(const std::string& level);
 std::string log_level();
 
-// To stderr, one line a message: 2026-01-31T12:00:00.123Z level message
+// Starts logging to stderr, one line per message: 2026-01-31T12:00:00.123Z level message
 void init_log();
 
-// Waits until stderr has taken what was logged so far, for two seconds at most. exit() does it by itself, _exit() does not.
+// Waits up to two seconds until all logged lines are written. exit() calls this; _exit() does not.
 void flush_log();
 
-// Lines that were dropped because stderr took nothing, or failed.
+// Counts the lines that were dropped because stderr was blocked or failed.
 std::uint64_t dropped_log_lines();
 
-// Writes the whole lines at the beginning of `bytes` that fit PIPE_BUF. It never waits for the reader of a pipe, socket or
-// terminal: then it returns -1 and sets EAGAIN. The process's logs may share one pipe, so they take turns to ask and write.
+// Writes the leading whole lines of `bytes` that fit in PIPE_BUF. Returns -1 with EAGAIN instead of blocking
+// on a pipe, socket or terminal. The process's logs may share one pipe, so a mutex covers poll and write.
 ssize_t write_lines_if_ready(int fd, std::string_view bytes);
 
 enum class LogLevel : std::uint8_t { kDebug, kInfo, kWarning, kError };

@@ -26,7 +26,7 @@ std::string sum_text(const SizeHistogram&, std::uint64_t size) {
     return std::to_string(size);
 }
 
-void render_cells(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
+void render_child(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
                   const std::vector<Counter*>& cells) {
     std::uint64_t sum = 0;
     for (const Counter* cell : cells)
@@ -34,7 +34,7 @@ void render_cells(ExpositionWriter& out, const LabelNames& names, const LabelVal
     out.sample(names, values, std::to_string(sum));
 }
 
-void render_cells(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
+void render_child(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
                   const std::vector<Gauge*>& cells) {
     std::int64_t sum = 0;
     for (const Gauge* cell : cells)
@@ -61,17 +61,17 @@ void render_histogram(ExpositionWriter& out, const LabelNames& names, const Labe
     out.sample("_count", names, values, {}, {}, std::to_string(count));
 }
 
-void render_cells(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
+void render_child(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
                   const std::vector<Histogram*>& cells) {
     render_histogram(out, names, values, cells);
 }
 
-void render_cells(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
+void render_child(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
                   const std::vector<SizeHistogram*>& cells) {
     render_histogram(out, names, values, cells);
 }
 
-void render_cells(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
+void render_child(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
                   const std::vector<StatusCounters*>& cells) {
     const auto code = [&](int status) {
         std::uint64_t sum = 0;
@@ -86,7 +86,7 @@ void render_cells(ExpositionWriter& out, const LabelNames& names, const LabelVal
         code(status);
 }
 
-void render_cells(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
+void render_child(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
                   const std::vector<GrpcCounters*>& cells) {
     for (std::size_t code = 0; code < cells.front()->by_code.size(); ++code) {
         std::uint64_t sum = 0;
@@ -187,12 +187,12 @@ Family<Cell>::~Family() {
 }
 
 template <typename Cell>
-typename Family<Cell>::Cells& Family<Cell>::child(LabelValues values) {
+typename Family<Cell>::PerShard& Family<Cell>::child(LabelValues values) {
     const auto found = children_.find(values);
     if (found != children_.end()) return found->second;
     const LabelValues other(values.size(), "other");
     if (values != other && full(children_.size())) return child(other);
-    Cells cells;
+    PerShard cells;
     for (metrics_detail::CellArena& shard : shards_) {
         cells.push_back(new (shard.take(sizeof(Cell))) Cell());
     }
@@ -210,7 +210,7 @@ template <typename Cell>
 void Family<Cell>::render(ExpositionWriter& out) const {
     out.family(info().name, info().help, info().kind);
     for (const auto& [values, cells] : children_)
-        render_cells(out, info().labels, values, cells);
+        render_child(out, info().labels, values, cells);
 }
 
 template class Family<Counter>;

@@ -1,20 +1,16 @@
 // Metrics: workers count on the hot path, and a scrape reads the sums.
 //
-// Every worker writes cells of its own (a "shard"); the main thread sums the shards when /metrics
-// is asked. A cell has one writer, so that an increment is a plain load, add and store: no lock
-// prefix, no shared cache line.
+// Every worker writes its own cells (a "shard"), and the main thread sums the shards for /metrics. A cell has
+// one writer, so an increment is a plain load, add and store: no lock prefix, no shared cache line.
 //
 // Invariants:
 //   * a cell is written by the thread that owns its shard, and read by any
-//   * families, children and rendering belong to the main thread alone: look cells up while a
-//   configuration is built
-//     and hand the references to the worker with its snapshot
-//   * a reference to a cell stays good until the registry dies: a child is never forgotten, so that
-//   a counter never
-//     falls when a route goes and comes back
-//   * a family holds at most children_max children; label values beyond that are counted in the one
-//   child whose
-//     label values are all "other"
+//   * only the main thread touches families and children, or renders. Look cells up while building a
+//     configuration, and pass the references to the worker in its snapshot
+//   * a reference to a cell is valid as long as the registry. Children are never removed, so a counter never
+//     falls when a route is removed and added again
+//   * a family holds at most children_max children. Further label values are counted in one child whose label
+//     values are all "other"
 #pragma once
 
 #include <array>
@@ -57,8 +53,8 @@ class Gauge {
     std::atomic<std::int64_t> value_{0};
 };
 
-// One bucket of a histogram: its upper bound, and the bound's text for the label `le`. Larger values count in +Inf alone. Each
-// bound is at least twice the one before (BasicHistogram::bucket_of relies on it).
+// Holds a bucket's upper bound and the text of its `le` label. Larger values count only in +Inf. Each bound
+// is at least twice the previous one (BasicHistogram::bucket_of relies on that).
 struct HistogramBound {
     std::uint64_t limit;
     std::string_view le;
@@ -85,7 +81,7 @@ struct DurationScale {
                                                              {30'000'000'000, "30.0"},
                                                              {60'000'000'000, "60.0"}}};
 };
-// How many there were of something: 1 to 1,000 in steps of 1, 2, 5.
+// Counts from 1 to 1,000 in steps of 1, 2, 5.
 struct SizeScale {
     static constexpr std::array<HistogramBound, 10> kBounds{{{1, "1.0"},
                                                              {2, "2.0"},
@@ -197,7 +193,7 @@ class StatusCounters {
     Counter none_;
 };
 
-// One counter for each of gRPC's 17 status codes, rendered as the label `grpc_code`. Codes never seen show nothing.
+// Holds one counter per gRPC status code (17), rendered as the label `grpc_code`. Unseen codes are omitted.
 struct GrpcCounters {
     std::array<Counter, 17> by_code;
 };
@@ -262,7 +258,7 @@ class FamilyBase {
     const FamilyInfo& info() const { return info_; }
 
   protected:
-    // True when one more child would exceed the bound; says so in the log the first time.
+    // Returns true if one more child would exceed the bound, and logs a warning the first time.
     bool full(std::size_t children);
 
   private:
@@ -287,10 +283,10 @@ class Family : public metrics_detail::FamilyBase {
     void render(ExpositionWriter& out) const override;
 
   private:
-    using Cells = std::vector<Cell*>;  // one for each shard
-    Cells& child(LabelValues values);
+    using PerShard = std::vector<Cell*>;  // one for each shard
+    PerShard& child(LabelValues values);
     std::vector<metrics_detail::CellArena>& shards_;
-    std::map<LabelValues, Cells> children_;
+    std::map<LabelValues, PerShard> children_;
 };
 
 class Registry {
@@ -321,7 +317,7 @@ class Registry {
     std::string render(ExpositionFormat format) const;
 
     unsigned shards() const { return static_cast<unsigned>(shards_.size()); }
-    // For tests of the bound; holds for families made afterwards.
+    // Lets tests lower the bound. It applies to families created afterwards.
     void set_children_max(std::size_t n) { children_max_ = n; }
 
     static std::string full_name(std::string_view name);

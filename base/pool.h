@@ -1,6 +1,6 @@
-// A pool keeps objects for their next use, so that a request allocates nothing. Each pool belongs to one thread.
+// A pool recycles objects, so that a request allocates nothing. Each pool belongs to one thread.
 //
-// AddressSanitizer cannot see that an object is used while it lies in a pool. Builds with OUTRIDER_POOLS=OFF keep none.
+// AddressSanitizer cannot detect the use of a pooled object, so OUTRIDER_POOLS=OFF disables pooling.
 #pragma once
 
 #include <cstddef>

@@ -15,8 +15,8 @@
 namespace outrider {
 namespace {
 
-// Files of /proc have no size to ask for; those read here are short, and what exceeds 64 KiB is not
-// of use. Each reading from the beginning tells what holds now.
+// Files in /proc report no size. These files are short, so 64 KiB is enough. Each read from offset 0 returns
+// current values.
 std::string read_small_file(int fd) {
     std::string text(64 * 1024, '\0');
     std::size_t used = 0;
@@ -55,7 +55,7 @@ double count_entries(DIR* dir) {
     return count;
 }
 
-// Seconds of the epoch at which the machine booted; constant, hence read once.
+// Returns the boot time in Unix seconds. It is constant, so it is read once.
 std::optional<std::uint64_t> boot_time() {
     static const std::optional<std::uint64_t> kBoot = []() -> std::optional<std::uint64_t> {
         const int fd = open_file("/proc/stat");

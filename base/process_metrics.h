@@ -20,12 +20,13 @@ struct ProcStat {
     std::uint64_t resident_pages = 0;
 };
 
-// The command name in field 2 may hold spaces and parentheses. Nothing when a field is missing.
+// Field 2, the command name, may contain spaces and parentheses. Returns nullopt if a field is missing.
 std::optional<ProcStat> parse_proc_stat(std::string_view text);
 
-// For Registry::collect: adds process_cpu_seconds_total, _resident_memory_bytes, _virtual_memory_bytes, _open_fds,
-// _max_fds, _start_time_seconds and _threads, and log_dropped_total. What /proc does not tell is left out. Its files are opened
-// now, so that a process that runs out of descriptors can still say so.
+// Returns a collector for Registry::collect. It adds process_cpu_seconds_total, _resident_memory_bytes,
+// _virtual_memory_bytes, _open_fds, _max_fds, _start_time_seconds and _threads, and log_dropped_total. Values
+// that /proc lacks are omitted. The files are opened now, so a process without free descriptors can still
+// report.
 std::function<void(Samples&)> process_metrics();
 
 }  // namespace outrider

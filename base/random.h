@@ -67,10 +67,10 @@ class Random {
     std::array<std::uint64_t, 4> state_{};
 };
 
-// Any time from `least` to `most`, each as likely.
-inline Duration uniform(Duration least, Duration most, Random& random) {
-    const auto spread = static_cast<std::uint64_t>((most - least).count());
-    return least + Duration(static_cast<Duration::rep>(random.below(spread + 1)));
+// Returns a uniformly distributed duration in [low, high].
+inline Duration uniform(Duration low, Duration high, Random& random) {
+    const auto spread = static_cast<std::uint64_t>((high - low).count());
+    return low + Duration(static_cast<Duration::rep>(random.below(spread + 1)));
 }
 
 }  // namespace outrider

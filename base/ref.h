@@ -14,7 +14,7 @@ class RefCounted {
     virtual ~RefCounted() = default;
 
   protected:
-    // The last Ref is gone. An object from a pool goes back there instead.
+    // Runs when the last Ref is gone. A pooled object overrides this to return to its pool.
     virtual void on_unused() { delete this; }
 
   private:
@@ -41,7 +41,7 @@ class Ref {
     T& operator*() const { return *object_; }
     explicit operator bool() const { return object_ != nullptr; }
     // True when no other Ref points to the object.
-    bool alone() const { return object_ != nullptr && static_cast<RefCounted*>(object_)->refs_ == 1; }
+    bool is_unique() const { return object_ != nullptr && static_cast<RefCounted*>(object_)->refs_ == 1; }
     // The object may hold this very reference.
     void reset() { const Ref last = std::move(*this); }
     friend bool operator==(const Ref&, const Ref&) = default;

@@ -1,4 +1,4 @@
-// SHA-256 (FIPS 180-4) over bytes that come in pieces; the pieces' borders do not matter. OpenSSL computes it.
+// Computes SHA-256 (FIPS 180-4) incrementally, with OpenSSL.
 #pragma once
 
 #include <array>

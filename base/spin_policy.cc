@@ -5,12 +5,12 @@ namespace outrider {
 bool SpinPolicy::polls(Instant now, const Turn& turn) {
     if (turn.events) {
         last_event_ = now;
-        answered_ = turn.answered;
-        spent_ = false;
+        completed_ = turn.completed;
+        expired_ = false;
     }
-    const bool expects = turn.awaited > 0 || answered_;
-    if (!expects || now - last_event_ >= most_) spent_ = true;
-    return !spent_;
+    const bool expects = turn.awaited > 0 || completed_;
+    if (!expects || now - last_event_ >= duration_max_) expired_ = true;
+    return !expired_;
 }
 
 }  // namespace outrider

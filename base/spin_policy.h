@@ -1,14 +1,15 @@
 // Decides whether an event loop polls or sleeps until its next event: `[runtime] spin`.
 //
-// Waking a thread that sleeps in the kernel takes longer than a quick answer does. So a loop goes on polling for a while before it
-// sleeps, and pays for that with CPU time, when something is about to come: an answer that is outstanding, or, behind one that
-// has just ended, its client's next request (at one connection that is half of what there is to gain). The
-// loop's users say so. An idle process costs what it costs without.
+// Waking a sleeping thread takes longer than a fast response does. So a loop busy-polls for a while when it
+// expects an event, at the cost of CPU time. It expects an outstanding response, or the next request of a
+// client that just got one. With a single connection, the second case is half of the gain. The loop's users
+// report both cases. An idle process costs nothing extra.
 //
 // Pure: the loop asks before each poll and hands in the time.
 // Invariants:
-//   * never polls with most() == 0, nor after events that leave nothing outstanding and ended no answer
-//   * polls for at most most() after the last event; only another event begins that anew
+//   * never polls with a maximum of 0, nor after events that neither completed a response nor left one
+//     outstanding
+//   * polls for at most the maximum after the last event; only another event restarts that period
 #pragma once
 
 #include <cstddef>
@@ -21,23 +22,23 @@ class SpinPolicy {
   public:
     // Everything that happened since the last poll.
     struct Turn {
-        bool events = false;      // anything
-        std::size_t awaited = 0;  // answers that are outstanding now
-        bool answered = false;    // one or more ended
+        bool events = false;      // any event occurred
+        std::size_t awaited = 0;  // outstanding responses
+        bool completed = false;   // a response ended
     };
 
-    // Zero: always sleeps.
-    void set_most(Duration most) { most_ = most; }
-    bool on() const { return most_ > Duration(0); }
+    // Zero disables polling.
+    void set_duration_max(Duration duration_max) { duration_max_ = duration_max; }
+    bool on() const { return duration_max_ > Duration(0); }
 
-    // Before a poll: true when it must not sleep.
+    // Returns true if the next poll must not sleep.
     bool polls(Instant now, const Turn& turn);
 
   private:
-    Duration most_{0};
+    Duration duration_max_{0};
     Instant last_event_{};
-    bool answered_ = false;  // in the last turn that had an event
-    bool spent_ = true;      // what there was for the last event
+    bool completed_ = false;  // in the last eventful turn
+    bool expired_ = true;     // the polling period is over
 };
 
 }  // namespace outrider

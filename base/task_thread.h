@@ -1,4 +1,4 @@
-// A thread that carries out tasks in order: for files that must not make the log or the loop wait.
+// Runs tasks in order on one thread, for file I/O that must not block the log or the loop.
 #pragma once
 
 #include <condition_variable>
@@ -13,7 +13,7 @@ namespace outrider {
 class TaskThread {
   public:
     TaskThread() : thread_([this] { run(); }) {}
-    // Carries out what is queued.
+    // Runs the queued tasks first.
     ~TaskThread() {
         {
             const std::lock_guard lock(mutex_);

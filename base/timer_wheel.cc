@@ -78,7 +78,7 @@ void TimerWheel::link(Timer& timer, std::uint64_t tick) {
     const std::uint64_t differs = tick ^ current_;
     unsigned level = static_cast<unsigned>(63 - std::countl_zero(differs | 1)) / kSlotBits;
     if (level >= kLevels) {
-        // Only the top level wraps round: its slots stand for the next 63 spans. What lies beyond is looked at again then.
+        // Only the top level wraps: its slots cover the next 63 spans. Later deadlines are placed again then.
         level = kLevels - 1;
         const std::uint64_t now_span = current_ >> (kSlotBits * level);
         if ((tick >> (kSlotBits * level)) - now_span >= kSlots)
@@ -102,7 +102,7 @@ std::optional<Instant> TimerWheel::next_wakeup() const {
         const std::uint64_t span_bits = std::uint64_t{level} * kSlotBits;
         const std::uint64_t base = current_ >> span_bits;
         const auto slot = static_cast<unsigned>(base) & (kSlots - 1);
-        // Slots of this level strictly after the current one hold everything of the current rotation; the top level wraps.
+        // The slots after the current one hold the rest of this rotation. The top level also wraps.
         const std::uint64_t ahead = slot == kSlots - 1 ? 0 : levels_[level].occupied >> (slot + 1);
         if (ahead != 0) {
             const std::uint64_t steps = static_cast<std::uint64_t>(std::countr_zero(ahead)) + 1;
@@ -128,7 +128,7 @@ void TimerWheel::cascade(unsigned level) {
 
 void TimerWheel::fire_current(Instant now) {
     const unsigned slot = static_cast<unsigned>(current_) & (kSlots - 1);
-    // Always the head of what is left: a callback may destroy or move any other timer.
+    // The head is read again each time, because a callback may destroy or move any other timer.
     while (Timer* timer = levels_[0].heads[slot]) {
         timer->unlink();
         if (timer->deadline_ == Instant::max()) continue;
@@ -146,7 +146,7 @@ void TimerWheel::advance(Instant now) {
     while (current_ < target) {
         const auto next = next_wakeup();
         if (!next || tick_of(*next) > target) {
-            current_ = target;  // no slot that anybody occupies begins before then
+            current_ = target;  // no occupied slot is due
             return;
         }
         current_ = tick_of(*next);

@@ -7,7 +7,7 @@
 //
 // Pure: time comes in as arguments; the shell arms one timer for next_wakeup().
 // Invariants:
-//   * a node never fires before its deadline, and at most one tick (1 ms) after it when advance() is called in time
+//   * a node never fires early, and at most one tick (1 ms) late if advance() is called in time
 //   * a linked node's slot is never later than its deadline
 //   * a Timer that is destroyed is no longer linked
 #pragma once
@@ -22,7 +22,7 @@ namespace outrider {
 
 class TimerWheel;
 
-// Base of whatever has a deadline. One deadline per Timer.
+// An object with a deadline derives from Timer. Each Timer has one deadline.
 class Timer {
   public:
     Timer() = default;
@@ -44,7 +44,7 @@ class Timer {
     Timer* prev_ = nullptr;  // null when not linked
     Timer* next_ = nullptr;
     TimerWheel* wheel_ = nullptr;  // null when not linked
-    std::uint64_t slot_tick_ = 0;  // the tick at which the wheel looks at this node again
+    std::uint64_t slot_tick_ = 0;  // when its slot is visited
     Instant deadline_ = Instant::max();
 };
 
@@ -61,17 +61,18 @@ class TimerWheel {
     // Fires everything due at `now`. Timers may be scheduled, cancelled and destroyed from on_timeout().
     void advance(Instant now);
 
-    // When advance() should be called next: nothing when no node is linked. May be early, never late.
+    // Returns when to call advance() next, or nullopt if no node is linked. It may be early, never late.
     std::optional<Instant> next_wakeup() const;
 
   private:
     friend class Timer;
-    static constexpr unsigned kLevels = 5;  // 64^5 ms = 12 days; later deadlines are looked at again then
+    // Five levels cover 64^5 ms = 12 days. Later deadlines are placed again then.
+    static constexpr unsigned kLevels = 5;
     static constexpr unsigned kSlotBits = 6;
     static constexpr unsigned kSlots = 1u << kSlotBits;
 
     struct Level {
-        std::uint64_t occupied = 0;  // bit s: slot s is not empty
+        std::uint64_t occupied = 0;  // one bit per non-empty slot
         std::array<Timer*, kSlots> heads{};
     };
 
@@ -83,7 +84,7 @@ class TimerWheel {
     void fire_current(Instant now);
 
     Instant start_;
-    std::uint64_t current_ = 0;  // every tick up to and including this one has been run
+    std::uint64_t current_ = 0;  // the last tick processed
     std::array<Level, kLevels> levels_;
     std::size_t linked_ = 0;
 };

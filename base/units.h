@@ -20,7 +20,7 @@ struct Bytes {
 // Range: 0 to 10 years.
 Result<Duration> parse_duration(std::string_view text);
 
-// "512B", "64KiB", "1MiB", "2GiB", "1KB" (1000), "0"; a unit is required for anything but 0. Range: 0 to 2^62.
+// "512B", "64KiB", "1MiB", "2GiB", "1KB" (1000), "0"; only 0 needs no unit. Range: 0 to 2^62.
 Result<Bytes> parse_bytes(std::string_view text);
 
 // The shortest exact form that the parsers above read back ("1500ms", "64KiB").

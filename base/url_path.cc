@@ -8,27 +8,28 @@ namespace outrider {
 namespace {
 
 // These are the characters of a path segment (RFC 3986 section 3.3), without ';' and '+'.
-bool may_stand_by_itself(char c) {
+bool needs_no_escape(char c) {
     return ascii_digit(c) || (ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z') ||
            (c != '\0' && std::string_view("-._~!$&'()*,=:@").find(c) != std::string_view::npos);
 }
 
-Result<std::string> with_plain_escapes(std::string_view path) {
+Result<std::string> normalize_escapes(std::string_view path) {
     constexpr std::string_view kDigits = "0123456789ABCDEF";
     std::string out;
     out.reserve(path.size());
     for (std::size_t i = 0; i < path.size(); ++i) {
-        if (path[i] == '\\') return Error{"The path holds a backslash."};
+        if (path[i] == '\\') return Error{"The path contains a backslash."};
         if (path[i] != '%') {
             out += path[i];
             continue;
         }
         const auto byte = percent_decoded(path.substr(i, 3));
-        if (!byte || byte->size() != 1) return Error{"The path holds a '%' without two hexadecimal digits."};
+        if (!byte || byte->size() != 1)
+            return Error{"The path contains a '%' without two hexadecimal digits."};
         const char c = byte->front();
         if (c == '/' || c == '\\' || c == '\0')
-            return Error{"The path holds an escaped slash, backslash or zero byte."};
-        if (may_stand_by_itself(c)) {
+            return Error{"The path contains an escaped slash, backslash or zero byte."};
+        if (needs_no_escape(c)) {
             out += c;
         } else {
             const auto value = static_cast<unsigned char>(c);
@@ -51,7 +52,7 @@ bool is_plain_path(std::string_view path) {
 }
 
 Result<std::string> normal_path(std::string_view path) {
-    const Result<std::string> plain = with_plain_escapes(path);
+    const Result<std::string> plain = normalize_escapes(path);
     if (!plain) return plain;
     std::string out;
     bool ends_with_slash = false;
@@ -61,7 +62,7 @@ Result<std::string> normal_path(std::string_view path) {
         const std::string_view segment = rest.substr(0, rest.find('/'));
         rest.remove_prefix(segment.size());
         if (segment.starts_with("..;") || segment.starts_with(".;"))
-            return Error{"The path holds a dot segment with parameters."};
+            return Error{"The path contains a dot segment with parameters."};
         ends_with_slash = segment.empty() || segment == "." || segment == "..";
         if (segment == "..") out.resize(std::min(out.rfind('/'), out.size()));
         if (!ends_with_slash) out.append("/").append(segment);

@@ -1,12 +1,12 @@
-// Gives each path one spelling, so that a route matches what the application will see. Most applications take /public/../admin, //admin and
-// /%61dmin for /admin, and a route that refuses /admin must do the same.
+// Normalizes a path, so that a route matches what the application will see. Most applications treat
+// /public/../admin, //admin and /%61dmin as /admin, so a route that denies /admin must do the same.
 //
-//   * An escape becomes its character where that may stand by itself; other escapes are written in capitals (RFC 3986 section 6.2.2).
-//     "%3B" and "%2B" stay, since applications tell them from ';' and '+'.
-//   * "." and ".." are resolved (RFC 3986 section 5.2.4), and of several slashes one stays.
+//   * An unnecessary escape is decoded, and other escapes are upper-cased (RFC 3986 section 6.2.2). "%3B" and
+//     "%2B" stay, since applications distinguish them from ';' and '+'.
+//   * "." and ".." are resolved (RFC 3986 section 5.2.4), and repeated slashes are merged.
 //
-// Applications disagree about some paths, which are refused: an escaped slash, a backslash, an escaped zero, a '%' without two digits, and
-// dot segments with parameters ("..;a" is ".." to Java's containers).
+// Paths that applications interpret differently are rejected: an escaped slash, a backslash, an escaped zero,
+// a '%' without two digits, and dot segments with parameters (Java containers read "..;a" as "..").
 #pragma once
 
 #include <string>
@@ -16,10 +16,10 @@
 
 namespace outrider {
 
-// True when normal_path() would surely change nothing. It is cheap, and false for a few such paths too.
+// A cheap check: true means that normal_path() would change nothing. A few normal paths also give false.
 bool is_plain_path(std::string_view path);
 
-// `path` begins with '/' and has no query. The result is never longer. The error is a sentence about the path.
+// `path` begins with '/' and has no query. The result is never longer. An error is a full sentence.
 Result<std::string> normal_path(std::string_view path);
 
 }  // namespace outrider

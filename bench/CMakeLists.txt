@@ -1,4 +1,5 @@
-# The programs that bench/compare, bench/resilience, bench/idempotency, bench/batch and bench/quorum drive. They stand on nothing that the bench measures.
+# The programs that bench/compare, bench/resilience, bench/idempotency, bench/batch and bench/quorum drive.
+# They link none of the code that the bench measures.
 add_library(bench_common STATIC framing.cc net.cc)
 
 add_executable(bench_backend backend.cc)

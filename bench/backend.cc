@@ -4,11 +4,11 @@
 //
 //   GET /SIZE            200 with SIZE bytes ('x'), up to 1 TiB; HEAD as well
 //   GET /SIZE/DELAY      the same, DELAY milliseconds after the request was complete
-//   POST, PUT, … /SIZE   the same, once the request's body (Content-Length or chunked) was
-//   swallowed anything else        404
+//   POST, PUT, … /SIZE   the same, once the request's body (Content-Length or chunked) was read
+//   anything else        404
 //
-// One thread. Keep-alive and pipelining, answers in order. It must never be what limits a proxy:
-// heads and bodies up to 1 MiB are built once for each size and sent from there.
+// It has one thread, keep-alive and pipelining. It must never be the bottleneck of a proxy, so heads and
+// bodies up to 1 MiB are built once for each size.
 #include <algorithm>
 #include <array>
 #include <cerrno>
@@ -37,19 +37,20 @@ namespace {
 
 constexpr std::size_t kScratchBytes = std::size_t{64} * 1024;
 constexpr std::size_t kHeadBytesMax = std::size_t{64} * 1024;
-constexpr std::size_t kAnswersMax = 1024;       // queued on one connection before it is read no further
-constexpr std::size_t kResponseSizesMax = 256;  // different sizes kept; more than that: 404
+constexpr std::size_t kRepliesMax = 1024;       // per connection; then reading pauses
+constexpr std::size_t kResponseSizesMax = 256;  // further sizes get 404
 constexpr std::uint64_t kBlockBytes = std::uint64_t{1024} * 1024;
 constexpr std::uint64_t kBodyBytesMax = 1ULL << 40;
 constexpr std::size_t kSlicesMax = 64;
 
 struct Response {
-    std::string start;      // head and up to kBlockBytes of body
-    std::size_t head = 0;   // length of the head alone
-    std::uint64_t end = 0;  // length of head and body; what `start` lacks comes out of the block
+    std::string start;     // head and first body bytes
+    std::size_t head = 0;  // length of the head
+    // This is the length of head and body. Bytes beyond `start` come from the shared block.
+    std::uint64_t end = 0;
 };
 
-struct Answer {
+struct Reply {
     const Response* response;
     std::uint64_t sent;
     std::uint64_t end;  // response->head for HEAD
@@ -62,17 +63,17 @@ struct Target {
 
 struct Connection {
     Socket socket;
-    std::string pending;  // read and not parsed: part of a head, or what follows a delayed request
-    std::deque<Answer> answers;
+    std::string pending;  // input not yet parsed
+    std::deque<Reply> replies;
     Body body;  // of the request being read
     bool in_body = false;
-    Answer answer{};  // to that request
+    Reply reply{};  // to that request
     std::uint64_t delay_ns = 0;
-    bool delayed = false;  // `answer` waits for due_ns; later requests wait behind it
+    bool delayed = false;  // `reply` waits for due_ns
     std::uint64_t due_ns = 0;
     bool readable = false;
     bool input_ended = false;
-    bool last = false;  // takes no further request; closed once everything is answered
+    bool last = false;  // close after the queued responses
 };
 
 std::string make_head(std::string_view status, std::uint64_t length) {
@@ -153,9 +154,10 @@ class Backend {
         connections_.erase(c);
     }
 
-    // Parses what is there, answers, and reads on while the socket has more. False: to be closed.
+    // Parses the input, responds, and reads while the socket has more. Returns false if the connection must
+    // close.
     bool pump(Connection& c) {
-        std::string_view fresh;  // in scratch_: read, not kept yet
+        std::string_view fresh;  // new input, in scratch_
         while (true) {
             if (c.pending.empty()) {
                 const std::size_t used = take_requests(c, fresh);
@@ -165,16 +167,16 @@ class Backend {
                 c.pending.erase(0, take_requests(c, c.pending));
             }
             if (!flush(c)) return false;
-            const bool waiting = c.delayed || !c.answers.empty();
+            const bool waiting = c.delayed || !c.replies.empty();
             if (c.last && !c.in_body) return waiting;
-            if (c.delayed || !c.readable || c.answers.size() >= kAnswersMax) return true;
+            if (c.delayed || !c.readable || c.replies.size() >= kRepliesMax) return true;
             const auto read = receive(c);
             if (!read) return false;
             fresh = *read;
         }
     }
 
-    // What the socket has, up to a scratch buffer; nothing when the connection is broken.
+    // Reads up to one scratch buffer. Returns nullopt if the connection is broken.
     std::optional<std::string_view> receive(Connection& c) {
         const ssize_t count = recv(c.socket.fd(), scratch_.data(), scratch_.size(), 0);
         if (count > 0) {
@@ -186,19 +188,19 @@ class Backend {
         }
         c.readable = false;
         if (count < 0) return errno == EAGAIN ? std::optional<std::string_view>("") : std::nullopt;
-        c.last = true;  // the end of input; answers that are due still go out
+        c.last = true;  // EOF; queued responses still leave
         c.in_body = false;
         return "";
     }
 
-    // Answers every whole request at the front of `input`, stops behind one that has to wait.
+    // Handles every complete request at the front of `input`, and stops after a delayed one.
     std::size_t take_requests(Connection& c, std::string_view input) {
         std::size_t used = 0;
         while (used < input.size() && !c.delayed) {
             const std::string_view rest = input.substr(used);
             if (c.in_body) {
                 used += c.body.take(rest);
-                if (c.body.failed()) give_up(c);
+                if (c.body.failed()) stop_parsing(c);
                 if (!c.body.done()) break;
                 request_complete(c);
                 continue;
@@ -206,7 +208,7 @@ class Backend {
             if (c.last) break;
             const std::size_t length = head_length(rest);
             if (length == 0) {
-                if (rest.size() > kHeadBytesMax) give_up(c);
+                if (rest.size() > kHeadBytesMax) stop_parsing(c);
                 break;
             }
             used += length;
@@ -218,11 +220,11 @@ class Backend {
     void take_head(Connection& c, std::string_view head) {
         const std::size_t method_end = head.find(' ');
         const std::size_t target_end = head.find(' ', method_end + 1);
-        if (target_end == std::string_view::npos) return give_up(c);
+        if (target_end == std::string_view::npos) return stop_parsing(c);
         const auto target = parse_target(head.substr(method_end + 1, target_end - method_end - 1));
         const Response& response = target ? response_of(target->size) : not_found_;
         const bool head_only = head.substr(0, method_end) == "HEAD";
-        c.answer = {&response, 0, head_only ? response.head : response.end};
+        c.reply = {&response, 0, head_only ? response.head : response.end};
         c.delay_ns = target ? target->delay_ns : 0;
 
         const Fields fields = read_fields(head);
@@ -239,7 +241,7 @@ class Backend {
     void request_complete(Connection& c) {
         c.in_body = false;
         if (c.delay_ns == 0) {
-            c.answers.push_back(c.answer);
+            c.replies.push_back(c.reply);
             return;
         }
         c.delayed = true;
@@ -247,7 +249,7 @@ class Backend {
         delayed_.insert({c.due_ns, &c});
     }
 
-    static void give_up(Connection& c) {
+    static void stop_parsing(Connection& c) {
         c.last = true;
         c.in_body = false;
     }
@@ -261,7 +263,7 @@ class Backend {
 
     // Sends until everything is out or the socket is full. False: the peer is gone.
     bool flush(Connection& c) {
-        while (!c.answers.empty()) {
+        while (!c.replies.empty()) {
             std::array<iovec, kSlicesMax> slices;
             const auto [count, offered] = gather(c, slices);
             msghdr message{};
@@ -271,11 +273,11 @@ class Backend {
             if (sent < 0) return errno == EAGAIN;
             auto left = static_cast<std::uint64_t>(sent);
             while (left > 0) {
-                Answer& front = c.answers.front();
+                Reply& front = c.replies.front();
                 const std::uint64_t taken = std::min(left, front.end - front.sent);
                 front.sent += taken;
                 left -= taken;
-                if (front.sent == front.end) c.answers.pop_front();
+                if (front.sent == front.end) c.replies.pop_front();
             }
             if (static_cast<std::uint64_t>(sent) < offered) return true;  // writability will be reported
         }
@@ -286,13 +288,13 @@ class Backend {
     std::pair<std::size_t, std::uint64_t> gather(const Connection& c, std::array<iovec, kSlicesMax>& slices) {
         std::size_t count = 0;
         std::uint64_t offered = 0;
-        for (const Answer& answer : c.answers) {
-            std::uint64_t at = answer.sent;
-            while (at < answer.end && count < slices.size()) {
-                const std::string& start = answer.response->start;
+        for (const Reply& reply : c.replies) {
+            std::uint64_t at = reply.sent;
+            while (at < reply.end && count < slices.size()) {
+                const std::string& start = reply.response->start;
                 const bool in_start = at < start.size();
                 const std::uint64_t available = in_start ? start.size() - at : block_.size();
-                const std::uint64_t length = std::min(available, answer.end - at);
+                const std::uint64_t length = std::min(available, reply.end - at);
                 const char* from = in_start ? start.data() + at : block_.data();
                 slices[count++] = {const_cast<char*>(from), static_cast<std::size_t>(length)};
                 at += length;
@@ -317,7 +319,7 @@ class Backend {
             Connection* c = delayed_.begin()->second;
             delayed_.erase(delayed_.begin());
             c->delayed = false;
-            c->answers.push_back(c->answer);
+            c->replies.push_back(c->reply);
             if (!pump(*c)) close(c);
         }
     }
@@ -343,7 +345,7 @@ int main(int argc, char** argv) {
         return 2;
     }
     std::signal(SIGPIPE, SIG_IGN);
-    prctl(PR_SET_TIMERSLACK, 1);  // delays are part of what is measured
+    prctl(PR_SET_TIMERSLACK, 1);  // delays are measured
     outrider::bench::raise_open_files(65536);
     auto backend = std::make_unique<outrider::bench::Backend>(static_cast<std::uint16_t>(port));
     backend->run();

@@ -9,9 +9,12 @@
 namespace outrider::bench {
 
 struct CpuUse {
-    std::uint64_t run_ns = 0;        // all threads, exact: first field of /proc/PID/task/TID/schedstat
-    std::uint64_t user_ticks = 0;    // utime and stime of /proc/PID/stat, in clock ticks (10 ms):
-    std::uint64_t system_ticks = 0;  // coarse, used for the share of system time only
+    // This is exact and covers all threads: the first field of /proc/PID/task/TID/schedstat.
+    std::uint64_t run_ns = 0;
+    // These are utime and stime of /proc/PID/stat. Ticks are coarse (10 ms), so they only give the system
+    // share.
+    std::uint64_t user_ticks = 0;
+    std::uint64_t system_ticks = 0;
 
     friend CpuUse operator-(const CpuUse& a, const CpuUse& b) {
         return {a.run_ns - b.run_ns, a.user_ticks - b.user_ticks, a.system_ticks - b.system_ticks};

@@ -45,7 +45,7 @@ class Body {
         kChunkExtension,  // up to the line's end
         kChunkData,
         kChunkEnd,      // CRLF behind the data
-        kTrailerStart,  // at the first byte of a trailer line, or of the empty line
+        kTrailerStart,  // start of a line
         kTrailerLine,
         kFailed,
     };

@@ -119,11 +119,11 @@ bool LoadConnection::take(std::string_view bytes, std::uint64_t now, std::vector
     return true;
 }
 
-// False: not an answer to anything.
+// Returns false if the head is invalid or no request is outstanding.
 bool LoadConnection::take_head(std::string_view head) {
     if (outstanding_.empty() || !head.starts_with("HTTP/1.") || head.size() < 13) return false;
     std::from_chars(head.data() + 9, head.data() + 12, status_);
-    if (status_ >= 100 && status_ < 200) return true;  // an interim answer: the real one follows
+    if (status_ >= 100 && status_ < 200) return true;  // the final response follows
     const Fields fields = read_fields(head);
     last_ = fields.close;
     replayed_ = fields.replayed;

@@ -1,10 +1,8 @@
-// One client connection of the load generator: sends prepared requests, finds the ends of the
-// answers.
+// One client connection of the load generator. It sends prepared requests and finds the ends of responses.
 //
 // Invariants:
-//   * answers are matched to requests in order (RFC 9112 section 9.3.2)
-//   * it never decides what to send: completed answers are handed out, the caller sends the next
-//   request
+//   * responses are matched to requests in order (RFC 9112 section 9.3.2)
+//   * the connection only reports completed responses; the caller decides what to send
 #pragma once
 
 #include <cstdint>
@@ -19,16 +17,17 @@
 namespace outrider::bench {
 
 struct Sent {
-    std::uint64_t scheduled_ns = 0;  // when it should have left; the same as sent_ns in a closed loop
+    // This is when the request was due. In a closed loop it equals sent_ns.
+    std::uint64_t scheduled_ns = 0;
     std::uint64_t sent_ns = 0;
     bool slow = false;  // asked for the slow path
 };
 
 struct Completed {
     Sent request;
-    std::uint64_t answered_ns = 0;
+    std::uint64_t completed_ns = 0;
     int status = 0;
-    bool replayed = false;  // a recorded answer, given again
+    bool replayed = false;  // had Idempotent-Replayed: true
 };
 
 class LoadConnection {
@@ -49,8 +48,8 @@ class LoadConnection {
     // Bytes that are no whole request (dripping); nothing is outstanding because of them.
     void send_part(std::string_view bytes);
 
-    // Reads and writes what can be; appends the answers that came. False: closed by the peer (by
-    // its Connection: close as well) or broken; the caller closes it.
+    // Reads and writes what it can, and appends the completed responses. Returns false if the connection is
+    // broken, closed by the peer, or marked Connection: close. The caller then closes it.
     bool on_event(std::uint32_t events, std::vector<Completed>& completed);
 
     std::uint64_t bytes_received() const { return bytes_received_; }
@@ -63,7 +62,7 @@ class LoadConnection {
 
     Socket socket_;
     std::deque<std::string_view> unsent_;
-    std::deque<std::string> copies_;  // what unsent_ refers to, if it would not stay
+    std::deque<std::string> copies_;  // backing storage for unsent_
     std::deque<Sent> outstanding_;
     std::string head_;  // part of a head
     Body body_;

@@ -1,4 +1,4 @@
-// Connections held in one state while somebody looks at the proxy's memory.
+// Holds connections in one state while the harness measures the proxy's memory.
 #include <algorithm>
 #include <cstdio>
 #include <optional>
@@ -17,7 +17,8 @@ namespace {
 
 constexpr std::uint64_t kMillisecond = 1'000'000;
 constexpr std::uint64_t kOpeningMax = 60'000 * kMillisecond;
-constexpr std::uint64_t kSettle = 800 * kMillisecond;  // for what was sent to reach its last hop
+// Sent bytes get this long to reach their last hop.
+constexpr std::uint64_t kSettle = 800 * kMillisecond;
 // Idle connections are opened with few requests outstanding, so that the proxy needs few
 // connections to the backend and the memory of those is not charged to the idle ones.
 constexpr std::uint64_t kIdleOutstandingMax = 64;
@@ -31,7 +32,7 @@ class Hold {
             return;
         }
         request_ = make_request(options, options.path);
-        request_.resize(request_.size() - 2);  // without the empty line: the head never ends
+        request_.resize(request_.size() - 2);  // omits the final empty line
         request_ += "X-Drip: " + std::string(options.drip_bytes + kDripTail, 'a');
         dripped_ = options.drip_bytes;
     }
@@ -79,7 +80,7 @@ class Hold {
         }
     }
 
-    std::uint64_t outstanding() const { return sent_ - answered_ - lost_; }
+    std::uint64_t outstanding() const { return sent_ - responses_ - lost_; }
 
     // One round of events, and of dripping when its time has come.
     void turn(std::optional<std::uint64_t> timeout_ns) {
@@ -115,9 +116,9 @@ class Hold {
     void on_event(LoadConnection& connection, std::uint32_t events) {
         completed_.clear();
         const bool alive = connection.on_event(events, completed_);
-        answered_ += completed_.size();
-        for (const Completed& answer : completed_)
-            non_200_ += answer.status == 200 ? 0 : 1;
+        responses_ += completed_.size();
+        for (const Completed& response : completed_)
+            non_200_ += response.status == 200 ? 0 : 1;
         if (alive) return;
         lost_ += connection.outstanding();
         connection.close();
@@ -130,7 +131,7 @@ class Hold {
             "{\"open\":%llu,\"refused\":%llu,\"closed\":%llu,\"answered\":%llu,"
             "\"non_200\":%llu,\"seconds\":%.3f}\n",
             static_cast<unsigned long long>(open_), static_cast<unsigned long long>(refused_),
-            static_cast<unsigned long long>(closed_), static_cast<unsigned long long>(answered_),
+            static_cast<unsigned long long>(closed_), static_cast<unsigned long long>(responses_),
             static_cast<unsigned long long>(non_200_), static_cast<double>(now_ns() - start_ns_) / 1e9);
         std::fflush(stdout);
     }
@@ -149,7 +150,7 @@ class Hold {
     std::uint64_t refused_ = 0;
     std::uint64_t closed_ = 0;  // by the peer
     std::uint64_t sent_ = 0;
-    std::uint64_t answered_ = 0;
+    std::uint64_t responses_ = 0;
     std::uint64_t lost_ = 0;
     std::uint64_t non_200_ = 0;
 };

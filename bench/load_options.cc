@@ -28,21 +28,21 @@ what to ask for
   --numbers N            each ######## in that body is the request's number modulo N, as 8 hex digits (which
                          are base64 as well)
   --key unique|pool:N    an Idempotency-Key: another one in each request, or N of them in turn (the same
-                         N each time this program is started); recorded answers count as "replayed"
+                         N each time this program is started); stored responses count as "replayed"
 
 how to load (one of)
-  --seconds S            closed loop: each connection sends as soon as it has its answer (default 2)
-  --rate R               open loop for --seconds: R requests a second, whether or not answers come;
+  --seconds S            closed loop: each connection sends as soon as it has its response (default 2)
+  --rate R               open loop for --seconds: R requests a second, whether or not responses come;
                          latency is also counted from the time each request should have left, so that a
                          stall is paid for by every request behind it (no coordinated omission)
-  --requests N           closed loop, ends behind N answers
+  --requests N           closed loop, ends after N responses
   --warmup S             seconds before the measured window (default 0.4; none with --requests)
   --connections N        default 1
   --depth N              requests outstanding on one connection, closed loop only (default 1)
   --connections-max N    open loop: opens more, up to N, when a request is due and all are busy
   --record FILE          open loop: a line for each request, warm-up included: when it was due
-                         (CLOCK_MONOTONIC, ns), ns from then to its answer, status
-                         (0: connection lost, -1: no answer until the end)
+                         (CLOCK_MONOTONIC, ns), ns from then to its response, status
+                         (0: connection lost, -1: no response until the end)
 
 connections to be held (prints READY and JSON, holds until standard input closes, prints JSON again)
   --idle                 each is used for one request and then kept

@@ -12,15 +12,17 @@ namespace outrider::bench {
 // Whether requests carry an Idempotency-Key, and which.
 enum class Keys : std::uint8_t {
     kNone,
-    kUnique,  // never the same twice, in this process or another
-    kPool,    // keys_in_pool of them in turn, the same ones in each process
+    kUnique,  // unique across processes
+    // The generator cycles through keys_in_pool keys, which are the same in each process.
+    kPool,
 };
 
 enum class Mode : std::uint8_t {
-    kLoad,  // closed loop, open loop (rate > 0) or a fixed count (requests > 0)
-    kIdle,  // connections that were used once and are then kept
-    kWait,  // connections whose request has no answer yet
-    kDrip,  // connections whose request head is not complete yet
+    // This is a closed loop, an open loop (rate > 0) or a fixed count (requests > 0).
+    kLoad,
+    kIdle,  // used once, then kept open
+    kWait,  // awaiting a response
+    kDrip,  // request head is incomplete
 };
 
 struct LoadOptions {
@@ -28,25 +30,28 @@ struct LoadOptions {
     std::uint16_t port = 0;
     std::string path = "/0";
     unsigned connections = 1;
-    unsigned depth = 1;            // requests outstanding on one connection
-    unsigned connections_max = 0;  // open loop: opened when a request is due and all are busy
-    std::string record;            // file for RequestRecord; empty: none
+    unsigned depth = 1;  // requests outstanding on one connection
+    // An open loop opens up to this many connections when a request is due and all are busy.
+    unsigned connections_max = 0;
+    std::string record;  // file for RequestRecord; empty: none
     double seconds = 2;
     double warmup = 0.4;
-    double rate = 0;             // requests a second over all connections
-    std::uint64_t requests = 0;  // stop behind that many, without a warm-up
+    double rate = 0;             // total requests per second
+    std::uint64_t requests = 0;  // fixed count; no warm-up
     std::string slow_path;
-    unsigned slow_every = 0;    // every so many requests ask for slow_path
-    unsigned extra_fields = 0;  // header fields added to each request
-    std::uint64_t body = 0;     // POST with a body of so many bytes
+    unsigned slow_every = 0;    // every Nth request is slow
+    unsigned extra_fields = 0;  // added to each request
+    std::uint64_t body = 0;     // size of a POST body
     bool chunked = false;       // frame that body as chunks
-    std::string json;           // POST with this body instead, as JSON
-    std::uint64_t numbers = 0;  // each "########" in json is a request's number modulo this; 0: left as it is
+    std::string json;           // JSON body to POST instead
+    // Each "########" in `json` becomes the request's number modulo this value; 0 = off.
+    std::uint64_t numbers = 0;
     Keys keys = Keys::kNone;
     std::uint64_t keys_in_pool = 0;
-    unsigned drip_bytes = 200;   // of the head sent at once
-    unsigned drip_every_ms = 0;  // then one more byte at this interval; 0 = none
-    std::vector<pid_t> pids;     // whose CPU time is reported
+    unsigned drip_bytes = 200;  // head bytes sent at once
+    // One more byte follows at this interval; 0 = none.
+    unsigned drip_every_ms = 0;
+    std::vector<pid_t> pids;  // whose CPU time is reported
 };
 
 // Prints the reason or the usage and ends the process (2, or 0 for --help) when it cannot be

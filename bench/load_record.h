@@ -1,8 +1,8 @@
 // Every request of an open loop as a line of a file, so that the reader can cut the run into phases and
 // find exact quantiles of each.
 //
-// A line: when the request was due (nanoseconds of CLOCK_MONOTONIC), nanoseconds from then to the end of its
-// answer, the status. Status 0: its connection was refused or lost. Status -1: no answer when the run ended.
+// A line has the due time (nanoseconds of CLOCK_MONOTONIC), the nanoseconds from then to the response's end,
+// and the status. Status 0 means a refused or lost connection, and -1 no response by the end of the run.
 #pragma once
 
 #include <cstdint>
@@ -15,7 +15,7 @@ namespace outrider::bench {
 class RequestRecord {
   public:
     static constexpr int kLost = 0;
-    static constexpr int kUnanswered = -1;
+    static constexpr int kUnfinished = -1;
 
     // An empty path: records nothing. Ends the process when the file cannot be made.
     explicit RequestRecord(const std::string& path);

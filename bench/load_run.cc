@@ -18,10 +18,9 @@ namespace outrider::bench {
 namespace {
 
 constexpr double kSecond = 1e9;
-constexpr std::string_view kKeyPlace =
-    "0123456789abcdef-0123456789abcdef";                   // in a request: what is to be replaced
-constexpr std::string_view kNumberPlace = "########";      // in a JSON body: the same
-constexpr std::uint64_t kCountedRunMax = 300'000'000'000;  // under callgrind a proxy is slow
+constexpr std::string_view kKeyPlace = "0123456789abcdef-0123456789abcdef";  // placeholder for the key
+constexpr std::string_view kNumberPlace = "########";                        // placeholder in a JSON body
+constexpr std::uint64_t kCountedRunMax = 300'000'000'000;                    // callgrind slows a proxy
 
 std::uint64_t own_cpu_ns() {
     rusage use{};
@@ -71,7 +70,7 @@ class Request {
 // Counters at one instant; the difference of two describes the measured window.
 struct Reading {
     std::uint64_t at_ns = 0;
-    std::uint64_t answered = 0;
+    std::uint64_t responses = 0;
     std::uint64_t replayed = 0;
     std::uint64_t bytes = 0;
     std::uint64_t own_cpu_ns = 0;
@@ -117,7 +116,7 @@ class LoadRun {
             begin_when_due();
         }
         const Reading end = read_counters();
-        if (open_loop()) record_unanswered(end.at_ns);
+        if (open_loop()) record_unfinished(end.at_ns);
         if (!measuring_) die("lost every connection before the measured window");
         record_.close();
         print(end);
@@ -145,7 +144,7 @@ class LoadRun {
         const std::uint64_t now = now_ns();
         if (nothing_open_) return true;
         if (!counted()) return now >= end_ns_;
-        return answered_ + errors_ >= options_.requests || now - start_ns_ > kCountedRunMax;
+        return responses_ + errors_ >= options_.requests || now - start_ns_ > kCountedRunMax;
     }
 
     bool may_send() const { return counted() ? sent_ < options_.requests : now_ns() < end_ns_; }
@@ -156,7 +155,7 @@ class LoadRun {
         if (open_connections() == 0) nothing_open_ = true;
     }
 
-    // Called for a fresh connection and after every answer.
+    // This runs for a new connection and after every response.
     void ready_to_send(LoadConnection& connection) {
         if (!connection.is_open()) return;
         if (open_loop()) {
@@ -234,8 +233,8 @@ class LoadRun {
             completed_.clear();
             const bool alive = connection.on_event(event.events, completed_);
             bytes_ += connection.bytes_received() - had;
-            for (const Completed& answer : completed_)
-                record(answer);
+            for (const Completed& response : completed_)
+                record(response);
             if (!alive) reopen(connection);
             if (!alive || !completed_.empty()) ready_to_send(connection);
         }
@@ -250,29 +249,29 @@ class LoadRun {
         open(connection);
     }
 
-    void record(const Completed& answer) {
-        ++answered_;
-        if (answer.status != 200) ++non_200_;
-        if (answer.replayed) ++replayed_;
-        const Sent& request = answer.request;
-        record_.add(request.scheduled_ns, answer.answered_ns, answer.status);
+    void record(const Completed& response) {
+        ++responses_;
+        if (response.status != 200) ++non_200_;
+        if (response.replayed) ++replayed_;
+        const Sent& request = response.request;
+        record_.add(request.scheduled_ns, response.completed_ns, response.status);
         if (!measuring_) return;
-        const std::uint64_t latency = answer.answered_ns - request.scheduled_ns;
+        const std::uint64_t latency = response.completed_ns - request.scheduled_ns;
         if (request.slow) {
             slow_.record(latency);
         } else {
             from_schedule_.record(latency);
-            from_send_.record(answer.answered_ns - request.sent_ns);
+            from_send_.record(response.completed_ns - request.sent_ns);
         }
     }
 
     // Open loop: what was due within the window and has waited longer than most already counts with
     // the time it has waited, so that a stall at the very end is not lost.
-    void record_unanswered(std::uint64_t now) {
+    void record_unfinished(std::uint64_t now) {
         const auto usual = static_cast<std::uint64_t>(from_schedule_.quantile(0.5));
         const auto add = [&](std::uint64_t scheduled) {
-            ++unanswered_;
-            record_.add(scheduled, now, RequestRecord::kUnanswered);
+            ++unfinished_;
+            record_.add(scheduled, now, RequestRecord::kUnfinished);
             if (now > scheduled && now - scheduled > usual) from_schedule_.record(now - scheduled);
         };
         for (const LoadConnection& connection : connections_) {
@@ -285,21 +284,21 @@ class LoadRun {
     }
 
     Reading read_counters() const {
-        return {now_ns(), answered_, replayed_, bytes_, own_cpu_ns(), cpu_use_of(options_.pids)};
+        return {now_ns(), responses_, replayed_, bytes_, own_cpu_ns(), cpu_use_of(options_.pids)};
     }
 
     void print(const Reading& end) const {
         const double seconds = static_cast<double>(end.at_ns - begin_.at_ns) / kSecond;
-        const std::uint64_t answered = end.answered - begin_.answered;
-        const double per_request_us = answered == 0 ? 0 : 1e-3 / static_cast<double>(answered);
+        const std::uint64_t responses = end.responses - begin_.responses;
+        const double per_request_us = responses == 0 ? 0 : 1e-3 / static_cast<double>(responses);
         const CpuUse target = end.target - begin_.target;
         const double ticks = static_cast<double>(target.user_ticks + target.system_ticks);
         std::printf(
             "{\"requests\":%llu,\"seconds\":%.4f,\"rps\":%.1f,\"errors\":%llu,\"non_200\":%llu,"
             "\"reconnects\":%llu,\"unanswered\":%llu,\"replayed\":%llu,\"bytes_per_second\":%.0f,",
-            static_cast<unsigned long long>(answered), seconds, static_cast<double>(answered) / seconds,
+            static_cast<unsigned long long>(responses), seconds, static_cast<double>(responses) / seconds,
             static_cast<unsigned long long>(errors_), static_cast<unsigned long long>(non_200_),
-            static_cast<unsigned long long>(reconnects_), static_cast<unsigned long long>(unanswered_),
+            static_cast<unsigned long long>(reconnects_), static_cast<unsigned long long>(unfinished_),
             static_cast<unsigned long long>(end.replayed - begin_.replayed),
             static_cast<double>(end.bytes - begin_.bytes) / seconds);
         std::printf("\"cpu_us\":%.3f,\"cpu_share\":%.4f,\"system_share\":%.3f,\"load_cpu_us\":%.3f,",
@@ -321,9 +320,9 @@ class LoadRun {
     Request slow_request_;
     Epoll epoll_;
     std::vector<LoadConnection> connections_;
-    std::deque<std::size_t> free_;  // open loop: connections with nothing outstanding, longest first
+    std::deque<std::size_t> free_;  // open loop: idle, oldest first
     std::vector<bool> in_free_list_;
-    std::size_t begun_;  // connections_ from here on were never opened
+    std::size_t begun_;  // later connections are unopened
     RequestRecord record_;
     std::vector<Completed> completed_;
 
@@ -335,12 +334,12 @@ class LoadRun {
     Reading begin_;
 
     std::uint64_t sent_ = 0;
-    std::uint64_t answered_ = 0;
+    std::uint64_t responses_ = 0;
     std::uint64_t errors_ = 0;
     std::uint64_t non_200_ = 0;
     std::uint64_t replayed_ = 0;
     std::uint64_t reconnects_ = 0;
-    std::uint64_t unanswered_ = 0;
+    std::uint64_t unfinished_ = 0;
     std::uint64_t bytes_ = 0;
     Histogram from_schedule_;
     Histogram from_send_;

@@ -11,7 +11,8 @@ int main(int argc, char** argv) {
     using namespace outrider::bench;
     const LoadOptions options = parse_load_options(argc, argv);
     std::signal(SIGPIPE, SIG_IGN);
-    prctl(PR_SET_TIMERSLACK, 1);  // the default of 50 us would be measured as latency
+    // The default timer slack of 50 us would be measured as latency.
+    prctl(PR_SET_TIMERSLACK, 1);
     raise_open_files(options.connections + 64);
     return options.mode == Mode::kLoad ? run_load(options) : run_hold(options);
 }

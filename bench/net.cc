@@ -108,7 +108,7 @@ std::uint64_t raise_open_files(std::uint64_t wanted) {
     if (limit.rlim_cur >= wanted) return limit.rlim_cur;
     rlimit more{wanted, std::max<rlim_t>(wanted, limit.rlim_max)};
     if (setrlimit(RLIMIT_NOFILE, &more) == 0) return wanted;
-    limit.rlim_cur = std::min<rlim_t>(wanted, limit.rlim_max);  // no right to raise the hard limit
+    limit.rlim_cur = std::min<rlim_t>(wanted, limit.rlim_max);  // cannot raise the hard limit
     setrlimit(RLIMIT_NOFILE, &limit);
     return limit.rlim_cur;
 }

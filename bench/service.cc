@@ -4,18 +4,19 @@
 //
 //   service_us=N   how long one request takes (default 5000)
 //   slots=N        so many at once, the others queue, first come first served; 0 (default): all at once
-//   fail=STATUS    answers this status at once, to health checks as well; 0 (default): 200
+//   fail=STATUS    returns this status at once, to health checks as well; 0 (default): 200
 //
 //   /control?NAME=NUMBER&...   changes these from now on; what has begun ends as it began
 //   /health                    200 or `fail`, at once, without a slot
-//   anything else              a request; with a JSON array as its body it is a bulk request: it takes the time of one and is
-//                              answered with an array of as many elements
+//   anything else              a request. A JSON array as its body makes it a bulk request, which takes
+//                              the time of one request and returns an array of as many elements
 //
-// Every 100 ms it writes a line to standard output, so that the figures of a process that was killed are
-// there: nanoseconds of CLOCK_MONOTONIC, then within these 100 ms: requests that came, answers 200, answers
-// `fail`, health checks; then requests in work and in the queue now. The first line says that it listens.
+// Every 100 ms it prints a line, so that its figures survive a kill. The line has the nanoseconds of
+// CLOCK_MONOTONIC, then this interval's requests, 200 responses, `fail` responses and health checks. The last
+// two numbers are the requests now in progress and queued. The first line signals that the service is
+// listening.
 //
-// As in most real servers, work that has begun, or waits, is done even when who asked for it has gone.
+// As in most real servers, queued and running work is completed even if its client has disconnected.
 #include <charconv>
 #include <csignal>
 #include <cstdio>
@@ -39,9 +40,8 @@ namespace {
 
 constexpr std::uint64_t kReportEvery = 100'000'000;
 constexpr std::size_t kRequestBytesMax = std::size_t{2} * 1024 * 1024;
-constexpr std::string_view kElement =
-    "{\"done\":true}";                      // of a bulk request's answer, and the answer to any other POST
-constexpr std::size_t kQueueMax = 100'000;  // more than any run of the bench brings
+constexpr std::string_view kElement = "{\"done\":true}";  // one POST or bulk result
+constexpr std::size_t kQueueMax = 100'000;                // above any benchmark's load
 
 struct Behaviour {
     std::uint64_t service_us = 5000;
@@ -86,7 +86,7 @@ std::optional<std::size_t> elements_of(std::string_view json) {
     return std::nullopt;
 }
 
-std::string answer_body(std::string_view request_body) {
+std::string response_body(std::string_view request_body) {
     if (request_body.empty()) return std::string(63, 'x') + "\n";
     const auto elements = elements_of(request_body);
     if (!elements) return std::string(kElement);
@@ -100,8 +100,8 @@ struct Connection {
     std::uint64_t serial = 0;
     Socket socket;
     std::string input;
-    std::string answer;    // the body of what it waits for
-    bool waiting = false;  // for its answer; what comes meanwhile stays in `input`
+    std::string body;      // for the current request
+    bool waiting = false;  // new input stays in `input`
     bool last = false;
 };
 
@@ -162,7 +162,7 @@ class Service {
             const std::string head = c.input.substr(0, length);
             const Fields fields = read_fields(head);
             if (c.input.size() - length < fields.length) return;
-            c.answer = answer_body(std::string_view(c.input).substr(length, fields.length));
+            c.body = response_body(std::string_view(c.input).substr(length, fields.length));
             c.input.erase(0, length + fields.length);
             c.last = fields.close;
             if (!take(c, head)) return;
@@ -173,19 +173,19 @@ class Service {
     bool take(Connection& c, std::string_view head) {
         const std::size_t begin = head.find(' ') + 1;
         const std::string_view target = head.substr(begin, head.find(' ', begin) - begin);
-        if (target.starts_with("/control?")) return answer(c, control(target.substr(9)) ? 200 : 400);
+        if (target.starts_with("/control?")) return respond(c, control(target.substr(9)) ? 200 : 400);
         const auto failure = static_cast<int>(behaviour_.fail);
         if (target == "/health") {
             ++bucket_.health;
-            return answer(c, failure == 0 ? 200 : failure);
+            return respond(c, failure == 0 ? 200 : failure);
         }
-        ++bucket_.came;
+        ++bucket_.requests;
         if (failure != 0) {
             ++bucket_.failed;
-            return answer(c, failure);
+            return respond(c, failure);
         }
         c.waiting = true;
-        if (behaviour_.slots > 0 && in_work_.size() >= behaviour_.slots) {
+        if (behaviour_.slots > 0 && in_progress_.size() >= behaviour_.slots) {
             if (queue_.size() < kQueueMax) queue_.push_back(c.serial);
         } else {
             begin_work(c.serial, now_ns());
@@ -203,36 +203,35 @@ class Service {
     }
 
     void begin_work(std::uint64_t serial, std::uint64_t now) {
-        in_work_.emplace(now + behaviour_.service_us * 1000, serial);
+        in_progress_.emplace(now + behaviour_.service_us * 1000, serial);
     }
 
     void finish_due() {
         const std::uint64_t now = now_ns();
-        while (!in_work_.empty() && in_work_.begin()->first <= now) {
-            const std::uint64_t due = in_work_.begin()->first;
-            const std::uint64_t serial = in_work_.begin()->second;
-            in_work_.erase(in_work_.begin());
+        while (!in_progress_.empty() && in_progress_.begin()->first <= now) {
+            const std::uint64_t due = in_progress_.begin()->first;
+            const std::uint64_t serial = in_progress_.begin()->second;
+            in_progress_.erase(in_progress_.begin());
             // The next began when this one was due: being woken late must not make the slots fewer.
-            while (!queue_.empty() && (behaviour_.slots == 0 || in_work_.size() < behaviour_.slots)) {
+            while (!queue_.empty() && (behaviour_.slots == 0 || in_progress_.size() < behaviour_.slots)) {
                 begin_work(queue_.front(), due);
                 queue_.pop_front();
             }
-            ++bucket_.answered;
+            ++bucket_.responses;
             const auto found = connections_.find(serial);
             if (found == connections_.end()) continue;
             Connection& c = *found->second;
             c.waiting = false;
-            if (answer(c, 200)) take_requests(c);
+            if (respond(c, 200)) take_requests(c);
         }
     }
 
     // One send for head and body: small enough to fit, or the peer is not reading at all.
-    bool answer(Connection& c, int status) {
+    bool respond(Connection& c, int status) {
         const std::string text = "HTTP/1.1 " + std::to_string(status) +
                                  " Status\r\nDate: Thu, 01 Jan 2026 00:00:00 GMT\r\nContent-Type: " +
-                                 (c.answer.front() == 'x' ? "text/plain" : "application/json") +
-                                 "\r\nContent-Length: " + std::to_string(c.answer.size()) + "\r\n\r\n" +
-                                 c.answer;
+                                 (c.body.front() == 'x' ? "text/plain" : "application/json") +
+                                 "\r\nContent-Length: " + std::to_string(c.body.size()) + "\r\n\r\n" + c.body;
         const ssize_t sent = send(c.socket.fd(), text.data(), text.size(), MSG_NOSIGNAL);
         if (sent == static_cast<ssize_t>(text.size()) && !c.last) return true;
         close(c);
@@ -242,21 +241,21 @@ class Service {
     std::optional<std::uint64_t> until_next() const {
         const std::uint64_t now = now_ns();
         std::uint64_t next = next_report_ns_;
-        if (!in_work_.empty()) next = std::min(next, in_work_.begin()->first);
+        if (!in_progress_.empty()) next = std::min(next, in_progress_.begin()->first);
         return next > now ? next - now : 0;
     }
 
     void report(std::uint64_t now) {
-        std::printf("%llu %u %u %u %u %zu %zu\n", static_cast<unsigned long long>(now), bucket_.came,
-                    bucket_.answered, bucket_.failed, bucket_.health, in_work_.size(), queue_.size());
+        std::printf("%llu %u %u %u %u %zu %zu\n", static_cast<unsigned long long>(now), bucket_.requests,
+                    bucket_.responses, bucket_.failed, bucket_.health, in_progress_.size(), queue_.size());
         std::fflush(stdout);
         bucket_ = {};
         next_report_ns_ = now - now % kReportEvery + kReportEvery;
     }
 
     struct Bucket {
-        unsigned came = 0;
-        unsigned answered = 0;
+        unsigned requests = 0;
+        unsigned responses = 0;
         unsigned failed = 0;
         unsigned health = 0;
     };
@@ -266,8 +265,8 @@ class Service {
     Epoll epoll_;
     std::unordered_map<std::uint64_t, std::unique_ptr<Connection>> connections_;  // by serial
     std::uint64_t serials_ = 0;
-    std::multimap<std::uint64_t, std::uint64_t> in_work_;  // due time, serial
-    std::deque<std::uint64_t> queue_;                      // serials
+    std::multimap<std::uint64_t, std::uint64_t> in_progress_;  // due time, serial
+    std::deque<std::uint64_t> queue_;                          // serials
     Bucket bucket_;
     std::uint64_t next_report_ns_ = 0;
 };
@@ -287,7 +286,7 @@ int main(int argc, char** argv) {
         return 2;
     }
     std::signal(SIGPIPE, SIG_IGN);
-    prctl(PR_SET_TIMERSLACK, 1);  // service times are part of what is measured
+    prctl(PR_SET_TIMERSLACK, 1);  // service times are measured
     outrider::bench::raise_open_files(65536);
     auto service = std::make_unique<outrider::bench::Service>(static_cast<std::uint16_t>(port), behaviour);
     service->run();

@@ -1,8 +1,8 @@
-// outrider-bench-watch: many watchers of one key of a quorum, and how long after a put each of them hears of it.
+// outrider-bench-watch: runs many watchers of one key, and measures the delay from a put to each event.
 //
-// It speaks etcd v3's API over HTTP/1.1 JSON. One connection for each watcher, in turn to the given ports; one more to the
-// first port, for the puts. The value of a put is its number as 8 hex digits, which are base64 as well: what an event
-// carries tells which put it is about, and a watcher that misses one, or hears one twice, shows.
+// It speaks etcd's v3 JSON API over HTTP/1.1. Each watcher has a connection, spread round-robin over the
+// ports. The puts use one more connection to the first port. A put's value is its number as 8 hex digits,
+// which are also valid base64. So each event identifies its put, and a missed or duplicate event is detected.
 #include <algorithm>
 #include <array>
 #include <cerrno>
@@ -25,7 +25,7 @@ namespace outrider::bench {
 namespace {
 
 constexpr std::uint64_t kMillisecond = 1'000'000;
-constexpr std::uint64_t kPatience = 30'000 * kMillisecond;  // for a watch to stand, or an event to come
+constexpr std::uint64_t kTimeout = 30'000 * kMillisecond;  // for a watch or event
 constexpr std::string_view kValue = "\"value\":\"";
 constexpr std::string_view kCreated = "\"created\":true";
 constexpr std::size_t kDigits = 8;
@@ -113,13 +113,13 @@ std::string post(std::string_view path, const std::string& body) {
            std::to_string(body.size()) + "\r\n\r\n" + body;
 }
 
-// One stream, or the connection of the puts. What it reads is searched, not parsed: a line of the stream is written in one
-// chunk, so that the framing never stands within what is looked for.
+// Holds one watch stream, or the connection for puts. Input is searched and not parsed: each line of a stream
+// is one chunk, so chunk framing never splits a match.
 struct Connection {
     Socket socket;
-    std::string tail;  // what may be the beginning of something
+    std::string tail;  // a possible partial match
     bool created = false;
-    std::uint64_t next = 0;  // the number it is to hear of next
+    std::uint64_t next = 0;  // the next expected put
 };
 
 class Watch {
@@ -144,7 +144,7 @@ class Watch {
                 begun = now;
             }
             put();
-            await([this] { return heard_ == watchers_.size() && answered_ == puts_; }, "an event");
+            await([this] { return events_of_put_ == watchers_.size() && responses_ == puts_; }, "an event");
             if (measuring_) measured_puts_ += 1;
             rest(start);
         }
@@ -164,7 +164,7 @@ class Watch {
             epoll_.add(watcher.socket.fd(), &watcher);
             send_all(watcher, request);
         }
-        await([this] { return created_ == watchers_.size(); }, "a watch to stand");
+        await([this] { return created_ == watchers_.size(); }, "a watch to be created");
     }
 
     static void send_all(Connection& connection, std::string_view bytes) {
@@ -177,7 +177,7 @@ class Watch {
     void put() {
         char digits[kDigits + 1];
         std::snprintf(digits, sizeof digits, "%08llx", static_cast<unsigned long long>(puts_));
-        heard_ = 0;
+        events_of_put_ = 0;
         ++puts_;
         const std::string request =
             post("/v3/kv/put", R"({"key":"d2F0Y2hlZA==","value":")" + std::string(digits) + "\"}");
@@ -187,7 +187,7 @@ class Watch {
 
     template <typename Condition>
     void await(Condition condition, const char* what) {
-        const std::uint64_t until = now_ns() + kPatience;
+        const std::uint64_t until = now_ns() + kTimeout;
         while (!condition()) {
             const std::uint64_t now = now_ns();
             if (now >= until) {
@@ -223,7 +223,7 @@ class Watch {
                                             : "the server closed a watch");
             connection.tail.append(room.data(), static_cast<std::size_t>(count));
             if (&connection == &writer_) {
-                take_answers();
+                take_responses();
             } else {
                 take_events(connection, now_ns());
             }
@@ -231,8 +231,8 @@ class Watch {
         }
     }
 
-    // A successful put's answer has one "revision"; anything else ends the program.
-    void take_answers() {
+    // The response to a successful put has one "revision". Anything else ends the program.
+    void take_responses() {
         constexpr std::string_view kRevision = "\"revision\"";
         if (writer_.tail.starts_with("HTTP/1.1 ") && writer_.tail.size() > 12 &&
             writer_.tail.compare(9, 3, "200") != 0) {
@@ -241,7 +241,7 @@ class Watch {
         }
         if (writer_.tail.find(kRevision) == std::string::npos || !writer_.tail.ends_with('}')) return;
         writer_.tail.clear();
-        ++answered_;
+        ++responses_;
     }
 
     void take_events(Connection& watcher, std::uint64_t now) {
@@ -268,11 +268,11 @@ class Watch {
         std::from_chars(digits.data(), digits.data() + digits.size(), put, 16);
         if (put != watcher.next) ++out_of_order_;
         watcher.next = put + 1;
-        ++heard_;
+        ++events_of_put_;
         if (!measuring_) return;
         ++events_;
         delays_.record(now - put_ns_);
-        if (heard_ == watchers_.size()) last_delays_.record(now - put_ns_);
+        if (events_of_put_ == watchers_.size()) last_delays_.record(now - put_ns_);
     }
 
     static void print_delays(const char* name, const Histogram& delays) {
@@ -299,15 +299,15 @@ class Watch {
     std::vector<Connection> watchers_;
     Connection writer_;
     Histogram delays_;       // of each event
-    Histogram last_delays_;  // of the last watcher to hear of a put
+    Histogram last_delays_;  // the last watcher per put
     std::uint64_t created_ = 0;
     std::uint64_t puts_ = 0;
-    std::uint64_t answered_ = 0;
+    std::uint64_t responses_ = 0;
     std::uint64_t put_ns_ = 0;
-    std::uint64_t heard_ = 0;  // of the last put
+    std::uint64_t events_of_put_ = 0;  // of the last put
     std::uint64_t events_ = 0;
     std::uint64_t measured_puts_ = 0;
-    std::uint64_t out_of_order_ = 0;  // lost, repeated or out of order
+    std::uint64_t out_of_order_ = 0;  // lost, repeated or reordered
     bool measuring_ = false;
 };
 
@@ -318,7 +318,8 @@ int main(int argc, char** argv) {
     using namespace outrider::bench;
     const Options options = parse({argv + 1, argv + argc});
     std::signal(SIGPIPE, SIG_IGN);
-    prctl(PR_SET_TIMERSLACK, 1);  // the default of 50 us would be measured as latency
+    // The default timer slack of 50 us would be measured as latency.
+    prctl(PR_SET_TIMERSLACK, 1);
     raise_open_files(options.watchers + 64);
     return Watch(options).run();
 }

@@ -3,6 +3,6 @@ add_subdirectory(inject)
 outrider_layer(outrider_cli outrider_proxy outrider_node outrider_client outrider_ledger outrider_inject)
 add_executable(outrider main.cc)
 target_link_libraries(outrider PRIVATE outrider_cli)
-# Runs once a command: it is to compile quickly.
+# This code runs once for each command, so compile time matters more than speed.
 target_compile_options(outrider_cli PRIVATE $<$<CONFIG:RelWithDebInfo>:-O1>)
 target_compile_options(outrider PRIVATE $<$<CONFIG:RelWithDebInfo>:-O1>)

@@ -50,13 +50,13 @@ Result<config::HostPort> admin_address(const AdminTarget& target) {
     return loaded.settings->admin.listen;
 }
 
-Result<AdminAnswer> admin_call(const config::HostPort& address, const std::string& method,
-                               const std::string& path, Duration timeout) {
+Result<AdminResponse> admin_call(const config::HostPort& address, const std::string& method,
+                                 const std::string& path, Duration timeout) {
     config::HostPort to = address;
     // A sidecar that listens on every address is reached on loopback.
     if (to.host == "0.0.0.0") to.host = "127.0.0.1";
     if (to.host == "::") to.host = "::1";
-    AdminAnswer answer;
+    AdminResponse response;
     const auto status = http_call(to,
                                   {.method = method,
                                    .path = path,
@@ -65,14 +65,14 @@ Result<AdminAnswer> admin_call(const config::HostPort& address, const std::strin
                                    .silence = timeout,
                                    .timeout = timeout,
                                    .server = "outrider"},
-                                  [&answer](int, std::string_view piece) {
-                                      if (answer.body.size() + piece.size() <= kBodyMax)
-                                          answer.body.append(piece);
+                                  [&response](int, std::string_view piece) {
+                                      if (response.body.size() + piece.size() <= kBodyMax)
+                                          response.body.append(piece);
                                       return true;
                                   });
     if (!status) return Error{status.error()};
-    answer.status = *status;
-    return answer;
+    response.status = *status;
+    return response;
 }
 
 }  // namespace outrider::cli

@@ -1,4 +1,4 @@
-// One request to the admin endpoint, for commands: blocks until the answer is there or the time is over.
+// Sends one request to the admin endpoint for a command, and blocks until the response or the timeout.
 #pragma once
 
 #include <string>
@@ -14,18 +14,18 @@ class App;
 
 namespace outrider::cli {
 
-struct AdminAnswer {
+struct AdminResponse {
     int status = 0;
     std::string body;
 };
 
-// --admin and --config.
+// Adds --admin and --config.
 void add_admin_options(CLI::App& command, AdminTarget& target);
 Result<config::HostPort> admin_address(const AdminTarget& target);
-Result<AdminAnswer> admin_call(const config::HostPort& address, const std::string& method,
-                               const std::string& path, Duration timeout);
+Result<AdminResponse> admin_call(const config::HostPort& address, const std::string& method,
+                                 const std::string& path, Duration timeout);
 
-// One pause between two questions; a command has nothing else to do meanwhile.
+// Blocks between two polls; a command has nothing else to do meanwhile.
 void pause_for(Duration d);
 
 }  // namespace outrider::cli

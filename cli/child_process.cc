@@ -15,23 +15,24 @@
 
 namespace outrider::cli {
 namespace {
-constexpr Duration kStopIn = std::chrono::seconds(5);
+constexpr Duration kStopTimeout = std::chrono::seconds(5);
 constexpr Duration kStopPoll = std::chrono::milliseconds(20);
 }  // namespace
 
 Result<Child> start(const std::vector<std::string>& command, bool read_stdout) {
     std::array<int, 2> pipe{-1, -1};
     if (read_stdout && ::pipe2(pipe.data(), O_CLOEXEC) != 0)
-        return Error{"no pipe: " + uv::error_text(-errno)};
+        return Error{"cannot create a pipe: " + uv::error_text(-errno)};
     std::vector<char*> argv;
     for (const std::string& word : command)
         argv.push_back(const_cast<char*>(word.c_str()));
     argv.push_back(nullptr);
     const pid_t parent = ::getpid();
     const pid_t pid = ::fork();
-    if (pid < 0) return Error{"no process: " + uv::error_text(-errno)};
+    if (pid < 0) return Error{"cannot start a process: " + uv::error_text(-errno)};
     if (pid == 0) {
-        ::setpgid(0, 0);  // Ctrl-C is ours: the children are stopped in order
+        // Only the parent gets Ctrl-C, so that it can stop the children in order.
+        ::setpgid(0, 0);
         ::prctl(PR_SET_PDEATHSIG, SIGKILL);
         if (::getppid() != parent) ::_exit(127);
         if (read_stdout) ::dup2(pipe[1], STDOUT_FILENO);
@@ -53,7 +54,7 @@ void stop(Child& child, int signum) {
     if (child.out >= 0) ::close(std::exchange(child.out, -1));
     if (child.pid <= 0) return;
     ::kill(child.pid, signum);
-    for (Duration waited{}; waited < kStopIn; waited += kStopPoll) {
+    for (Duration waited{}; waited < kStopTimeout; waited += kStopPoll) {
         if (ended(child)) return;
         pause_for(kStopPoll);
     }

@@ -1,4 +1,4 @@
-// Processes that a command starts for itself: they do not outlive it, and Ctrl-C does not reach them past it.
+// Manages the child processes of a command. They do not outlive the command, and do not receive its Ctrl-C.
 #pragma once
 
 #include <optional>
@@ -16,13 +16,13 @@ struct Child {
     int out = -1;  // its stdout, when asked for
 };
 
-// `command`: the program's path and its arguments.
+// `command` is the program's path and its arguments.
 Result<Child> start(const std::vector<std::string>& command, bool read_stdout);
-// Reaps the child; afterwards its number may belong to somebody else.
+// Reaps the child if it has exited; afterwards another process may reuse its pid.
 bool ended(Child& child);
-// Sends the signal, and SIGKILL when that did not end it. Returns when the child is gone; closes its pipe.
+// Sends the signal, then SIGKILL if the child survives. Returns when the child is gone; closes its pipe.
 void stop(Child& child, int signum);
-// The address behind "listening on http://" in the child's first line.
+// Returns the address after "listening on http://" in the child's first line.
 std::optional<std::string> first_address(int fd);
 
 }  // namespace outrider::cli

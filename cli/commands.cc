@@ -28,8 +28,8 @@ int failed(const std::string& reason) {
     return 1;
 }
 
-std::string no_answer(const config::HostPort& address, const std::string& reason) {
-    return "no outrider answers at " + config::to_string(address) + ": " + reason;
+std::string unreachable_message(const config::HostPort& address, const std::string& reason) {
+    return "no outrider responds at " + config::to_string(address) + ": " + reason;
 }
 
 }  // namespace
@@ -73,25 +73,25 @@ int run_control(const std::string& config_path) {
 
 int validate(const std::string& config_path) {
     const bool control = config::is_control_file(config_path);
-    bool right = false;
+    bool valid = false;
     std::optional<tls::Files> files;
     std::vector<config::Diagnostic> diagnostics;
     if (control) {
         config::ControlLoadResult loaded = config::load_control_file(config_path);
-        right = loaded.settings.has_value();
-        if (right) files = loaded.settings->tls;
+        valid = loaded.settings.has_value();
+        if (valid) files = loaded.settings->tls;
         diagnostics = std::move(loaded.diagnostics);
     } else {
         config::LoadResult loaded = config::load_file(config_path);
-        right = loaded.settings.has_value();
-        if (right) files = loaded.settings->tls;
+        valid = loaded.settings.has_value();
+        if (valid) files = loaded.settings->tls;
         diagnostics = std::move(loaded.diagnostics);
     }
     for (const auto& d : diagnostics) {
         std::fprintf(d.severity == config::Diagnostic::Severity::kError ? stdout : stderr, "%s\n",
                      config::to_string(d).c_str());
     }
-    if (!right) return 1;
+    if (!valid) return 1;
     // This is only a warning, because a build machine has no certificates.
     if (const auto identity = uv::read_identity(files.value_or(tls::Files{})); !identity)
         std::fprintf(stderr, "%s: warning: tls: %s\n", config_path.c_str(), identity.error().c_str());
@@ -114,18 +114,18 @@ int inject_manifests(const std::string& path, const std::string& image) {
 int ready(const AdminTarget& target, Duration timeout) {
     const auto address = admin_address(target);
     if (!address) return failed(address.error());
-    const auto answer = admin_call(*address, "GET", "/ready", timeout);
-    if (!answer) return failed(no_answer(*address, answer.error()));
-    std::fputs(answer->body.c_str(), answer->status == 200 ? stdout : stderr);
-    return answer->status == 200 ? 0 : 1;
+    const auto response = admin_call(*address, "GET", "/ready", timeout);
+    if (!response) return failed(unreachable_message(*address, response.error()));
+    std::fputs(response->body.c_str(), response->status == 200 ? stdout : stderr);
+    return response->status == 200 ? 0 : 1;
 }
 
 int drain(const AdminTarget& target, Duration timeout, Duration wait) {
     const auto address = admin_address(target);
     if (!address) return failed(address.error());
-    const auto answer = admin_call(*address, "POST", "/drain", timeout);
-    if (!answer) return failed(no_answer(*address, answer.error()));
-    if (answer->status != 200) return failed("drain refused: " + answer->body);
+    const auto response = admin_call(*address, "POST", "/drain", timeout);
+    if (!response) return failed(unreachable_message(*address, response.error()));
+    if (response->status != 200) return failed("drain refused: " + response->body);
     for (Instant end = uv::read_clock() + wait; wait > 0s && uv::read_clock() < end;) {
         if (!admin_call(*address, "GET", "/live", timeout)) return 0;
         pause_for(kPoll);
@@ -139,9 +139,9 @@ int wait_and_exec(const AdminTarget& target, Duration timeout, const std::vector
     const Instant end = uv::read_clock() + timeout;
     std::string last = "never asked";
     for (;;) {
-        const auto answer = admin_call(*address, "GET", "/ready", 1s);
-        if (answer && answer->status == 200) break;
-        last = answer ? answer->body : answer.error();
+        const auto response = admin_call(*address, "GET", "/ready", 1s);
+        if (response && response->status == 200) break;
+        last = response ? response->body : response.error();
         if (uv::read_clock() >= end) {
             return failed("the sidecar at " + config::to_string(*address) + " is not ready after " +
                           to_string(timeout) + ": " + last);

@@ -1,4 +1,4 @@
-// One request over HTTP, for commands: blocks until the answer has been taken or the time is over.
+// Sends one HTTP request for a command, and blocks until the response is complete or the timeout.
 #pragma once
 
 #include <functional>
@@ -15,17 +15,18 @@ struct HttpCall {
     std::string method;
     std::string path;
     std::string body;
-    std::string fields{};  // more of the head, each with its line's end
+    std::string fields{};  // extra header lines, with CRLF
     Duration connect{};
-    Duration silence{};         // nothing is read for so long
-    Duration timeout{};         // all of it
-    std::string_view server{};  // unless empty, a response whose field Server differs is an error
+    Duration silence{};  // read timeout
+    Duration timeout{};  // for the whole call
+    // Unless this is empty, a response with a different Server field is an error.
+    std::string_view server{};
     tls::Options tls{};
 };
-// Gets the body as it comes; false ends the call.
+// Receives the body as it arrives; returning false aborts the call.
 using HttpSink = std::function<bool(int status, std::string_view piece)>;
 
-// The status. `localhost` is 127.0.0.1; other names are resolved.
+// Returns the status. `localhost` is 127.0.0.1; other names are resolved.
 Result<int> http_call(const config::HostPort& address, const HttpCall& call, HttpSink sink);
 
 }  // namespace outrider::cli

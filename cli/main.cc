@@ -20,7 +20,7 @@ namespace {
 using outrider::Duration;
 namespace cli = outrider::cli;
 
-// A CLI11 check for durations.
+// Checks a duration for CLI11.
 std::string check_duration(const std::string& text) {
     const auto parsed = outrider::parse_duration(text);
     return parsed ? std::string() : parsed.error();
@@ -30,7 +30,7 @@ std::string check_image(const std::string& text) {
     return cli::is_image(text) ? std::string() : "'" + text + "' is not the name of an image";
 }
 
-// The word that stands where a command should, and the commands that there are; empty when nothing stands there.
+// Returns a message that names the unknown command and lists the valid ones; empty if no command was given.
 std::string unknown_command(const CLI::App& app) {
     const CLI::App* last = &app;
     while (!last->get_subcommands().empty())
@@ -80,13 +80,13 @@ int main(int argc, char** argv) {
     std::string timeout = "2s";
     auto* ready = app.add_subcommand("ready", "Exit 0 when the sidecar is ready (for probes)");
     cli::add_admin_options(*ready, target);
-    ready->add_option("--timeout", timeout, "Wait at most this long for the answer")->check(check_duration);
+    ready->add_option("--timeout", timeout, "Wait at most this long for the response")->check(check_duration);
     ready->callback([&] { code = cli::ready(target, *outrider::parse_duration(timeout)); });
 
     std::string wait = "0s";
     auto* drain = app.add_subcommand("drain", "Ask the sidecar to drain (for preStop hooks)");
     cli::add_admin_options(*drain, target);
-    drain->add_option("--timeout", timeout, "Wait at most this long for the answer")->check(check_duration);
+    drain->add_option("--timeout", timeout, "Wait at most this long for the response")->check(check_duration);
     drain->add_option("--wait", wait, "Return when the sidecar has ended, or after this time, such as 40s")
         ->check(check_duration);
     drain->callback([&] {

@@ -1,4 +1,4 @@
-// The first page of the admin endpoint in a terminal: what is wrong, the last hour, routes and clusters.
+// Shows the admin overview in a terminal: current problems, the last hour, routes and clusters.
 #include <algorithm>
 #include <cstdio>
 #include <cstdlib>
@@ -20,7 +20,7 @@ using namespace std::chrono_literals;
 using Overview = nlohmann::ordered_json;
 
 constexpr Duration kRefresh = 1s;
-constexpr Duration kAnswer = 5s;
+constexpr Duration kOverviewTimeout = 5s;
 
 constexpr const char* kPlain = "";
 constexpr const char* kBold = "\x1b[1m";
@@ -34,7 +34,7 @@ struct Line {
     const char* style = kPlain;
 };
 
-// Names, paths and reasons come from outside: no byte of theirs may steer the terminal.
+// Names, paths and reasons are untrusted, so their control characters must not reach the terminal.
 std::string printable(std::string text) {
     for (std::size_t i = 0; i < text.size(); ++i) {
         const auto byte = static_cast<unsigned char>(text[i]);
@@ -49,7 +49,7 @@ bool begins_character(char c) {
     return (static_cast<unsigned char>(c) & 0xC0) != 0x80;
 }
 
-std::string cut(const std::string& text, std::size_t columns) {
+std::string clip(const std::string& text, std::size_t columns) {
     std::size_t end = 0;
     for (std::size_t used = 0; end < text.size(); ++end) {
         if (begins_character(text[end]) && used++ == columns) break;
@@ -57,10 +57,10 @@ std::string cut(const std::string& text, std::size_t columns) {
     return text.substr(0, end);
 }
 
-// Negative columns: on the right.
+// A negative width aligns the text to the right.
 std::string column(const std::string& text, int columns) {
     const auto width = static_cast<std::size_t>(std::abs(columns));
-    const std::string shown = cut(text, width);
+    const std::string shown = clip(text, width);
     const auto used = static_cast<std::size_t>(std::count_if(shown.begin(), shown.end(), begins_character));
     const std::string space(width - used, ' ');
     return (columns < 0 ? space + shown : shown + space) + "  ";
@@ -93,7 +93,7 @@ std::string share(std::uint64_t part, std::uint64_t all) {
     return all == 0 ? "-" : text;
 }
 
-// A character for each minute of the hour.
+// Draws one character for each minute of the hour.
 std::string bars(const Overview& points) {
     constexpr std::size_t kMinute = 12;
     std::vector<std::uint64_t> minutes;
@@ -101,11 +101,11 @@ std::string bars(const Overview& points) {
         if (i % kMinute == 0) minutes.push_back(0);
         minutes.back() += points[i].get<std::uint64_t>();
     }
-    const std::uint64_t most = minutes.empty() ? 0 : *std::max_element(minutes.begin(), minutes.end());
+    const std::uint64_t maximum = minutes.empty() ? 0 : *std::max_element(minutes.begin(), minutes.end());
     static constexpr const char* kBars[] = {" ", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"};
     std::string out;
     for (const std::uint64_t minute : minutes)
-        out += kBars[most == 0 ? 0 : (minute * 8 + most - 1) / most];
+        out += kBars[maximum == 0 ? 0 : (minute * 8 + maximum - 1) / maximum];
     return out;
 }
 
@@ -181,7 +181,7 @@ std::vector<Line> lines_of(const Overview& overview) {
     return out;
 }
 
-// All of it for a file or pipe; what fits for a terminal.
+// Prints all lines to a file or pipe, and only what fits to a terminal.
 void print(const std::vector<Line>& lines, bool terminal) {
     winsize size{};
     if (terminal) ::ioctl(STDOUT_FILENO, TIOCGWINSZ, &size);
@@ -189,7 +189,7 @@ void print(const std::vector<Line>& lines, bool terminal) {
     const std::size_t rows = size.ws_row > 1 ? size.ws_row - 1u : lines.size();
     std::string out = terminal ? "\x1b[H" : "";
     for (std::size_t i = 0; i < std::min(rows, lines.size()); ++i) {
-        const std::string text = cut(printable(lines[i].text), columns);
+        const std::string text = clip(printable(lines[i].text), columns);
         out += terminal ? lines[i].style + text + "\x1b[0m\x1b[K\n"
                         : text.substr(0, text.find_last_not_of(' ') + 1) + "\n";
     }
@@ -209,12 +209,14 @@ int top(const AdminTarget& target, bool once) {
     const bool terminal = !once && ::isatty(STDOUT_FILENO) != 0;
     if (terminal) std::fputs("\x1b[2J", stdout);
     for (;;) {
-        const auto answer = admin_call(*address, "GET", "/overview", kAnswer);
-        const Overview overview =
-            answer && answer->status == 200 ? Overview::parse(answer->body, nullptr, false) : Overview();
+        const auto response = admin_call(*address, "GET", "/overview", kOverviewTimeout);
+        const Overview overview = response && response->status == 200
+                                      ? Overview::parse(response->body, nullptr, false)
+                                      : Overview();
         const bool good = overview.contains("hour");
-        const std::string failure = "no overview from " + config::to_string(*address) + ": " +
-                                    (answer ? "status " + std::to_string(answer->status) : answer.error());
+        const std::string failure =
+            "no overview from " + config::to_string(*address) + ": " +
+            (response ? "status " + std::to_string(response->status) : response.error());
         if (good) {
             print(lines_of(overview), terminal);
         } else if (terminal) {

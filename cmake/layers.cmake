@@ -12,7 +12,7 @@ function(outrider_subfolders)
   endforeach()
 endfunction()
 
-# outrider_layer(NAME LINKS…): a static library of every .cc in this folder and in those below it that are no layer of their own
+# outrider_layer(NAME LINKS…): a static library of every .cc in this folder and in those below it that are not layers themselves
 # (without a CMakeLists.txt); main.cc is left out. A new file needs no edit here.
 function(outrider_layer name)
   file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.cc)
@@ -40,8 +40,8 @@ function(outrider_layer name)
   endif()
 endfunction()
 
-# outrider_schemas(NAME): a static library of what protoc makes of every .proto directly in this folder. The generated sources
-# are not ours to warn about: a target of their own, its headers as system headers.
+# outrider_schemas(NAME): a static library of protoc's output for every .proto directly in this folder. The generated sources
+# must not raise warnings, so they get their own target, whose headers are system headers.
 function(outrider_schemas name)
   find_package(Protobuf 3.21 REQUIRED)
   file(RELATIVE_PATH folder ${CMAKE_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
@@ -73,7 +73,7 @@ function(outrider_test name)
   cmake_parse_arguments(PARSE_ARGV 1 TEST "THREADS" "" "")
   file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*_test.cc)
   add_executable(${name} ${sources})
-  # What is tested is optimised, the tests are not: that nearly halves the time in which they compile.
+  # The code under test is optimised, but the tests are not. That nearly halves their compile time.
   target_compile_options(${name} PRIVATE -O0)
   target_link_libraries(${name} PRIVATE ${TEST_UNPARSED_ARGUMENTS} GTest::gtest GTest::gtest_main GTest::gmock)
   set(labels)

@@ -1,4 +1,4 @@
-# What `cmake --install` puts down, and the Debian package (scripts/package makes it and the tarball).
+# The files that `cmake --install` installs, and the Debian package (scripts/package makes it and the tarball).
 include(GNUInstallDirs)
 
 install(TARGETS outrider RUNTIME DESTINATION ${CMAKE_INSTALL_BINDIR})
@@ -14,7 +14,7 @@ foreach(unit outrider outrider-control)
   install(FILES ${CMAKE_BINARY_DIR}/units/${unit}.service DESTINATION lib/systemd/system)
 endforeach()
 
-# The licences of what is linked in, as Debian's packages state them.
+# The licences of the linked libraries, as Debian's packages state them.
 string(REGEX MATCH "^[0-9]+" compiler "${CMAKE_CXX_COMPILER_VERSION}")
 set(notices "outrider contains the following libraries.\n")
 foreach(package libuv1-dev libllhttp-dev libnghttp2-dev libc-ares-dev libhiredis-dev libprotobuf-dev zlib1g-dev libxxhash-dev libssl-dev
@@ -32,7 +32,7 @@ set(CPACK_SET_DESTDIR ON)
 set(CPACK_INSTALL_PREFIX /usr)
 set(CPACK_STRIP_FILES ON)
 set(CPACK_PACKAGE_CONTACT "The outrider authors")
-set(CPACK_PACKAGE_DESCRIPTION_SUMMARY "Sidecar proxy: retries that are safe, restarts that nobody notices")
+set(CPACK_PACKAGE_DESCRIPTION_SUMMARY "Sidecar proxy: safe retries, and restarts that no client notices")
 set(CPACK_DEBIAN_FILE_NAME DEB-DEFAULT)
 set(CPACK_DEBIAN_PACKAGE_SECTION net)
 set(CPACK_DEBIAN_PACKAGE_CONTROL_EXTRA ${CMAKE_BINARY_DIR}/conffiles)

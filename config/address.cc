@@ -1,4 +1,4 @@
-// Hosts and ports of syntax.h.
+// Implements the host and port parsers of syntax.h.
 #include <algorithm>
 #include <optional>
 
@@ -50,7 +50,7 @@ struct Parts {
     bool bracketed = false;
 };
 
-// Splits "host[:port]" at the last colon; nothing when brackets do not pair, an IPv6 address lacks them, or it is a URL.
+// Splits "host[:port]". Returns nothing for unpaired brackets, an IPv6 address without brackets, or a URL.
 std::optional<Parts> split(std::string_view text) {
     Parts parts;
     if (text.find("://") != std::string_view::npos) return std::nullopt;

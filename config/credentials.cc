@@ -32,7 +32,7 @@ bool carries_credentials(std::string_view header) {
     });
 }
 
-bool tells_callers_apart(std::string_view header) {
+bool identifies_caller(std::string_view header) {
     if (carries_credentials(header)) return true;
     const std::string name = cgi_name(header);
     constexpr std::string_view kCallers[] = {"user",     "username", "userid",  "email",
@@ -42,7 +42,7 @@ bool tells_callers_apart(std::string_view header) {
     });
 }
 
-bool changes_each_time(std::string_view header) {
+bool varies_per_request(std::string_view header) {
     const std::string name = to_lower(header);
     for (const std::string_view part : {"signature", "csrf", "xsrf", "nonce"}) {
         if (name.find(part) != std::string::npos) return true;

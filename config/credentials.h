@@ -6,15 +6,15 @@
 
 namespace outrider::config {
 
-// Authorization, Cookie, names with "token", "secret", "password", "signature", "session" and the like in them, and those of
-// which a part (between punctuation) is or ends in "auth" or "key", or is "cert": X-Auth, Private-Key, X-AccessKey, Client-Cert, but
-// not X-Keyboard.
+// Matches Authorization, Cookie, and names that contain "token", "secret", "password", "signature", "session"
+// and the like. It also matches a part between punctuation that ends in "auth" or "key", or is "cert". So
+// X-Auth, Private-Key, X-AccessKey and Client-Cert match, but X-Keyboard does not.
 bool carries_credentials(std::string_view name);
 
-// These tell one caller from another: credentials, and a caller's name as a gateway in front writes it (X-Forwarded-User, Remote-User,
+// Matches credentials, and the fields in which a gateway names the caller (X-Forwarded-User, Remote-User,
 // X-Auth-Request-Email, X-Consumer-Id).
-bool tells_callers_apart(std::string_view name);
-// These differ from request to request of one caller: signatures, CSRF tokens, nonces.
-bool changes_each_time(std::string_view name);
+bool identifies_caller(std::string_view name);
+// Matches fields that differ between the requests of one caller: signatures, CSRF tokens, nonces.
+bool varies_per_request(std::string_view name);
 
 }  // namespace outrider::config

@@ -43,7 +43,7 @@ std::string indexed(std::string_view path, std::size_t index) {
 std::string printable(std::string_view text) {
     if (text.size() <= kQuotedMax) return escape_controls(text);
     std::size_t end = kQuotedMax;
-    // Not within a UTF-8 sequence.
+    // Avoid cutting within a UTF-8 sequence.
     while (end > 0 && (static_cast<unsigned char>(text[end]) & 0xc0) == 0x80)
         --end;
     return escape_controls(text.substr(0, end)) + "...";

@@ -1,11 +1,10 @@
-// Collects what is wrong with a file, in whatever order the checks find it, and hands it out in
-// file order.
+// Collects a file's errors and warnings in any order, and returns them in file order.
 //
 // Invariants:
-//   * reasons and keys are one printable line: control bytes are written as \xNN
-//   * at most kDiagnosticsMax are kept; one more then says that there are others
-//   * a position is known for every key that was read, so that checks across tables, which see only
-//     Settings, can still point at the line
+//   * Reasons and keys are one printable line: control bytes are written as \xNN.
+//   * At most kDiagnosticsMax are kept. One more diagnostic then reports the overflow.
+//   * Every key that was read has a known position. So checks across tables, which see only Settings, can
+//     still point at a line.
 #pragma once
 
 #include <cstddef>
@@ -20,7 +19,7 @@ namespace outrider::config {
 
 inline constexpr std::size_t kDiagnosticsMax = 1000;
 
-// A place in the file; both count from 1. {0, 0} is nowhere and never reported.
+// Line and column count from 1. {0, 0} means no position and is never printed.
 struct Position {
     unsigned line = 0;
     unsigned column = 0;
@@ -34,15 +33,16 @@ class Diagnostics {
     void error(Position at, std::string_view key, std::string_view reason);
     void warning(Position at, std::string_view key, std::string_view reason);
     bool has_errors() const { return errors_ > 0; }
-    bool full() const { return list_.size() >= kDiagnosticsMax; }  // what is added now is not kept
+    bool full() const { return list_.size() >= kDiagnosticsMax; }  // further diagnostics are dropped
 
-    // Remembers where a dotted key stands ("route[2].match.host").
+    // Records the position of a dotted key ("route[2].match.host").
     void locate(std::string key, Position at) { positions_.insert_or_assign(std::move(key), at); }
-    // The position of the key, or of the nearest table around it that the file has; 1:1 when none.
+    // Returns the position of the key, or else of its nearest enclosing table in the file, or else 1:1.
     Position position_of(std::string_view key) const;
     bool located(std::string_view key) const { return positions_.find(key) != positions_.end(); }
 
-    std::vector<Diagnostic> take();  // in file order; the collector is empty afterwards
+    // Returns the diagnostics in file order, and empties the collector.
+    std::vector<Diagnostic> take();
 
   private:
     void add(Diagnostic::Severity severity, Position at, std::string_view key, std::string_view reason);
@@ -54,14 +54,14 @@ class Diagnostics {
     bool overflowed_ = false;
 };
 
-// How a key is written in a dotted path: bare where TOML allows it, else in quotes.
+// Formats a key for a dotted path: bare where TOML allows it, else in quotes.
 std::string key_text(std::string_view key);
-// "route[2]" of the entry with index 1.
+// Returns "route[2]" for the entry with index 1.
 std::string indexed(std::string_view path, std::size_t index);
 
-// The text on one printable line, cut to a readable length, for use inside a reason.
+// Makes the text one printable line of readable length, for use inside a reason.
 std::string printable(std::string_view text);
-// The same in single quotes.
+// Returns printable(text) in single quotes.
 std::string in_quotes(std::string_view text);
 
 }  // namespace outrider::config

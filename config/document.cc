@@ -14,17 +14,18 @@ Position begin_of(const toml::source_region& region) {
     return {static_cast<unsigned>(region.begin.line), static_cast<unsigned>(region.begin.column)};
 }
 
-// Finds what toml++ 3.3 does not bound. It scans as TOML reads up to the first syntax error, where parsing stops.
-//   * A dotted key with too many parts: the library frees the tables that they make by recursion, so one long line of
-//     "a.a.a..." would overflow the stack.
-//   * Too many tables: the library keeps those that arrays, dotted keys and headers made in plain vectors and searches
-//     them for each part of each header and dotted key. 4 MiB of "[[a]] [[a.b]] [[a.b.c]]" took 20 seconds.
+// Enforces two limits that toml++ 3.3 lacks. The scan follows TOML up to the first syntax error, where
+// parsing stops anyway.
+//   * Parts of a dotted key: the library frees nested tables recursively, so one long line of "a.a.a..."
+//     would overflow the stack.
+//   * Tables: the library keeps them in plain vectors, and searches those for each part of each header and
+//     dotted key. 4 MiB of "[[a]] [[a.b]] [[a.b.c]]" took 20 seconds.
 class TableScan {
   public:
     explicit TableScan(std::string_view text) : text_(text) {}
 
-    // Reports the first and returns true.
-    bool too_much(Diagnostics& diagnostics) {
+    // Reports the first violation and returns true.
+    bool exceeds_limits(Diagnostics& diagnostics) {
         while (pos_ < text_.size()) {
             const char c = text_[pos_];
             if (c == '"' || c == '\'') {
@@ -62,7 +63,7 @@ class TableScan {
         if (c != ' ' && c != '\t') blank_line_ = false;
         if (std::string_view("=,[]{}").find(c) != std::string_view::npos) {
             dots_ = 0;
-            in_value_ = c == '=';  // behind '{' and ',' there may be keys again
+            in_value_ = c == '=';  // keys may follow '{', ','
         }
     }
     void new_line(std::size_t at) {
@@ -87,7 +88,7 @@ class TableScan {
     std::size_t line_start_ = 0;
     unsigned line_ = 1;
     std::size_t dots_ = 0;   // in this key
-    std::size_t parts_ = 0;  // of all keys and headers
+    std::size_t parts_ = 0;  // in all keys and headers
     bool blank_line_ = true;
     bool in_value_ = false;
 };
@@ -182,7 +183,7 @@ std::size_t end_of_string(std::string_view text, std::size_t at) {
 
 namespace {
 
-// The library's words for the most frequent slip name its consequence.
+// For the most common mistake, the library's message names only the consequence.
 std::string_view hint_for(std::string_view description) {
     const bool line_end = description.find("control characters") != std::string_view::npos;
     return line_end ? " (is a closing quote missing on this line?)" : "";
@@ -191,7 +192,7 @@ std::string_view hint_for(std::string_view description) {
 }  // namespace
 
 Value parse_document(std::string_view text, Diagnostics& diagnostics) {
-    if (TableScan(text).too_much(diagnostics)) return {};
+    if (TableScan(text).exceeds_limits(diagnostics)) return {};
     const toml::parse_result parsed = toml::parse(text);
     if (!parsed) {
         diagnostics.error(begin_of(parsed.error().source()), "",

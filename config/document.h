@@ -1,5 +1,5 @@
-// A TOML file as a plain tree with positions. It stands between the TOML library and the readers,
-// so that one file alone knows the library (and pays for compiling it).
+// Represents a TOML file as a plain tree with positions. The readers use this tree, so only one file includes
+// the TOML library and pays for compiling it.
 #pragma once
 
 #include <cstdint>
@@ -16,7 +16,7 @@ struct Member;
 struct Value {
     enum class Kind : std::uint8_t { kString, kInteger, kNumber, kBoolean, kTime, kArray, kTable };
     Kind kind = Kind::kTable;
-    Position at;  // of the value; for [table] headers, of the bracket
+    Position at;  // for [table], the bracket
     std::string string;
     std::int64_t integer = 0;
     double number = 0;
@@ -27,22 +27,22 @@ struct Value {
 
 struct Member {
     std::string key;
-    Position at;  // of the key
+    Position at;
     Value value;
 };
 
-// "a string", "an integer", ...: for sentences like "expected a string, found an integer".
+// Returns "a string", "an integer", ..., for sentences like "expected a string, found an integer".
 std::string_view kind_name(Value::Kind kind);
 
-// Parses TOML 1.0. A syntax error is reported to `diagnostics` (the library stops at the first) and
-// yields an empty table. Keys of more than 16 dotted parts and values nested deeper than 32 are
-// errors, which bounds the recursion here and in the library on hostile input. So are more than
-// kTablePartsMax table headers and dots in keys, since the library looks for each among all of them.
+// Parses TOML 1.0. The first syntax error is reported to `diagnostics` and yields an empty table. Keys of
+// more than 16 dotted parts and values nested deeper than 32 are errors, which bounds recursion on hostile
+// input. More than kTablePartsMax table headers and dots in keys are an error too, because the library's
+// search is quadratic.
 inline constexpr std::size_t kTablePartsMax = 100'000;
 Value parse_document(std::string_view text, Diagnostics& diagnostics);
 
-// Where the string literal that begins at text[at], with a quote, ends: behind its last quote, or, when it is not
-// closed, where TOML stops to read it.
+// Returns the offset after the string literal whose opening quote is text[at]. For an unclosed literal,
+// returns the offset at which TOML stops reading it.
 std::size_t end_of_string(std::string_view text, std::size_t at);
 
 }  // namespace outrider::config

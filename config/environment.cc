@@ -9,7 +9,7 @@ namespace outrider::config {
 namespace {
 
 constexpr std::size_t kValueMax = 64 * 1024;
-constexpr std::size_t kExpandedMax = 1024 * 1024;  // many uses of one long variable multiply
+constexpr std::size_t kExpandedMax = 1024 * 1024;  // repeated long variables add up
 
 bool is_variable_name(std::string_view name) {
     const auto letter = [](char c) { return c == '_' || (ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z'); };
@@ -17,7 +17,7 @@ bool is_variable_name(std::string_view name) {
            std::all_of(name.begin(), name.end(), [&](char c) { return letter(c) || ascii_digit(c); });
 }
 
-// `inside` is what stands between the braces.
+// `inside` is the text between the braces.
 void expand_one(std::string_view inside, const EnvLookup& env, Expansion& out) {
     const std::size_t separator = inside.find(":-");
     const std::string name(inside.substr(0, separator));

@@ -1,12 +1,11 @@
 // Replaces ${NAME} and ${NAME:-default} inside string values.
 //
 //   ${NAME}           the variable's value; an error when it is unset
-//   ${NAME:-default}  as in a shell: the default when the variable is unset or empty; the default
-//   runs to
-//                     the next '}' and may be empty
+//   ${NAME:-default}  as in a shell: the default when the variable is unset or empty
 //   $${               a literal "${"
-// A '$' before anything else is itself. Values are not substituted again. NAME is
-// [A-Za-z_][A-Za-z0-9_]*.
+//
+// The default runs to the next '}' and may be empty. Any other '$' is literal. Values are not substituted
+// again. NAME is [A-Za-z_][A-Za-z0-9_]*.
 #pragma once
 
 #include <string>
@@ -19,12 +18,13 @@ namespace outrider::config {
 
 struct Expansion {
     std::string text;
-    std::vector<std::string> errors;  // one sentence for each mistake; `text` is unusable when there is any
+    // Each mistake adds one sentence. After any error `text` is unusable.
+    std::vector<std::string> errors;
 };
 
 Expansion expand_environment(std::string_view text, const EnvLookup& env);
 
-// The text with every "${" written so that expand_environment() gives it back unchanged.
+// Escapes every "${", so that expand_environment() returns the original text.
 std::string escape_environment(std::string_view text);
 
 bool is_utf8(std::string_view text);

@@ -1,6 +1,6 @@
-// How a sidecar that does not lead reaches the leader: for each group, or partition of one, a cluster with the leader as its
-// only endpoint, and for each guarded route a route to these clusters. Both are made from the file, so that forwarded requests wait, connect and are counted as all
-// others.
+// How a sidecar that does not lead reaches the leader: for each group, or partition of one, a cluster with
+// the leader as its only endpoint, and for each guarded route a route to these clusters. Both are made from
+// the file, so that forwarded requests wait, connect and are counted as all others.
 #pragma once
 
 #include <string>
@@ -23,7 +23,8 @@ tls::Mode member_tls(const Settings& settings);
 
 // No name in a file contains an '@'.
 std::string leader_cluster(std::string_view part);  // "ledger@leader"
-// A request is forwarded as it came, so a listener with TLS has this second cluster. A route lists these behind the plain ones.
+// A request is forwarded as it came, so a listener with TLS has this second cluster. A route lists these
+// behind the plain ones.
 std::string tls_leader_cluster(std::string_view part);  // "ledger@tls@leader"
 bool is_leader_cluster(std::string_view cluster);
 

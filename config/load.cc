@@ -41,7 +41,7 @@ Settings read_settings(const Value& document, ReadContext context, const std::st
     return settings;
 }
 
-// Collects the keys by reading a file that has every table, so that no list of keys is kept beside the readers.
+// Collects the keys by reading a file that has every table, so the readers need no separate list of keys.
 const KeyIndex& all_keys() {
     constexpr std::string_view kEveryTable = R"(
 [node]

@@ -1,11 +1,10 @@
-// TOML -> Settings, with every mistake of the file found in one pass.
+// Parses TOML into Settings, and finds every mistake of the file in one pass.
 //
 // Invariants:
-//   * a diagnostic names file:line:col, the full dotted key ("route[2].match.host") and the reason
-//   * unknown keys are errors, with a did-you-mean when a known key of that table is near (edit
-//   distance)
-//   * settings exist exactly when there is no error; warnings do not prevent them
-//   * the file is read once; nothing else is touched: no socket, no DNS
+//   * A diagnostic names file:line:col, the full dotted key ("route[2].match.host") and the reason.
+//   * Unknown keys are errors, with a did-you-mean when a known key of that table is similar.
+//   * Settings exist exactly when there is no error. Warnings do not prevent them.
+//   * The file is read once. Loading opens no socket and resolves no name.
 #pragma once
 
 #include <cstdint>
@@ -23,13 +22,13 @@ struct Diagnostic {
     enum class Severity : std::uint8_t { kError, kWarning };
     Severity severity = Severity::kError;
     std::string file;
-    unsigned line = 0;    // from 1; 0 when the file as a whole is meant (it cannot be read)
-    unsigned column = 0;  // from 1, in characters; 0 with line 0
-    std::string key;      // empty for syntax errors
+    // Lines and columns (in characters) count from 1. Both are 0 for the whole file, e.g. an unreadable one.
+    unsigned line = 0;
+    unsigned column = 0;
+    std::string key;  // empty for syntax errors
     std::string reason;
 };
-// "file:line:col: key: reason" (warnings: "file:line:col: warning: key: reason"). One printable
-// line.
+// Returns one printable line: "file:line:col: key: reason" or "file:line:col: warning: key: reason".
 std::string to_string(const Diagnostic& d);
 
 struct LoadResult {
@@ -37,8 +36,7 @@ struct LoadResult {
     std::vector<Diagnostic> diagnostics;  // in file order
 };
 
-// Looks up an environment variable; nothing when unset. Injected so that tests need no real
-// environment.
+// Returns an environment variable, or nothing when it is unset. Tests inject a fake environment.
 using EnvLookup = std::function<std::optional<std::string>(const std::string&)>;
 
 // `host_name` is the default of node.name. Default bounds follow `memory_limit` (resources.h).
@@ -52,8 +50,8 @@ LoadResult load_file(const std::string& path);
 // (credentials.h), and for the password in a Redis URL.
 enum class Secrets : std::uint8_t { kHide, kShow };
 
-// The settings as TOML again, every default spelled out; what /config shows. With kShow parse()
-// gives the same settings back.
+// Writes the settings as TOML with every default spelled out, as /config shows them. With kShow, parse()
+// returns the same settings.
 std::string to_toml(const Settings& settings, Secrets secrets = Secrets::kHide);
 
 }  // namespace outrider::config

@@ -1,4 +1,4 @@
-// A control-plane node's file: [control], [tls], [admin] and [log].
+// Loads a control-plane node's file: [control], [tls], [admin] and [log].
 #include <algorithm>
 
 #include "base/process_limits.h"
@@ -37,7 +37,7 @@ bool on_this_host(const HostPort& address) {
            (address.host.starts_with("127.") && is_ip_literal(address.host));
 }
 
-// Two that cannot both be listened on.
+// Says whether listening on both addresses would conflict.
 bool collide(const HostPort& a, const HostPort& b) {
     const auto any = [](const HostPort& address) {
         return address.host == "0.0.0.0" || address.host == "::";
@@ -59,7 +59,7 @@ void check(TableReader& control, const ControlSettings& out) {
     if (!on_this_host(out.peer_listen)) return;
     for (const auto& [name, address] : out.peers) {
         if (name == out.name || on_this_host(address)) continue;
-        // Right behind a tunnel that ends on this host.
+        // This is only a warning, because a tunnel may end on this host.
         control.warning(control.has("peer_listen") ? "peer_listen" : "peers",
                         "peer_listen is " + to_string(out.peer_listen) + ", where " + name + " (" +
                             to_string(address) + ") does not reach this node");
@@ -145,7 +145,7 @@ void read_node_log(TableReader& root, ControlNodeSettings& out) {
 
 }  // namespace
 
-std::map<std::string, HostPort> ControlSettings::founders() const {
+std::map<std::string, HostPort> ControlSettings::initial_members() const {
     if (!peers.empty()) return peers;
     return {{name, peer_listen}};
 }

@@ -133,12 +133,13 @@ RoutesByEndpoint routes_by_endpoint(const Settings& settings) {
     return out;
 }
 
-// The own file may let some requests pass the guard, such as health checks. A version may do the same, but for no further request.
+// The sidecar's own file may let some requests bypass the guard, such as health checks. A version may let
+// only the same requests bypass it.
 bool has_precedent(const RouteSettings& route, const Settings& version,
                    const std::set<const RouteSettings*>& own_routes) {
     const auto still_taken = [&](const RouteSettings& guarded) {
         return std::any_of(version.routes.data(), &route, [&](const RouteSettings& earlier) {
-            return earlier.listener == route.listener && hides(earlier.match, guarded.match);
+            return earlier.listener == route.listener && shadows(earlier.match, guarded.match);
         });
     };
     bool shielded = true;
@@ -148,7 +149,8 @@ bool has_precedent(const RouteSettings& route, const Settings& version,
         if (!model->leader_guard.empty()) {
             shielded &= still_taken(*model);
         } else if (shielded && model->rewrite == route.rewrite &&
-                   (route.rewrite.prefix ? model->match == route.match : hides(model->match, route.match))) {
+                   (route.rewrite.prefix ? model->match == route.match
+                                         : shadows(model->match, route.match))) {
             return true;
         }
     }
@@ -173,7 +175,7 @@ void check_guards(const Settings& own, const Settings& version, Diagnostics& dia
     }
 }
 
-// Returns whether `route` may match a request whose key `keyed` looks at. In doubt it does.
+// Returns whether `route` may match a request whose key `keyed` looks at. In doubt the result is true.
 bool competes(const RouteSettings& route, const RouteSettings& keyed) {
     const MatchSettings &a = route.match, &b = keyed.match;
     const auto takes = [](const MatchSettings& match, const std::string& method) {
@@ -181,7 +183,7 @@ bool competes(const RouteSettings& route, const RouteSettings& keyed) {
     };
     const auto covers = [](const MatchSettings& wide, const MatchSettings& narrow) {
         const std::string& path = narrow.path.empty() ? narrow.path_prefix : narrow.path;
-        return wide.path.empty() ? prefix_holds(wide.path_prefix, path) : wide.path == path;
+        return wide.path.empty() ? prefix_matches(wide.path_prefix, path) : wide.path == path;
     };
     const auto any_host = [](const MatchSettings& match) {
         return match.host.empty() || match.host.front() == '*';
@@ -194,31 +196,31 @@ bool competes(const RouteSettings& route, const RouteSettings& keyed) {
 }
 
 // Returns whether each request that has a key on the route `before` has the same key on the route `after`.
-bool keeps_keys(const Settings& beside, const RouteSettings& before, const Settings& version,
+bool keeps_keys(const Settings& baseline, const RouteSettings& before, const Settings& version,
                 const RouteSettings& after) {
     const auto identity = [](const RouteSettings& route) {
         const IdempotencySettings& keys = *route.idempotency;
         return std::tie(route.listener, keys.scope, keys.store, keys.header, keys.methods);
     };
-    if (!after.idempotency || identity(before) != identity(after) || !hides(after.match, before.match))
+    if (!after.idempotency || identity(before) != identity(after) || !shadows(after.match, before.match))
         return false;
-    // A new route in front of it would rename a part of it.
+    // A new route in front of `after` would move some of its keys to another route name.
     return std::all_of(version.routes.data(), &after, [&](const RouteSettings& front) {
         return !competes(front, before) ||
-               std::any_of(beside.routes.data(), &before, [&](const RouteSettings& old) {
-                   return old.listener == front.listener && hides(old.match, front.match);
+               std::any_of(baseline.routes.data(), &before, [&](const RouteSettings& old) {
+                   return old.listener == front.listener && shadows(old.match, front.match);
                });
     });
 }
 
-void check_keyed_routes(const Settings& beside, const Settings& version, Diagnostics& diagnostics) {
-    for (const RouteSettings& before : beside.routes) {
+void check_keyed_routes(const Settings& baseline, const Settings& version, Diagnostics& diagnostics) {
+    for (const RouteSettings& before : baseline.routes) {
         if (!before.idempotency) continue;
         const auto after =
             std::find_if(version.routes.begin(), version.routes.end(),
                          [&](const RouteSettings& route) { return route.name == before.name; });
         const bool found = after != version.routes.end();
-        if (found && keeps_keys(beside, before, version, *after)) continue;
+        if (found && keeps_keys(baseline, before, version, *after)) continue;
         const std::string key =
             found
                 ? indexed("route", static_cast<std::size_t>(after - version.routes.begin())) + ".idempotency"
@@ -239,8 +241,9 @@ std::vector<Diagnostic> check_version_syntax(const Layer& version) {
     return diagnostics.take();
 }
 
-LoadResult parse_layers(const Layer& own, const Layer& version, const Settings* beside, const EnvLookup& env,
-                        const std::string& host_name, std::optional<Bytes> memory_limit) {
+LoadResult parse_layers(const Layer& own, const Layer& version, const Settings* baseline,
+                        const EnvLookup& env, const std::string& host_name,
+                        std::optional<Bytes> memory_limit) {
     LoadResult alone = parse(own.text, own.name, env, host_name, memory_limit);
     if (!alone.settings) return alone;
     Diagnostics diagnostics(version.name);
@@ -259,7 +262,7 @@ LoadResult parse_layers(const Layer& own, const Layer& version, const Settings* 
     validate(settings, diagnostics);
     if (!diagnostics.has_errors()) {
         check_guards(*alone.settings, settings, diagnostics);
-        if (beside != nullptr) check_keyed_routes(*beside, settings, diagnostics);
+        if (baseline != nullptr) check_keyed_routes(*baseline, settings, diagnostics);
     }
     LoadResult result;
     if (!diagnostics.has_errors()) {

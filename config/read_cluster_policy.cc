@@ -99,7 +99,8 @@ void read_limits(TableReader& cluster, LimitSettings& out) {
     }
 }
 
-// Its numbers are read in both modes, so that a file can switch between them with one word; that word it must have.
+// Its numbers are read in both modes, so that a file can switch between them with one word; that word it must
+// have.
 void read_channel(TableReader& cluster, ChannelSettings& out) {
     auto table = cluster.table("channel");
     if (!table) return;

@@ -139,8 +139,8 @@ bool may_follow_an_effect(const std::string& status) {
     return std::find(std::begin(kRisky), std::end(kRisky), status) != std::end(kRisky);
 }
 
-// Which part of "at most one execution for each key" a setting gives up: who deploys it should know.
-void warn_of_promises(TableReader& table, const IdempotencySettings& s) {
+// Which part of "at most one execution for each key" a setting times out: who deploys it should know.
+void warn_about_guarantees(TableReader& table, const IdempotencySettings& s) {
     if (s.on_store_error == OnStoreError::kForward) {
         table.warning(
             "on_store_error",
@@ -187,7 +187,7 @@ void read_idempotency(TableReader& route, std::optional<IdempotencySettings>& ou
     read_not_executed(*table, s.not_executed);
     table->parsed("policy_url", s.policy_url, parse_policy_url);
     table->finish();
-    warn_of_promises(*table, s);
+    warn_about_guarantees(*table, s);
     require_cluster(route, *table, "stores the responses of a cluster");
     out = std::move(s);
 }

@@ -32,7 +32,7 @@ Result<std::string> parse_quorum_prefix(std::string_view text) {
 
 void read_members(TableReader& table, std::vector<LeadershipSettings::Member>& out) {
     table.for_each_key("members", kMembersMax, [&](TableReader& members, const std::string& node) {
-        if (const Result<std::string> right = parse_name(node); !right) members.error(node, right.error());
+        if (const Result<std::string> valid = parse_name(node); !valid) members.error(node, valid.error());
         LeadershipSettings::Member member{node, {}};
         members.parsed(node, member.address, parse_host_port);
         out.push_back(std::move(member));
@@ -64,7 +64,7 @@ LeadershipSettings read_group(TableReader& table, const std::string& name) {
     if (out.backend == LeadershipBackend::kControl) {
         if (table.has("members"))
             table.error("members",
-                        "is not used with backend = \"control\": whoever has the file is a member");
+                        "is not used with backend = \"control\": every sidecar with this file is a member");
         read_partitions(table, out);
     } else if (table.require_key("members", "members = { ledger-0 = \"ledger-0.ledger:7946\", … }")) {
         read_members(table, out.members);
@@ -99,7 +99,7 @@ void read_gossip(TableReader& root, std::optional<GossipSettings>& out) {
 
 void read_leadership(TableReader& root, std::vector<LeadershipSettings>& out) {
     root.for_each_key("leadership", kGroupsMax, [&](TableReader& groups, const std::string& name) {
-        if (const Result<std::string> right = parse_name(name); !right) groups.error(name, right.error());
+        if (const Result<std::string> valid = parse_name(name); !valid) groups.error(name, valid.error());
         if (auto table = groups.table(name)) out.push_back(read_group(*table, name));
     });
     std::sort(out.begin(), out.end(), [](const auto& a, const auto& b) { return a.name < b.name; });

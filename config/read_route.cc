@@ -49,14 +49,14 @@ void read_match(TableReader& route, MatchSettings& out) {
 }
 
 void read_weighted(TableReader& route, std::vector<WeightedCluster>& out) {
-    bool right = true;
+    bool valid = true;
     std::uint64_t total = 0;
     for (TableReader& table : route.tables("clusters", {1, kRouteClustersMax})) {
         WeightedCluster cluster;
-        right &=
+        valid &=
             table.require_key("name", "name = \"app\"") && table.parsed("name", cluster.name, parse_name);
         if (table.has("weight")) {
-            right &= table.integer("weight", cluster.weight, {0, kWeightMax});
+            valid &= table.integer("weight", cluster.weight, {0, kWeightMax});
         }
         table.finish();
         total += cluster.weight;
@@ -67,7 +67,7 @@ void read_weighted(TableReader& route, std::vector<WeightedCluster>& out) {
         }
         out.push_back(std::move(cluster));
     }
-    if (!out.empty() && right && total == 0) {
+    if (!out.empty() && valid && total == 0) {
         route.error("clusters", "at least one weight must be above 0");
     }
 }

@@ -49,7 +49,7 @@ void refuse_foreign(TableReader& table, StoreKind kind) {
 StoreSettings read_store(TableReader& table, const std::string& name) {
     StoreSettings out;
     out.name = name;
-    // Without a default: that a store forgets everything with its process should be somebody's choice.
+    // Without a default: that a store forgets everything with its process must be an explicit choice.
     const bool known = table.require_key("kind", "kind = \"log\"; or \"memory\", \"redis\"") &&
                        table.choice<StoreKind>("kind", kStoreKinds, out.kind);
     if (known) {
@@ -88,7 +88,7 @@ void read_stores(TableReader& root, std::vector<StoreSettings>& out) {
             stores.error(name, kHeader);
             return;
         }
-        if (const Result<std::string> right = parse_name(name); !right) stores.error(name, right.error());
+        if (const Result<std::string> valid = parse_name(name); !valid) stores.error(name, valid.error());
         if (auto table = stores.table(name)) out.push_back(read_store(*table, name));
     });
     std::sort(out.begin(), out.end(),

@@ -37,7 +37,7 @@ std::string header_of(std::string_view path) {
     return several ? "[[" + name + "]]" : "[" + name + "]";
 }
 
-// A key that more tables know does not tell which of them was meant.
+// A key that belongs to more tables than this gives no useful hint.
 constexpr std::size_t kTablesNamedMax = 3;
 
 std::string belongs_in(std::string_view key, const KeyIndex& index) {
@@ -225,23 +225,23 @@ bool TableReader::for_each_text(
         error(key, "has more than " + std::to_string(count.max) + " elements");
         return false;
     }
-    bool right = true;
+    bool valid = true;
     for (std::size_t i = 0; i < elements.size(); ++i) {
         const Value& element = elements[i];
         const std::string path = indexed(path_of(key), i);
         context_.diagnostics.locate(path, element.at);
         std::string raw;
         if (element.kind == Value::Kind::kInteger && integers == Integers::kAsText) {
-            right &= f(path, element.at, std::to_string(element.integer));
+            valid &= f(path, element.at, std::to_string(element.integer));
         } else if (element.kind != Value::Kind::kString) {
             context_.diagnostics.error(element.at, path,
                                        "expected a string, found " + std::string(kind_name(element.kind)));
-            right = false;
+            valid = false;
         } else if (!expand(element, path, raw) || !f(path, element.at, raw)) {
-            right = false;
+            valid = false;
         }
     }
-    return right;
+    return valid;
 }
 
 std::optional<TableReader> TableReader::table(std::string_view key) {
@@ -356,7 +356,7 @@ void TableReader::finish() {
     std::size_t unknown = 0;
     for (const Member& member : table_->members) {
         if (std::find(known_.begin(), known_.end(), member.key) != known_.end()) continue;
-        if (++unknown > kDiagnosticsMax + 1) return;  // no more than that is kept anyway
+        if (++unknown > kDiagnosticsMax + 1) return;  // diagnostics are capped anyway
         std::string near = context_.diagnostics.full() ? "" : did_you_mean(member.key, known_);
         if (context_.all_keys != nullptr) near += belongs_in(member.key, context_.all_keys());
         context_.diagnostics.error(member.at, path_of(member.key), "unknown key" + near);

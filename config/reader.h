@@ -1,10 +1,10 @@
 // Reads one TOML table into settings: types, ranges, unknown keys, positions.
 //
 // Invariants:
-//   * every mistake is reported once and reading goes on: what is wrong keeps its default
-//   * each key that is asked for is thereby known; finish() reports all others
-//   * every read returns true exactly when the key was there and right
-//   * strings are substituted from the environment before they are looked at
+//   * Every mistake is reported once and reading continues. An invalid value keeps its default.
+//   * Asking for a key makes it known. finish() reports all other keys.
+//   * Every read returns true exactly when the key is present and valid.
+//   * Environment variables are substituted before a string is parsed.
 #pragma once
 
 #include <cstdint>
@@ -57,7 +57,8 @@ class TableReader {
     bool has(std::string_view key);
     // Lists the keys that were asked for so far.
     const std::vector<std::string>& known() const { return known_; }
-    bool holds(std::string_view key, Value::Kind kind);  // with a value of that kind; reports nothing
+    // Says whether the key has a value of that kind. Reports nothing.
+    bool holds(std::string_view key, Value::Kind kind);
     // Reports a missing key at the table's header.
     bool require_key(std::string_view key, std::string_view example);
 
@@ -75,7 +76,7 @@ class TableReader {
         return value.has_value();
     }
 
-    // One of the words.
+    // Reads one word of a closed set.
     template <typename E>
     bool choice(std::string_view key, std::span<const Choice<E>> choices, E& out) {
         std::vector<std::string> words;
@@ -87,7 +88,7 @@ class TableReader {
         return index.has_value();
     }
 
-    // A string with a grammar of its own (syntax.h).
+    // Reads a string that has its own grammar (syntax.h).
     template <typename T, typename Out>
     bool parsed(std::string_view key, Out& out, Result<T> (*parse)(std::string_view)) {
         std::string raw;
@@ -101,9 +102,8 @@ class TableReader {
         return true;
     }
 
-    // An array of `count` strings, each with a grammar; elements that are wrong are reported and
-    // left out. True when the key is there and every element is right. With Integers::kAsText an element
-    // may also be an integer, which `parse` gets in decimal digits.
+    // list() reads an array of `count` strings with a grammar. Invalid elements are reported and skipped.
+    // With Integers::kAsText an element may also be an integer, which `parse` gets in decimal.
     enum class Integers : std::uint8_t { kRefused, kAsText };
     template <typename T>
     bool list(std::string_view key, std::vector<T>& out, Result<T> (*parse)(std::string_view),
@@ -120,21 +120,20 @@ class TableReader {
                              });
     }
 
-    // A table of this table; nothing when absent or not a table (reported).
+    // Returns a sub-table, or nothing when the key is absent or has another type (which is reported).
     std::optional<TableReader> table(std::string_view key);
-    // An array of `count` tables; a single table is reported but still read, so that its mistakes show too.
+    // Reads an array of `count` tables. A single table is reported but still read, so its mistakes show too.
     std::vector<TableReader> tables(std::string_view key, Range<std::size_t> count);
 
-    // A table with free keys: calls f(reader, key) for each; f reads the key from the reader it is
-    // given.
+    // Calls f(reader, key) for each key of a table with free-form keys. f reads the key from `reader`.
     void for_each_key(std::string_view key, std::size_t max,
                       const std::function<void(TableReader&, const std::string&)>& f);
-    // A string, or an array of strings, as f(value) in order; for keys that take both.
+    // Reads a string or an array of strings, and appends the values to `out`.
     bool texts(std::string_view key, std::size_t max, std::vector<std::string>& out);
 
     void error(std::string_view key, std::string_view reason);
     void error_here(std::string_view reason);
-    // Says that the value of `low` exceeds that of `high`, at the one that the file has (at `low` when both).
+    // Reports that `low` exceeds `high`. The error points at `low` if the file has that key, else at `high`.
     void error_above(std::string_view low, std::string_view low_text, std::string_view high,
                      std::string_view high_text);
     void warning(std::string_view key, std::string_view reason);

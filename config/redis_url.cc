@@ -13,7 +13,7 @@ constexpr std::string_view kPlain = "redis://";
 constexpr std::string_view kSentinel = "redis-sentinel://";
 constexpr std::uint16_t kRedisPort = 6379;
 constexpr std::uint16_t kSentinelPort = 26379;
-constexpr std::uint64_t kDatabaseMax = 2147483647;  // an int of Redis
+constexpr std::uint64_t kDatabaseMax = 2147483647;  // Redis uses an int
 constexpr const char* kHiddenPassword = "***";
 
 bool letter_or_digit(char c) {
@@ -47,7 +47,7 @@ Result<std::string> decode(std::string_view text) {
     return out;
 }
 
-// All but the unreserved characters of RFC 3986 section 2.3, so that nothing of it means anything in TOML either.
+// Escapes all but the unreserved characters of RFC 3986 section 2.3, so the result is also safe in TOML.
 std::string encode(std::string_view text) {
     constexpr std::string_view kHex = "0123456789ABCDEF";
     std::string out;
@@ -62,7 +62,7 @@ std::string encode(std::string_view text) {
     return out;
 }
 
-// "user:password" or ":password".
+// Reads "user:password" or ":password".
 Result<void> read_credentials(std::string_view text, RedisUrl& out) {
     if (text.find_first_of("@/?#[]") != std::string_view::npos) {
         return Error{

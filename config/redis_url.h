@@ -3,10 +3,10 @@
 //   redis://[[user]:password@]host[:6379][/db]
 //   redis-sentinel://[[user]:password@]h1[:26379],h2[:26379],.../master-name[/db]
 //
-// User and password are percent-encoded (RFC 3986 section 3.2.1): a password with '@', '/', '?', '#', '%' or a space in it is not
-// the same without. IPv6 addresses stand in brackets. No query, no fragment.
+// User and password are percent-encoded (RFC 3986 section 3.2.1), which matters for '@', '/', '?', '#', '%'
+// and space. IPv6 addresses are in brackets. A query or fragment is not allowed.
 //
-// Invariant: no error of the parser quotes any part of the URL. Where the password ends is just what a mistake hides.
+// Invariant: no error quotes any part of the URL, because in a malformed URL any part may be the password.
 #pragma once
 
 #include <string>
@@ -23,7 +23,8 @@ inline constexpr std::size_t kSentinelsMax = 16;
 
 Result<RedisUrl> parse_redis_url(std::string_view text);
 
-// Ports and database spelled out. kShow reads back as the same settings; kHide has "***" for the password, and reads back too.
+// Spells out ports and database. kShow parses back to the same settings. kHide writes "***" for the password,
+// and also parses.
 std::string to_string(const RedisUrl& url, Secrets secrets);
 
 }  // namespace outrider::config

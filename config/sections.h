@@ -1,5 +1,5 @@
-// One function for each section of the file: table -> settings, every mistake reported. What only
-// shows across sections (references, duplicates, hidden routes) is validate.h's.
+// Declares one reader for each section of the file. Each reports every mistake of its table. validate.h has
+// the checks across sections (references, duplicates, shadowed routes).
 #pragma once
 
 #include <cstddef>
@@ -18,16 +18,16 @@ inline constexpr Duration kTimeoutMax = std::chrono::hours(24);
 inline constexpr std::size_t kListenersMax = 256;
 inline constexpr std::size_t kRoutesMax = 10'000;
 inline constexpr std::size_t kClustersMax = 10'000;
-inline constexpr std::size_t kRouteClustersMax = 64;  // weighted clusters of a route
-inline constexpr std::size_t kRangesMax = 256;        // of a route
+inline constexpr std::size_t kRouteClustersMax = 64;  // weighted clusters per route
+inline constexpr std::size_t kRangesMax = 256;        // per route
 inline constexpr std::size_t kRangeStartMax = 256;    // bytes
-inline constexpr std::size_t kHeaderRulesMax = 256;   // lines of one set, add or remove
+inline constexpr std::size_t kHeaderRulesMax = 256;   // per set, add or remove
 inline constexpr std::size_t kRetryOnMax = 256;       // elements of retry.on
-inline constexpr std::size_t kStoresMax = 64;         // each has threads or connections of its own
+inline constexpr std::size_t kStoresMax = 64;         // each owns threads or connections
 inline constexpr std::size_t kScopeMax = 8;           // elements of idempotency.scope
 inline constexpr std::size_t kVaryMax = 16;           // elements of collapse.vary
 
-// Words of the closed sets, shared with to_toml().
+// These tables list the words of each closed set. to_toml() uses them too.
 inline constexpr Choice<Balance> kBalances[] = {{"round-robin", Balance::kRoundRobin},
                                                 {"least-request", Balance::kLeastRequest},
                                                 {"ring-hash", Balance::kRingHash},
@@ -66,7 +66,8 @@ inline constexpr Choice<tls::Mode> kTlsModes[] = {{"off", tls::Mode::kOff},
                                                   {"public", tls::Mode::kPublic}};
 inline constexpr Choice<SyncMode> kSyncModes[] = {{"group", SyncMode::kGroup}, {"none", SyncMode::kNone}};
 
-// Reads all sections: routes and clusters from `routing`, the others from `root`. Both are one reader for a plain file.
+// Reads routes and clusters from `routing`, and all other sections from `root`. For a plain file both are the
+// same reader.
 Settings read_sections(TableReader& root, TableReader& routing, const std::string& host_name);
 void read_node(TableReader& root, NodeSettings& out);
 void read_runtime(TableReader& root, RuntimeSettings& out);
@@ -76,27 +77,28 @@ void read_drain(TableReader& root, DrainSettings& out);
 void read_trace(TableReader& root, std::optional<TraceSettings>& out);
 void read_gossip(TableReader& root, std::optional<GossipSettings>& out);
 void read_tls(TableReader& root, std::optional<tls::Files>& out);
-// The keys tls and server_name of a table that describes a server.
+// Reads the keys tls and server_name of a table that describes a server.
 void read_client_tls(TableReader& table, tls::Mode& mode, std::string& server_name);
 void read_callers(TableReader& table, std::string_view key, std::vector<std::string>& out);
 void read_listeners(TableReader& root, std::vector<ListenerSettings>& out);
 void read_routes(TableReader& root, std::vector<RouteSettings>& out);
 void read_clusters(TableReader& root, std::vector<ClusterSettings>& out);
-// [route.retry] [route.hedge] [route.rate_limit] [route.concurrency] [route.fault]. `timeout` is the route's:
-// 0 when there is none, or when it is wrong and nothing can be held against it.
+// Reads [route.retry] [route.hedge] [route.rate_limit] [route.concurrency] [route.fault]. `timeout` is the
+// route's timeout, or 0 when that is off or invalid.
 void read_route_policies(TableReader& route, Duration timeout, RouteSettings& out);
-// [route.idempotency].
+// Reads [route.idempotency].
 void read_idempotency(TableReader& route, std::optional<IdempotencySettings>& out);
-// [route.collapse] and [route.batch].
+// Reads [route.collapse] and [route.batch].
 void read_sharing(TableReader& route, RouteSettings& out);
-// Reports a table that has no effect in a route without a cluster. `does`: "repeats requests to a cluster".
+// Reports a table that has no effect in a route without a cluster. `does` is a phrase such as "repeats
+// requests to a cluster".
 void require_cluster(TableReader& route, TableReader& table, std::string_view does);
-// [store.NAME], sorted by name.
+// Reads [store.NAME], sorted by name.
 void read_stores(TableReader& root, std::vector<StoreSettings>& out);
-// [leadership.NAME], sorted by name.
+// These read [control] and [leadership.NAME]. Groups are sorted by name.
 void read_quorum(TableReader& root, std::optional<QuorumSettings>& out);
 void read_leadership(TableReader& root, std::vector<LeadershipSettings>& out);
-// [cluster.health] [cluster.outlier] [cluster.limits] and panic_percent.
+// Reads [cluster.health] [cluster.outlier] [cluster.limits] and panic_percent.
 void read_cluster_policies(TableReader& cluster, ClusterSettings& out);
 
 }  // namespace outrider::config

@@ -1,8 +1,8 @@
-// The settings of one sidecar as plain structs: what a configuration file means after defaults,
-// environment substitution and validation. No parsing here, no pointers between parts (names refer).
+// Holds the settings of one sidecar as plain structs, after defaults, environment substitution and
+// validation. Parts refer to each other by name, never by pointer.
 //
-// Every field: its TOML key in snake_case is the same as its name unless a comment says otherwise;
-// the default below is the default users get; docs/configuration.md says the trade-off.
+// A field's TOML key is its name, unless a comment says otherwise. The initializers are the defaults that
+// users get. docs/configuration.md explains the trade-offs.
 #pragma once
 
 #include <cstddef>
@@ -21,8 +21,8 @@ namespace outrider::config {
 
 using namespace std::chrono_literals;  // NOLINT: literals only
 
-// A numeric or named host with a port. IPv6 hosts are written "[::1]:8080" and kept without brackets. Where a Unix socket may stand, the host
-// is "unix:/path" and the port 0.
+// Holds a numeric or named host with a port. IPv6 hosts are written "[::1]:8080" and stored without brackets.
+// For a Unix socket the host is "unix:/path" and the port is 0.
 struct HostPort {
     std::string host;
     std::uint16_t port = 0;
@@ -42,8 +42,7 @@ struct NodeSettings {
 struct RuntimeSettings {
     unsigned workers = 0;                   // 0 = one per core; at most 256
     std::uint32_t max_connections = 20000;  // downstream, whole process; above it: 503 and close
-    Duration
-        spin{};  // poll this long before sleeping while an answer is outstanding, or behind one; 0 = never
+    Duration spin{};  // poll this long before sleeping while a response is due, or behind one; 0 = never
     friend bool operator==(const RuntimeSettings&, const RuntimeSettings&) = default;
 };
 
@@ -88,10 +87,10 @@ struct ListenerSettings {
     Bytes max_target_bytes{8 * 1024};   // longer request targets: 414
     Bytes max_body_bytes{0};            // 0 = no limit; a longer request body: 413
     std::uint32_t max_pipelined =
-        16;  // requests taken from one connection before the first is answered; 1 to 256
+        16;  // requests taken from one connection before the first response; 1 to 256
     bool trust_forwarded = false;
     bool normalize_path = true;  // base/url_path.h
-    bool half_close = false;     // a client that ended its direction still gets its answers
+    bool half_close = false;     // a client that ended its direction still gets its responses
     // The file has these keys, so their limits hold for gRPC calls, too.
     bool body_idle_timeout_given = false;
     bool min_body_rate_given = false;
@@ -129,8 +128,8 @@ struct RespondSettings {
     friend bool operator==(const RespondSettings&, const RespondSettings&) = default;
 };
 
-// redirect = { status = 308, scheme = "https", host = "new.example", path = "/x" | prefix = "/v2", keep_query = true }
-// What is not given is kept from the request. `prefix` replaces the matched path_prefix.
+// redirect = { status = 308, scheme = "https", host = "new.example", path = "/x" | prefix = "/v2", keep_query
+// = true } What is not given is kept from the request. `prefix` replaces the matched path_prefix.
 struct RedirectSettings {
     int status = 308;  // 301 302 303 307 308
     std::string scheme;
@@ -186,7 +185,7 @@ struct RetrySettings {
     friend bool operator==(const RetrySettings&, const RetrySettings&) = default;
 };
 
-// after = "p95" | "20ms". A second attempt beside the first one; the first good answer wins.
+// after = "p95" | "20ms". A second attempt runs in parallel with the first; the first good response wins.
 struct HedgeSettings {
     Duration after{0};       // fixed; when percentile is 0
     double percentile = 0;   // 50 to 99.9 of the route's own recent latency
@@ -218,7 +217,7 @@ struct ConcurrencySettings {
 struct FaultSettings {
     double percent = 100;  // of the requests; 0 to 100
     Duration delay{0};     // before the request goes on; 0 = none; up to 5m
-    int abort = 0;         // answer with this status instead; 0 = none; 400 to 599
+    int abort = 0;         // respond with this status instead; 0 = none; 400 to 599
     friend bool operator==(const FaultSettings&, const FaultSettings&) = default;
 };
 
@@ -264,8 +263,8 @@ struct IdempotencySettings {
                                           "UNAUTHENTICATED",
                                           "PERMISSION_DENIED",
                                           "UNIMPLEMENTED"};
-    std::string
-        policy_url;  // the published promise, linked in every problem this filter makes; empty: docs of outrider
+    std::string policy_url;  // the published promise, linked in every problem this filter makes; empty: docs
+                             // of outrider
     friend bool operator==(const IdempotencySettings&, const IdempotencySettings&) = default;
 };
 
@@ -289,7 +288,8 @@ struct BatchSettings {
     friend bool operator==(const BatchSettings&, const BatchSettings&) = default;
 };
 
-// "header:NAME" | "query:NAME" | "cookie:NAME" | "path" | "path:N" | "source" (the client's address) | "caller"
+// "header:NAME" | "query:NAME" | "cookie:NAME" | "path" | "path:N" | "source" (the client's address) |
+// "caller"
 struct HashKey {
     enum class Kind : std::uint8_t { kHeader, kQuery, kCookie, kPath, kSegment, kSource, kCaller };
     Kind kind = Kind::kSource;
@@ -334,7 +334,8 @@ struct RouteSettings {
     std::optional<BatchSettings> batch;
     std::vector<std::string> callers{};  // base/tls/caller.h; empty: everybody
     std::string leader_guard;            // the group whose leader gets every request; empty: none
-    // The group whose requests this route forwards. Such a route is not in the file: add_forwarding() made it.
+    // The group whose requests this route forwards. Such a route is not in the file: add_forwarding() made
+    // it.
     std::string forwards;
     friend bool operator==(const RouteSettings&, const RouteSettings&) = default;
 };
@@ -426,8 +427,8 @@ struct ClusterSettings {
     ChannelSettings channel;
     Protocol protocol = Protocol::kHttp1;  // gRPC calls always take HTTP/2
     Reuse reuse = Reuse::kAuto;
-    // When less than this share of the endpoints is healthy and not ejected, health is disregarded and all are used:
-    // the checks are then more likely wrong than the endpoints. 0 = never; 0 to 100.
+    // When less than this share of the endpoints is healthy and not ejected, health is disregarded and all
+    // are used: the checks are then more likely wrong than the endpoints. 0 = never; 0 to 100.
     std::uint32_t panic_percent = 0;
     tls::Mode tls = tls::Mode::kOff;  // never kOptional
     std::string server_name{};        // empty: each endpoint's host
@@ -489,7 +490,7 @@ enum class LeadershipBackend : std::uint8_t {
     kControl,  // the leader has a lease of [control]
 };
 
-// Whose application answers GET and HEAD on guarded routes.
+// Chooses whose application serves GET and HEAD on guarded routes.
 enum class Reads : std::uint8_t { kLeader, kFollowers };
 
 // [leadership.NAME]: a group of sidecars of which one lets requests through.

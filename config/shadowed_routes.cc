@@ -10,7 +10,7 @@ namespace {
 
 bool host_covers(std::string_view earlier, std::string_view later) {
     if (earlier.empty() || earlier == later) return true;
-    // "*.example.com" takes a.example.com and *.a.example.com: both end in ".example.com".
+    // "*.example.com" covers a.example.com and *.a.example.com: both end in ".example.com".
     return earlier.starts_with("*.") && later.size() >= earlier.size() && later.ends_with(earlier.substr(1));
 }
 
@@ -18,7 +18,7 @@ bool path_covers(const MatchSettings& earlier, const MatchSettings& later) {
     if (!earlier.path.empty()) return earlier.path == later.path;
     if (earlier.path_prefix.empty() || earlier.path_prefix == "/") return true;
     const std::string& path = later.path.empty() ? later.path_prefix : later.path;
-    return prefix_holds(earlier.path_prefix, path);
+    return prefix_matches(earlier.path_prefix, path);
 }
 
 bool methods_cover(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work) {
@@ -30,7 +30,7 @@ bool methods_cover(const MatchSettings& earlier, const MatchSettings& later, std
     });
 }
 
-// Each header that `earlier` asks for, `later` asks for with the same value.
+// Says whether `later` requires every header that `earlier` requires, with the same value.
 bool headers_cover(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work) {
     work += earlier.headers.size() * later.headers.size();
     return std::all_of(earlier.headers.begin(), earlier.headers.end(), [&](const HeaderMatch& wanted) {
@@ -42,21 +42,21 @@ bool headers_cover(const MatchSettings& earlier, const MatchSettings& later, std
 
 }  // namespace
 
-bool prefix_holds(std::string_view prefix, std::string_view path) {
+bool prefix_matches(std::string_view prefix, std::string_view path) {
     if (prefix.empty() || prefix == "/") return true;
     if (!path.starts_with(prefix)) return false;
     return path.size() == prefix.size() || prefix.back() == '/' || path[prefix.size()] == '/';
 }
 
-bool hides(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work) {
+bool shadows(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work) {
     ++work;
     return path_covers(earlier, later) && host_covers(earlier.host, later.host) &&
            methods_cover(earlier, later, work) && headers_cover(earlier, later, work);
 }
 
-bool hides(const MatchSettings& earlier, const MatchSettings& later) {
+bool shadows(const MatchSettings& earlier, const MatchSettings& later) {
     std::size_t work = 0;
-    return hides(earlier, later, work);
+    return shadows(earlier, later, work);
 }
 
 }  // namespace outrider::config

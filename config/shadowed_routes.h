@@ -1,4 +1,4 @@
-// Finds routes that can never be taken because an earlier one takes all their requests.
+// Finds routes that never match, because an earlier route matches all their requests.
 #pragma once
 
 #include <cstddef>
@@ -8,15 +8,14 @@
 
 namespace outrider::config {
 
-// Whole segments: "/pay" holds for /pay and /pay/x, not for /payments; "/pay/" for what is below
-// /pay;
-// "" and "/" for everything.
-bool prefix_holds(std::string_view prefix, std::string_view path);
+// Compares whole segments: "/pay" matches /pay and /pay/x, but not /payments. "/pay/" matches the paths below
+// /pay. "" and "/" match everything.
+bool prefix_matches(std::string_view prefix, std::string_view path);
 
-// Whether every request that `later` matches is matched by `earlier` too. Looks at one earlier
-// route at a time: false when only several together take everything.
-bool hides(const MatchSettings& earlier, const MatchSettings& later);
-// The same; adds to `work` how many comparisons it may have taken.
-bool hides(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work);
+// Says whether `earlier` matches every request that `later` matches. Shadowing by several routes together is
+// not detected.
+bool shadows(const MatchSettings& earlier, const MatchSettings& later);
+// This overload adds an upper bound on its comparisons to `work`.
+bool shadows(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work);
 
 }  // namespace outrider::config

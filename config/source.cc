@@ -22,7 +22,6 @@ struct FileCloser {
 
 }  // namespace
 
-// A host name that fits where node.name goes (Via, Proxy-Status), whatever the kernel says it is.
 std::string usable_host_name(std::string name) {
     if (name.size() > 253) name.resize(253);
     std::replace_if(
@@ -35,7 +34,6 @@ std::string usable_host_name(std::string name) {
     return name.empty() ? "localhost" : name;
 }
 
-// Reports what is no text at all; the position is that of the byte.
 bool is_text(std::string_view text, Diagnostics& diagnostics) {
     if (text.size() > kFileMax) {
         diagnostics.error({}, "", "is larger than 4 MiB");
@@ -52,8 +50,6 @@ bool is_text(std::string_view text, Diagnostics& diagnostics) {
     return false;
 }
 
-// Reads up to one byte more than allowed, so that parse() sees that it is too much. Works for
-// pipes.
 Result<std::string> read_file(const std::string& path) {
     const auto failed = [](int code) {
         return Error{"cannot be read: " + std::generic_category().message(code)};

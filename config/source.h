@@ -1,4 +1,4 @@
-// Reads the text of a configuration from its sources: a file, the process's environment, the machine's name.
+// Reads the inputs of a configuration: a file, the process's environment, and the host name.
 #pragma once
 
 #include <string>
@@ -10,15 +10,15 @@
 
 namespace outrider::config {
 
-// At most one byte more than 4 MiB, so that is_text() sees that it is too much. Works for pipes.
+// Reads at most 4 MiB plus one byte, so is_text() can detect an oversized file. Works for pipes.
 Result<std::string> read_file(const std::string& path);
-// Reports what is no text at all, or too much of it.
+// Reports an oversized text, or a NUL byte at its position.
 bool is_text(std::string_view text, Diagnostics& diagnostics);
 
 EnvLookup process_environment();
-// "" when the kernel does not say.
+// Returns "" when gethostname() fails.
 std::string host_name();
-// One that fits where node.name goes (Via, Proxy-Status), whatever the kernel says it is.
+// Sanitizes a host name for use as node.name, which appears in Via and Proxy-Status.
 std::string usable_host_name(std::string name);
 
 }  // namespace outrider::config

@@ -30,7 +30,7 @@ bool begins_with(std::string_view candidate, std::string_view wanted) {
                                                            [](char a, char b) { return a == folded(b); });
 }
 
-// A key's name in other proxies.
+// Maps a key of other proxies to outrider's key.
 struct OtherWord {
     std::string_view theirs;
     std::string_view ours;
@@ -61,7 +61,7 @@ constexpr OtherWord kOtherWords[] = {{"retries", "attempts"},
                                      {"algorithm", "balance"},
                                      {"request_timeout", "timeout"}};
 
-// Nothing, when none of the known words is meant.
+// Returns null when no known key corresponds to `wanted`.
 const std::string* in_our_words(std::string_view wanted, const std::vector<std::string>& known) {
     for (const OtherWord& word : kOtherWords) {
         if (word.theirs != wanted) continue;
@@ -105,7 +105,7 @@ std::string did_you_mean(std::string_view word, const std::vector<std::string>& 
     for (const std::string& candidate : known) {
         const bool shortened = wanted.size() >= kPrefixMin && begins_with(candidate, wanted);
         const std::size_t longer = std::max(wanted.size(), candidate.size());
-        // More letters have to come or go than are allowed to differ.
+        // The lengths alone differ by more than the allowed edits.
         if (!shortened && longer - std::min(wanted.size(), candidate.size()) > kEditsMax) continue;
         if (++compared > kComparedMax) break;
         const std::size_t distance = edit_distance(wanted, folded(candidate));

@@ -8,15 +8,16 @@
 
 namespace outrider::config {
 
-// Edit distance in which swapping two neighbours counts once (optimal string alignment; Damerau
-// 1964). Words longer than 64 bytes are no typing mistake: they are taken as infinitely far.
+// Computes the optimal string alignment distance (Damerau 1964), in which swapping two neighbours is one
+// edit. Words longer than 64 bytes count as infinitely far.
 std::size_t edit_distance(std::string_view a, std::string_view b);
 
-// The words that did_you_mean() measures at most; the first that are of about the right length.
+// did_you_mean() compares at most this many words: the first ones of similar length.
 inline constexpr std::size_t kComparedMax = 200;
 
-// " (did you mean 'listen'?)" when a known word is near enough to be meant (edits in a third of its
-// letters, at most 3; letter case and '-' for '_' not counted), begins with `word`, or is what other proxies call so; else "".
+// Returns " (did you mean 'listen'?)" or "". A known word is suggested if it is similar, begins with `word`,
+// or is outrider's name for another proxy's key. Similar means edits in at most a third of the letters, and
+// at most 3. Letter case and '-' for '_' are ignored.
 std::string did_you_mean(std::string_view word, const std::vector<std::string>& known);
 
 }  // namespace outrider::config

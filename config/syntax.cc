@@ -17,7 +17,8 @@ constexpr std::size_t kNameMax = 64;
 constexpr std::size_t kNodeNameMax = 253;
 constexpr std::size_t kHeaderNameMax = 256;
 constexpr std::size_t kPathMax = 8192;
-constexpr std::size_t kDirectoryMax = 3072;  // of PATH_MAX (4096); the rest is for the names of files in it
+// The rest of PATH_MAX (4096) is left for the names of files in the directory.
+constexpr std::size_t kDirectoryMax = 3072;
 constexpr std::size_t kScopeNameMax = 256;
 constexpr std::uint64_t kPathSegmentMax = 100;
 constexpr double kPercentileMin = 50;
@@ -47,7 +48,7 @@ Result<std::string> parse_limited_name(std::string_view text, std::size_t max) {
     return std::string(text);
 }
 
-// The methods that llhttp knows, without CONNECT (outrider is no forward proxy) and those of RTSP.
+// Lists the methods that llhttp knows, except RTSP's and CONNECT (outrider is not a forward proxy).
 const std::vector<std::string>& methods() {
     static const std::vector<std::string> kMethods{
         "GET",      "HEAD",      "POST",       "PUT",        "DELETE", "OPTIONS", "PATCH",
@@ -138,7 +139,8 @@ Result<std::string> parse_path(std::string_view text) {
         if (c == '?' || c == '#') {
             return Error{in_quotes(text) + " must be a path only, without '" + std::string(1, c) + "'"};
         }
-        if (c <= ' ' || c >= 0x7f) {  // char is signed here: bytes above 0x7f are below ' '
+        // char is signed, so bytes above 0x7f compare below ' '.
+        if (c <= ' ' || c >= 0x7f) {
             return Error{in_quotes(text) +
                          " has a character that must be percent-encoded in a path (space: %20)"};
         }
@@ -369,7 +371,7 @@ Result<ScopeEntry> parse_scope_entry(std::string_view text) {
 
 std::string number_text(double value) {
     char buffer[32];
-    // At most 16 digits before the point, so that it fits.
+    // Plain notation has at most 16 digits before the point, so it fits the buffer.
     const bool plain = value == 0 || (std::fabs(value) >= 1e-3 && std::fabs(value) < 1e16);
     const auto end =
         plain ? std::to_chars(std::begin(buffer), std::end(buffer), value, std::chars_format::fixed)

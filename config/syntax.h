@@ -1,5 +1,5 @@
-// The small grammars inside string values: names, addresses, header fields, paths. Pure functions;
-// each error is a sentence that says what would be right.
+// Parses the small grammars inside string values: names, addresses, header fields, paths. Pure. Each error is
+// a sentence that says what is expected.
 #pragma once
 
 #include <string>
@@ -11,73 +11,74 @@
 
 namespace outrider::config {
 
-// The name of a listener, route, cluster or the node: [A-Za-z0-9_.-]{1,64} (the node: up to 253).
+// Listeners, routes and clusters are named [A-Za-z0-9_.-]{1,64}. A node's name may have 253 characters.
 Result<std::string> parse_name(std::string_view text);
 Result<std::string> parse_node_name(std::string_view text);
 
-// A token (RFC 9110 section 5.6.2), which header field names, cookie names and methods are.
+// Header field names, cookie names and methods are tokens (RFC 9110 section 5.6.2).
 bool is_token(std::string_view text);
-// A header field value: no control bytes but tab, no white space at its ends.
+// A field value has no control bytes except tab, and no white space at its ends.
 Result<std::string> parse_header_value(std::string_view text);
-// A name that header rules may touch: a token that is no framing or hop-by-hop field, nor Host.
+// Header rules may change any field except framing fields, hop-by-hop fields and Host.
 Result<std::string> parse_rule_header(std::string_view text);
-// Whether it describes the connection or the framing, which outrider writes itself; any letter case.
+// Says whether the field describes the connection or the framing, which outrider writes itself. Ignores case.
 bool is_framing_field(std::string_view name);
-// A name that a match may ask for.
+// Accepts any field name, e.g. for a match.
 Result<std::string> parse_header_name(std::string_view text);
 
-// An upper-case method that outrider forwards (CONNECT is not one).
+// Accepts an upper-case method that outrider forwards, which excludes CONNECT.
 Result<std::string> parse_method(std::string_view text);
 
-// A host without port: IPv4, [IPv6] or IPv6 (kept without brackets), DNS name.
+// Accepts a host without a port: IPv4, IPv6 or a DNS name. Optional IPv6 brackets are removed.
 Result<std::string> parse_host(std::string_view text);
 bool is_ip_literal(std::string_view host);  // without brackets
 bool is_loopback(std::string_view host);
-// "host:port", port 1 to 65535.
+// Accepts "host:port", with a port from 1 to 65535.
 Result<HostPort> parse_host_port(std::string_view text);
-// The same, and without a port this one.
+// Accepts "host:port", or a host alone, which gets `port`.
 Result<HostPort> parse_host_port_or(std::string_view text, std::uint16_t port);
-// The same, or "unix:/path": kept whole as the host, with port 0.
+// Accepts "host:port" or "unix:/path". The latter is stored whole as the host, with port 0.
 Result<HostPort> parse_endpoint(std::string_view text);
 bool is_unix_socket(std::string_view host);
-// An address to listen on: a literal address or "localhost", port 0 to 65535.
+// Accepts an IP literal or "localhost", with a port from 0 to 65535.
 Result<HostPort> parse_listen(std::string_view text);
 Result<HostPort> parse_listen_or_unix(std::string_view text);  // or "unix:/path"
-// The value of a Host header: host or host:port, IPv6 in brackets. Kept as written.
+// Accepts a Host value (host or host:port, IPv6 in brackets), and returns it as written.
 Result<std::string> parse_authority(std::string_view text);
-// match.host: a host without port, lower-cased; "*.example.com" for every sub-domain.
+// Accepts match.host, without a port, and lower-cases it. "*.example.com" matches every sub-domain.
 Result<std::string> parse_host_pattern(std::string_view text);
 
-// A path in requests' own form: begins with '/', visible ASCII, no query, no fragment.
+// Accepts a request path: visible ASCII that begins with '/', without query or fragment.
 Result<std::string> parse_path(std::string_view text);
-// A place in the file system.
+// These two accept file system paths.
 Result<std::string> parse_file_path(std::string_view text);
-Result<std::string> parse_directory(std::string_view text);  // kept without '/' at its end
+Result<std::string> parse_directory(std::string_view text);  // strips trailing '/'
 
 Result<HashKey> parse_hash_key(std::string_view text);
-// The same, but only what belongs to the request's target or to one header field.
+// Accepts only the hash keys header:NAME, query:NAME and path:N.
 Result<HashKey> parse_ranges_key(std::string_view text);
 std::string to_string(const HashKey& key);
 Result<Discover> parse_discover(std::string_view text);
 std::string to_string(const Discover& discover);
 
-// An element of retry.on: connect, reset, timeout, 5xx or a status from 400 to 599. Kept as written.
+// Accepts an element of retry.on: connect, reset, timeout, 5xx or a status from 400 to 599.
 Result<std::string> parse_retry_condition(std::string_view text);
-// Combines elements that parse_retry_condition() accepted. The second function lists them again, in a fixed order, each once.
+// retry_on() combines elements that parse_retry_condition() accepted. conditions_of() lists them again, in a
+// fixed order, each once.
 RetryOn retry_on(const std::vector<std::string>& conditions);
 std::vector<std::string> conditions_of(const RetryOn& on);
 
-// hedge.after: "p95" or "20ms". Only `after` and `percentile` of what it gives are set.
+// Accepts hedge.after, "p95" or "20ms". Sets only `after` and `percentile` of the result.
 Result<HedgeSettings> parse_hedge_after(std::string_view text);
 std::string hedge_after(const HedgeSettings& hedge);
 
 Result<RateKey> parse_rate_key(std::string_view text);
 std::string to_string(const RateKey& key);  // "" for none
 
-// An element of idempotency.scope: credentials, header:NAME, query:NAME or source.
+// Accepts an element of idempotency.scope: credentials, caller, header:NAME, query:NAME or source.
 Result<ScopeEntry> parse_scope_entry(std::string_view text);
 
-// The shortest text that reads back as the same number; without an exponent where a person would write none.
+// Returns the shortest text that parses back to the same number. Everyday magnitudes get no exponent.
 std::string number_text(double value);
 
 }  // namespace outrider::config

@@ -1,12 +1,13 @@
-// toml++ made safe for files that are hostile or just mistyped. For document.cc alone: it is slow to compile.
+// Makes toml++ safe for hostile or mistyped files. Only document.cc includes this header, because it is slow
+// to compile.
 //
-// toml++ declares things impossible that a file's author decides (found by the fuzz target):
-//   * it asserts that the key of a table header begins like a key: "[=" aborts a debug build, and under
-//     clang's NDEBUG the assertion is taken for true (marzer/tomlplusplus issue 294; 3.3 and 3.4)
-//   * a letter such as U+00E4 outside of quotes reaches __builtin_unreachable() in the test for white space
-//     (3.3; later versions return false there)
-// The code behind both reports the mistake well once they are off. So no assertion of the library is
-// checked or assumed, and the test for white space says no where it said unreachable.
+// The fuzz target found two inputs that toml++ treats as impossible:
+//   * toml++ asserts that a table header begins like a key. "[=" aborts a debug build, and under clang's
+//     NDEBUG the assertion is assumed true (marzer/tomlplusplus issue 294; 3.3 and 3.4).
+//   * An unquoted letter such as U+00E4 reaches __builtin_unreachable() in the white space test (3.3; later
+//     versions return false).
+// Without these assumptions the library reports both mistakes well. So this header disables its assertions,
+// and makes the white space test return false.
 #pragma once
 
 // clang-format off: the order matters

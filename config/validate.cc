@@ -17,8 +17,8 @@
 namespace outrider::config {
 namespace {
 
-constexpr std::size_t kHiddenWorkMax = 100'000'000;  // comparisons; a part of a second
-constexpr std::size_t kSuggestedMax = 20;            // names for which a near one is looked for
+constexpr std::size_t kShadowWorkMax = 100'000'000;  // comparisons; under a second
+constexpr std::size_t kSuggestedMax = 20;            // names that get a suggestion
 
 class Checks {
   public:
@@ -43,7 +43,7 @@ class Checks {
     void warnings() {
         unused();
         paths();
-        hidden();
+        shadowed();
         shares();
         holds();
     }
@@ -60,7 +60,7 @@ class Checks {
     }
 
     template <typename T>
-    // Sorted.
+    // Reports duplicates, and returns the sorted names.
     std::vector<std::string> unique_names(std::string_view kind, const std::vector<T>& entries) {
         std::map<std::string, std::size_t> first;
         for (std::size_t i = 0; i < entries.size(); ++i) {
@@ -83,7 +83,7 @@ class Checks {
     void refer(const std::string& key, std::string_view kind, const std::string& name,
                const std::vector<std::string>& known) {
         if (name.empty() || std::binary_search(known.begin(), known.end(), name)) return;
-        // A file whose names are all wrong must not hold the main loop while each is compared with 10,000 others.
+        // Comparing each of many wrong names with 10,000 others would block the main loop.
         const bool suggest = suggested_ < kSuggestedMax;
         if (suggest) ++suggested_;
         const std::string near = suggest ? did_you_mean(name, known) : "";
@@ -118,7 +118,7 @@ class Checks {
         }
     }
 
-    // One spelling for each address, so that [::1] and [0:0::1] are the same.
+    // Gives each address one spelling, so that [::1] and [0:0::1] compare equal.
     static std::string canonical(const std::string& host) {
         if (host == "localhost") return "127.0.0.1";
         in6_addr address{};
@@ -153,7 +153,7 @@ class Checks {
             if (settings_.listeners[i].listen.host.empty()) continue;
             all.emplace_back(indexed("listener", i) + ".listen", settings_.listeners[i].listen);
         }
-        // Report at the one that stands later in the file; a default (admin.listen) stands nowhere.
+        // The error points at the later key in the file. A default (admin.listen) has no position.
         for (std::size_t i = 0; i < all.size(); ++i) {
             for (std::size_t k = 0; k < i; ++k) {
                 if (!collide(all[i].second, all[k].second)) continue;
@@ -225,7 +225,7 @@ class Checks {
                                : "such paths are refused with 400 (normalize_path of the listener)"));
     }
 
-    // A limit that is shared out gives every worker at least 1, so that none is without.
+    // A limit that is divided among the workers gives each worker at least 1.
     void shares() {
         const unsigned workers = settings_.runtime.workers;
         const auto check = [&](const std::string& key, std::uint32_t limit) {
@@ -262,8 +262,8 @@ class Checks {
         }
     }
 
-    // Each route is compared with those before it, so this alone takes a time that grows with their square.
-    void hidden() {
+    // Each route is compared with all earlier ones. This is the only quadratic check, so its work is bounded.
+    void shadowed() {
         std::size_t work = 0;
         std::unordered_map<std::string, std::vector<std::size_t>> by_listener;
         for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
@@ -271,12 +271,12 @@ class Checks {
             std::vector<std::size_t>& earlier = by_listener[route.listener];
             for (const std::size_t k : earlier) {
                 const RouteSettings& before = settings_.routes[k];
-                if (work > kHiddenWorkMax) {
+                if (work > kShadowWorkMax) {
                     warning(indexed("route", i),
                             "too many routes to check whether this one and the later ones can ever match");
                     return;
                 }
-                if (!hides(before.match, route.match, work)) continue;
+                if (!shadows(before.match, route.match, work)) continue;
                 warning(indexed("route", i), "route " + in_quotes(route.name) + " never matches: route " +
                                                  in_quotes(before.name) + " (" +
                                                  line_of(indexed("route", k)) +
@@ -308,9 +308,9 @@ void validate(const Settings& settings, Diagnostics& diagnostics) {
     // A wrong value keeps its default, about which no warning would be true.
     if (diagnostics.has_errors()) return;
     checks.warnings();
-    warn_of_stores(settings, diagnostics);
-    warn_of_leadership(settings, diagnostics);
-    warn_of_tls(settings, diagnostics);
+    warn_about_stores(settings, diagnostics);
+    warn_about_leadership(settings, diagnostics);
+    warn_about_tls(settings, diagnostics);
 }
 
 }  // namespace outrider::config

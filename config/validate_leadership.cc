@@ -1,4 +1,4 @@
-// What shows only when groups, the routes that they guard, and those routes' clusters and stores are looked at together.
+// Checks leadership groups together with their guarded routes, and those routes' clusters and stores.
 #include <algorithm>
 #include <set>
 #include <string>
@@ -11,7 +11,7 @@
 namespace outrider::config {
 namespace {
 
-constexpr std::size_t kMembersBytesMax = 768;  // they are in each datagram
+constexpr std::size_t kMembersBytesMax = 768;  // sent in every datagram
 
 template <typename T>
 const T* find_named(const std::vector<T>& all, const std::string& name) {
@@ -118,7 +118,7 @@ void check_leadership(const Settings& settings, Diagnostics& diagnostics) {
     }
 }
 
-void warn_of_leadership(const Settings& settings, Diagnostics& diagnostics) {
+void warn_about_leadership(const Settings& settings, Diagnostics& diagnostics) {
     const auto warn = [&](const std::string& key, const std::string& reason) {
         diagnostics.warning(diagnostics.position_of(key), key, reason);
     };

@@ -1,4 +1,4 @@
-// Checks that need routes, their idempotency and the stores together.
+// Checks routes, their idempotency settings and the stores together.
 #include <algorithm>
 #include <filesystem>
 #include <map>
@@ -11,10 +11,10 @@
 namespace outrider::config {
 namespace {
 
-// A store must hold some answers, not one alone.
-constexpr std::uint64_t kAnswersMin = 4;
-// A record of the log is below 16 MiB (base/wal/format.h); 1 MiB is left for the headers of the answer.
-constexpr Bytes kLoggedAnswerMax{15 << 20};
+// A store must have room for several responses.
+constexpr std::uint64_t kResponsesMin = 4;
+// A log record is below 16 MiB (base/wal/format.h). 1 MiB is left for the response's headers.
+constexpr Bytes kLoggedResponseMax{15 << 20};
 
 std::string path_of(const StoreSettings& store) {
     return "store." + key_text(store.name);
@@ -27,36 +27,36 @@ const StoreSettings* find_store(const Settings& settings, const std::string& nam
     return nullptr;
 }
 
-void check_answer_fits(const IdempotencySettings& s, const StoreSettings& store, const std::string& key,
-                       Diagnostics& diagnostics) {
+void check_response_fits(const IdempotencySettings& s, const StoreSettings& store, const std::string& key,
+                         Diagnostics& diagnostics) {
     if (store.kind == StoreKind::kRedis) return;
     const std::string size = outrider::to_string(s.max_response);
-    if (s.max_response.value > store.max_memory.value / kAnswersMin) {
+    if (s.max_response.value > store.max_memory.value / kResponsesMin) {
         diagnostics.error(diagnostics.position_of(key), key,
                           size + " is above a quarter of max_memory of " + path_of(store) + " (" +
                               outrider::to_string(store.max_memory) +
                               (diagnostics.located(path_of(store) + ".max_memory") ? ")" : ", the default)") +
                               ": a few responses would fill the store");
-    } else if (store.kind == StoreKind::kLog && s.max_response > kLoggedAnswerMax) {
+    } else if (store.kind == StoreKind::kLog && s.max_response > kLoggedResponseMax) {
         diagnostics.error(diagnostics.position_of(key), key,
                           size + " with its headers does not fit into a record of " + path_of(store) +
-                              " (kind = \"log\"): at most " + outrider::to_string(kLoggedAnswerMax));
+                              " (kind = \"log\"): at most " + outrider::to_string(kLoggedResponseMax));
     }
 }
 
-// "/var/keys/./" and "/var/keys" are one place. Links are not followed: nothing is touched here.
-std::string same_place(const std::string& path) {
+// "/var/keys/./" and "/var/keys" are the same directory. Links are not followed: validation does no I/O.
+std::string normalized_directory(const std::string& path) {
     std::string text = std::filesystem::path(path).lexically_normal().string();
     if (text.size() > 1 && text.back() == '/') text.pop_back();
     return text;
 }
 
-// Two would write over each other's records.
+// Two stores in one directory would overwrite each other's records.
 void check_paths(const Settings& settings, Diagnostics& diagnostics) {
     std::map<std::string, const StoreSettings*> first;
     for (const StoreSettings& store : settings.stores) {
         if (store.kind != StoreKind::kLog || store.path.empty()) continue;
-        const auto [it, inserted] = first.emplace(same_place(store.path), &store);
+        const auto [it, inserted] = first.emplace(normalized_directory(store.path), &store);
         if (inserted) continue;
         const std::string a = path_of(*it->second) + ".path";
         const std::string b = path_of(store) + ".path";
@@ -83,7 +83,7 @@ class RouteWarnings {
         times(s);
         bodies(s);
         methods(s);
-        repetitions(s);
+        retries_and_hedges(s);
     }
 
   private:
@@ -134,7 +134,7 @@ class RouteWarnings {
         warning("idempotency.methods", "has no effect: match.methods excludes all of these methods");
     }
 
-    void repetitions(const IdempotencySettings& s) {
+    void retries_and_hedges(const IdempotencySettings& s) {
         const bool retries = route_.retry && (route_.retry->on.reset || route_.retry->on.timeout ||
                                               route_.retry->on.any_5xx || !route_.retry->on.statuses.empty());
         if (route_.upstream_deduplicates && route_.batch) {
@@ -179,12 +179,12 @@ void check_stores(const Settings& settings, Diagnostics& diagnostics) {
                               "a request may own its key");
         }
         if (const StoreSettings* store = find_store(settings, route.idempotency->store)) {
-            check_answer_fits(*route.idempotency, *store, path + ".idempotency.max_response", diagnostics);
+            check_response_fits(*route.idempotency, *store, path + ".idempotency.max_response", diagnostics);
         }
     }
 }
 
-void warn_of_stores(const Settings& settings, Diagnostics& diagnostics) {
+void warn_about_stores(const Settings& settings, Diagnostics& diagnostics) {
     std::set<std::string> used;
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
         const auto& idempotency = settings.routes[i].idempotency;

@@ -1,4 +1,4 @@
-// What shows only when [tls], its users and the routes' callers are looked at together.
+// Checks [tls] together with its users and the routes' callers.
 #include <algorithm>
 
 #include "base/cgi_name.h"
@@ -33,7 +33,7 @@ constexpr auto names_caller_field = [](const auto& entry) {
 };
 
 // These settings read the head as the client wrote it.
-bool believes_caller_field(const RouteSettings& route) {
+bool trusts_caller_field(const RouteSettings& route) {
     return std::any_of(route.match.headers.begin(), route.match.headers.end(), names_caller_field) ||
            (route.rate_limit && names_caller_field(route.rate_limit->key)) ||
            (route.ranges && names_caller_field(route.ranges->key)) ||
@@ -71,7 +71,7 @@ void check_tls(const Settings& settings, Diagnostics& diagnostics) {
         "\"caller\"";
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
         const RouteSettings& route = settings.routes[i];
-        if (believes_caller_field(route)) error(indexed("route", i), kForgeable);
+        if (trusts_caller_field(route)) error(indexed("route", i), kForgeable);
         if (scoped_by_caller_alone(route) && !names_callers(listener_tls(settings, route)))
             error(key_of("route", i, "idempotency.scope"),
                   "all clients would share their keys, because the listener asks for no certificate; add "
@@ -88,7 +88,7 @@ void check_tls(const Settings& settings, Diagnostics& diagnostics) {
     }
 }
 
-void warn_of_tls(const Settings& settings, Diagnostics& diagnostics) {
+void warn_about_tls(const Settings& settings, Diagnostics& diagnostics) {
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
         const RouteSettings& route = settings.routes[i];
         const auto warn = [&](std::string_view key, std::string_view reason) {

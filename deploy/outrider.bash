@@ -1,4 +1,4 @@
-# Completion for bash: asks the program itself what there is.
+# Completion for bash: asks the program itself for its commands and options.
 _outrider() {
     local words=() word
     for word in "${COMP_WORDS[@]:1:COMP_CWORD-1}"; do

@@ -1,8 +1,8 @@
-// Names the group of a request that may be a part of a batch: requests of one group may share a call. The layer looks at their bodies
-// and decides when a call leaves (proxy/request/batched.h).
+// Computes the batch group of a batchable request: requests of one group may share an upstream call. The
+// batch layer inspects their bodies and decides when to send a call (proxy/request/batch_layer.h).
 //
-// A call is made in one client's name, so requests share it when every field that is passed on is the same. Not compared are those that
-// stand for one request (its id, trace, deadline, key) and what the call has in place of them.
+// A call is made in one client's name, so requests share a call only when every forwarded field is equal.
+// Per-request fields (id, trace, deadline, key) and fields that the call replaces are not compared.
 #include <array>
 #include <string>
 
@@ -21,13 +21,13 @@ bool is_json(std::string_view content_type) {
            (type.size() > kSuffix.size() && iequals(type.substr(type.size() - kSuffix.size()), kSuffix));
 }
 
-bool names_key(const Context& c, std::string_view name) {
+bool is_key_header(const Context& c, std::string_view name) {
     return iequals(name, "Idempotency-Key") ||
            (c.route->idempotency && iequals(name, c.route->idempotency->header));
 }
 
-// Stands for one request only, or is written anew.
-bool is_its_own(const Context& c, const http::FieldRef& f) {
+// True for a field that describes only one request, or that the call rewrites.
+bool is_per_request_field(const Context& c, const http::FieldRef& f) {
     switch (f.id) {
         case http::FieldId::kHost:
         case http::FieldId::kContentLength:
@@ -48,28 +48,29 @@ bool is_its_own(const Context& c, const http::FieldRef& f) {
             return !c.trusted() || iequals(c.request->name(f), "Outrider-Deadline-Ms");
         default:
             return iequals(c.request->name(f), "Accept-Encoding") ||
-                   (c.key && names_key(c, c.request->name(f)));
+                   (c.key && is_key_header(c, c.request->name(f)));
     }
 }
 
-bool may_be_a_part(const Context& c) {
-    if (c.tie != 0) return false;  // only its own connection is logged in
+bool is_batchable(const Context& c) {
+    if (c.tie != 0) return false;  // authenticated on its own connection
     const http::RequestHead& request = *c.request;
     if (request.method != http::Method::kPost || request.upgrade || !request.query().empty()) return false;
     if (request.framing == http::Framing::kNone) return false;
     if (!is_json(request.value_of(http::FieldId::kContentType))) return false;
     for (const http::FieldRef& f : request.all()) {
         const std::string_view name = request.name(f);
-        // A key that nobody here keeps is for the application, which would not see it in a call.
-        if (iequals(name, "Content-Encoding") || (!c.key && names_key(c, name))) return false;
+        // A key that this route does not store is meant for the application, which would not see it in a
+        // batch.
+        if (iequals(name, "Content-Encoding") || (!c.key && is_key_header(c, name))) return false;
     }
     return true;
 }
 
 class Batch final : public Filter {
-    bool concerns(const config::RouteSettings& route) const override { return route.batch.has_value(); }
-    Verdict on_request(Context& c) const override {
-        if (!c.route->batch || !may_be_a_part(c)) return Continue{};
+    bool applies_to(const config::RouteSettings& route) const override { return route.batch.has_value(); }
+    FilterStatus on_request(Context& c) const override {
+        if (!c.route->batch || !is_batchable(c)) return Continue{};
         std::string group;
         const auto add = [&group](std::string_view part) {
             group.append(std::to_string(part.size())).append(":").append(part);
@@ -80,7 +81,7 @@ class Batch final : public Filter {
         add(c.caller);
         add(client_scheme(c));
         for (const http::FieldRef& f : c.request->all()) {
-            if (f.dropped || is_its_own(c, f)) continue;
+            if (f.dropped || is_per_request_field(c, f)) continue;
             add(to_lower(c.request->name(f)));
             add(c.request->value(f));
             if (group.size() > kGroupBytesMax) return Continue{};

@@ -1,4 +1,4 @@
-// The stack, outermost first. A person cannot misorder it; adding a filter is one line here and one file.
+// The filter stack, outermost first. Configuration cannot reorder it. A new filter is one line and one file.
 #include <bit>
 
 #include "base/bytes.h"
@@ -20,7 +20,7 @@ Chain::Chain() {
     filters_.push_back(make_rewrite());
     filters_.push_back(make_header_rules());
     filters_.push_back(make_deadline());
-    require(filters_.size() < 32, "a set of filters is one word");
+    require(filters_.size() < 32, "a FilterSet must have a bit for every filter");
     all_ = (FilterSet{1} << filters_.size()) - 1;
 }
 
@@ -29,21 +29,21 @@ void Chain::identify(Context& context) const {
     context.position = 1;
 }
 
-FilterSet Chain::concerned(const config::RouteSettings& route) const {
+FilterSet Chain::filters_for(const config::RouteSettings& route) const {
     FilterSet set = 0;
     for (std::size_t i = 0; i < filters_.size(); ++i)
-        set |= filters_[i]->concerns(route) ? FilterSet{1} << i : 0;
+        set |= filters_[i]->applies_to(route) ? FilterSet{1} << i : 0;
     return set;
 }
 
-Verdict Chain::on_request(Context& context) const {
+FilterStatus Chain::on_request(Context& context) const {
     for (;;) {
         const FilterSet left = context.filters & all_ & (kAllFilters << context.position);
         if (left == 0) return Continue{};
         const auto next = static_cast<std::size_t>(std::countr_zero(left));
-        context.position = next + 1;  // a filter may take itself back
-        Verdict verdict = filters_[next]->on_request(context);
-        if (!std::holds_alternative<Continue>(verdict)) return verdict;
+        context.position = next + 1;  // a filter may rewind this
+        FilterStatus status = filters_[next]->on_request(context);
+        if (!std::holds_alternative<Continue>(status)) return status;
     }
 }
 

@@ -1,8 +1,8 @@
-// Names the key under which a request may share a call: requests with one key are identical. The layer makes the call
-// (proxy/request/shared.h).
+// Computes the collapse key of a request: requests with equal keys are identical and may share an upstream
+// call. The collapse layer makes the call (proxy/request/collapse_layer.h).
 //
-// A request with an idempotency key does not take part, since its response is recorded under its own key.
-// Nor does a request on a tied connection: none of its fields says who is logged in.
+// A request with an idempotency key is not collapsed, since its response is recorded under its own key. A
+// request on a tied connection (NTLM, Negotiate) is not collapsed, since no field names its user.
 #include "filters/policy/collapse.h"
 
 #include <string>
@@ -17,18 +17,19 @@ namespace {
 constexpr std::size_t kKeyBytesMax = 8 * 1024;
 
 class Collapse final : public Filter {
-    bool concerns(const config::RouteSettings& route) const override { return route.collapse.has_value(); }
-    Verdict on_request(Context& c) const override {
+    bool applies_to(const config::RouteSettings& route) const override { return route.collapse.has_value(); }
+    FilterStatus on_request(Context& c) const override {
         if (!c.route->collapse || c.key || c.tie != 0 || !http::is_safe(c.request->method)) return Continue{};
         std::vector<policy::FieldView> fields;
         fields.reserve(c.request->all().size());
         for (const http::FieldRef& f : c.request->all()) {
-            // A call under way may have begun before the session's last write.
+            // A call in flight may have begun before the session's last write.
             if (!c.route->leader_guard.empty() && iequals(c.request->name(f), "Outrider-Session"))
                 return Continue{};
-            if (f.dropped) continue;  // the application does not see it, so no answer depends on it
+            // The application does not see a dropped field, so no response depends on it.
+            if (f.dropped) continue;
             const std::string_view name = c.request->name(f);
-            fields.push_back({name, c.request->value(f), config::tells_callers_apart(name)});
+            fields.push_back({name, c.request->value(f), config::identifies_caller(name)});
         }
         policy::CollapseRequest request;
         request.method = c.request->method_text();

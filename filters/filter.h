@@ -1,8 +1,8 @@
-// A filter sees the head of each request on its way down, before an endpoint is picked, and the head of its response on the way
-// up. Each filter is one file with an anonymous class and its factory. Only chain.cc knows their order.
+// A filter sees each request head before an endpoint is picked, and each response head on the way back. Each
+// filter is one file with an anonymous class and its factory. Only chain.cc knows their order.
 //
-// Filters change heads only through Context. They mark fields that came with the message as dropped, and add new ones behind them.
-// The texts of new fields lie in the request's arena.
+// Filters change heads only through Context: they mark received fields as dropped and append new fields. The
+// text of new fields lives in the request's arena.
 #pragma once
 
 #include <cstdint>
@@ -28,11 +28,11 @@ namespace outrider::filters {
 
 class RateLimiter;
 
-// Filters of the chain, a bit for each: bit 0 is the outermost.
+// A set of the chain's filters, one bit each. Bit 0 is the outermost filter.
 using FilterSet = std::uint32_t;
 constexpr FilterSet kAllFilters = ~FilterSet{0};
 
-// Fields to be written behind those of the message.
+// Header fields to append after those of the message.
 class Additions {
   public:
     void add(std::string_view name, std::string_view value) {
@@ -66,47 +66,52 @@ struct Context {
     const config::NodeSettings* node = nullptr;
     const config::TraceSettings* tracing = nullptr;  // null without [trace]
     std::string_view peer_ip;
-    std::string_view caller;  // base/tls/caller.h; empty: nobody
+    std::string_view caller;  // base/tls/caller.h; empty: anonymous
     WallTime received{};
-    Instant now{};                        // of the loop's turn
+    Instant now{};                        // cached loop time
     RateLimiter* rate_limiter = nullptr;  // when the route has one
     const RoutePolicies* policies = nullptr;
     Random* random = nullptr;
     Arena* arena = nullptr;
-    // Another member of a group of [leadership] forwards this request. What it says of the client is believed.
+    // Another member of a [leadership] group forwarded this request. Its forwarding fields are trusted.
     bool from_member = false;
     bool grpc = false;  // the request is a gRPC call
-    // Streams may be silent for hours, so default time limits do not hold for calls. The claim of a key must end, though.
-    bool may_be_silent() const { return grpc && !key; }
+    // gRPC streams may be idle for hours, so default timeouts do not apply. A call with an idempotency key
+    // keeps them, because its claim must end.
+    bool skips_default_timeouts() const { return grpc && !key; }
     bool secured = false;  // the request came by TLS
-    // Not 0 when NTLM or Negotiate has tied the client connection. This id then counts as a credential.
+    // Non-zero when NTLM or Negotiate has authenticated the client connection. This id counts as a
+    // credential.
     std::uint64_t tie = 0;
     bool trusted() const { return from_member || listener->trust_forwarded; }
 
-    // Down.
+    // The request path.
     http::RequestHead* request = nullptr;
     std::string_view target;     // path and query sent upstream
     std::string_view authority;  // sent upstream as Host
     std::string_view request_id;
-    TraceIds* trace = nullptr;  // null unless this request is traced; in the arena
+    // Null unless this request is traced. The ids live in the arena.
+    TraceIds* trace = nullptr;
     Additions request_fields;
-    std::optional<Duration> time_left;   // for the whole exchange; unset: no limit
-    FilterSet filters = kAllFilters;     // as Chain::concerned() says
-    std::size_t position = 0;            // the next filter down
-    std::uint32_t choice = 0;            // index among the route's clusters; by weight it is drawn later
-    std::optional<std::uint32_t> range;  // index among the starts of [route.ranges]
-    // The header field that [route.ranges] names. Requests that differ in it share nothing. Other keys are a part of the target.
+    std::optional<Duration> time_left;  // whole exchange; unset: no limit
+    FilterSet filters = kAllFilters;    // from Chain::filters_for()
+    std::size_t position = 0;           // the next filter to run
+    // Indexes the route's clusters. A weighted choice is made later.
+    std::uint32_t choice = 0;
+    std::optional<std::uint32_t> range;  // indexes [route.ranges] starts
+    // The value of the header field that [route.ranges] names. Requests that differ in this value share no
+    // work. Other kinds of range key are part of the target.
     std::string_view ranges_field;
-    // The header field that partition_by names, on a guarded route. It is a part of a key's operation.
+    // The value of the partition_by header field, on a guarded route. The operation digest includes it.
     std::string_view partition_field;
-    // The request shares work with others under these keys. They are computed while the head is as the client wrote it, but for id and trace.
-    // They are empty when the request goes alone. Their texts lie in the arena.
-    IdempotencyKey* key = nullptr;  // of equal ones one executes
-    std::string_view collapse_key;  // equal ones want one response
-    std::string_view batch_group;   // equal ones may share a call
+    // The request shares work with others under the keys below, which live in the arena. Filters compute them
+    // from the head as the client sent it, except for id and trace. They are empty when nothing is shared.
+    IdempotencyKey* key = nullptr;  // equal keys execute once
+    std::string_view collapse_key;  // equal keys share a response
+    std::string_view batch_group;   // equal groups share a call
 
-    // Up.
-    http::ResponseHead* response = nullptr;  // null when outrider itself answers
+    // The response path.
+    http::ResponseHead* response = nullptr;  // null for a local response
     int status = 0;
     Additions response_fields;
 
@@ -125,19 +130,20 @@ struct Context {
     }
 };
 
-// A response that a filter gives itself.
+// A response that a filter generates itself.
 struct LocalResponse {
     int status = 200;
     std::string_view content_type;
-    std::string_view body;      // static, of the settings, or in the arena
+    // The text is static, or lives in the settings or the arena.
+    std::string_view body;
     std::string_view location;  // redirects
 };
 struct Continue {};
-// Wait, then go on with the next filter.
+// The chain waits, then continues with the next filter.
 struct Pause {
     Duration time{};
 };
-// The request is refused. proxy/request/problem.h says what the client hears.
+// Why a request is refused. proxy/request/problem.h maps each reason to a response.
 enum class Refusal : std::uint8_t {
     kNoRangesKey,
     kRateLimited,
@@ -149,33 +155,35 @@ enum class Refusal : std::uint8_t {
 };
 struct Refuse {
     Refusal why{};
-    int status = 0;             // kFault only
-    Duration retry_after{};     // 0 = not said
-    std::string_view detail{};  // kNoRangesKey, kKeyMalformed: why; static, or in the arena
+    int status = 0;          // kFault only
+    Duration retry_after{};  // 0 = no Retry-After
+    // Explains kNoRangesKey and kKeyMalformed. The text is static or lives in the arena.
+    std::string_view detail{};
 };
-using Verdict = std::variant<Continue, LocalResponse, Pause, Refuse>;
+using FilterStatus = std::variant<Continue, LocalResponse, Pause, Refuse>;
 
 class Filter {
   public:
     virtual ~Filter() = default;
-    // False: the filter has nothing to do on this route, and does not run there.
-    virtual bool concerns(const config::RouteSettings&) const { return true; }
-    virtual Verdict on_request(Context&) const { return Continue{}; }
+    // Returns false if the filter has nothing to do on this route; the chain then skips the filter.
+    virtual bool applies_to(const config::RouteSettings&) const { return true; }
+    virtual FilterStatus on_request(Context&) const { return Continue{}; }
     virtual void on_response(Context&) const {}
 };
 
-// All filters in their fixed order, outermost first. A chain has no state, and all exchanges of a worker share it.
+// All filters in their fixed order, outermost first. A chain is stateless, and a worker's exchanges share it.
 class Chain {
   public:
     Chain();
-    // The filters that have something to do on the route, for Context::filters. A snapshot asks once for each route.
-    FilterSet concerned(const config::RouteSettings& route) const;
-    // Runs the first filter alone (request id and trace), so that a request without a route has an id, too. Call it once, before
-    // on_request().
+    // Returns the filters that apply to the route, for Context::filters. A snapshot calls this once per
+    // route.
+    FilterSet filters_for(const config::RouteSettings& route) const;
+    // Runs only the first filter (request id and trace), so that a request without a route has an id too.
+    // Call it once, before on_request().
     void identify(Context& context) const;
-    // Runs the filters from context.position on. The first verdict that is not Continue ends the way down. After a Pause, call it
-    // again.
-    Verdict on_request(Context& context) const;
+    // Runs the filters from context.position until one returns a status other than Continue. Call it again
+    // after a Pause.
+    FilterStatus on_request(Context& context) const;
     // Runs the filters in the opposite order.
     void on_response(Context& context) const;
 
@@ -184,16 +192,16 @@ class Chain {
     FilterSet all_ = 0;
 };
 
-// "http" or "https", as the client asked. X-Forwarded-Proto says so on a listener with trust_forwarded.
+// Returns the client's scheme, "http" or "https". A listener with trust_forwarded reads X-Forwarded-Proto.
 std::string_view client_scheme(const Context& context);
-// The authority of the request in lower case. On a listener with trust_forwarded, a different X-Forwarded-Host stands behind it ("a, b"),
-// since applications read either.
+// Returns the request's authority in lower case. On a listener with trust_forwarded, a different
+// X-Forwarded-Host is appended ("a, b"), since applications read either field.
 std::string_view client_host(const Context& context);
 
 // True when the rules set or remove this field, in any spelling that an application may confuse with it.
 bool rules_control(const config::HeaderRules& rules, std::string_view name);
 
-// Their factories; chain.cc is the only caller.
+// The filter factories. Only chain.cc calls them.
 std::unique_ptr<const Filter> make_request_id();
 std::unique_ptr<const Filter> make_ranges();
 std::unique_ptr<const Filter> make_rate_limit();

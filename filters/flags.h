@@ -1,5 +1,5 @@
-// Names the reasons for an exchange's outcome: the access log's response flags, as in Envoy where they exist
-// there. An exchange may carry several. docs/access-log.md explains each to users.
+// The access log's response flags, named as in Envoy where Envoy has them. They give the reasons for an
+// exchange's outcome, and an exchange may carry several. docs/access-log.md explains each to users.
 #pragma once
 
 #include <array>
@@ -13,9 +13,9 @@ namespace outrider::filters {
 enum class Flag : std::uint8_t {
     kUH,   // no healthy upstream endpoint
     kUF,   // connecting to the upstream failed
-    kUO,   // shed: the upstream's connection or request limit is reached
-    kUT,   // the upstream did not answer in time
-    kUC,   // the upstream closed the connection before its answer was complete
+    kUO,   // upstream overflow: connections or requests
+    kUT,   // upstream timeout
+    kUC,   // upstream closed, response incomplete
     kUR,   // the upstream reset the connection
     kURX,  // the retry limit is reached
     kRL,   // rate limited
@@ -23,17 +23,17 @@ enum class Flag : std::uint8_t {
     kDC,   // the downstream client went away
     kDPE,  // the client broke the protocol
     kUPE,  // the upstream broke the protocol
-    kOM,   // overload: outrider protected its own memory
+    kOM,   // overload: memory limit
     kFI,   // fault injected: an abort
     kDI,   // fault injected: a delay
-    kIR,   // idempotency: the recorded answer was replayed
-    kIC,   // idempotency: the key is in flight or its outcome unknown
-    kIM,   // idempotency: the key was used with another request
+    kIR,   // idempotency: response replayed
+    kIC,   // idempotency: in flight or unknown
+    kIM,   // idempotency: request mismatch
     kNL,   // no leader known
-    kCL,   // collapsed into another request's upstream call
-    kBT,   // sent upstream as a part of a batch
-    kIS,   // idempotency: the store did not answer, or is full
-    kLL,   // the leader was lost while the request was under way
+    kCL,   // collapsed into another upstream call
+    kBT,   // sent in a batch
+    kIS,   // idempotency: store failed or full
+    kLL,   // leader lost while in flight
 };
 
 inline constexpr std::array<std::string_view, 23> kFlagNames{

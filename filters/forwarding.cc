@@ -1,7 +1,8 @@
-// Writes the fields in which a proxy describes itself and the client: Via (RFC 9110 section 7.6.3), X-Forwarded-*, Host, Date.
+// Writes the fields that describe the proxy and the client: Via (RFC 9110 section 7.6.3), X-Forwarded-*, Host
+// and Date.
 //
-// From an untrusted side X-Forwarded-*, Forwarded, X-Real-IP and Outrider-* are dropped, so that the application can believe what
-// it reads. Outrider-Caller is dropped from every side: only a certificate names a caller.
+// An untrusted peer's X-Forwarded-*, Forwarded, X-Real-IP and Outrider-* are dropped, so that the application
+// can trust what it reads. Outrider-Caller is always dropped: only a certificate names a caller.
 #include <algorithm>
 #include <string>
 
@@ -12,8 +13,8 @@
 namespace outrider::filters {
 namespace {
 
-// A request may pass one sidecar more than once on purpose (out through one listener, in through another); that it comes back
-// this often is a route that leads to itself.
+// A request may pass one sidecar several times on purpose (out through one listener, in through another).
+// This many passes indicate a routing loop.
 constexpr unsigned kPassesMax = 8;
 
 std::string_view own_scheme(const Context& c) {
@@ -21,8 +22,8 @@ std::string_view own_scheme(const Context& c) {
 }
 
 class Forwarding final : public Filter {
-    Verdict on_request(Context& c) const override {
-        std::size_t forwarded_for = 0;  // bytes of the lines that stay, with separators
+    FilterStatus on_request(Context& c) const override {
+        std::size_t forwarded_for = 0;  // bytes kept, with separators
         bool has_proto = false;
         bool has_host = false;
         unsigned passes = 0;
@@ -32,13 +33,13 @@ class Forwarding final : public Filter {
                     f.dropped = true;
                     break;
                 case http::FieldId::kOutrider:
-                    // The leader must see a session: such a read shares no older call.
+                    // The leader must see the session, so that this read is not collapsed into an older call.
                     if (!c.route->forwards.empty() && iequals(c.request->name(f), "Outrider-Session")) break;
-                    f.dropped |=
-                        !c.trusted() || is_guards(c, f) || iequals(c.request->name(f), "Outrider-Caller");
+                    f.dropped |= !c.trusted() || is_guard_field(c, f) ||
+                                 iequals(c.request->name(f), "Outrider-Caller");
                     break;
                 case http::FieldId::kXForwardedFor:
-                    if (c.from_member) break;  // it ends with the client's address
+                    if (c.from_member) break;  // the member appended the client
                     if (c.trusted() && !f.dropped) {
                         forwarded_for += c.request->value(f).size() + 2;
                         break;  // joined below
@@ -49,13 +50,13 @@ class Forwarding final : public Filter {
                     has_proto |= keep_if_trusted(c, f);
                     break;
                 case http::FieldId::kVia:
-                    passes += times_named(c.request->value(f), c.node->name);
+                    passes += count_via_hops(c.request->value(f), c.node->name);
                     break;
                 case http::FieldId::kXForwardedHost:
                     has_host |= keep_if_trusted(c, f);
                     break;
                 default:
-                    if (!c.trusted() && http::tells_of_client(c.request->name(f))) f.dropped = true;
+                    if (!c.trusted() && http::is_forwarding_field(c.request->name(f))) f.dropped = true;
                     break;
             }
         }
@@ -74,20 +75,20 @@ class Forwarding final : public Filter {
         c.target = c.request->path_and_query();
         const http::Method method = c.request->method;
         if (method != http::Method::kOptions && method != http::Method::kTrace) return Continue{};
-        // RFC 9112 section 3.2.4: of "http://host" without a path the last proxy makes "*".
+        // RFC 9112 section 3.2.4: the last proxy turns "http://host" without a path into "*".
         if (method == http::Method::kOptions && c.request->absolute_form && c.request->path_total == 0)
             c.target = "*";
         return max_forwards(c);
     }
 
-    // RFC 9110 section 7.6.2: who finds 0 answers as if it were the last, everybody else counts down.
-    static Verdict max_forwards(Context& c) {
+    // RFC 9110 section 7.6.2: at 0 the proxy responds as the final recipient; otherwise it decrements.
+    static FilterStatus max_forwards(Context& c) {
         http::FieldRef* field = c.request->find("Max-Forwards");
         if (field == nullptr) return Continue{};
         const std::string_view value = c.request->value(*field);
         std::uint64_t left = 0;
         for (const char digit : value) {
-            if (!ascii_digit(digit) || left > 1'000'000) return Continue{};  // not a number we would count
+            if (!ascii_digit(digit) || left > 1'000'000) return Continue{};  // invalid or too large
             left = left * 10 + static_cast<std::uint64_t>(digit - '0');
         }
         if (left == 0) {
@@ -99,7 +100,7 @@ class Forwarding final : public Filter {
         return Continue{};
     }
 
-    // Every line that stays and the peer, as one list.
+    // Joins the X-Forwarded-For lines that are kept and the peer's address into one list.
     static std::string_view joined_forwarded_for(Context& c, std::size_t bytes) {
         char* const text = c.arena->take(bytes + c.peer_ip.size());
         char* at = text;
@@ -115,8 +116,8 @@ class Forwarding final : public Filter {
         return {text, static_cast<std::size_t>(at - text)};
     }
 
-    // How often a Via list (RFC 9110 section 7.6.3) says that the message was received by `name`.
-    static unsigned times_named(std::string_view list, std::string_view name) {
+    // Counts the entries of a Via list (RFC 9110 section 7.6.3) that were received by `name`.
+    static unsigned count_via_hops(std::string_view list, std::string_view name) {
         unsigned times = 0;
         while (!list.empty()) {
             const std::size_t comma = list.find(',');
@@ -130,8 +131,8 @@ class Forwarding final : public Filter {
         return times;
     }
 
-    // Only a guard says these, on a route that it guards.
-    static bool is_guards(const Context& c, const http::FieldRef& f) {
+    // Only a leader guard may set these fields on a guarded route.
+    static bool is_guard_field(const Context& c, const http::FieldRef& f) {
         const std::string_view name = c.request->name(f);
         return iequals(name, "Outrider-Member") ||
                (!c.route->leader_guard.empty() &&
@@ -144,7 +145,7 @@ class Forwarding final : public Filter {
         return !f.dropped;
     }
 
-    // "1.1 name": the protocol in which the message came, and who received it.
+    // Returns "1.1 name": the protocol version of the received message, and this node's name.
     static std::string_view via(const Context& c, const http::Head& head) {
         return c.arena->join({head.http2 ? "2 " : head.version_minor == 0 ? "1.0 " : "1.1 ", c.node->name});
     }

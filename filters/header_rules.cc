@@ -1,11 +1,12 @@
-// The route's own rules for fields: remove, then set, then add.
+// Applies the route's header rules: remove, then set, then add.
 #include "base/cgi_name.h"
 #include "filters/filter.h"
 
 namespace outrider::filters {
 namespace {
 
-// Names with other punctuation go too, since applications behind CGI confuse them with the rule's field.
+// Also drops names that differ only in punctuation, since CGI applications confuse them with the rule's
+// field.
 void drop(http::Head* head, Additions& additions, std::string_view name) {
     if (head != nullptr) {
         for (http::FieldRef& f : head->all()) {
@@ -27,10 +28,10 @@ void apply(const config::HeaderRules& rules, http::Head* head, Additions& additi
 }
 
 class HeaderRulesFilter final : public Filter {
-    bool concerns(const config::RouteSettings& route) const override {
+    bool applies_to(const config::RouteSettings& route) const override {
         return !route.request_headers.empty() || !route.response_headers.empty();
     }
-    Verdict on_request(Context& c) const override {
+    FilterStatus on_request(Context& c) const override {
         if (!c.route->request_headers.empty()) apply(c.route->request_headers, c.request, c.request_fields);
         return Continue{};
     }

@@ -1,5 +1,5 @@
-// Reads a request's idempotency key, and makes its digest from the key and from who sent it. The layer asks the store what becomes of
-// the request (proxy/request/keyed.h).
+// Reads a request's idempotency key and computes a digest of the key and its sender. The idempotency layer
+// then claims the key in the store (proxy/request/idempotency_layer.h).
 #include <algorithm>
 #include <new>
 #include <string>
@@ -14,7 +14,8 @@
 namespace outrider::filters {
 namespace {
 
-// A field of several lines is one list (RFC 9110 section 5.3). A dropped field does not count, since the application does not see it.
+// Several lines of a field form one list (RFC 9110 section 5.3). Dropped fields are skipped, since the
+// application does not see them.
 std::optional<std::string_view> field_value(const Context& c, std::string_view name) {
     std::optional<std::string_view> value;
     for (const http::FieldRef& f : c.request->all()) {
@@ -25,17 +26,18 @@ std::optional<std::string_view> field_value(const Context& c, std::string_view n
     return value;
 }
 
-// Returns every field that tells callers apart, as lines "name: value". They are sorted by name, so that a retry may order its fields
-// in another way. The field of the key itself never counts, nor does what differs in a retry: it would be executed again.
+// Returns every field that identifies the caller, as "name: value" lines. The lines are sorted by name, so
+// that a retry may reorder its fields. The key's own field and fields that change on a retry are excluded;
+// otherwise the retry would execute again.
 std::optional<std::string_view> credentials(const Context& c) {
     std::vector<std::string> lines;
     for (const http::FieldRef& f : c.request->all()) {
         const std::string_view name = c.request->name(f);
-        if (f.dropped || !config::tells_callers_apart(name) || config::changes_each_time(name)) continue;
+        if (f.dropped || !config::identifies_caller(name) || config::varies_per_request(name)) continue;
         // A retry may carry a newer session.
         if (!c.route->leader_guard.empty() && iequals(name, "Outrider-Session")) continue;
-        // A member that forwards the request drops these, and a retry may take that way.
-        if (!c.route->leader_guard.empty() && !c.trusted() && http::tells_of_client(name)) continue;
+        // A member that forwards the request drops these fields, and a retry may pass through a member.
+        if (!c.route->leader_guard.empty() && !c.trusted() && http::is_forwarding_field(name)) continue;
         if (iequals(name, c.route->idempotency->header) || iequals(name, "Idempotency-Key")) continue;
         lines.push_back(to_lower(name).append(": ").append(c.request->value(f)));
     }
@@ -77,14 +79,16 @@ IdempotencyKey key_of(const Context& c, const config::IdempotencySettings& setti
         // Credentials change between a request and its retry, so they do not separate operations.
         if (entry.kind != config::ScopeKind::kCredentials) shared.push_back(value);
     }
-    // Host and caller never share a response, whatever `scope` says.
+    // Different hosts or callers never share a response, whatever `scope` says.
     return {idempotency::key_names({client_host(c), c.caller, own}, c.route->name, key),
             idempotency::key_digest(shared, c.route->name, key)};
 }
 
 class Idempotency final : public Filter {
-    bool concerns(const config::RouteSettings& route) const override { return route.idempotency.has_value(); }
-    Verdict on_request(Context& c) const override {
+    bool applies_to(const config::RouteSettings& route) const override {
+        return route.idempotency.has_value();
+    }
+    FilterStatus on_request(Context& c) const override {
         if (!c.route->idempotency) return Continue{};
         const config::IdempotencySettings& settings = *c.route->idempotency;
         const std::string_view method = c.request->method_text();
@@ -114,10 +118,10 @@ class Idempotency final : public Filter {
                           {},
                           "An upgrade of the connection cannot be made under an idempotency key."};
         }
-        // The arena holds it, so that requests without a key do not pay for its size.
+        // The key lives in the arena, so that requests without a key do not pay for its size.
         static_assert(alignof(IdempotencyKey) == 1 && std::is_trivially_destructible_v<IdempotencyKey>);
         c.key = new (c.arena->take(sizeof(IdempotencyKey)))
-            IdempotencyKey(key_of(c, settings, std::get<idempotency::SoundKey>(field).key));
+            IdempotencyKey(key_of(c, settings, std::get<idempotency::ValidKey>(field).key));
         return Continue{};
     }
 };

@@ -1,4 +1,4 @@
-// The idempotent receiver's decision about a request: the label of a metric and a field of the access log.
+// The idempotent receiver's decision about a request. It is a metric label and an access log field.
 #pragma once
 
 #include <array>
@@ -9,19 +9,19 @@
 namespace outrider::filters {
 
 enum class KeyOutcome : std::uint8_t {
-    kNone,              // no key, or none of the route's methods
+    kNone,              // no key, or unlisted method
     kFirst,             // forwarded, and recorded
-    kReplayed,          // the recorded answer was given
-    kWaited,            // … after waiting for the first request to end
-    kConflict,          // 409: in flight, or done with an answer that was not kept
-    kUnknown,           // 409: nobody knows whether it took effect
-    kOtherCredentials,  // 409: sent before, with other credentials
-    kMismatch,          // 422: the key was used with another request
-    kMissing,           // 400: no key, and the route requires one
-    kMalformed,         // 400: a key that is none, or a request that cannot have one
+    kReplayed,          // the recorded response was replayed
+    kWaited,            // replayed after waiting
+    kConflict,          // 409: in flight, or unreplayable
+    kUnknown,           // 409: outcome unknown
+    kOtherCredentials,  // 409: sent with other credentials
+    kMismatch,          // 422: key reused, different request
+    kMissing,           // 400: required key is missing
+    kMalformed,         // 400: invalid or disallowed key
     kTooLarge,          // 413: a body above max_request
-    kStoreError,        // 503: the store could not be asked, or is full
-    kUnprotected,       // … forwarded all the same (on_store_error = "forward")
+    kStoreError,        // 503: store failed or full
+    kUnprotected,       // on_store_error = "forward"
 };
 
 inline constexpr std::array<std::string_view, 13> kKeyOutcomes{

@@ -1,5 +1,5 @@
-// Chooses the cluster by the request's key, and refuses a request without one. It comes before all filters that let requests share work,
-// since requests for two clusters must share nothing.
+// Chooses the cluster by the request's key, and refuses a request without a key. This filter precedes all
+// filters that let requests share work, since requests for different clusters must share nothing.
 #include <string>
 
 #include "filters/filter.h"
@@ -10,12 +10,13 @@ namespace outrider::filters {
 namespace {
 
 class Ranges final : public Filter {
-    bool concerns(const config::RouteSettings& route) const override { return route.ranges.has_value(); }
-    Verdict on_request(Context& c) const override {
+    bool applies_to(const config::RouteSettings& route) const override { return route.ranges.has_value(); }
+    FilterStatus on_request(Context& c) const override {
         if (!c.route->ranges) return Continue{};
         const config::RangesSettings& ranges = *c.route->ranges;
         const std::string_view key = request_key(ranges.key, c);
-        if (key.empty()) return Refuse{Refusal::kNoRangesKey, 0, {}, what_lacks(ranges.key, *c.arena)};
+        if (key.empty())
+            return Refuse{Refusal::kNoRangesKey, 0, {}, missing_key_detail(ranges.key, *c.arena)};
         if (key_is_ambiguous(ranges.key, c)) return Refuse{Refusal::kNoRangesKey, 0, {}, kKeyIsAmbiguous};
         if (ranges.key.kind == config::HashKey::Kind::kHeader) c.ranges_field = c.arena->copy(key);
         c.range = static_cast<std::uint32_t>(policy::range_of(ranges.starts, key));
@@ -23,7 +24,7 @@ class Ranges final : public Filter {
         return Continue{};
     }
 
-    static std::string_view what_lacks(const config::HashKey& key, Arena& arena) {
+    static std::string_view missing_key_detail(const config::HashKey& key, Arena& arena) {
         switch (key.kind) {
             case config::HashKey::Kind::kHeader:
                 return arena.join(

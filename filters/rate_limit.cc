@@ -1,6 +1,6 @@
-// The route's rate limit (GCRA, filters/policy/rate_limit.h). What is over it gets 429 with Retry-After and the RateLimit fields of
-// draft-ietf-httpapi-ratelimit-headers-10: RateLimit-Policy (q: the quota, w: its window) and RateLimit (r: what is left,
-// t: seconds until one more is allowed).
+// Enforces the route's rate limit (GCRA, filters/policy/rate_limit.h). A request over the limit gets 429 with
+// Retry-After and the fields of draft-ietf-httpapi-ratelimit-headers-10: RateLimit-Policy (q: the quota, w:
+// its window) and RateLimit (r: remaining quota, t: seconds until the next request is allowed).
 #include <cmath>
 #include <string>
 
@@ -15,8 +15,10 @@ std::int64_t whole_seconds(Duration d) {
 }
 
 class RateLimit final : public Filter {
-    bool concerns(const config::RouteSettings& route) const override { return route.rate_limit.has_value(); }
-    Verdict on_request(Context& c) const override {
+    bool applies_to(const config::RouteSettings& route) const override {
+        return route.rate_limit.has_value();
+    }
+    FilterStatus on_request(Context& c) const override {
         if (c.rate_limiter == nullptr) return Continue{};
         const config::RateLimitSettings& settings = c.rate_limiter->settings();
         std::string_view key;
@@ -27,7 +29,7 @@ class RateLimit final : public Filter {
         if (decision.allowed) return Continue{};
         const std::uint32_t burst =
             settings.burst != 0 ? settings.burst : static_cast<std::uint32_t>(std::ceil(settings.rate));
-        // A quota of `burst` comes back in burst / rate seconds.
+        // A quota of `burst` refills in burst / rate seconds.
         const auto window = static_cast<std::int64_t>(std::ceil(burst / settings.rate));
         c.response_fields.add("RateLimit-Policy", c.arena->join({"\"default\";q=", std::to_string(burst),
                                                                  ";w=", std::to_string(window)}));

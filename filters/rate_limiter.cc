@@ -9,7 +9,8 @@ namespace outrider::filters {
 
 RateLimiter::RateLimiter(const config::RateLimitSettings& settings, std::uint64_t seed)
     : settings_(settings), seed_(seed) {
-    // One bucket needs one shard. Few keys are not split either: each shard has an overflow bucket of its own.
+    // One bucket needs one shard. Few keys are not split either, since each shard has its own overflow
+    // bucket.
     shard_count_ = settings.key.kind == config::RateKeyKind::kNone || settings.max_keys < 1024 ? 1 : kShards;
     const std::uint32_t burst =
         settings.burst != 0 ? settings.burst : static_cast<std::uint32_t>(std::ceil(settings.rate));

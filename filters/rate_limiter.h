@@ -1,7 +1,7 @@
 // A route's rate limit for the whole process: policy::RateTable behind a lock.
 //
-// All workers take from the same buckets, since a share for each would let a client have a worker's share only. The lock is
-// held for some tens of nanoseconds; keys are spread over shards, so that workers seldom meet.
+// All workers use the same buckets; per-worker shares would limit a client to one worker's share. The lock is
+// held for tens of nanoseconds, and keys are spread over shards to keep contention low.
 #pragma once
 
 #include <array>
@@ -19,12 +19,12 @@ class RateLimiter {
     // `seed` is secret: clients choose the keys, and must not be able to choose their hashes.
     RateLimiter(const config::RateLimitSettings& settings, std::uint64_t seed);
 
-    // `key` is empty when the route has one bucket, and for requests without the key, which share one.
+    // `key` is empty when the route has one bucket. Requests that lack the key share the empty key's bucket.
     policy::RateDecision take(std::string_view key, Instant now);
 
     struct Count {
         std::size_t keys = 0;          // buckets that are not full
-        std::uint64_t overflowed = 0;  // requests that found the table full
+        std::uint64_t overflowed = 0;  // requests that overflowed the table
     };
     Count count();
 
@@ -34,7 +34,8 @@ class RateLimiter {
     struct Shard {
         std::mutex mutex;
         std::unique_ptr<policy::RateTable> table;
-        Instant latest{};  // workers' turns begin at different times; a bucket's time must not go back
+        // Workers' loop times differ, and a bucket's time must not go back.
+        Instant latest{};
     };
     static constexpr std::size_t kShards = 16;
 

@@ -1,4 +1,5 @@
-// X-Request-Id and W3C Trace Context (www.w3.org/TR/trace-context, level 1): every exchange has an id, every hop a span.
+// Handles X-Request-Id and W3C Trace Context (www.w3.org/TR/trace-context, level 1). Every exchange gets an
+// id, and every hop a span.
 #include <algorithm>
 #include <array>
 #include <bit>
@@ -12,9 +13,9 @@
 namespace outrider::filters {
 namespace {
 
-constexpr std::size_t kIdMax = 128;  // longer ids from outside are replaced
+constexpr std::size_t kIdMax = 128;  // longer incoming ids are replaced
 
-// The two digits of a byte, as the word that they are in memory.
+// Maps a byte to its two hex digits, packed in memory order.
 constexpr auto kHexPairs = [] {
     std::array<std::uint16_t, 256> pairs{};
     constexpr std::string_view kDigits = "0123456789abcdef";
@@ -23,7 +24,7 @@ constexpr auto kHexPairs = [] {
     return pairs;
 }();
 
-// Sixteen digits of a random word. Their order is the machine's; of a random word any order is as good.
+// Writes a random word as 16 hex digits. The byte order does not matter for a random word.
 void hex64(char* out, std::uint64_t value) {
     for (int i = 0; i < 8; ++i)
         std::memcpy(out + 2 * i, &kHexPairs[(value >> (8 * i)) & 0xFF], 2);
@@ -51,8 +52,9 @@ bool is_sampled(char digit) {
     return ((digit <= '9' ? digit - '0' : digit - 'a') & 1) != 0;
 }
 
-// OpenTelemetry's consistent sampling: whoever looks at the last 56 bits of the trace id with the same share decides alike.
-bool is_drawn(std::string_view trace_id, double share) {
+// OpenTelemetry's consistent sampling: samplers with equal rates agree, since all use the last 56 bits of the
+// trace id.
+bool should_sample(std::string_view trace_id, double share) {
     std::uint64_t drawn = 0;
     std::from_chars(trace_id.data() + 18, trace_id.data() + 32, drawn, 16);
     return drawn >= static_cast<std::uint64_t>(std::ldexp(1 - share, 56));
@@ -66,10 +68,10 @@ bool is_request_id(std::string_view s) {
 }
 
 class RequestId final : public Filter {
-    Verdict on_request(Context& c) const override {
+    FilterStatus on_request(Context& c) const override {
         const bool trusted = c.trusted();
         http::FieldRef* id = c.request->find(http::FieldId::kXRequestId);
-        // An id is only a name: one from outside is kept when it is well-formed and the outside is trusted.
+        // An incoming id is kept only when it is well-formed and the peer is trusted.
         if (id != nullptr && trusted && is_request_id(c.request->value(*id))) {
             c.request_id = c.request->value(*id);
         } else {
@@ -92,17 +94,17 @@ class RequestId final : public Filter {
 
     static void add_traceparent(Context& c, bool trusted) {
         char* text = c.arena->take(55);
-        const std::string_view came = c.request->value_of(http::FieldId::kTraceparent);
-        const bool goes_on = trusted && is_traceparent(came);
-        if (goes_on) {
+        const std::string_view incoming = c.request->value_of(http::FieldId::kTraceparent);
+        const bool continues_trace = trusted && is_traceparent(incoming);
+        if (continues_trace) {
             std::memcpy(text, "00", 2);
-            std::memcpy(text + 2, came.data() + 2, 53);
+            std::memcpy(text + 2, incoming.data() + 2, 53);
         } else {
             std::memcpy(text, "00-", 3);
             hex64(text + 3, c.random->next());
             hex64(text + 19, c.random->next() | 1);  // never all zero
             std::memcpy(text + 35, "-                -00", 20);
-            if (c.tracing != nullptr && is_drawn({text + 3, 32}, c.tracing->sample)) text[54] = '1';
+            if (c.tracing != nullptr && should_sample({text + 3, 32}, c.tracing->sample)) text[54] = '1';
             if (!trusted) drop_all(*c.request, http::FieldId::kTracestate);
         }
         drop_all(*c.request, http::FieldId::kTraceparent);
@@ -111,7 +113,8 @@ class RequestId final : public Filter {
             c.trace = new (c.arena->take(sizeof(TraceIds))) TraceIds;
             std::memcpy(c.trace->traceparent.data(), text, 55);
             std::memcpy(c.trace->request.data(), text + 36, 16);
-            std::memcpy(c.trace->caller.data(), goes_on ? came.data() + 36 : "0000000000000000", 16);
+            std::memcpy(c.trace->caller.data(), continues_trace ? incoming.data() + 36 : "0000000000000000",
+                        16);
             text = c.trace->traceparent.data();
         }
         c.request_fields.add("traceparent", {text, 55});

@@ -7,14 +7,14 @@
 
 namespace outrider::filters {
 
-// Empty when the request has no such key. If it has several, the first one counts.
+// Returns the first such key of the request, or an empty view. The result lives in the head or the arena.
 //
-// Two spellings of one key give the same bytes: escapes (%41) in a query parameter or a path segment are decoded, and in a query
-// a '+' is a space. The result lies in the request's head or in the arena.
+// Two spellings of one key give the same bytes: escapes (%41) in a query parameter or a path segment are
+// decoded, and '+' in a query is a space.
 std::string_view request_key(const config::HashKey& key, const Context& context);
 
-// True if the application could read another value than request_key(): the key is repeated, or its name has another spelling. Such a
-// request could write an account at a leader that does not own the account.
+// True if the application could read a different value than request_key(): the key is repeated, or its name
+// has another spelling. Such a request could write an account at a leader that does not own the account.
 bool key_is_ambiguous(const config::HashKey& key, const Context& context);
 inline constexpr std::string_view kKeyIsAmbiguous =
     "The key by which this route divides requests is repeated or misspelt. Send it once.";

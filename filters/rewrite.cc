@@ -7,21 +7,21 @@ namespace outrider::filters {
 namespace {
 
 class Rewrite final : public Filter {
-    bool concerns(const config::RouteSettings& route) const override {
+    bool applies_to(const config::RouteSettings& route) const override {
         return !route.rewrite.host.empty() || route.rewrite.prefix;
     }
-    Verdict on_request(Context& c) const override {
+    FilterStatus on_request(Context& c) const override {
         const auto& rewrite = c.route->rewrite;
         if (!rewrite.host.empty()) c.authority = rewrite.host;
         if (rewrite.prefix && c.target != "*") {
-            // The matched prefix (a whole number of segments) goes, the new one comes; exactly one slash between.
+            // The new prefix replaces the matched one (whole segments), followed by exactly one slash.
             std::string_view rest = c.target.substr(c.route->match.path_prefix.size());
             std::string_view prefix = *rewrite.prefix;
             while (!prefix.empty() && prefix.back() == '/')
                 prefix.remove_suffix(1);
             if (prefix.empty() && !rest.empty() && (rest.front() == '/' || rest.front() == '\\')) {
-                // "/old//x" must not become "//x": as a reference that names a host (RFC 3986 section 4.2), and an application
-                // that redirects to its own path would send the client there.
+                // "/old//x" must not become "//x", a reference that names a host (RFC 3986 section 4.2). An
+                // application that redirects to its own path would send the client to that host.
                 rest.remove_prefix(std::min(rest.find_first_not_of("/\\"), rest.size()));
                 c.target = c.arena->join({"/", rest});
                 return Continue{};

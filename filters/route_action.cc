@@ -1,4 +1,4 @@
-// Routes that answer themselves: direct responses and redirects.
+// Serves routes without an upstream: direct responses and redirects.
 #include <algorithm>
 
 #include "filters/filter.h"
@@ -7,10 +7,10 @@ namespace outrider::filters {
 namespace {
 
 class RouteAction final : public Filter {
-    bool concerns(const config::RouteSettings& route) const override {
+    bool applies_to(const config::RouteSettings& route) const override {
         return route.respond || route.redirect;
     }
-    Verdict on_request(Context& c) const override {
+    FilterStatus on_request(Context& c) const override {
         if (c.route->respond) {
             const auto& respond = *c.route->respond;
             return LocalResponse{respond.status, respond.content_type, respond.body, {}};
@@ -19,7 +19,7 @@ class RouteAction final : public Filter {
         return Continue{};
     }
 
-    // "example.com:80" is what the client calls http://example.com; https://example.com:80 would be another place.
+    // The client means http://example.com by "example.com:80"; https://example.com:80 is another origin.
     static std::string_view without_default_port(std::string_view host) {
         for (const std::string_view port : {":80", ":443"}) {
             if (host.ends_with(port)) return host.substr(0, host.size() - port.size());
@@ -27,7 +27,7 @@ class RouteAction final : public Filter {
         return host;
     }
 
-    static Verdict redirect(Context& c, const config::RedirectSettings& r) {
+    static FilterStatus redirect(Context& c, const config::RedirectSettings& r) {
         const http::RequestHead& request = *c.request;
         std::string_view path = request.path();
         if (!r.path.empty()) {
@@ -46,12 +46,13 @@ class RouteAction final : public Filter {
         const bool query =
             r.keep_query && !request.query().empty() && path.find('?') == std::string_view::npos;
         const std::string_view host = r.host.empty() ? without_default_port(request.authority()) : r.host;
-        // Without a host (HTTP/1.0) or anything that changes it, a relative reference stays on the client's own scheme.
+        // A relative reference keeps the client's scheme. It is used when the request has no host (HTTP/1.0),
+        // or the redirect changes neither scheme nor host.
         const bool absolute = !host.empty() && (!r.scheme.empty() || !r.host.empty());
         bool slash = false;
         if (!absolute) {
-            // "//evil.example/x" names another host (RFC 3986 section 4.2), and browsers read "\" as "/": what the client
-            // wrote behind the matched prefix must not lead it away (CWE-601).
+            // "//evil.example/x" names another host (RFC 3986 section 4.2), and browsers read "\" as "/". The
+            // client's text after the matched prefix must not cause an open redirect (CWE-601).
             const std::size_t first = std::min(path.find_first_not_of("/\\"), path.size());
             slash = first > 0;
             path.remove_prefix(first);

@@ -1,7 +1,8 @@
-// One worker's memory of a route for its policies: the retry budget, recent latencies, the adaptive limit.
+// One worker's policy state for a route: the retry budget, recent latencies and the adaptive limit.
 //
-// A request keeps the RoutePolicies of the configuration under which it began. A reload passes an object on when the new route has the same
-// policy; its limits then follow the newest configuration. Otherwise the object lives until its last request has ended.
+// A request keeps the RoutePolicies of the configuration under which it began. A reload reuses an object when
+// the new route has the same policy, and applies the new limits. Otherwise the object lives until its last
+// request ends.
 #pragma once
 
 #include <algorithm>
@@ -18,8 +19,8 @@
 
 namespace outrider::filters {
 
-// budget.min_per_second of a route, for the whole process: a share for each worker would be nothing when there are few requests.
-// Behind a lock, since extra attempts are rare.
+// A route's budget.min_per_second for the whole process; per-worker shares would be too small under light
+// traffic. A lock is cheap enough, since extra attempts are rare.
 class RetryFloor {
   public:
     explicit RetryFloor(std::uint32_t per_second) : budget_(0, per_second) {}
@@ -27,7 +28,7 @@ class RetryFloor {
         const std::lock_guard lock(mutex_);
         budget_.configure(0, per_second);
     }
-    // `granted`: by the ratio, so that it only counts.
+    // `granted` means that the ratio already allowed the attempt, so the floor only counts it.
     bool take(Instant now, bool granted) {
         const std::lock_guard lock(mutex_);
         latest_ = std::max(latest_, now);
@@ -39,57 +40,58 @@ class RetryFloor {
   private:
     std::mutex mutex_;
     policy::RetryBudget budget_;
-    Instant latest_{};  // workers' turns begin at different times
+    Instant latest_{};  // workers' loop times differ
 };
 
 // Retries and hedges of a route share this.
 struct ExtraAttempts final : RefCounted {
     policy::RetryBudget budget{0, 0};
-    policy::LatencyWindow latency;  // of whole exchanges until the answer's head, for percentile hedges
+    // Records the time from the start of an exchange to its response head, for percentile hedges.
+    policy::LatencyWindow latency;
 };
 
 // A route's adaptive limit with its gauges.
 struct AdaptiveLimit final : RefCounted {
-    AdaptiveLimit(policy::ConcurrencyLimits limits, std::uint64_t seed, Gauge& limit_shown,
-                  Gauge& in_flight_shown)
-        : limit(limits, seed), shown(limit_shown), in_flight(in_flight_shown) {}
+    AdaptiveLimit(policy::ConcurrencyLimits limits, std::uint64_t seed, Gauge& limit_metric,
+                  Gauge& in_flight_metric)
+        : limit(limits, seed), limit_gauge(limit_metric), in_flight(in_flight_metric) {}
 
     policy::ConcurrencyLimit limit;
-    Gauge& shown;
+    Gauge& limit_gauge;
     Gauge& in_flight;
 };
 
-// A request's place under an adaptive limit. The place goes back to the limit that gave it, at the latest with this object.
-class LimitPlace {
+// A request's permit under an adaptive limit. The destructor releases it to the limit that issued it.
+class ConcurrencyPermit {
   public:
-    LimitPlace() = default;
-    // Empty when the limit is reached.
-    static LimitPlace take(const Ref<AdaptiveLimit>& limit, Instant now) {
-        LimitPlace place;
+    ConcurrencyPermit() = default;
+    // Returns an empty permit when the limit is reached.
+    static ConcurrencyPermit take(const Ref<AdaptiveLimit>& limit, Instant now) {
+        ConcurrencyPermit permit;
         if (limit->limit.try_acquire(now)) {
-            place.limit_ = limit;
-            place.since_ = now;
+            permit.limit_ = limit;
+            permit.since_ = now;
             limit->in_flight.add(1);
         }
-        limit->shown.set(limit->limit.limit());
-        return place;
+        limit->limit_gauge.set(limit->limit.limit());
+        return permit;
     }
-    LimitPlace(LimitPlace&& other) noexcept = default;
-    LimitPlace& operator=(LimitPlace&& other) noexcept {
+    ConcurrencyPermit(ConcurrencyPermit&& other) noexcept = default;
+    ConcurrencyPermit& operator=(ConcurrencyPermit&& other) noexcept {
         std::swap(limit_, other.limit_);
         std::swap(since_, other.since_);
         return *this;
     }
-    // Nothing is learnt from a place that nobody gave back, so the time does not matter.
-    ~LimitPlace() { give_back(since_, Duration(0), policy::ConcurrencyLimit::Outcome::kIgnored); }
+    // An implicit release yields no latency sample, so the time does not matter.
+    ~ConcurrencyPermit() { release(since_, Duration(0), policy::ConcurrencyLimit::Outcome::kIgnored); }
 
     explicit operator bool() const { return static_cast<bool>(limit_); }
     Instant since() const { return since_; }
-    void give_back(Instant now, Duration latency, policy::ConcurrencyLimit::Outcome outcome) {
+    void release(Instant now, Duration latency, policy::ConcurrencyLimit::Outcome outcome) {
         if (!limit_) return;
         limit_->limit.release(now, latency, outcome);
         limit_->in_flight.add(-1);
-        limit_->shown.set(limit_->limit.limit());
+        limit_->limit_gauge.set(limit_->limit.limit());
         limit_.reset();
     }
 

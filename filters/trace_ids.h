@@ -15,10 +15,10 @@ SpanId new_span_id(Random& random);
 struct TraceIds {
     std::array<char, 55> traceparent;  // as the upstream gets it
     SpanId request;                    // this request's span
-    SpanId caller;                     // the span that sent the request; zeros where the trace begins
+    SpanId caller;                     // parent span; zeros at root
 
     std::string_view trace() const { return {traceparent.data() + 3, 32}; }
-    // Names the span of an attempt as the parent of what the upstream does for it.
+    // Makes the attempt's span the parent of the upstream's spans.
     void set_parent(const SpanId& attempt) {
         std::copy(attempt.begin(), attempt.end(), traceparent.begin() + 36);
     }

@@ -5,9 +5,9 @@ import time
 
 import pytest
 
-from harness import children
 import harness
-from harness import wire
+from harness import children, wire
+from harness.under_test import Bench
 
 REPORT = []
 BEGAN = time.monotonic()
@@ -31,7 +31,7 @@ def children_of_session():
 
 @pytest.fixture(scope="module")
 def bench_of_module(request):
-    bench = harness.Bench(**getattr(request.module, "PROXY_OPTIONS", {}))
+    bench = Bench(**getattr(request.module, "PROXY_OPTIONS", {}))
     yield bench
     bench.stop()
 

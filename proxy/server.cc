@@ -22,15 +22,18 @@ namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
-// Members forward requests until they hear of the hand-over. A listener that closes meanwhile may reset their new connections.
-constexpr Duration kLeaderDelayLeast = std::chrono::milliseconds(500);
+// Members forward requests until they learn of the hand-over. A listener that closes meanwhile may reset
+// their new connections.
+constexpr Duration kLeaderDelayMin = std::chrono::milliseconds(500);
 constexpr Duration kDrainPoll = 50ms;
-constexpr Duration kMemoryLook = 10s;
-constexpr Duration kLastSpans = 2s;                 // so long a collector may take at the end
-constexpr std::int64_t kBurst = 100;                // connections that ended since the peak
-constexpr std::uint64_t kDescriptorsHeldBack = 64;  // of the open files: /live answers whatever clients do
+constexpr Duration kMemoryTrimInterval = 10s;
+// The trace collector gets this long for the last spans at shutdown.
+constexpr Duration kSpanFlushTimeout = 2s;
+constexpr std::int64_t kBurst = 100;  // connections closed since the peak
+// These open files are reserved, so that /live responds whatever clients do.
+constexpr std::uint64_t kDescriptorsReserved = 64;
 
-// Descriptors are given out from the lowest: how many there are.
+// The kernel assigns the lowest free descriptor, so its number tells how many are open.
 std::uint64_t open_descriptors() {
     const int fd = ::open("/dev/null", O_RDONLY | O_CLOEXEC);
     if (fd >= 0) ::close(fd);
@@ -43,7 +46,7 @@ client::ClientOptions quorum_options(const config::Settings& settings,
     out.tls = {settings.control->tls, std::move(identity), tls::Offer::kHttp1, settings.control->server_name};
     for (const config::HostPort& endpoint : settings.control->endpoints)
         out.endpoints.push_back(config::to_string(endpoint));
-    // A node that stands still must not cost a leader its lease.
+    // A stalled node must not cost a leader its lease.
     for (const config::LeadershipSettings& group : settings.leadership)
         out.attempt_timeout = std::min(out.attempt_timeout, group.lease / 6);
     out.connect_timeout = std::min(out.connect_timeout, out.attempt_timeout);
@@ -55,7 +58,7 @@ client::ClientOptions quorum_options(const config::Settings& settings,
 Server::Server(std::string config_path) : config_path_(std::move(config_path)) {}
 Server::~Server() = default;
 
-// ---- start --------------------------------------------------------------------------------------------------------------
+// ---- start ------------------------------------------------------------------------------------------------
 
 std::vector<std::string> Server::start() {
     std::signal(SIGPIPE, SIG_IGN);
@@ -73,7 +76,7 @@ std::vector<std::string> Server::start() {
     if (auto level = set_log_level(settings.log.level); !level) return {level.error()};
     started_at_ = loop_.now();
     certificates_.follow(settings.tls);
-    open_files_ = uv::raise_open_files(kDescriptorsHeldBack);
+    open_files_ = uv::raise_open_files(kDescriptorsReserved);
     const unsigned workers = config::worker_count(settings.runtime, processor_count());
     if (auto opened = open_access_log(settings.log, workers); !opened) return {opened.error()};
     metrics_ = std::make_unique<Registry>(workers + 1);
@@ -115,14 +118,15 @@ std::vector<std::string> Server::start() {
     admin_ = std::make_unique<Admin>(*this);
     if (auto ok = admin_->listen(settings.admin); !ok) return {ok.error()};
     register_metrics();
-    give_back_memory();
+    trim_memory();
     started_with_ = settings;
-    // Each socket gets an acceptor, which keeps one more.
+    // Each socket gets an acceptor, which keeps one more descriptor.
     descriptors_own_ = open_descriptors() + workers * opened.size();
     for (auto& worker : workers_)
         worker->start();
     activate(make_snapshot(loaded));
-    // Until the service's version is known, connections wait in the kernel: the routes of the own file may be stale.
+    // Until the service's version is known, connections wait in the kernel: the routes of the own file may be
+    // stale.
     if (rollouts_) unserved_.swap(opened);
     listen(std::move(opened));
     signals_ = std::make_unique<uv::Signals>(
@@ -147,16 +151,16 @@ Result<void> Server::open_access_log(const config::LogSettings& settings, unsign
     return {};
 }
 
-// Clusters that are no longer configured are resolved and checked until the last request that may go there has ended: it may be
-// waiting for an endpoint to come back.
+// A removed cluster is still resolved and checked until its last request has ended, because that request may
+// be waiting for an endpoint to come back.
 std::vector<config::ClusterSettings> Server::clusters_in_use(
     const std::vector<config::ClusterSettings>& newest) const {
     std::vector<config::ClusterSettings> out = newest;
     std::unordered_set<std::string> known;
     for (const config::ClusterSettings& cluster : newest)
         known.insert(cluster.name);
-    for (std::size_t i = earlier_.size(); i-- != 0;) {  // the newest of those with one name
-        const std::shared_ptr<const Snapshot> snapshot = earlier_[i].lock();
+    for (std::size_t i = old_snapshots_.size(); i-- != 0;) {  // the newest settings win
+        const std::shared_ptr<const Snapshot> snapshot = old_snapshots_[i].lock();
         if (!snapshot) continue;
         for (const config::ClusterSettings& cluster : snapshot->settings.clusters) {
             if (known.insert(cluster.name).second) out.push_back(cluster);
@@ -165,29 +169,29 @@ std::vector<config::ClusterSettings> Server::clusters_in_use(
     return out;
 }
 
-// Nobody uses a snapshot of earlier any more.
-void Server::let_clusters_go() {
+// Runs when the last user of an old snapshot has released it.
+void Server::release_unused_clusters() {
     if (finishing_) return;
-    std::erase_if(earlier_, [](const auto& snapshot) { return snapshot.expired(); });
+    std::erase_if(old_snapshots_, [](const auto& snapshot) { return snapshot.expired(); });
     const std::vector<config::ClusterSettings> clusters = clusters_in_use(snapshot_->settings.clusters);
     health_->configure(clusters);
     discovery_->configure(clusters);
 }
 
 std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded) {
-    if (snapshot_) earlier_.push_back(snapshot_);
+    if (snapshot_) old_snapshots_.push_back(snapshot_);
     health_->configure(clusters_in_use(loaded.settings->clusters));
     auto built = build_snapshot(
         std::move(*loaded.settings), ++generation_,
         {*metrics_, worker_count(), [this](const std::string& name) { return health_->health(name); },
          [this](const std::string& name) { return stores_->find(name); },
-         [this](const std::string& group) { return leadership_->gates(group); }, seed_, snapshot_.get(),
-         certificates_.identity()});
+         [this](const std::string& group) { return leadership_->leader_states(group); }, seed_,
+         snapshot_.get(), certificates_.identity()});
     const Snapshot* const snapshot = built.get();
-    // Its last user is any worker.
+    // Any worker may release the last reference.
     return {snapshot, [this, built = std::move(built)](const Snapshot*) mutable {
                 built.reset();
-                loop_.post([this] { let_clusters_go(); });
+                loop_.post([this] { release_unused_clusters(); });
             }};
 }
 
@@ -200,8 +204,8 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     traces_->configure(snapshot_->settings);
     leadership_->configure(snapshot_->settings);
     leader_poll_.configure(snapshot_->settings, [this](const std::string& group) {
-        const auto gates = leadership_->gates(group);
-        return gates.empty() ? nullptr : gates.front();
+        const auto leader_states = leadership_->leader_states(group);
+        return leader_states.empty() ? nullptr : leader_states.front();
     });
     discovery_->configure(clusters_in_use(snapshot_->settings.clusters));
     auto endpoints = discovery_->endpoints();
@@ -219,11 +223,11 @@ Result<void> Server::open_gossip(const config::Settings& settings) {
         [this] { return not_ready_reason().empty(); },
         [this](const std::string& sha256) { return rollouts_ ? rollouts_->text_of(sha256) : std::nullopt; }};
     gossip_ = std::make_unique<Gossip>(loop_, settings, *discovery_, *health_, std::move(hooks));
-    if (rollouts_) rollouts_->ask_neighbours_first(std::bind_front(&Gossip::ask_text, gossip_.get()));
+    if (rollouts_) rollouts_->ask_neighbours_first(std::bind_front(&Gossip::fetch_text, gossip_.get()));
     return gossip_->open();
 }
 
-// ---- leadership -----------------------------------------------------------------------------------------------------------
+// ---- leadership -------------------------------------------------------------------------------------------
 
 Result<void> Server::open_leadership(const config::Settings& settings) {
     leadership_ = std::make_unique<Leadership>(
@@ -232,16 +236,16 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
                               discovery_->set_endpoint(config::leader_cluster(group), leader);
                               discovery_->set_endpoint(config::tls_leader_cluster(group), leader);
                           },
-                          [this](const std::string& group, Cut which) {
+                          [this](const std::string& group, AbortScope which) {
                               for (auto& worker : workers_)
-                                  worker->cut_guarded(group, which);
+                                  worker->abort_guarded(group, which);
                           },
                           [this](const std::string& group) { return leader_poll_.caught_up(group); }});
     std::map<std::string, config::HostPort> listeners;
     for (const config::RouteSettings& route : settings.routes) {
         if (route.leader_guard.empty()) continue;
         for (const auto& [name, address] : bound_) {
-            // To connect to 0.0.0.0 reaches this machine.
+            // A connection to 0.0.0.0 reaches this machine.
             if (name == route.listener) listeners[route.leader_guard] = {address.ip(), address.port()};
         }
     }
@@ -253,11 +257,11 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
 // An application that is not healthy must not lead.
 void Server::check_leaders_health() {
     if (!snapshot_ || snapshot_->settings.leadership.empty()) return;
-    std::map<std::string, bool> well;
+    std::map<std::string, bool> healthy;
     for (const ListenerEntry& listener : snapshot_->listeners) {
         for (const RouteEntry& route : listener.routes) {
             if (route.settings->leader_guard.empty()) continue;
-            bool& all = well.try_emplace(route.settings->leader_guard, true).first->second;
+            bool& all = healthy.try_emplace(route.settings->leader_guard, true).first->second;
             // No follower could reach a leader without a valid certificate.
             const tls::Mode mode = listener.settings->tls;
             all &= mode == tls::Mode::kOff || mode == tls::Mode::kOptional || certificates_.valid();
@@ -267,12 +271,13 @@ void Server::check_leaders_health() {
             }
         }
     }
-    for (const auto& [group, is_well] : well)
-        leadership_->set_well(group, is_well);
+    for (const auto& [group, is_healthy] : healthy)
+        leadership_->set_healthy(group, is_healthy);
 }
 
-// Returns how many connections the open files allow. Most connections are idle and need one file each; a quarter has an upstream
-// connection as well. The admin interface keeps its reserve. A refusal with 503 beats a connection that is closed unserved.
+// Returns how many connections the open files allow. Most connections are idle and need one file each; a
+// quarter has an upstream connection as well. The admin interface keeps its reserve. A refusal with 503 beats
+// a connection that is closed unserved.
 std::int64_t Server::connections_max(std::uint32_t wanted) {
     const std::uint64_t others = descriptors_own_ + (open_files_.all - open_files_.shared);
     const std::uint64_t needed = others + std::uint64_t{wanted} * 5 / 4;
@@ -301,16 +306,17 @@ std::size_t Server::reserved_idle_max(std::int64_t clients_max) const {
     return std::max<std::size_t>(1, spare / 2 / placement_->open.size());
 }
 
-// Memory that a burst of connections needed stays in the allocator: its arenas give back only what is free at their ends. The rest
-// goes back once most of the connections are gone. This locks one arena after the other, so it is not done for small bursts.
-void Server::give_back_memory() {
+// The allocator keeps the memory from a burst of connections, because its arenas return only the free space
+// at their ends. malloc_trim() returns the rest once most connections are gone. It locks each arena in turn,
+// so small bursts do not trigger it.
+void Server::trim_memory() {
     const std::int64_t open = connections();
     const std::int64_t gone = placement_->peak.load(std::memory_order_relaxed) - open;
     if (gone >= kBurst && gone >= open) {
         ::malloc_trim(0);
         placement_->peak.store(open, std::memory_order_relaxed);
     }
-    loop_.after(kMemoryLook, [this] { give_back_memory(); });
+    loop_.after(kMemoryTrimInterval, [this] { trim_memory(); });
 }
 
 int Server::run() {
@@ -325,11 +331,11 @@ int Server::run() {
     workers_.clear();
     snapshot_.reset();
     leadership_.reset();
-    stores_.reset();  // what is still to be written is
+    stores_.reset();  // flushes pending writes
     return exit_code_;
 }
 
-// ---- end ------------------------------------------------------------------------------------------------------------------
+// ---- end --------------------------------------------------------------------------------------------------
 
 void Server::on_signal(int signum) {
     switch (signum) {
@@ -342,7 +348,7 @@ void Server::on_signal(int signum) {
             }
             break;
         case SIGTERM:
-            // The first one drains, also when /drain has begun already (a preStop hook).
+            // The first SIGTERM drains, even if /drain has begun already (a preStop hook).
             sigterm_seen_ ? shutdown_now() : begin_drain();
             sigterm_seen_ = true;
             break;
@@ -352,7 +358,8 @@ void Server::on_signal(int signum) {
     }
 }
 
-// The first keyed requests must not be refused only because the connections to their store are still being made.
+// The first keyed requests must not be refused only because the connections to their store are still being
+// made.
 bool Server::stores_settled() const {
     for (const ListenerEntry& listener : snapshot_->listeners) {
         for (const RouteEntry& route : listener.routes) {
@@ -364,15 +371,16 @@ bool Server::stores_settled() const {
 
 std::string Server::not_ready_reason() const {
     if (draining_) return "draining";
-    if (health_failing_) return "failed by an operator (POST /health/ok mends it)";
+    if (health_failing_) return "failed by an operator (POST /health/ok reverts this)";
     if (certificates_.missing()) return "waiting for usable certificates: " + certificates_.problem();
     if (std::string why = rollouts_ ? rollouts_->participant().not_ready() : ""; !why.empty()) return why;
     if (!settled_ && !discovery_->settled())
-        return "waiting for the first DNS answers, the registry or gossip";
+        return "waiting for the first DNS responses, the registry or gossip";
     if (!settled_ && !stores_settled()) return "waiting for the stores of idempotency keys";
     if (!settled_ && !health_->settled()) return "waiting for the first health checks";
     if (std::string why = leadership_->waits_for(); !settled_ && !why.empty()) return why;
-    settled_ = true;  // a cluster that a reload adds does not take the whole sidecar out
+    // A cluster that a reload adds must not make the whole sidecar unready.
+    settled_ = true;
     return {};
 }
 
@@ -389,8 +397,7 @@ void Server::begin_drain() {
     const std::vector<Leadership::View> groups = leadership_->view();
     const bool led = std::any_of(groups.begin(), groups.end(), [](const auto& group) { return group.leads; });
     leadership_->drain([this, led] {
-        const Duration delay =
-            std::max(snapshot_->settings.drain.delay, led ? kLeaderDelayLeast : Duration(0));
+        const Duration delay = std::max(snapshot_->settings.drain.delay, led ? kLeaderDelayMin : Duration(0));
         log_info("draining: not ready any more, listeners close in {}", to_string(delay));
         loop_.after(delay, [this] { close_listeners(); });
     });
@@ -408,52 +415,52 @@ void Server::close_listeners() {
 
 void Server::check_drained() {
     if (finishing_) return;
-    if (connections() == 0 && in_flight() == 0) {  // also what goes on without its client
+    if (connections() == 0 && in_flight() == 0) {  // includes detached requests
         log_info("drained");
-        finish(kLastSpans);
+        finish(kSpanFlushTimeout);
     } else if (loop_.now() >= drain_until_) {
         log_warning("drain.timeout is over with {} connections open, {} exchanges in flight", connections(),
                     in_flight());
-        finish(kLastSpans);
+        finish(kSpanFlushTimeout);
     } else {
         loop_.after(kDrainPoll, [this] { check_drained(); });
     }
 }
 
 void Server::shutdown_now() {
-    log_info("ending at once");
+    log_info("shutting down immediately");
     draining_ = true;
     finish(Duration(0));
 }
 
-void Server::finish(Duration last_spans) {
+void Server::finish(Duration span_flush_timeout) {
     if (finishing_) return;
     finishing_ = true;
     if (rollouts_) rollouts_->leave();
     auto left = std::make_shared<std::size_t>(workers_.size());
-    auto cut = std::make_shared<std::size_t>(0);
+    auto total = std::make_shared<std::size_t>(0);
     for (auto& worker : workers_) {
-        worker->stop([this, left, cut, last_spans](std::size_t aborted) {
-            loop_.post([this, left, cut, last_spans, aborted] {
-                *cut += aborted;
+        worker->stop([this, left, total, span_flush_timeout](std::size_t aborted) {
+            loop_.post([this, left, total, span_flush_timeout, aborted] {
+                *total += aborted;
                 if (--*left != 0) return;
-                if (*cut != 0) log_warning("{} exchanges were cut", *cut);
+                if (*total != 0) log_warning("{} exchanges were aborted", *total);
                 admin_->close();
-                if (!rollouts_) return close_parts(last_spans);
-                rollouts_->close([this, last_spans] { close_parts(last_spans); });
+                if (!rollouts_) return close_parts(span_flush_timeout);
+                rollouts_->close([this, span_flush_timeout] { close_parts(span_flush_timeout); });
             });
         });
     }
 }
 
-void Server::close_parts(Duration last_spans) {
+void Server::close_parts(Duration span_flush_timeout) {
     discovery_->close();
     health_->close();
     gossip_.reset();
     leader_poll_.close();
     leadership_->close();
     quorum_.reset();
-    traces_->close(last_spans, [this] { loop_.after(10ms, [this] { loop_.stop(); }); });
+    traces_->close(span_flush_timeout, [this] { loop_.after(10ms, [this] { loop_.stop(); }); });
 }
 
 }  // namespace outrider::proxy

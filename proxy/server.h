@@ -44,12 +44,12 @@ class OpenSocket {
   private:
     int fd_;
 };
-// By listener; one socket for each worker.
+// Lists the sockets by listener, with one socket for each worker.
 using OpenSockets = std::vector<std::pair<std::string, std::vector<OpenSocket>>>;
 
 struct ReloadResult {
     bool ok = false;
-    std::vector<std::string> messages;  // errors and warnings, as `validate` prints them
+    std::vector<std::string> messages;  // as `validate` prints them
     std::uint64_t generation = 0;       // in use after the call
 };
 
@@ -58,14 +58,14 @@ class Server {
     explicit Server(std::string config_path);
     ~Server();
 
-    // Reads the configuration, opens every socket, starts the workers. On failure: why, one line each.
+    // Reads the configuration, opens every socket and starts the workers. Returns the errors, one line each.
     std::vector<std::string> start();
-    // Serves until told to end; the process's exit code.
+    // Serves until shutdown, and returns the process's exit code.
     int run();
 
     // --- for admin and signals
     ReloadResult reload(bool dry_run);
-    // Hands leads over first (docs/leadership.md), then waits drain.delay.
+    // Hands over each leadership first (docs/leadership.md), then waits drain.delay.
     void begin_drain();
     void shutdown_now();
     void set_health_override(bool failing);
@@ -90,13 +90,13 @@ class Server {
     std::vector<std::int64_t> connections_by_worker() const;
     std::int64_t in_flight() const;
     std::uint64_t rejected_configurations() const { return rejected_; }
-    // The last reload was refused: since when its file waits, and why.
+    // Says since when reloads have been refused, and why the last one was.
     struct Rejection {
         WallTime since;
         std::vector<std::string> messages;
     };
     const std::optional<Rejection>& rejection() const { return rejection_; }
-    // Every worker's view, added up by endpoint; arrives later, on the main thread.
+    // Sums the workers' reports by endpoint. `done` runs later, on the main thread.
     void collect_reports(std::function<void(WorkerReport)> done);
     // Listener name and the address it is bound to.
     const std::vector<std::pair<std::string, uv::SocketAddress>>& bound() const { return bound_; }
@@ -105,11 +105,11 @@ class Server {
   private:
     Result<void> open_access_log(const config::LogSettings& settings, unsigned workers);
     Result<std::vector<OpenSocket>> open_sockets(const config::ListenerSettings& listener,
-                                                 bool ask_first) const;
+                                                 bool check_free) const;
     Result<void> open_listeners(const config::Settings& next, OpenSockets& opened);
     std::vector<config::ClusterSettings> clusters_in_use(
         const std::vector<config::ClusterSettings>& newest) const;
-    void let_clusters_go();
+    void release_unused_clusters();
     void listen(OpenSockets opened);
     // Reads the file into `text`, and joins it with the version that is served.
     config::LoadResult load_own_file(std::string& text) const;
@@ -125,12 +125,12 @@ class Server {
     std::int64_t connections_max(std::uint32_t wanted);
     std::size_t reserved_idle_max(std::int64_t clients_max) const;
     void register_metrics();
-    void give_back_memory();
+    void trim_memory();
     void on_signal(int signum);
     void close_listeners();
     void check_drained();
-    void finish(Duration last_spans);
-    void close_parts(Duration last_spans);
+    void finish(Duration span_flush_timeout);
+    void close_parts(Duration span_flush_timeout);
 
     std::string config_path_;
     std::string own_text_;  // as last accepted
@@ -155,16 +155,18 @@ class Server {
     OpenSockets unserved_;  // until the version is known
     std::unique_ptr<uv::Signals> signals_;
     std::shared_ptr<const Snapshot> snapshot_;
-    std::vector<std::weak_ptr<const Snapshot>> earlier_;  // alive while requests that began under them are
+    std::vector<std::weak_ptr<const Snapshot>> old_snapshots_;  // alive while their requests are
     std::vector<std::pair<std::string, uv::SocketAddress>> bound_;
-    // The addresses of removed listeners, and since when: workers finish the last handshakes there.
+    // Lists the addresses of removed listeners and the times of removal. Workers finish the last handshakes
+    // on them.
     std::vector<std::pair<uv::SocketAddress, Instant>> leaving_;
     uv::OpenFiles open_files_;
-    std::uint64_t descriptors_own_ = 0;  // what the process needs before the first connection
-    std::uint32_t warned_max_ = 0;       // the runtime.max_connections that the log called too high
+    std::uint64_t descriptors_own_ = 0;  // needed before the first connection
+    std::uint32_t warned_max_ = 0;       // the runtime.max_connections already logged
     Instant started_at_{};
     Instant drain_until_{};
-    config::Settings started_with_;  // what a reload cannot change is compared with this
+    // A reload compares the settings that need a restart with these.
+    config::Settings started_with_;
     std::uint64_t generation_ = 0;
     const std::uint64_t seed_ = uv::random_seed();
     std::uint64_t rejected_ = 0;
@@ -172,7 +174,7 @@ class Server {
     int exit_code_ = 0;
     bool draining_ = false;
     bool sigterm_seen_ = false;
-    mutable bool settled_ = false;  // every cluster has had its first DNS answer once
+    mutable bool settled_ = false;  // startup readiness was reached
     bool listeners_closed_ = false;
     bool finishing_ = false;
     bool health_failing_ = false;

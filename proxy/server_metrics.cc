@@ -1,4 +1,4 @@
-// What the process tells of itself: its metrics, and the sum of its workers' reports.
+// Collects the process's metrics, and sums its workers' reports.
 #include <algorithm>
 
 #include "base/process_metrics.h"
@@ -27,16 +27,17 @@ void Server::register_metrics() {
                 static_cast<double>(snapshot_->generation));
         s.counter("config_rejected_total", "Configurations refused at a reload.",
                   static_cast<double>(rejected_));
-        s.counter("connections_shed_total", "Connections closed unserved for want of a file descriptor.",
+        s.counter("connections_shed_total",
+                  "Connections closed unserved because no file descriptor was free.",
                   static_cast<double>(uv::Acceptor::shed_total()));
         s.gauge("build_info", "Always 1; the labels say what runs.", 1, {{"version", OUTRIDER_VERSION}});
-        s.gauge("ready", "1 while /ready answers 200.", not_ready_reason().empty() ? 1 : 0);
+        s.gauge("ready", "1 while /ready returns 200.", not_ready_reason().empty() ? 1 : 0);
         if (rollouts_) {
             s.gauge("rollout_version",
                     "The version of the service that this sidecar serves; 0 is its own file.",
                     static_cast<double>(rollouts_->participant().serving().id.number),
                     {{"service", rollouts_->service()}});
-            s.gauge("control_connected", "1 while this sidecar has a lease and the quorum answers.",
+            s.gauge("control_connected", "1 while this sidecar has a lease and the quorum responds.",
                     rollouts_->connected() ? 1 : 0);
         }
         if (access_log_) {
@@ -155,8 +156,8 @@ void Server::collect_reports(std::function<void(WorkerReport)> done) {
                 at->requests += e.requests;
                 at->failures += e.failures;
                 at->latency_ewma_us = std::max(at->latency_ewma_us, e.latency_ewma_us);
-                at->channels += e.channels;
-                at->channel_depth += e.channel_depth;
+                at->pipelines += e.pipelines;
+                at->pipeline_depth += e.pipeline_depth;
                 at->stalls += e.stalls;
                 if (at->fallback.empty()) at->fallback = e.fallback;
             }

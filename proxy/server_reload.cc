@@ -14,7 +14,8 @@ namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
-constexpr Duration kLeaving = 1s;  // so long the port of a removed listener counts as ours
+// The port of a removed listener counts as ours for this long.
+constexpr Duration kPortLinger = 1s;
 
 std::string listener_key(const config::ListenerSettings& l) {
     return l.name + " " + config::to_string(l.listen);
@@ -75,18 +76,19 @@ OpenSocket::~OpenSocket() {
     if (fd_ >= 0) ::close(fd_);
 }
 
-// `ask_first`: is the port free? Not asked for one that this process listens on already, under another name.
+// `check_free` tests that the port is free. It is false for a port that this process already uses under
+// another name.
 Result<std::vector<OpenSocket>> Server::open_sockets(const config::ListenerSettings& listener,
-                                                     bool ask_first) const {
+                                                     bool check_free) const {
     auto address = uv::SocketAddress::to_listen(listener.listen.host, listener.listen.port);
     if (!address) return Error{"listener " + listener.name + ": " + address.error()};
     std::vector<OpenSocket> fds;
     for (std::size_t i = 0; i < workers_.size(); ++i) {
-        // The first socket of several asks whether the port is free; port 0 is settled by it for all.
+        // The first socket checks that the port is free, and resolves port 0 for all the others.
         // A Unix socket is one for all workers.
         auto fd = address->is_unix() && i != 0
                       ? uv::share_socket(fds.front().fd())
-                      : uv::open_listening_socket(*address, true, ask_first && i == 0);
+                      : uv::open_listening_socket(*address, true, check_free && i == 0);
         if (!fd) return Error{"listener " + listener.name + ": " + fd.error()};
         fds.emplace_back(*fd);
         if (i == 0) address = uv::local_address(*fd);
@@ -94,7 +96,7 @@ Result<std::vector<OpenSocket>> Server::open_sockets(const config::ListenerSetti
     return fds;
 }
 
-// Opens what `next` listens on and the process does not; all or nothing.
+// Opens all listeners of `next` that are not open yet, or none.
 Result<void> Server::open_listeners(const config::Settings& next, OpenSockets& opened) {
     for (const auto& listener : next.listeners) {
         bool known = false;
@@ -107,7 +109,7 @@ Result<void> Server::open_listeners(const config::Settings& next, OpenSockets& o
         bool ours = false;
         for (const auto& [name, address] : bound_)
             ours |= wanted && address.text() == wanted->text();
-        std::erase_if(leaving_, [this](const auto& left) { return loop_.now() - left.second > kLeaving; });
+        std::erase_if(leaving_, [this](const auto& left) { return loop_.now() - left.second > kPortLinger; });
         for (const auto& [address, since] : leaving_)
             ours |= wanted && address.text() == wanted->text();
         auto fds = open_sockets(listener, !ours);
@@ -136,7 +138,7 @@ ReloadResult Server::reload(bool dry_run) {
         result.messages.emplace_back(
             "this sidecar still waits for its service's version; reload when it is ready");
     } else if (rollouts_ && !dry_run && rollouts_->participant().voting()) {
-        result.messages.emplace_back("a rollout is under way, with its check or trial; reload after its end");
+        result.messages.emplace_back("a rollout is in progress (check or trial); reload after it ends");
     } else {
         config::LoadResult loaded = load_own_file(text);
         result = use(loaded, dry_run);
@@ -157,8 +159,8 @@ ReloadResult Server::reload(bool dry_run) {
     return result;
 }
 
-// Switches to the own file after a reload, or to a version of the service. A dry run builds no snapshot, since metric cells last
-// as long as the process.
+// Switches to the own file after a reload, or to a version of the service. A dry run builds no snapshot,
+// since metrics last as long as the process.
 ReloadResult Server::use(config::LoadResult& loaded, bool dry_run) {
     ReloadResult result{false, {}, snapshot_->generation};
     for (const auto& d : loaded.diagnostics)

@@ -1,4 +1,5 @@
-// Connects the server with its service's versions: joins them with the own file, and tells Rollouts how the sidecar is.
+// Connects the server to its service's versions: it merges them with the local file, and reports the
+// sidecar's condition to Rollouts.
 #include "base/process_limits.h"
 #include "config/overlay.h"
 #include "config/source.h"

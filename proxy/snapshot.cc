@@ -8,164 +8,166 @@
 #include "base/uv/acceptor.h"
 #include "filters/idempotency/open_store.h"
 #include "filters/policy/balancer.h"
-#include "proxy/leadership/gate.h"
+#include "proxy/leadership/leader_state.h"
 #include "proxy/upstream/cluster_health.h"
 
 namespace outrider::proxy {
 
 namespace {
 
-std::vector<RouteCells> route_cells(Registry& metrics, unsigned workers, const std::string& listener,
-                                    const std::string& route, const std::string& cluster) {
-    auto& requests = metrics.status_counters("http_requests_total", "Requests answered, by status.",
-                                             {"listener", "route", "cluster"});
-    auto& duration = metrics.histogram("http_request_duration_seconds",
-                                       "From the request's head to the response's last byte.",
-                                       {"listener", "route", "cluster"});
-    auto& calls = metrics.grpc_counters("grpc_requests_total",
-                                        "gRPC calls, by the status that their client got.", {"route"});
-    std::vector<RouteCells> cells;
+std::vector<RouteMetrics> route_metrics(Registry& registry, unsigned workers, const std::string& listener,
+                                        const std::string& route, const std::string& cluster) {
+    auto& requests = registry.status_counters("http_requests_total", "Requests completed, by status.",
+                                              {"listener", "route", "cluster"});
+    auto& duration = registry.histogram("http_request_duration_seconds",
+                                        "From the request's head to the response's last byte.",
+                                        {"listener", "route", "cluster"});
+    auto& calls = registry.grpc_counters("grpc_requests_total",
+                                         "gRPC calls, by the status that their client got.", {"route"});
+    std::vector<RouteMetrics> metrics;
     for (unsigned w = 0; w < workers; ++w) {
-        cells.push_back({&requests.at({listener, route, cluster}, w),
-                         &duration.at({listener, route, cluster}, w), &calls.at({route}, w)});
+        metrics.push_back({&requests.at({listener, route, cluster}, w),
+                           &duration.at({listener, route, cluster}, w), &calls.at({route}, w)});
     }
-    return cells;
+    return metrics;
 }
 
-std::vector<Http2Cells> http2_cells(Registry& metrics, unsigned workers) {
-    auto& streams = metrics.gauge("http2_streams", "Open HTTP/2 streams of clients.", {});
-    auto& trouble = metrics.counter(
+std::vector<Http2Metrics> http2_metrics(Registry& registry, unsigned workers) {
+    auto& streams = registry.gauge("http2_streams", "Open HTTP/2 streams of clients.", {});
+    auto& violations = registry.counter(
         "http2_trouble_total", "Times that an HTTP/2 client broke a rule or met a bound, by kind.", {"kind"});
-    std::vector<Http2Cells> cells(workers);
+    std::vector<Http2Metrics> metrics(workers);
     for (unsigned w = 0; w < workers; ++w) {
-        cells[w].streams = &streams.at({}, w);
-        for (std::size_t kind = 0; kind < http2::kTroubles; ++kind)
-            cells[w].trouble.push_back(
-                &trouble.at({http2::trouble_name(static_cast<http2::Trouble>(kind))}, w));
+        metrics[w].streams = &streams.at({}, w);
+        for (std::size_t kind = 0; kind < http2::kViolationKinds; ++kind)
+            metrics[w].violations.push_back(
+                &violations.at({http2::violation_name(static_cast<http2::Violation>(kind))}, w));
     }
-    return cells;
+    return metrics;
 }
 
-PipelineCells pipeline_cells(Registry& metrics, unsigned worker, const std::string& cluster) {
-    auto& attempts = metrics.counter("upstream_attempts_total",
-                                     "Attempts on an upstream endpoint, by outcome.", {"cluster", "outcome"});
+PipelineMetrics pipeline_metrics(Registry& registry, unsigned worker, const std::string& cluster) {
+    auto& attempts = registry.counter(
+        "upstream_attempts_total", "Attempts on an upstream endpoint, by outcome.", {"cluster", "outcome"});
     auto& depth =
-        metrics.gauge("pipeline_depth", "Requests in flight on pipelined connections.", {"cluster"});
+        registry.gauge("pipeline_depth", "Requests in flight on pipelined connections.", {"cluster"});
     auto& requests =
-        metrics.counter("pipeline_requests_total", "Requests sent on a pipelined connection.", {"cluster"});
-    auto& stalls = metrics.counter(
+        registry.counter("pipeline_requests_total", "Requests sent on a pipelined connection.", {"cluster"});
+    auto& stalls = registry.counter(
         "pipeline_stalls_total",
         "Responses in front of a pipelined connection that took longer than stall_timeout.", {"cluster"});
-    auto& fallbacks = metrics.counter(
+    auto& fallbacks = registry.counter(
         "pipeline_fallbacks_total",
         "Times that an endpoint was found unable to pipeline and got pooled connections instead.",
         {"cluster"});
-    auto& replays = metrics.counter(
+    auto& replays = registry.counter(
         "pipeline_replays_total",
-        "Requests sent once more because their pipelined connection ended before it answered.", {"cluster"});
+        "Requests sent once more because their pipelined connection ended before the response.", {"cluster"});
     return {&depth.at({cluster}, worker),   &requests.at({cluster}, worker),
             &stalls.at({cluster}, worker),  &fallbacks.at({cluster}, worker),
             &replays.at({cluster}, worker), &attempts.at({cluster, "returned"}, worker)};
 }
 
-std::vector<ClusterCells> cluster_cells(Registry& metrics, unsigned workers, const std::string& cluster,
-                                        bool pipelined) {
-    auto& attempts = metrics.counter("upstream_attempts_total",
-                                     "Attempts on an upstream endpoint, by outcome.", {"cluster", "outcome"});
-    auto& connections = metrics.gauge("upstream_connections", "Open upstream connections.", {"cluster"});
+std::vector<ClusterMetrics> cluster_metrics(Registry& registry, unsigned workers, const std::string& cluster,
+                                            bool pipelined) {
+    auto& attempts = registry.counter(
+        "upstream_attempts_total", "Attempts on an upstream endpoint, by outcome.", {"cluster", "outcome"});
+    auto& connections = registry.gauge("upstream_connections", "Open upstream connections.", {"cluster"});
     auto& in_flight =
-        metrics.gauge("upstream_in_flight", "Attempts that await their response's end.", {"cluster"});
-    auto& pending =
-        metrics.gauge("upstream_pending", "Requests that wait for an endpoint or a connection.", {"cluster"});
-    auto& held = metrics.counter("upstream_held_total",
-                                 "Requests that had to wait for an endpoint or a connection.", {"cluster"});
+        registry.gauge("upstream_in_flight", "Attempts that await their response's end.", {"cluster"});
+    auto& pending = registry.gauge("upstream_pending", "Requests that wait for an endpoint or a connection.",
+                                   {"cluster"});
+    auto& held = registry.counter("upstream_held_total",
+                                  "Requests that had to wait for an endpoint or a connection.", {"cluster"});
     auto& overflow =
-        metrics.counter("upstream_overflow_total", "Requests refused at a limit of the cluster, by limit.",
-                        {"cluster", "limit"});
-    std::vector<ClusterCells> cells;
+        registry.counter("upstream_overflow_total", "Requests refused at a limit of the cluster, by limit.",
+                         {"cluster", "limit"});
+    std::vector<ClusterMetrics> metrics;
     for (unsigned w = 0; w < workers; ++w) {
         const auto outcome = [&](std::string_view name) { return &attempts.at({cluster, name}, w); };
-        cells.push_back({outcome("success"),
-                         outcome("connect_failed"),
-                         outcome("connect_timeout"),
-                         outcome("reset"),
-                         outcome("incomplete"),
-                         outcome("protocol_error"),
-                         outcome("timeout"),
-                         outcome("canceled"),
-                         outcome("discarded"),
-                         &connections.at({cluster}, w),
-                         &in_flight.at({cluster}, w),
-                         &pending.at({cluster}, w),
-                         &held.at({cluster}, w),
-                         &overflow.at({cluster, "requests"}, w),
-                         &overflow.at({cluster, "pending"}, w),
-                         outcome("refused"),
-                         {}});
-        if (pipelined) cells.back().pipeline = pipeline_cells(metrics, w, cluster);
+        metrics.push_back({outcome("success"),
+                           outcome("connect_failed"),
+                           outcome("connect_timeout"),
+                           outcome("reset"),
+                           outcome("incomplete"),
+                           outcome("protocol_error"),
+                           outcome("timeout"),
+                           outcome("canceled"),
+                           outcome("discarded"),
+                           &connections.at({cluster}, w),
+                           &in_flight.at({cluster}, w),
+                           &pending.at({cluster}, w),
+                           &held.at({cluster}, w),
+                           &overflow.at({cluster, "requests"}, w),
+                           &overflow.at({cluster, "pending"}, w),
+                           outcome("refused"),
+                           {}});
+        if (pipelined) metrics.back().pipeline = pipeline_metrics(registry, w, cluster);
     }
-    return cells;
+    return metrics;
 }
 
-std::vector<PolicyCells> policy_cells(Registry& metrics, unsigned workers, const std::string& listener,
-                                      const std::string& route) {
+std::vector<PolicyMetrics> policy_metrics(Registry& registry, unsigned workers, const std::string& listener,
+                                          const std::string& route) {
     const LabelNames labels = {"listener", "route"};
-    auto& retries = metrics.counter("retries_total", "Attempts made again after a failure.", labels);
-    auto& exhausted = metrics.counter("retry_budget_exhausted_total",
-                                      "Retries and hedges left out because the budget was spent.", labels);
-    auto& hedges = metrics.counter("hedges_total", "Second attempts made beside a slow first one.", labels);
-    auto& hedges_won = metrics.counter("hedges_won_total", "Hedges whose answer was used.", labels);
-    auto& limited = metrics.counter("rate_limited_total", "Requests refused by the rate limit.", labels);
-    auto& shed = metrics.counter("shed_total", "Requests refused by the concurrency limit.", labels);
+    auto& retries = registry.counter("retries_total", "Attempts made again after a failure.", labels);
+    auto& exhausted = registry.counter("retry_budget_exhausted_total",
+                                       "Retries and hedges left out because the budget was spent.", labels);
+    auto& hedges = registry.counter("hedges_total", "Second attempts made beside a slow first one.", labels);
+    auto& hedges_won = registry.counter("hedges_won_total", "Hedges whose response was used.", labels);
+    auto& limited = registry.counter("rate_limited_total", "Requests refused by the rate limit.", labels);
+    auto& shed = registry.counter("shed_total", "Requests refused by the concurrency limit.", labels);
     auto& faults =
-        metrics.counter("faults_injected_total", "Faults injected, by kind.", {"listener", "route", "kind"});
-    std::vector<PolicyCells> cells;
+        registry.counter("faults_injected_total", "Faults injected, by kind.", {"listener", "route", "kind"});
+    std::vector<PolicyMetrics> metrics;
     for (unsigned w = 0; w < workers; ++w) {
-        cells.push_back({&retries.at({listener, route}, w), &exhausted.at({listener, route}, w),
-                         &hedges.at({listener, route}, w), &hedges_won.at({listener, route}, w),
-                         &limited.at({listener, route}, w), &shed.at({listener, route}, w),
-                         &faults.at({listener, route, "delay"}, w), &faults.at({listener, route, "abort"}, w),
-                         nullptr, nullptr});
+        metrics.push_back({&retries.at({listener, route}, w), &exhausted.at({listener, route}, w),
+                           &hedges.at({listener, route}, w), &hedges_won.at({listener, route}, w),
+                           &limited.at({listener, route}, w), &shed.at({listener, route}, w),
+                           &faults.at({listener, route, "delay"}, w),
+                           &faults.at({listener, route, "abort"}, w), nullptr, nullptr});
     }
-    return cells;
+    return metrics;
 }
 
-std::vector<BatchCells> batch_cells(Registry& metrics, unsigned workers, const std::string& listener,
-                                    const std::string& route) {
-    auto& size = metrics.size_histogram("batch_size", "Requests in an upstream call of a batch route.",
-                                        {"listener", "route"});
+std::vector<BatchMetrics> batch_metrics(Registry& registry, unsigned workers, const std::string& listener,
+                                        const std::string& route) {
+    auto& size = registry.size_histogram("batch_size", "Requests in an upstream call of a batch route.",
+                                         {"listener", "route"});
     auto& waiting =
-        metrics.gauge("batch_waiting", "Requests that wait for a batch's call.", {"listener", "route"});
-    std::vector<BatchCells> cells(workers);
+        registry.gauge("batch_waiting", "Requests that wait for a batch's call.", {"listener", "route"});
+    std::vector<BatchMetrics> metrics(workers);
     for (unsigned w = 0; w < workers; ++w) {
-        cells[w].size = &size.at({listener, route}, w);
-        cells[w].waiting = &waiting.at({listener, route}, w);
+        metrics[w].size = &size.at({listener, route}, w);
+        metrics[w].waiting = &waiting.at({listener, route}, w);
     }
-    return cells;
+    return metrics;
 }
 
-std::vector<GuardCells> guard_cells(Registry& metrics, unsigned workers, const std::string& group) {
-    auto& requests = metrics.counter(
+std::vector<GuardMetrics> guard_metrics(Registry& registry, unsigned workers, const std::string& group) {
+    auto& requests = registry.counter(
         "guarded_requests_total", "Requests on routes with leader_guard, by outcome.", {"group", "outcome"});
-    std::vector<GuardCells> cells(workers);
+    std::vector<GuardMetrics> metrics(workers);
     for (unsigned w = 0; w < workers; ++w) {
-        cells[w] = {&requests.at({group, "passed"}, w), &requests.at({group, "follower"}, w),
-                    &requests.at({group, "forwarded"}, w), &requests.at({group, "no_leader"}, w),
-                    &requests.at({group, "lost"}, w)};
+        metrics[w] = {&requests.at({group, "passed"}, w), &requests.at({group, "follower"}, w),
+                      &requests.at({group, "forwarded"}, w), &requests.at({group, "no_leader"}, w),
+                      &requests.at({group, "lost"}, w)};
     }
-    return cells;
+    return metrics;
 }
 
-// Joins each guarded route with the one that config::add_forwarding() made for it: these stand behind all others, in the same order.
+// Links each guarded route to its forwarding route from config::add_forwarding(). Forwarding routes come
+// last, in the same order.
 void join_guarded(ListenerEntry& listener) {
     auto forwarding = std::find_if(listener.routes.begin(), listener.routes.end(),
                                    [](const RouteEntry& route) { return !route.settings->forwards.empty(); });
     for (RouteEntry& route : listener.routes) {
         if (route.settings->leader_guard.empty()) continue;
         route.to_leader = &*forwarding++;
-        const std::shared_ptr<Gate>& gate = route.gates.front();
-        if (std::find(listener.gates.begin(), listener.gates.end(), gate) == listener.gates.end())
-            listener.gates.push_back(gate);
+        const std::shared_ptr<LeaderState>& leader_state = route.leader_states.front();
+        if (std::find(listener.leader_states.begin(), listener.leader_states.end(), leader_state) ==
+            listener.leader_states.end())
+            listener.leader_states.push_back(leader_state);
     }
 }
 
@@ -181,7 +183,8 @@ policy::RetryLimits retry_limits(const config::RetrySettings& s) {
     return out;
 }
 
-// A claim's lease passes only when its owner is lost: what an exchange may take at most, and what its store may.
+// A claim's lease must expire only if its owner is lost, so it covers the route's timeout plus this margin
+// for the store.
 constexpr Duration kLeaseMargin = std::chrono::seconds(5);
 
 idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& route) {
@@ -202,15 +205,15 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
     auto out = std::make_shared<RouteIdempotency>();
     out->policy = idempotency_policy(route);
     out->store = parts.store(route.idempotency->store);
-    auto& requests = parts.metrics.counter(
+    auto& requests = parts.registry.counter(
         "idempotency_requests_total", "Requests with an idempotency key, or without one that was required.",
         {"route", "outcome"});
-    out->cells.resize(parts.workers);
+    out->metrics.resize(parts.workers);
     for (unsigned w = 0; w < parts.workers; ++w)
-        out->store_cells.push_back(idempotency::store_cells(parts.metrics, route.idempotency->store, w));
+        out->store_metrics.push_back(idempotency::store_metrics(parts.registry, route.idempotency->store, w));
     for (unsigned w = 0; w < parts.workers; ++w) {
         for (std::size_t i = 1; i < filters::kKeyOutcomes.size(); ++i)
-            out->cells[w][i] = &requests.at({route.name, filters::kKeyOutcomes[i]}, w);
+            out->metrics[w][i] = &requests.at({route.name, filters::kKeyOutcomes[i]}, w);
     }
     return out;
 }
@@ -234,7 +237,7 @@ std::shared_ptr<filters::RetryFloor> retry_floor(const config::RouteSettings& ro
     return had->retry_floor;
 }
 
-// The bucket goes on with what it has given, as long as the settings are the same.
+// The token bucket keeps its state over a reload, as long as its settings are the same.
 std::shared_ptr<filters::RateLimiter> rate_limiter(const config::RouteSettings& route,
                                                    const Snapshot* previous) {
     if (!route.rate_limit) return {};
@@ -261,11 +264,11 @@ http::ServerLimits limits_of(const config::ListenerSettings& s, const SnapshotPa
     return limits;
 }
 
-void add_tls_cells(ListenerEntry& entry, const SnapshotParts& parts) {
-    auto& handshakes = parts.metrics.counter("tls_handshakes_total", "TLS handshakes of clients, by outcome.",
-                                             {"listener", "outcome"});
-    auto& plain = parts.metrics.counter("plaintext_requests_total",
-                                        "Requests in plain text on a listener with TLS.", {"listener"});
+void add_tls_metrics(ListenerEntry& entry, const SnapshotParts& parts) {
+    auto& handshakes = parts.registry.counter(
+        "tls_handshakes_total", "TLS handshakes of clients, by outcome.", {"listener", "outcome"});
+    auto& plain = parts.registry.counter("plaintext_requests_total",
+                                         "Requests in plain text on a listener with TLS.", {"listener"});
     entry.handshakes.resize(parts.workers);
     for (unsigned w = 0; w < parts.workers; ++w) {
         entry.plaintext_requests.push_back(&plain.at({entry.settings->name}, w));
@@ -284,23 +287,23 @@ std::uint32_t cluster_index(const Snapshot& snapshot, const std::string& name) {
 
 RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& route,
                        const config::ListenerSettings& listener, const SnapshotParts& parts) {
-    Registry& metrics = parts.metrics;
+    Registry& registry = parts.registry;
     const unsigned workers = parts.workers;
     RouteEntry entry;
     entry.settings = &route;
     entry.listener = &listener;
     static const filters::Chain chain;  // has no state
-    entry.filters = chain.concerned(route);
+    entry.filters = chain.filters_for(route);
     std::vector<std::uint32_t> weights;
     for (const auto& choice : route.clusters) {
         entry.clusters.push_back(cluster_index(snapshot, choice.name));
-        entry.cells.push_back(route_cells(metrics, workers, listener.name, route.name, choice.name));
+        entry.metrics.push_back(route_metrics(registry, workers, listener.name, route.name, choice.name));
         weights.push_back(choice.weight);
     }
     if (route.ranges) {
-        auto& requests =
-            metrics.counter("range_requests_total", "Requests with a key in the range that begins at `from`.",
-                            {"listener", "route", "from"});
+        auto& requests = registry.counter("range_requests_total",
+                                          "Requests with a key in the range that begins at `from`.",
+                                          {"listener", "route", "from"});
         for (const std::string& start : route.ranges->starts) {
             entry.range_requests.emplace_back();
             for (unsigned w = 0; w < workers; ++w)
@@ -310,45 +313,46 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
         entry.pick = std::make_unique<policy::WeightedPick>(weights);
     }
     if (entry.clusters.empty())
-        entry.cells.push_back(route_cells(metrics, workers, listener.name, route.name, ""));
+        entry.metrics.push_back(route_metrics(registry, workers, listener.name, route.name, ""));
     if (route.mirror) {
         entry.mirror = cluster_index(snapshot, route.mirror->cluster);
-        auto& lost = metrics.counter(
-            "mirror_lost_total", "Copies for a mirror that were left out, given up, or not answered whole.",
-            {"listener", "route"});
+        auto& lost =
+            registry.counter("mirror_lost_total",
+                             "Copies for a mirror that were skipped, canceled, or got no complete response.",
+                             {"listener", "route"});
         for (unsigned w = 0; w < workers; ++w)
             entry.mirror_lost.push_back(&lost.at({listener.name, route.name}, w));
     }
     if (route.retry || route.hedge || route.rate_limit || route.concurrency || route.fault)
-        entry.policy_cells = policy_cells(metrics, workers, listener.name, route.name);
+        entry.policy_metrics = policy_metrics(registry, workers, listener.name, route.name);
     if (route.hedge) entry.hedge = std::make_shared<HedgeView>(workers);
     if (route.concurrency) {
         const RouteEntry* had = same_route(route, parts.previous);
         entry.concurrency = had != nullptr && had->concurrency ? had->concurrency
                                                                : std::make_shared<ConcurrencyView>(workers);
         for (unsigned w = 0; w < workers; ++w) {
-            entry.policy_cells[w].concurrency_limit = &entry.concurrency->limit[w];
-            entry.policy_cells[w].concurrency_in_flight = &entry.concurrency->in_flight[w];
+            entry.policy_metrics[w].concurrency_limit = &entry.concurrency->limit[w];
+            entry.policy_metrics[w].concurrency_in_flight = &entry.concurrency->in_flight[w];
         }
     }
     if (route.retry) entry.retry = retry_limits(*route.retry);
     if (route.retry || route.hedge) entry.retry_floor = retry_floor(route, parts.previous);
     if (route.idempotency) entry.idempotency = route_idempotency(route, parts);
     if (route.collapse) {
-        auto& collapsed =
-            metrics.counter("collapsed_requests_total", "Requests that were given the answer to another one.",
-                            {"listener", "route"});
+        auto& collapsed = registry.counter("collapsed_requests_total",
+                                           "Requests that were served with another request's response.",
+                                           {"listener", "route"});
         for (unsigned w = 0; w < workers; ++w)
             entry.collapsed.push_back(&collapsed.at({listener.name, route.name}, w));
     }
-    if (route.batch) entry.batch = batch_cells(metrics, workers, listener.name, route.name);
+    if (route.batch) entry.batch = batch_metrics(registry, workers, listener.name, route.name);
     if (const std::string& group = route.leader_guard.empty() ? route.forwards : route.leader_guard;
         !group.empty()) {
-        entry.gates = parts.gates(group);
+        entry.leader_states = parts.leader_states(group);
         for (const config::LeadershipSettings& settings : snapshot.settings.leadership) {
             if (settings.name == group && settings.partition_by) entry.partition_by = &*settings.partition_by;
         }
-        entry.guard = guard_cells(metrics, workers, group);
+        entry.guard = guard_metrics(registry, workers, group);
     }
     entry.seed = mix64(parts.seed ^ policy::key_hash(route.name));
     entry.rate_limiter = rate_limiter(route, parts.previous);
@@ -366,26 +370,27 @@ const ListenerEntry* Snapshot::listener(const std::string& name) const {
 
 std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::uint64_t generation,
                                                const SnapshotParts& parts) {
-    Registry& metrics = parts.metrics;
+    Registry& registry = parts.registry;
     const unsigned workers = parts.workers;
     auto snapshot = std::make_shared<Snapshot>();
     snapshot->generation = generation;
     snapshot->settings = std::move(settings);
     for (const auto& cluster : snapshot->settings.clusters) {
-        snapshot->clusters.push_back({&cluster,
-                                      cluster_cells(metrics, workers, cluster.name,
-                                                    cluster.channel.mode == config::ChannelMode::kPipelined),
-                                      parts.health(cluster.name)});
+        snapshot->clusters.push_back(
+            {&cluster,
+             cluster_metrics(registry, workers, cluster.name,
+                             cluster.channel.mode == config::ChannelMode::kPipelined),
+             parts.health(cluster.name)});
     }
-    snapshot->http2 = http2_cells(metrics, workers);
+    snapshot->http2 = http2_metrics(registry, workers);
     auto& connections =
-        metrics.gauge("http_downstream_connections", "Open client connections.", {"listener"});
+        registry.gauge("http_downstream_connections", "Open client connections.", {"listener"});
     for (const auto& listener : snapshot->settings.listeners) {
         ListenerEntry entry;
         entry.settings = &listener;
         entry.limits = std::make_shared<const http::ServerLimits>(limits_of(listener, parts));
-        if (listener.tls != tls::Mode::kOff) add_tls_cells(entry, parts);
-        entry.unrouted = route_cells(metrics, workers, listener.name, "", "");
+        if (listener.tls != tls::Mode::kOff) add_tls_metrics(entry, parts);
+        entry.unrouted = route_metrics(registry, workers, listener.name, "", "");
         for (unsigned w = 0; w < workers; ++w)
             entry.connections.push_back(&connections.at({listener.name}, w));
         for (std::size_t i = 0; i < snapshot->settings.routes.size(); ++i) {

@@ -1,6 +1,7 @@
 // One configuration, ready to serve: immutable, shared by every worker, swapped as a whole between requests.
 //
-// Built on the main thread from validated settings; exchanges that began under an older snapshot end under it.
+// The main thread builds it from validated settings. An exchange that began under an older snapshot ends
+// under that snapshot.
 #pragma once
 
 #include <array>
@@ -28,46 +29,46 @@ namespace outrider::proxy {
 
 class ClusterHealth;
 class EndpointHealth;
-class Gate;
+class LeaderState;
 
 // The counters of one worker for a (listener, route, cluster).
-struct RouteCells {
+struct RouteMetrics {
     StatusCounters* requests = nullptr;
     Histogram* duration = nullptr;
     GrpcCounters* grpc = nullptr;
 };
 // The counters of a cluster with [cluster.channel] mode = "pipelined"; all null otherwise.
-struct PipelineCells {
-    Gauge* depth = nullptr;       // requests that ride now
-    Counter* requests = nullptr;  // those that have ridden
+struct PipelineMetrics {
+    Gauge* depth = nullptr;       // pipelined requests in flight
+    Counter* requests = nullptr;  // pipelined requests in total
     Counter* stalls = nullptr;
     Counter* fallbacks = nullptr;
     Counter* replays = nullptr;
     Counter* returned = nullptr;  // outcome="returned"
 };
-struct ClusterCells {
-    Counter* success = nullptr;  // outcome="success": a whole response, whatever its status
+struct ClusterMetrics {
+    Counter* success = nullptr;  // complete response, any status
     Counter* connect_failed = nullptr;
     Counter* connect_timeout = nullptr;
     Counter* reset = nullptr;
     Counter* incomplete = nullptr;
     Counter* protocol_error = nullptr;
     Counter* timeout = nullptr;
-    Counter* canceled = nullptr;  // the client went away, or the route's time was over
-    Counter* discarded =
-        nullptr;  // its answer was not used: the request was repeated, or another attempt was quicker
+    Counter* canceled = nullptr;  // client gone, or route timeout
+    // Counts unused responses: the request was retried, or another attempt was faster.
+    Counter* discarded = nullptr;
     Gauge* connections = nullptr;
     Gauge* in_flight = nullptr;
-    Gauge* pending = nullptr;              // requests that wait for an endpoint or a connection
+    Gauge* pending = nullptr;              // awaiting an endpoint or connection
     Counter* held = nullptr;               // requests that had to wait
     Counter* overflow_requests = nullptr;  // refused: max_requests
     Counter* overflow_pending = nullptr;   // refused: max_pending
-    Counter* refused = nullptr;            // outcome="refused": HTTP/2 says "not processed"
-    PipelineCells pipeline;
+    Counter* refused = nullptr;            // HTTP/2 says "not processed"
+    PipelineMetrics pipeline;
 };
 
 // The counters of one worker for a route's policies.
-struct PolicyCells {
+struct PolicyMetrics {
     Counter* retries = nullptr;
     Counter* budget_exhausted = nullptr;
     Counter* hedges = nullptr;
@@ -76,40 +77,41 @@ struct PolicyCells {
     Counter* shed = nullptr;
     Counter* fault_delays = nullptr;
     Counter* fault_aborts = nullptr;
-    Gauge* concurrency_limit = nullptr;  // null without [route.concurrency], as the next
+    // These two are null without [route.concurrency].
+    Gauge* concurrency_limit = nullptr;
     Gauge* concurrency_in_flight = nullptr;
 };
 
-// The adaptive limit of a route, as each worker's last request left it.
+// Holds a route's adaptive limit, as of each worker's last request.
 struct ConcurrencyView {
     explicit ConcurrencyView(unsigned workers) : limit(workers), in_flight(workers) {}
     std::vector<Gauge> limit;
     std::vector<Gauge> in_flight;
 };
 
-// How long the route waits before it hedges, as each worker did last.
+// Holds each worker's latest hedge delay for a route.
 struct HedgeView {
     explicit HedgeView(unsigned workers) : wait_us(workers), fallback(workers) {}
     std::vector<Gauge> wait_us;   // 0: not yet
-    std::vector<Gauge> fallback;  // 1: for want of recent latencies it was hedge.fallback
+    std::vector<Gauge> fallback;  // 1: hedge.fallback was used
 };
 
-// [route.idempotency] of a route.
+// Holds a route's [route.idempotency] state.
 struct RouteIdempotency {
     idempotency::IdempotencyPolicy policy;
     std::shared_ptr<idempotency::Store> store;
-    std::vector<std::array<Counter*, filters::kKeyOutcomes.size()>> cells;  // per worker, by outcome
-    std::vector<idempotency::StoreCells> store_cells;                       // per worker
+    std::vector<std::array<Counter*, filters::kKeyOutcomes.size()>> metrics;  // per worker, by outcome
+    std::vector<idempotency::StoreMetrics> store_metrics;                     // per worker
 };
 
 // The counters of one worker for [route.batch].
-struct BatchCells {
+struct BatchMetrics {
     SizeHistogram* size = nullptr;  // requests in a call
-    Gauge* waiting = nullptr;       // requests that wait for a call
+    Gauge* waiting = nullptr;       // requests waiting for a call
 };
 
 // The counters of a guarded route, of one worker.
-struct GuardCells {
+struct GuardMetrics {
     Counter* passed = nullptr;
     Counter* follower = nullptr;
     Counter* forwarded = nullptr;
@@ -121,37 +123,40 @@ struct RouteEntry {
     std::size_t index = 0;  // among all routes
     const config::RouteSettings* settings = nullptr;
     const config::ListenerSettings* listener = nullptr;
-    std::vector<std::uint32_t>
-        clusters;  // indices into Snapshot::clusters, in the order of settings->clusters
+    // These index Snapshot::clusters, in the order of settings->clusters.
+    std::vector<std::uint32_t> clusters;
     std::unique_ptr<policy::WeightedPick> pick;  // when there are several
-    std::vector<std::vector<RouteCells>> cells;  // [choice][worker]; one choice for routes without a cluster
+    // Indexed by [choice][worker]. A route without a cluster has one choice.
+    std::vector<std::vector<RouteMetrics>> metrics;
     std::vector<std::vector<Counter*>> range_requests;  // [range][worker]; empty without [route.ranges]
     std::optional<std::uint32_t> mirror;
-    std::vector<Counter*> mirror_lost;      // per worker; empty without a mirror
-    std::vector<PolicyCells> policy_cells;  // per worker; empty for a route without policies
+    std::vector<Counter*> mirror_lost;          // per worker, with a mirror
+    std::vector<PolicyMetrics> policy_metrics;  // per worker, with policies
     filters::FilterSet filters = filters::kAllFilters;
     policy::RetryLimits retry;
-    std::shared_ptr<HedgeView> hedge;                  // null without [route.hedge]
-    std::shared_ptr<ConcurrencyView> concurrency;      // null without [route.concurrency]; kept over reloads
-    std::shared_ptr<filters::RetryFloor> retry_floor;  // kept over reloads
+    std::shared_ptr<HedgeView> hedge;  // null without [route.hedge]
+    // Null without [route.concurrency]. It is kept over reloads.
+    std::shared_ptr<ConcurrencyView> concurrency;
+    std::shared_ptr<filters::RetryFloor> retry_floor;     // kept over reloads
     std::shared_ptr<const RouteIdempotency> idempotency;  // null without
     std::vector<Counter*> collapsed;                      // per worker; empty without [route.collapse]
-    std::vector<BatchCells> batch;                        // per worker; empty without [route.batch]
-    // Of a guarded route, and of one that forwards: the group's gate, or one for each of its partitions.
-    std::vector<std::shared_ptr<Gate>> gates;
-    const RouteEntry* to_leader = nullptr;               // of a guarded route: the one that forwards
-    const config::HashKey* partition_by = nullptr;       // names the partition of a request; null without
-    std::vector<GuardCells> guard;                       // per worker; empty without a gate
-    std::uint64_t seed = 0;                              // of this route in this process
-    std::shared_ptr<filters::RateLimiter> rate_limiter;  // kept over reloads that do not change its settings
+    std::vector<BatchMetrics> batch;                      // per worker; empty without [route.batch]
+    // A guarded or forwarding route has its group's leader state, or one for each partition.
+    std::vector<std::shared_ptr<LeaderState>> leader_states;
+    const RouteEntry* to_leader = nullptr;          // a guarded route's forwarding route
+    const config::HashKey* partition_by = nullptr;  // null without partitions
+    std::vector<GuardMetrics> guard;                // per worker, with a guard
+    std::uint64_t seed = 0;                         // per route and process
+    // It is kept over reloads that do not change its settings.
+    std::shared_ptr<filters::RateLimiter> rate_limiter;
 };
 
 struct ListenerEntry {
     const config::ListenerSettings* settings = nullptr;
     std::shared_ptr<const http::ServerLimits> limits;
-    std::vector<RouteEntry> routes;            // in file order
-    std::vector<std::shared_ptr<Gate>> gates;  // one of each group that its routes have
-    std::vector<RouteCells> unrouted;          // per worker: no route matched, or no valid request
+    std::vector<RouteEntry> routes;                           // in file order
+    std::vector<std::shared_ptr<LeaderState>> leader_states;  // one for each group
+    std::vector<RouteMetrics> unrouted;                       // per worker: unmatched or invalid
     // These are per worker, and empty without TLS.
     std::vector<std::array<Counter*, tls::kOutcomes.size()>> handshakes;
     std::vector<Counter*> plaintext_requests;
@@ -160,13 +165,13 @@ struct ListenerEntry {
 
 struct ClusterEntry {
     const config::ClusterSettings* settings = nullptr;
-    std::vector<ClusterCells> cells;  // per worker
+    std::vector<ClusterMetrics> metrics;  // per worker
     std::shared_ptr<ClusterHealth> health;
 };
 
-struct Http2Cells {
+struct Http2Metrics {
     Gauge* streams = nullptr;
-    std::vector<Counter*> trouble;  // by http2::Trouble
+    std::vector<Counter*> violations;  // by kind
 };
 
 struct Snapshot {
@@ -174,19 +179,19 @@ struct Snapshot {
     config::Settings settings;
     std::vector<ListenerEntry> listeners;
     std::vector<ClusterEntry> clusters;
-    std::vector<Http2Cells> http2;  // per worker
+    std::vector<Http2Metrics> http2;  // per worker
 
     const ListenerEntry* listener(const std::string& name) const;
 };
 
 struct SnapshotParts {
-    Registry& metrics;
+    Registry& registry;
     unsigned workers;
     std::function<std::shared_ptr<ClusterHealth>(const std::string& cluster)> health;
     std::function<std::shared_ptr<idempotency::Store>(const std::string& store)> store;
-    std::function<std::vector<std::shared_ptr<Gate>>(const std::string& group)> gates;
+    std::function<std::vector<std::shared_ptr<LeaderState>>(const std::string& group)> leader_states;
     std::uint64_t seed;        // the process's
-    const Snapshot* previous;  // whose rate limiters go on; may be null
+    const Snapshot* previous;  // carries limiters over; nullable
     std::shared_ptr<const tls::Identity> identity{};
 };
 // The settings must have come out of config::parse() without an error.
@@ -199,7 +204,7 @@ struct EndpointAddress {
     std::uint32_t weight = 1;
     uv::SocketAddress address;
     std::shared_ptr<EndpointHealth> health;  // null until HealthChecker::attach()
-    std::uint16_t priority = 0;              // used while no endpoint with a lower number is usable
+    std::uint16_t priority = 0;              // lower numbers are preferred
     std::string host{};                      // as the settings name it
     tls::Options tls{};                      // for every connection to it
 };

@@ -20,10 +20,10 @@ Result<void> Stores::open(const std::vector<config::StoreSettings>& wanted) {
                          which};
         }
         const unsigned shard = metrics_.shards() - 1;
-        idempotency::StoreCells cells = idempotency::store_cells(metrics_, settings.name, shard);
+        idempotency::StoreMetrics metrics = idempotency::store_metrics(metrics_, settings.name, shard);
         if (settings.kind == config::StoreKind::kLog)
-            cells.wal_sync = idempotency::wal_sync_cell(metrics_, settings.name, shard);
-        auto store = idempotency::open_store(settings, loop_, cells);
+            metrics.wal_sync = idempotency::wal_sync_histogram(metrics_, settings.name, shard);
+        auto store = idempotency::open_store(settings, loop_, metrics);
         if (!store) return Error{store.error()};  // it names the store
         opened[settings.name] = {settings, std::move(*store)};
     }

@@ -1,5 +1,6 @@
-// The stores of the process, by name. Opened when a configuration first names them, kept until the process ends: a directory or a table in
-// memory cannot be handed over while requests are under way. A reload may add stores; to change one takes a restart.
+// Owns the process's idempotency stores, by name. A store opens when a configuration first names it, and
+// stays open until the process ends. A directory or a table in memory cannot be handed over while requests
+// are in flight. So a reload may add stores, but changing one needs a restart.
 #pragma once
 
 #include <map>
@@ -17,10 +18,10 @@ namespace outrider::proxy {
 
 class Stores {
   public:
-    // Both outlive it.
+    // Both arguments must outlive this object.
     Stores(uv::Loop& main_loop, Registry& metrics) : loop_(main_loop), metrics_(metrics) {}
 
-    // Opens those that are new. All or nothing; an error is a sentence that begins with the store's key.
+    // Opens all new stores, or none. An error is a sentence that begins with the store's key.
     Result<void> open(const std::vector<config::StoreSettings>& wanted);
     // Looks among the open stores only.
     std::shared_ptr<idempotency::Store> find(const std::string& name) const;

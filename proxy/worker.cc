@@ -12,18 +12,19 @@
 #include "base/log.h"
 #include "config/resources.h"
 #include "filters/policy/placement.h"
-#include "proxy/request/batched.h"
+#include "proxy/request/batch_layer.h"
+#include "proxy/request/collapse_layer.h"
 #include "proxy/request/exchange.h"
-#include "proxy/request/keyed.h"
-#include "proxy/request/shared.h"
+#include "proxy/request/idempotency_layer.h"
 
 namespace outrider::proxy {
 
 namespace {
-constexpr unsigned kCandidates = 256;  // looked at to make room for one connection
-// A connection that began to be idle just now may have its next request on the way.
-constexpr Duration kIdleLeast = std::chrono::milliseconds(100);
-constexpr Duration kFarewell = std::chrono::milliseconds(40);  // handshakes under way when a listener closes
+constexpr unsigned kCandidates = 256;  // scanned to evict one connection
+// A connection that just became idle may have its next request in transit.
+constexpr Duration kIdleMin = std::chrono::milliseconds(100);
+// Handshakes in progress get this long to finish when a listener closes.
+constexpr Duration kAcceptGrace = std::chrono::milliseconds(40);
 constexpr Duration kLogTick = std::chrono::milliseconds(250);
 }  // namespace
 
@@ -32,7 +33,7 @@ class Worker::Listener final : public http2::ServerHandler {
   public:
     Listener(Worker& worker, std::string name) : worker_(worker), name_(std::move(name)) {}
 
-    // Exchanges that begin from now on follow this.
+    // Exchanges that begin from now on use this snapshot.
     void configure(const Ref<WorkerSnapshot>& snapshot) {
         const ListenerEntry* entry = snapshot->shared->listener(name_);
         configured_ = entry != nullptr;
@@ -46,8 +47,8 @@ class Worker::Listener final : public http2::ServerHandler {
     }
 
     void open(int fd) {
-        close();           // an older socket of this name may still be saying farewell
-        retired_ = false;  // it may have been away for a while, or come from another address
+        close();           // an older socket may linger
+        retired_ = false;  // it was possibly removed before
         acceptor_ = new uv::Acceptor(worker_.loop(), fd,
                                      [this](int accepted) { worker_.on_accept(*this, accepted); });
     }
@@ -56,18 +57,18 @@ class Worker::Listener final : public http2::ServerHandler {
         acceptor_ = nullptr;
         forget_routes();
     }
-    // False: gone with its last connection.
+    // False once a removed listener has lost its last connection.
     bool has_routes() const { return entry_ != nullptr; }
 
-    // The connection that has been idle longest, of the next kCandidates.
+    // Returns the longest idle connection among the next kCandidates.
     http::AcceptedConnection* longest_idle() {
         http::AcceptedConnection* longest = nullptr;
         for (unsigned i = 0; i < kCandidates; ++i) {
             http::AcceptedConnection* const c = connections_.front();
             if (c == nullptr) break;
-            connections_.push_back(*c);  // the next search begins behind it
+            connections_.push_back(*c);  // rotates the list
             const std::optional<Instant> since = c->idle_since();
-            if (!since || worker_.loop().now() - *since < kIdleLeast) continue;
+            if (!since || worker_.loop().now() - *since < kIdleMin) continue;
             if (longest == nullptr || *since < *longest->idle_since()) longest = c;
         }
         return longest;
@@ -92,8 +93,8 @@ class Worker::Listener final : public http2::ServerHandler {
         retired_ = true;
         if (acceptor_ != nullptr) {
             acceptor_->refuse_new();
-            // The listener lives as long as its worker, the timer not longer.
-            worker_.loop().after(kFarewell, [this, leaving = acceptor_] {
+            // The listener lives as long as its worker, so it outlives the timer.
+            worker_.loop().after(kAcceptGrace, [this, leaving = acceptor_] {
                 if (acceptor_ == leaving) close();
             });
         }
@@ -137,13 +138,14 @@ class Worker::Listener final : public http2::ServerHandler {
     http::RequestHandler& new_handler(http::AcceptedConnection& connection,
                                       http::ServerStream& stream) override {
         Exchange* exchange = worker_.exchanges_.take([this] { return new Exchange(worker_); });
-        // Not the worker's own snapshot: what is left of a listener that is gone goes on with the routes it had.
+        // This is the listener's snapshot, not the worker's: the connections of a removed listener keep their
+        // old routes.
         exchange->begin(stream, downstream_for(connection, stream.request()), snapshot_, *entry_);
         return *exchange;
     }
-    void count_tls(tls::Trouble trouble) override {
+    void count_tls(tls::FailureKind kind) override {
         if (!entry_->handshakes.empty())
-            entry_->handshakes[worker_.index()][static_cast<std::size_t>(trouble)]->add();
+            entry_->handshakes[worker_.index()][static_cast<std::size_t>(kind)]->add();
     }
     bool connections_scarce() const override {
         const Placement& placement = worker_.placement_;
@@ -161,8 +163,8 @@ class Worker::Listener final : public http2::ServerHandler {
         const Placement& placement = worker_.placement_;
         return placement.held.load(std::memory_order_relaxed) > placement.held_max / 4;
     }
-    void on_trouble(http2::Trouble trouble) override {
-        snapshot_->shared->http2[worker_.index()].trouble[static_cast<std::size_t>(trouble)]->add();
+    void on_violation(http2::Violation kind) override {
+        snapshot_->shared->http2[worker_.index()].violations[static_cast<std::size_t>(kind)]->add();
     }
     void on_streams_changed(int change) override {
         snapshot_->shared->http2[worker_.index()].streams->add(change);
@@ -226,7 +228,7 @@ void Worker::run() {
     if (access_log_ != nullptr) access_log_->flush(loop_.now());
 }
 
-// ---- configuration ----------------------------------------------------------------------------------------------------
+// ---- configuration ----------------------------------------------------------------------------------------
 
 void Worker::publish(std::shared_ptr<const Snapshot> snapshot,
                      std::unordered_map<std::string, EndpointSet> endpoints) {
@@ -240,7 +242,7 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
     Ref<WorkerSnapshot> next(new WorkerSnapshot);
     next->shared = snapshot;
     loop_.spin(snapshot->settings.runtime.spin);
-    std::erase_if(clusters_, [](const auto& entry) { return entry.second.alone(); });
+    std::erase_if(clusters_, [](const auto& entry) { return entry.second.is_unique(); });
     std::unordered_set<std::string_view> configured;
     for (const ClusterEntry& entry : snapshot->clusters) {
         const std::string& name = entry.settings->name;
@@ -256,7 +258,7 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
     for (const auto& [name, cluster] : clusters_) {
         if (!configured.contains(name)) cluster->retire();
     }
-    // By listener and name, since the gauges of a route are.
+    // Routes are matched by listener and name, as their gauges are.
     std::map<std::pair<std::string_view, std::string_view>, const WorkerRoute*> had;
     if (snapshot_) {
         for (std::size_t i = 0; i < snapshot_->routes.size(); ++i) {
@@ -273,7 +275,8 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
         }
     }
     snapshot_ = next;
-    // Before any worker accepts on it: another one may hand a connection over at once.
+    // A listener must exist before any worker accepts on it, because another worker may hand a connection
+    // over at once.
     for (const ListenerEntry& entry : snapshot->listeners) {
         auto& listener = listeners_[entry.settings->name];
         if (!listener) listener = std::make_unique<Listener>(*this, entry.settings->name);
@@ -290,8 +293,8 @@ WorkerRoute Worker::make_route(const RouteEntry& route, const WorkerRoute& had) 
     return out;
 }
 
-// Stacks the layers of a route, from the inside out: the last line is asked first. Calls that are shared belong to one configuration, so
-// that no request gets the response to one that was routed by another.
+// Stacks the layers of a route from the inside out, so the last one handles a request first. Shared calls
+// belong to one configuration: no request gets a response that another configuration routed.
 Ref<Layer> Worker::make_stack(const RouteEntry& route) {
     const config::RouteSettings& settings = *route.settings;
     Ref<Layer> layer(new CallLayer(*this));
@@ -299,11 +302,11 @@ Ref<Layer> Worker::make_stack(const RouteEntry& route) {
         layer = Ref<Layer>(new BatchLayer(*this, *settings.batch, route.batch[index_], std::move(layer)));
     if (settings.collapse) {
         layer = Ref<Layer>(
-            new SharedLayer(*this, settings.collapse->vary, *route.collapsed[index_], std::move(layer)));
+            new CollapseLayer(*this, settings.collapse->vary, *route.collapsed[index_], std::move(layer)));
     }
     if (route.idempotency) {
         idempotency::StoreClient* const store = store_client(settings.idempotency->store, *route.idempotency);
-        layer = Ref<Layer>(new KeyedLayer(*this, *store, std::move(layer)));
+        layer = Ref<Layer>(new IdempotencyLayer(*this, *store, std::move(layer)));
     }
     return layer;
 }
@@ -326,23 +329,23 @@ filters::RoutePolicies Worker::make_policies(const RouteEntry& route, const filt
         if (out.concurrency) {
             out.concurrency->limit.configure(limits);
         } else {
-            const PolicyCells& cells = route.policy_cells[index_];
+            const PolicyMetrics& metrics = route.policy_metrics[index_];
             out.concurrency = Ref<filters::AdaptiveLimit>(new filters::AdaptiveLimit(
-                limits, route.seed, *cells.concurrency_limit, *cells.concurrency_in_flight));
+                limits, route.seed, *metrics.concurrency_limit, *metrics.concurrency_in_flight));
         }
     }
     return out;
 }
 
-void Worker::cut_guarded(const std::string& group, Cut which) {
+void Worker::abort_guarded(const std::string& group, AbortScope which) {
     loop_.post([this, group, which] {
         const uv::Loop::Event event(loop_);
         std::vector<Call*> calls;
         for (Call* const call : guarded_) {
-            if (call->concerned(group, which)) calls.push_back(call);
+            if (call->affected_by(group, which)) calls.push_back(call);
         }
         for (Call* const call : calls) {
-            if (guarded_.contains(call)) call->cut();  // the end of one may end another
+            if (guarded_.contains(call)) call->on_leader_change();  // one may end another
         }
     });
 }
@@ -351,7 +354,7 @@ idempotency::StoreClient* Worker::store_client(const std::string& name, const Ro
     Connected& connected = stores_[name];
     if (!connected.client) {
         connected.store = route.store;
-        connected.client = route.store->connect(loop_, route.store_cells[index_]);
+        connected.client = route.store->connect(loop_, route.store_metrics[index_]);
     }
     return connected.client.get();
 }
@@ -382,7 +385,7 @@ void Worker::unlisten(const std::string& name) {
     });
 }
 
-// ---- connections ------------------------------------------------------------------------------------------------------
+// ---- connections ------------------------------------------------------------------------------------------
 
 // Closes the connection that has been idle longest. False when all of this worker's are busy.
 bool Worker::make_room() {
@@ -407,7 +410,7 @@ void Worker::on_accept(Listener& listener, int fd) {
         open[i] = placement_.open[i].value.load(std::memory_order_relaxed);
     std::size_t target =
         draining_ || stopped_ ? index_ : policy::place_connection({open.data(), count}, index_);
-    if (full && !draining_ && !stopped_) target = (index_ + 1) % count;  // it may have an idle connection
+    if (full && !draining_ && !stopped_) target = (index_ + 1) % count;  // it may have idle connections
     placement_.open[target].value.fetch_add(1, std::memory_order_relaxed);
     if (target == index_) {
         serve(listener.name(), fd, full);
@@ -417,7 +420,7 @@ void Worker::on_accept(Listener& listener, int fd) {
         [worker = peers_[target], name = listener.name(), fd, full] { worker->serve(name, fd, full); });
 }
 
-// `full`: only if this worker can make room.
+// If `full`, the connection is refused unless this worker can make room.
 void Worker::serve(const std::string& name, int fd, bool full) {
     const auto it = listeners_.find(name);
     if (it == listeners_.end() || !it->second->has_routes() || stopped_) {
@@ -436,7 +439,7 @@ bool Worker::reserve_bytes(std::size_t bytes) {
     return false;
 }
 
-// ---- ends -------------------------------------------------------------------------------------------------------------
+// ---- ends -------------------------------------------------------------------------------------------------
 
 void Worker::drain() {
     loop_.post([this] {
@@ -452,24 +455,26 @@ void Worker::stop(std::function<void(std::size_t)> aborted) {
         std::size_t count = 0;
         for (auto& [name, listener] : listeners_)
             count += listener->kill();
-        while (Exchange* const exchange = detached_.front())
+        while (Exchange* const exchange = detached_exchanges_.front())
             exchange->release();
         close_stores();
-        mirrors_.give_up_all();
+        mirrors_.cancel_all();
         for (auto& [name, cluster] : clusters_)
             cluster->close_idle();
         aborted(count);
-        // Closed handles leave the loop in its next turns; what they release is logged before the thread ends.
+        // Closed handles leave the loop in its next turns; what they release is logged before the thread
+        // ends.
         loop_.after(std::chrono::milliseconds(10), [this] { loop_.stop(); });
     });
 }
 
-// Questions to the stores are not answered any more; a claim that is open becomes "unknown" when its lease is over, or with the next start.
+// The stores make no more callbacks. An open claim becomes "unknown" when its lease expires, or at the next
+// start.
 void Worker::close_stores() {
     for (auto& [name, connected] : stores_)
         connected.client->close();
-    while (Orphan* const orphan = orphans_.front())
-        orphan->on_orphan_dropped();
+    while (DetachedRequest* const detached = detached_requests_.front())
+        detached->on_worker_stop();
 }
 
 void Worker::report(std::function<void(WorkerReport)> done) {
@@ -496,7 +501,7 @@ void Worker::report(std::function<void(WorkerReport)> done) {
                                             0,
                                             0,
                                             {}});
-                if (e->pipeline) cluster->report_channels(*e->pipeline, report.endpoints.back());
+                if (e->pipeline) cluster->report_pipelines(*e->pipeline, report.endpoints.back());
             }
             out.clusters.push_back(std::move(report));
         }

@@ -1,6 +1,7 @@
 // One worker: a thread with a loop, its listeners, connections, pools and counters.
 //
-// The main thread talks to a worker by posting; a worker answers by posting to the main loop. Workers share and change only these:
+// The main thread and a worker communicate by posting to each other's loop. Workers share and change only
+// these:
 //   * Placement: the counts of open connections and of held bytes
 //   * ClusterHealth: which endpoints of a cluster are usable
 //   * filters::RateLimiter and filters::RetryFloor: the limits of a route that hold for the whole process
@@ -27,8 +28,8 @@
 #include "filters/filter.h"
 #include "filters/route_policies.h"
 #include "proxy/request/call.h"
+#include "proxy/request/detached_request.h"
 #include "proxy/request/mirror.h"
-#include "proxy/request/orphan.h"
 #include "proxy/request/request.h"
 #include "proxy/snapshot.h"
 #include "proxy/telemetry/access_log_writer.h"
@@ -45,12 +46,12 @@ class Worker;
 // A route as one worker serves it.
 struct WorkerRoute {
     filters::RoutePolicies policies;
-    Ref<Layer> stack;              // what it does with a request, outermost first
+    Ref<Layer> stack;              // the outermost layer
     Ref<NewestFailures> failures;  // never null
 };
 
-// A snapshot as one worker uses it: the count of its users needs no atomics, and names are resolved to this worker's clusters.
-// An exchange holds the one that it began under until its end, and looks at no other.
+// A snapshot as one worker uses it. Its reference count needs no atomics, and its names are resolved to this
+// worker's clusters. An exchange uses only the snapshot under which it began.
 struct WorkerSnapshot final : RefCounted {
     std::shared_ptr<const Snapshot> shared;
     std::vector<Ref<WorkerCluster>> clusters;  // parallel to shared->clusters
@@ -67,8 +68,9 @@ struct Placement {
     std::atomic<std::int64_t> total{0};
     std::atomic<std::int64_t> max{0};
     std::atomic<std::size_t> reserved_idle_max{SIZE_MAX};  // for each worker
-    std::atomic<std::int64_t> peak{0};  // about the most since Server::give_back_memory() looked last
-    // Counts the bytes that are held until a store has answered, for a batch, or for slow readers.
+    // Approximates the highest `total` since Server::trim_memory() last trimmed.
+    std::atomic<std::int64_t> peak{0};
+    // Counts the bytes that are buffered for an idempotency store, for a batch, or for slow readers.
     std::atomic<std::uint64_t> held{0};
     const std::uint64_t held_max;
 };
@@ -82,10 +84,10 @@ struct EndpointReport {
     std::uint64_t failures = 0;
     double latency_ewma_us = 0;
     // Counts pipelined connections, which `connections` counts too.
-    std::uint32_t channels = 0;
-    std::size_t channel_depth = 0;  // requests in flight on them
+    std::uint32_t pipelines = 0;
+    std::size_t pipeline_depth = 0;  // requests in flight on them
     std::uint64_t stalls = 0;
-    std::string fallback;  // why it gets pooled connections; empty: it does not
+    std::string fallback;  // why pipelining is off
 };
 struct ClusterReport {
     std::string name;
@@ -113,15 +115,16 @@ class Worker {
     void publish(std::shared_ptr<const Snapshot> snapshot,
                  std::unordered_map<std::string, EndpointSet> endpoints);
     void publish_endpoints(const std::string& cluster, EndpointSet endpoints);
-    // Endpoints of the cluster may have become usable: who waits is looked at.
+    // Rechecks the cluster's waiting list, because endpoints may have become usable.
     void health_changed(const std::string& cluster);
-    void cut_guarded(const std::string& group, Cut which);
-    // A listener of the snapshot that was published last. Every worker gets that before any gets a socket.
+    void abort_guarded(const std::string& group, AbortScope which);
+    // `listener` must be in the last published snapshot. Every worker gets that snapshot before any worker
+    // gets a socket.
     void listen(const std::string& listener, int fd);
     void unlisten(const std::string& listener);
-    // Stops accepting; connections end after their answer.
+    // Stops accepting. Connections close after their response.
     void drain();
-    // Ends whatever is left and the thread. `aborted`: exchanges that were cut.
+    // Aborts all remaining work and ends the thread. `aborted` gets the number of aborted exchanges.
     void stop(std::function<void(std::size_t aborted)> aborted);
     void join();
     void report(std::function<void(WorkerReport)> done);
@@ -154,14 +157,15 @@ class Worker {
     Pool<Request>& requests() { return requests_; }
     Pool<CallMemory>& calls() { return calls_; }
     Pool<Exchange>& exchanges() { return exchanges_; }
-    // Sources that go on without their client.
-    List<Orphan>& orphans() { return orphans_; }
+    // Sources that continue without their client.
+    List<DetachedRequest>& detached_requests() { return detached_requests_; }
     // Exchanges that still deliver their request after the client connection has closed.
-    List<Exchange>& detached() { return detached_; }
+    List<Exchange>& detached_exchanges() { return detached_exchanges_; }
     // The calls of guarded routes, to the application or to the leader's sidecar.
     std::unordered_set<Call*>& guarded() { return guarded_; }
     bool draining() const { return draining_; }
-    // Counts bytes that are kept for idempotency keys, batches and shared responses. False: the bound is reached.
+    // Counts bytes that are kept for idempotency keys, batches and shared responses. False: the bound is
+    // reached.
     bool reserve_bytes(std::size_t bytes);
     void release_bytes(std::size_t bytes) {
         if (bytes != 0) placement_.held.fetch_sub(bytes, std::memory_order_relaxed);
@@ -190,14 +194,14 @@ class Worker {
     http::ParserScratch scratch_;
     ReservedIdle reserved_idle_{placement_.reserved_idle_max};
     Ref<WorkerSnapshot> snapshot_;
-    std::unordered_map<std::string, Ref<WorkerCluster>>
-        clusters_;  // also retired ones, while requests need them
+    // Retired clusters stay while requests need them.
+    std::unordered_map<std::string, Ref<WorkerCluster>> clusters_;
     std::unordered_map<std::string, std::unique_ptr<Listener>> listeners_;
     struct Connected {
         std::shared_ptr<idempotency::Store> store;
         std::unique_ptr<idempotency::StoreClient> client;
     };
-    std::unordered_map<std::string, Connected> stores_;  // by name; kept as long as the process
+    std::unordered_map<std::string, Connected> stores_;  // by name; never removed
     AccessLogWriter::Worker* access_log_;
     TraceExporter::Buffer& traces_;
     Outcomes outcomes_;
@@ -205,12 +209,12 @@ class Worker {
     Pool<Request> requests_;
     Pool<CallMemory> calls_;
     Pool<Exchange> exchanges_;
-    List<Orphan> orphans_;
-    List<Exchange> detached_;
+    List<DetachedRequest> detached_requests_;
+    List<Exchange> detached_exchanges_;
     std::unordered_set<Call*> guarded_;
     std::atomic<std::int64_t> in_flight_{0};
     bool draining_ = false;
-    bool stopped_ = false;  // what others still hand over is closed unserved
+    bool stopped_ = false;  // handed-over connections are closed
     std::thread thread_;
 };
 

@@ -9,18 +9,18 @@
 
 namespace outrider::http {
 
-// Linked for its owner.
+// The owner keeps its connections in a List.
 class AcceptedConnection : public Linked {
   public:
     virtual ~AcceptedConnection() = default;
 
     virtual const uv::TcpStream& transport() const = 0;
-    // Since when nothing is under way; nothing while something is, its last bytes included.
+    // Returns nullopt while a request is in flight or response bytes are still queued.
     virtual std::optional<Instant> idle_since() const = 0;
     virtual unsigned in_flight() const = 0;
-    // While draining: idle connections close, busy ones after their responses.
+    // Closes the connection once it is idle. Requests in flight get their responses first.
     virtual void drain() = 0;
-    // Everything ends now.
+    // Aborts all requests and closes the connection now.
     virtual void kill(AbortReason reason) = 0;
 
     // The owner may attach its own state to the connection.

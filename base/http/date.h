@@ -8,7 +8,8 @@ namespace outrider::http {
 
 inline constexpr std::size_t kDateBytes = 29;
 
-// IMF-fixdate (RFC 9110 section 5.6.7). The text is written once a second for each thread, and valid until that thread's next call.
+// Returns an IMF-fixdate (RFC 9110 section 5.6.7). Each thread formats the text once per second, and the text
+// is valid until that thread's next call.
 std::string_view http_date(std::int64_t unix_seconds);
 
 }  // namespace outrider::http

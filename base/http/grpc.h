@@ -1,4 +1,4 @@
-// gRPC's own vocabulary on top of HTTP: content type, status codes, timeouts, and the prefix of a message. Pure.
+// Defines gRPC's additions to HTTP: content type, status codes, timeouts and the message prefix. Pure.
 //
 // Source: "gRPC over HTTP2" (PROTOCOL-HTTP2.md in the grpc repository), and its http-grpc-status-mapping.md.
 #pragma once
@@ -17,7 +17,7 @@ namespace outrider::grpc {
 
 inline constexpr std::string_view kContentType = "application/grpc";
 
-// True for "application/grpc", alone or before '+' or ';'. gRPC-Web ("application/grpc-web") is ordinary HTTP.
+// Matches "application/grpc", alone or before '+' or ';'. gRPC-Web ("application/grpc-web") is plain HTTP.
 bool is_content_type(std::string_view content_type);
 
 inline bool is_call(const http::RequestHead& head) {
@@ -25,8 +25,8 @@ inline bool is_call(const http::RequestHead& head) {
            is_content_type(head.value_of(http::FieldId::kContentType));
 }
 
-// True when a field whose name ends in "-bin" is not canonical base64, with or without padding. Some servers end the whole
-// connection for such a value, also for a list with commas.
+// Returns true if a "-bin" field is not canonical base64, padded or not. Some servers close the whole
+// connection for such a value, and also for a comma-separated list.
 bool has_bad_binary_field(const http::Head& head);
 
 // The values are those of grpc-status.
@@ -53,15 +53,15 @@ inline constexpr std::size_t kCodes = 17;
 
 // "0" to "16". The text is static.
 std::string_view code_text(Code code);
-// Any other text than that of a code is kUnknown.
+// Returns kUnknown for a text that is not a valid code.
 Code parse_code(std::string_view text);
-// The grpc-status of trailers, or of a head that ends its stream (Trailers-Only). No value: there is none.
+// Returns the grpc-status, if any, of trailers or of a head that ends its stream (Trailers-Only).
 std::optional<Code> code_of(std::span<const http::Field> trailers);
 std::optional<Code> code_of(const http::ResponseHead& head);
 
-// The status of HTTP as which a code counts, for retries, ejection and metrics.
+// Maps a code to the HTTP status that is used for retries, ejection and metrics.
 int status_for(Code code);
-// The code for a failure that has this status of HTTP. It is never kOk.
+// Maps the HTTP status of a failure to a code. The result is never kOk.
 Code code_for(int status);
 // The code that a gRPC client reports for a response with this status and without grpc-status.
 Code code_seen_for(int status);
@@ -69,12 +69,12 @@ Code code_seen_for(int status);
 // The value of grpc-message for a text.
 std::string percent_encoded(std::string_view text);
 
-// Reads grpc-timeout. No value: the text is malformed. The result is at most ten years.
+// Parses grpc-timeout, capped at ten years. Returns nullopt if the text is malformed.
 std::optional<Duration> parse_timeout(std::string_view text);
 // Writes grpc-timeout in at most 9 bytes. It rounds down, but never to 0, which the grammar forbids.
 std::string timeout_text(Duration time);
 
-// Each message stands behind one byte "compressed" and its size in four bytes, big-endian.
+// A message's prefix is a one-byte "compressed" flag and a four-byte big-endian size.
 inline constexpr std::size_t kPrefixSize = 5;
 // Appends the prefix and the message, which is not compressed and smaller than 4 GiB.
 void append_message(std::string& out, std::string_view message);
@@ -82,9 +82,10 @@ void append_message(std::string& out, std::string_view message);
 struct Message {
     enum class Kind : std::uint8_t { kWhole, kNeedMore, kTooLarge, kCompressed };
     Kind kind = Kind::kNeedMore;
-    std::string_view bytes{};  // with kWhole; a part of the input
+    std::string_view bytes{};  // kWhole: points into the input
 };
-// Takes the first message from `input`, which changes only with kWhole. The prefix is enough for kTooLarge and kCompressed.
+// Takes the first message from `input`, which advances only for kWhole. The prefix alone decides kTooLarge
+// and kCompressed.
 Message take_message(std::string_view& input, std::size_t size_max);
 
 }  // namespace outrider::grpc

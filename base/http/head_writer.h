@@ -24,7 +24,7 @@ class HeadWriter {
     explicit HeadWriter(char* out) : begin_(out), out_(out) {}
 
     void text(std::string_view s) {
-        out_ = std::copy(s.begin(), s.end(), out_);  // unlike memcpy it takes a null pointer for nothing
+        out_ = std::copy(s.begin(), s.end(), out_);  // unlike memcpy, accepts null
     }
     void number(std::uint64_t n) { out_ = std::to_chars(out_, out_ + 20, n).ptr; }
     void field(std::string_view name, std::string_view value) {
@@ -33,8 +33,8 @@ class HeadWriter {
         text(value);
         text("\r\n");
     }
-    // Every field of the head that is not dropped. Lines that already have the canonical form "name: value CRLF" are
-    // copied in runs; the rest is rebuilt from its parsed form.
+    // Writes every field that is not dropped. Lines in the canonical form "name: value CRLF" are copied in
+    // runs, and the others are rebuilt.
     void fields(const Head& head) {
         const char* run = nullptr;
         const char* run_end = nullptr;
@@ -46,7 +46,7 @@ class HeadWriter {
             const bool canonical = f.value_begin == f.name_begin + f.name_size + 2u && value[-1] == ' ' &&
                                    value[-2] == ':' && end[0] == '\r';
             if (!canonical) {
-                // What came before stays before: the order of lines of one name has a meaning (RFC 9110 section 5.3).
+                // The pending run goes first: the order of same-name lines matters (RFC 9110 section 5.3).
                 if (run != nullptr) text({run, static_cast<std::size_t>(run_end - run)});
                 run = run_end = nullptr;
                 field(head.name(f), head.value(f));

@@ -13,8 +13,8 @@ namespace outrider::http {
 
 namespace {
 
-// Eight bytes of a name in lower case. Field names are tokens: the only token bytes that become a letter or a '-' by
-// setting 0x20 are that letter and that '-' themselves, so comparing these words compares names without case.
+// This mask lower-cases eight bytes. Among token bytes, setting 0x20 yields a letter or '-' only from that
+// letter or '-'. So comparing masked words compares field names without case.
 constexpr std::uint64_t kLowerBits = 0x2020202020202020u;
 
 std::uint64_t load(const char* p, std::size_t size) {
@@ -23,15 +23,15 @@ std::uint64_t load(const char* p, std::size_t size) {
     return w;
 }
 
-// A name as two words: its first and its last eight bytes, which overlap below sixteen; a shorter one is two such halves
-// in one word, and the second is 0.
+// Holds a name's first and last eight bytes, which overlap below sixteen. A name shorter than eight bytes
+// packs two such halves into `first`, and `last` is 0.
 struct Words {
     std::uint64_t first = 0;
     std::uint64_t last = 0;
     bool operator==(const Words&) const = default;
 };
 
-// At least two bytes.
+// Requires n >= 2.
 Words words(const char* p, std::size_t n) {
     if (n >= 8) return {load(p, 8) | kLowerBits, load(p + n - 8, 8) | kLowerBits};
     if (n >= 4) return {(load(p, 4) | load(p + n - 4, 4) << 32) | kLowerBits, 0};
@@ -46,7 +46,7 @@ struct Known {
 constexpr std::size_t kKnownSizeMax = 17;
 constexpr std::size_t kKnownPerSize = 3;
 
-// By length; names of up to 17 bytes are covered by their first and last eight (the middle byte of 17 is checked apart).
+// The table is indexed by length. Two words cover up to 16 bytes; field_id() checks the middle byte of 17.
 struct KnownTable {
     std::array<std::array<Known, kKnownPerSize>, kKnownSizeMax + 1> by_size;
     KnownTable() {
@@ -90,7 +90,7 @@ FieldId field_id(std::string_view name) {
         const Words key = words(name.data(), name.size());
         for (const Known& known : known_table.by_size[name.size()]) {
             if (known.words != key) continue;
-            // Of 17 bytes the ninth is in neither word: the hyphens of both known names stand elsewhere.
+            // The ninth of 17 bytes is in neither word, so it is compared separately.
             if (name.size() == 17 && (name[8] | 0x20) != (known.id == FieldId::kTransferEncoding ? '-' : 'd'))
                 continue;
             return known.id;
@@ -102,7 +102,7 @@ FieldId field_id(std::string_view name) {
     return FieldId::kOther;
 }
 
-bool tells_of_client(std::string_view name) {
+bool is_forwarding_field(std::string_view name) {
     constexpr std::string_view kForwarded = "x-forwarded-";
     return iequals(name.substr(0, kForwarded.size()), kForwarded) || iequals(name, "x-real-ip") ||
            iequals(name, "forwarded");
@@ -116,7 +116,7 @@ bool imitates_known_field(std::string_view name) {
     name = name.substr(0, folded.size());
     std::transform(name.begin(), name.end(), folded.begin(), cgi_folded);
     const std::string_view known(folded.data(), name.size());
-    return field_id(known) != FieldId::kOther || tells_of_client(known);
+    return field_id(known) != FieldId::kOther || is_forwarding_field(known);
 }
 
 bool authenticates_connection(const RequestHead& head) {

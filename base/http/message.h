@@ -1,7 +1,7 @@
-// HTTP messages apart from any wire format: methods, fields, heads. The HTTP/1.1 codec fills and writes them.
+// HTTP messages independent of the wire format: methods, fields and heads.
 //
-// A head is a view: its bytes lie in one stable block that somebody else owns (HeadStorage below), and each field is
-// offsets into it. Copying a head means copying two blocks.
+// A head is a view. Its bytes lie in one stable block that it does not own (see HeadStorage), and each field
+// holds offsets into that block. Copying a head means copying two blocks: the bytes and the fields.
 #pragma once
 
 #include <algorithm>
@@ -27,7 +27,7 @@ enum class FieldId : std::uint8_t {
     kExpect,
     kHost,
     kKeepAlive,
-    kOutrider,  // any field whose name begins with "Outrider-"
+    kOutrider,  // any "Outrider-*" field
     kProxy,     // HTTP_PROXY to CGI (CVE-2016-5385)
     kProxyConnection,
     kTe,
@@ -47,10 +47,10 @@ enum class FieldId : std::uint8_t {
 FieldId field_id(std::string_view name);
 
 // True for the fields in which a proxy describes its client: X-Forwarded-*, X-Real-IP, Forwarded.
-bool tells_of_client(std::string_view name);
+bool is_forwarding_field(std::string_view name);
 
-// True when only punctuation tells `name` from a field that has an id or describes the client. Applications
-// confuse the two (base/cgi_name.h), so a client could say what only a trusted proxy may.
+// Returns true if `name` differs only in punctuation from a field with an id or a forwarding field.
+// Applications confuse the two (base/cgi_name.h), so a client could spoof what only a trusted proxy may set.
 bool imitates_known_field(std::string_view name);
 
 struct FieldRef {
@@ -59,8 +59,9 @@ struct FieldRef {
     std::uint32_t value_size = 0;
     std::uint16_t name_size = 0;
     FieldId id = FieldId::kOther;
-    bool dropped : 1 = false;       // hop-by-hop, or removed by a filter: not forwarded
-    bool came_dropped : 1 = false;  // before any filter ran; see Exchange::send_to_leader
+    bool dropped : 1 = false;  // hop-by-hop or filtered; not forwarded
+    // The field was dropped before any filter ran; see Exchange::send_to_leader.
+    bool came_dropped : 1 = false;
 };
 static_assert(sizeof(FieldRef) == 16);
 
@@ -83,7 +84,7 @@ struct Head {
     Framing framing = Framing::kNone;
     std::uint8_t version_minor = 1;  // HTTP/1.0 or HTTP/1.1
     bool keep_alive = true;          // what the sender allows
-    bool upgrade = false;            // Connection names Upgrade, and an Upgrade field is there
+    bool upgrade = false;            // has Upgrade and "Connection: Upgrade"
     bool has_trailer_field = false;
     bool http2 = false;  // it came by HTTP/2
 
@@ -126,19 +127,19 @@ struct RequestHead : Head {
     std::string_view method_text() const { return at(method_begin, method_size); }
     // As it came: origin-form, absolute-form or "*".
     std::string_view target() const { return at(target_begin, target_size); }
-    // Origin-form: path and query. For an absolute-form target the part behind the authority ("/" when empty).
+    // Returns path and query. For an absolute-form target that is the part after the authority, or "/".
     std::string_view path_and_query() const;
     std::string_view path() const { return path_and_query().substr(0, path_size); }
     std::string_view query() const;  // without '?'; empty when none
     // Makes path_and_query() return this text, which must outlive the head. target() stays as it came.
     void replace_path(std::string_view path_and_query);
-    // The authority the request is for: of an absolute-form target, else the Host field ("" for HTTP/1.0 without one).
+    // Returns the authority of an absolute-form target, else the Host field ("" if HTTP/1.0 sent none).
     std::string_view authority() const { return at(authority_begin, authority_size); }
 
     std::uint32_t method_begin = 0;
     std::uint32_t target_begin = 0;
     std::uint32_t target_size = 0;
-    std::uint32_t path_begin = 0;  // 0 with path_total 0: the path is "/"
+    std::uint32_t path_begin = 0;  // path_total 0 means "/"
     std::uint32_t path_total = 0;  // path and query
     std::uint32_t path_size = 0;
     const char* other_path = nullptr;  // set by replace_path()
@@ -150,13 +151,13 @@ struct RequestHead : Head {
     bool expects_continue = false;
 };
 
-// Some upstreams ignore the body of such a request and read it as the next one, or do not answer behind it. Nothing may follow on its
-// connection (RFC 9110 section 9.3.1).
-inline bool has_doubtful_body(const RequestHead& head) {
+// Some upstreams read the body of such a request as the next request, or stop responding after it. So no
+// request may follow on the same connection (RFC 9110 section 9.3.1).
+inline bool has_unexpected_body(const RequestHead& head) {
     return head.framing != Framing::kNone && (is_safe(head.method) || head.method == Method::kDelete);
 }
 
-// True for NTLM and Negotiate (RFC 4559): servers apply such a login to all later requests of the connection.
+// Detects NTLM and Negotiate (RFC 4559). Servers apply such a login to all later requests of the connection.
 bool authenticates_connection(const RequestHead& head);
 
 struct ResponseHead : Head {
@@ -167,7 +168,7 @@ struct ResponseHead : Head {
     std::uint32_t reason_size = 0;
 };
 
-// Calls f(name, value) for each parameter, as they stand there; without a '=' there is no value. Until f answers false.
+// Calls f(name, value) for each parameter, undecoded, until f returns false. Without '=' there is no value.
 template <typename F>
 void for_each_parameter(std::string_view query, F&& f) {
     while (!query.empty()) {
@@ -179,13 +180,13 @@ void for_each_parameter(std::string_view query, F&& f) {
         if (!f(pair.substr(0, equals), value)) return;
     }
 }
-// The value of the first parameter of that name, empty without a '='; nothing when there is none.
+// Returns the value of the first parameter with this name: empty without '=', nullopt if absent.
 std::optional<std::string_view> query_value(std::string_view query, std::string_view name);
 
 // The standard reason phrase, "Unknown" for others.
 std::string_view reason_phrase(int status);
 
-// The two blocks behind a head; filled from a parser's, owned by whoever keeps the head.
+// Owns the two blocks of a head, so that the head can outlive the parser's buffers.
 class HeadStorage {
   public:
     // Copies the blocks and points the head at the copies. Reuses its memory.

@@ -13,7 +13,7 @@ void ClientConnection::open(const uv::SocketAddress& to, Duration connect_timeou
     open_error_ = connect(to);
     secure(tls);
     if (open_error_ != 0) {
-        // Reported from the loop, so that nobody is called back from within open().
+        // The loop reports the error later, so that open() never calls back.
         loop().schedule(*this, Duration(0));
         return;
     }
@@ -43,11 +43,11 @@ void ClientConnection::request_finished() {
         return;
     }
     request_begun_ = request_finished_ = true;
-    await_bytes();
+    arm_timeout();
 }
 
-// The upstream has its time from here on: once it has the whole request or has begun to answer, and while we read.
-void ClientConnection::await_bytes() {
+// The read timeout runs once the request is sent or the response has begun, and only while we read.
+void ClientConnection::arm_timeout() {
     if (!connected_ || gone_ || handler_ == nullptr || paused_ || tunnel_ || read_timeout_ == Duration(0))
         return;
     if (request_finished_ || response_begun_) loop().schedule(*this, read_timeout_);
@@ -59,12 +59,13 @@ void ClientConnection::abandon() {
 }
 
 bool ClientConnection::leave() {
-    const bool at_work = request_finished_ && !response_begun_ && !broken_ && read_timeout_ != Duration(0);
-    if (!at_work) {
+    const bool in_progress =
+        request_finished_ && !response_begun_ && !broken_ && read_timeout_ != Duration(0);
+    if (!in_progress) {
         abandon();
         return false;
     }
-    handler_ = nullptr;  // whatever comes next closes it
+    handler_ = nullptr;  // the next event closes it
     return true;
 }
 
@@ -89,27 +90,27 @@ void ClientConnection::pause_response() {
     if (paused_) return;
     paused_ = true;
     stop_reading();
-    loop().cancel(*this);  // it is we who do not read
+    loop().cancel(*this);  // the upstream is not late
 }
 
 void ClientConnection::resume_response() {
     if (!paused_) return;
     paused_ = false;
     if (!eof_) start_reading();
-    await_bytes();
+    arm_timeout();
 }
 
 void ClientConnection::on_connected() {
     connected_ = true;
     loop().cancel(*this);
-    if (unread() != 0) {  // asked once a connection
-        fail(ClientError::kProtocol, "the upstream spoke before it was asked");
+    if (unread() != 0) {  // checked once per connection
+        fail(ClientError::kProtocol, "the upstream sent data before the request");
         return;
     }
     start_reading();
     if (handler_ != nullptr) {
         handler_->on_connected();
-        await_bytes();
+        arm_timeout();
     } else {
         drop();
     }
@@ -123,7 +124,7 @@ void ClientConnection::on_peer_expiring() {
 
 void ClientConnection::on_read(std::string_view data) {
     if (handler_ == nullptr) {
-        drop();  // bytes without a request are nobody's answer
+        drop();  // unsolicited bytes
         return;
     }
     if (tunnel_) {
@@ -131,11 +132,11 @@ void ClientConnection::on_read(std::string_view data) {
         return;
     }
     if (bound_turn_ == loop().turn() && reused()) {
-        // These bytes were there before the request was written: they answer nothing.
-        fail(ClientError::kReset, "the upstream spoke before it was asked");
+        // These bytes arrived before the request was written, so they cannot be its response.
+        fail(ClientError::kReset, "the upstream sent data before the request");
         return;
     }
-    await_bytes();
+    arm_timeout();
     while (!gone_) {
         const Step step = parser_.step(data);
         data.remove_prefix(step.consumed);
@@ -166,12 +167,12 @@ void ClientConnection::on_read(std::string_view data) {
     }
 }
 
-// False when the connection is no longer to be read.
+// Returns false if the caller must stop reading.
 bool ClientConnection::on_head() {
     ResponseHead& head = parser_.response();
     if (head.status == 101) {
         if (!upgrade_asked_ || !head.upgrade) {
-            fail(ClientError::kProtocol, "upgrade that nobody asked for");
+            fail(ClientError::kProtocol, "the upstream sent an unsolicited upgrade");
             return false;
         }
         tunnel_ = true;
@@ -192,27 +193,28 @@ bool ClientConnection::on_head() {
     } else {
         begin_response();
         keep_alive_ = head.keep_alive && !last_;
-        await_bytes();
+        arm_timeout();
     }
     handler_->on_response_head(head);
-    if (handler_ == nullptr) drop();  // it has left, and more of the response may be here already
+    // The handler may have detached, and more of the response may already be in the buffer.
+    if (handler_ == nullptr) drop();
     return !gone_;
 }
 
 void ClientConnection::begin_response() {
     response_begun_ = true;
-    if (!reused()) owner_.on_connection_answering(*this);
+    if (!reused()) owner_.on_connection_first_response(*this);
 }
 
-// The response has ended whole.
+// The response is complete.
 void ClientConnection::finish_response(bool clean) {
     ClientHandler* handler = handler_;
     handler_ = nullptr;
     loop().cancel(*this);
     const bool reusable = clean && !broken_ && keep_alive_ && request_finished_ && !blocked() &&
                           parser_.error() == ParseError::kNone;
-    // The trailers lie in the parser, which the next bind() resets: the handler comes first, but must not find the
-    // connection in the pool before it is there, so what it starts on is another one.
+    // The trailers live in the parser, which the next bind() resets. So the handler runs before the
+    // connection returns to the pool, and any request that it starts gets another connection.
     handler->on_response_end(parser_.trailers());
     if (gone_) return;
     if (!reusable) {
@@ -220,7 +222,8 @@ void ClientConnection::finish_response(bool clean) {
         return;
     }
     parser_.reset();
-    if (paused_) {  // an idle connection reads, so that it hears of the upstream's close
+    // An idle connection keeps reading, to notice when the upstream closes it.
+    if (paused_) {
         paused_ = false;
         start_reading();
     }
@@ -239,12 +242,12 @@ void ClientConnection::on_eof() {
         handler_->on_response_end({});
         return;
     }
-    if (response_begun_ && !end_in_doubt() && parser_.finish()) {
+    if (response_begun_ && !eof_unauthenticated() && parser_.finish()) {
         keep_alive_ = false;
         finish_response(false);
         return;
     }
-    fail(broken_off(), "the upstream closed the connection");
+    fail(disconnect_error(), "the upstream closed the connection");
 }
 
 void ClientConnection::on_error(int) {
@@ -253,28 +256,29 @@ void ClientConnection::on_error(int) {
         fail(failure.error, failure.reason);
         return;
     }
-    fail(broken_off(), tls_failure() ? tls_failure().reason : "the upstream reset the connection");
+    fail(disconnect_error(), tls_failure() ? tls_failure().reason : "the upstream reset the connection");
 }
 
-ClientError ClientConnection::broken_off() const {
+ClientError ClientConnection::disconnect_error() const {
     return response_begun_ || !parser_.idle() ? ClientError::kIncomplete : ClientError::kReset;
 }
 
-// An upstream that answers early and closes breaks our writing while its answer still waits to be read (RFC 9112 section 9.5).
+// An upstream may respond early and close. Our write then fails while the response is still unread (RFC 9112
+// section 9.5).
 void ClientConnection::on_write_error(int os_error) {
     if (handler_ == nullptr || !connected_ || tunnel_ || !reading()) {
         on_error(os_error);
         return;
     }
     request_finished_ = false;
-    loop().schedule(*this, kLastWords);
-    read_timeout_ = kLastWords;
+    loop().schedule(*this, kWriteErrorGrace);
+    read_timeout_ = kWriteErrorGrace;
     broken_ = true;
 }
 
 void ClientConnection::on_blocked() {
     if (handler_ == nullptr) return;
-    // An upstream that takes nothing has the same time as one that says nothing.
+    // The read timeout also applies to an upstream that stops reading the request.
     if (connected_ && !request_finished_ && !response_begun_ && !tunnel_ && read_timeout_ != Duration(0))
         loop().schedule(*this, read_timeout_);
     handler_->on_request_blocked();
@@ -293,17 +297,17 @@ void ClientConnection::on_closed() {
 void ClientConnection::on_timeout(Instant) {
     if (gone_) return;
     if (open_error_ != 0) {
-        fail(uv::is_shortage(open_error_) ? ClientError::kLocal : ClientError::kConnectRefused,
-             "the upstream cannot be connected to");
+        fail(uv::is_resource_shortage(open_error_) ? ClientError::kLocal : ClientError::kConnectRefused,
+             "cannot connect to the upstream");
     } else if (!connected_) {
         fail(ClientError::kConnectTimeout, "the upstream did not accept the connection in time");
     } else if (handler_ != nullptr) {
         if (broken_) {
-            fail(broken_off(), "the upstream closed the connection");
+            fail(disconnect_error(), "the upstream closed the connection");
         } else if (!request_finished_ && !response_begun_) {
             fail(ClientError::kWriteTimeout, "the upstream did not take the request in time");
         } else {
-            fail(ClientError::kReadTimeout, "the upstream did not answer in time");
+            fail(ClientError::kReadTimeout, "the upstream did not respond in time");
         }
     } else {
         drop();  // idle for too long

@@ -1,14 +1,15 @@
 // The client's end of an HTTP/1.1 connection: one request at a time out, its response in.
 //
-// The connection reads, frames and times out; what a response means is up to a ClientHandler. A handler that has its request as
-// text writes it through TcpStream's functions instead of ClientStream's, and then calls request_begun() and request_finished().
+// The connection does the reading, framing and timeouts; a ClientHandler interprets the response. A handler
+// with a serialized request writes it through TcpStream instead, then calls request_begun() and
+// request_finished().
 //
 // Invariants:
-//   * a response, or an error, reaches the handler that is bound; bytes that nobody asked for close the connection
-//   * the connection becomes idle (reusable) only when the request was sent whole, the response ended whole, both sides
-//     keep it alive, and no byte is left over
-//   * bytes that were there before the request was written are no answer to it, also when both were noticed in one turn
-//   * an idle connection keeps reading, so that it learns of the upstream's close without a system call an exchange
+//   * a response or an error reaches the bound handler; unsolicited bytes close the connection
+//   * the connection is reused only after a complete request and response, with keep-alive on both sides and
+//     no byte left over
+//   * bytes that arrived before the request was written are never its response, even within one loop turn
+//   * an idle connection keeps reading, so it notices a close without a system call per exchange
 #pragma once
 
 #include <cstdint>
@@ -23,18 +24,18 @@
 
 namespace outrider::http {
 
-// 1xx responses before a final one, and the bytes of all of them: they are passed on without back-pressure.
+// These limit the count and total size of 1xx responses, which are forwarded without back-pressure.
 inline constexpr std::uint8_t kInformationalMax = 16;
 inline constexpr std::size_t kInformationalBytesMax = 64 * 1024;
-// How long an upstream that takes no more of a request may still answer.
-inline constexpr Duration kLastWords = std::chrono::seconds(1);
+// After a write error, the upstream has this long to deliver its response.
+inline constexpr Duration kWriteErrorGrace = std::chrono::seconds(1);
 
 class ClientConnection;
 
-// The pool. Told of every change so that it needs no look at the connection.
+// The pool implements this. It is notified of every change, so it never has to inspect a connection.
 class ClientOwner {
   public:
-    virtual void on_connection_answering(ClientConnection&) {}  // for the first time since it was opened
+    virtual void on_connection_first_response(ClientConnection&) {}  // called once per connection
     virtual void on_connection_idle(ClientConnection& connection) = 0;
     virtual void on_connection_gone(ClientConnection& connection) = 0;    // it is closing; forget it
     virtual void on_connection_closed(ClientConnection& connection) = 0;  // delete it
@@ -43,29 +44,29 @@ class ClientOwner {
     ~ClientOwner() = default;
 };
 
-// Linked for its pool.
+// The pool keeps its connections in a List.
 class ClientConnection : public uv::TcpStream, public Http1ClientStream, public Linked, private Timer {
   public:
     ClientConnection(uv::Loop& loop, ClientOwner& owner, const ParserLimits& limits, ParserScratch& scratch);
     ~ClientConnection() override = default;
 
-    // Opens towards an address; the bound handler hears on_connected() or on_failed(). The time includes the TLS handshake.
+    // Connects; the bound handler gets on_connected() or on_failed(). The timeout includes the TLS handshake.
     void open(const uv::SocketAddress& to, Duration connect_timeout, const tls::Options& tls = {});
 
     struct RequestOptions {
-        bool head = false;  // HEAD: the response has no body
+        bool head = false;  // HEAD: no response body
         bool upgrade_asked = false;
-        bool last = false;        // the connection is closed after the response
-        Duration read_timeout{};  // no byte in the direction that is awaited for so long; 0 = none
+        bool last = false;        // close after the response
+        Duration read_timeout{};  // longest stall; 0 = none
     };
     void bind(ClientHandler& handler, const RequestOptions& options);
     void request_finished() override;
     // Some byte of the request was written.
     void request_begun() { request_begun_ = true; }
-    // The handler goes away before the end: the connection cannot be used again.
+    // Detaches the handler early. The connection cannot be reused.
     void abandon() override;
-    // The same, but while the upstream is at work on the whole request, the connection stays until the answer begins or
-    // read_timeout is over. False when it closes at once.
+    // Like abandon(), but an upstream that is processing a complete request keeps the connection until it
+    // responds or read_timeout expires. Returns false if the connection closes at once.
     bool leave();
 
     bool connected() const override { return connected_; }
@@ -111,8 +112,8 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     void drop();
     bool on_head();
     void begin_response();
-    void await_bytes();
-    ClientError broken_off() const;
+    void arm_timeout();
+    ClientError disconnect_error() const;
 
     ClientOwner& owner_;
     ClientHandler* handler_ = nullptr;
@@ -123,7 +124,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     std::uint64_t bound_turn_ = 0;
     std::uint32_t uses_ = 0;
     std::size_t informational_bytes_ = 0;
-    int open_error_ = 0;  // of our own kernel, at once
+    int open_error_ = 0;  // immediate error from connect()
     std::uint8_t informational_ = 0;
     bool connected_ = false;
     bool eof_ = false;
@@ -137,7 +138,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     bool keep_alive_ = true;
     bool tunnel_ = false;
     bool paused_ = false;
-    bool broken_ = false;  // writing failed; reading goes on for a moment
+    bool broken_ = false;  // write failed; still reading
 };
 
 }  // namespace outrider::http

@@ -5,8 +5,8 @@
 namespace outrider::http {
 
 namespace {
-// A client that said "Content-Length: 0" said something: a POST without it makes some servers answer 411.
-bool says_length(const RequestHead& head) {
+// A client's "Content-Length: 0" is preserved: some servers respond 411 to a POST without it.
+bool has_content_length(const RequestHead& head) {
     const auto fields = head.all();
     return std::any_of(fields.begin(), fields.end(),
                        [](const FieldRef& f) { return f.id == FieldId::kContentLength; });
@@ -31,12 +31,12 @@ void Http1ClientStream::end_head(HeadWriter& out, const RequestHead& head) {
     chunked_ = head.framing == Framing::kChunked;
     if (chunked_) {
         out.text("Transfer-Encoding: chunked\r\n");
-    } else if (head.framing == Framing::kLength || says_length(head)) {
+    } else if (head.framing == Framing::kLength || has_content_length(head)) {
         out.text("Content-Length: ");
         out.number(head.content_length);
         out.text("\r\n");
     }
-    if (has_doubtful_body(head)) out.text("Connection: close\r\n");
+    if (has_unexpected_body(head)) out.text("Connection: close\r\n");
     if (head.upgrade) {
         for (const FieldRef& f : head.all()) {
             if (f.id == FieldId::kUpgrade) out.field("Upgrade", head.value(f));

@@ -1,4 +1,4 @@
-// How a request to an upstream is written (RFC 9112 section 3), on a connection of its own or on one that it shares.
+// Serializes a request to an upstream (RFC 9112 section 3), for dedicated and pipelined connections.
 #pragma once
 
 #include "base/http/client_stream.h"

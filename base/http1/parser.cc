@@ -14,12 +14,12 @@ namespace outrider::http {
 
 namespace {
 
-constexpr std::uint8_t kLeadingCrlfMax =
-    8;  // bytes: four empty lines before a request (RFC 9112 section 2.2)
+// Up to four empty lines, 8 bytes, may precede a request (RFC 9112 section 2.2).
+constexpr std::uint8_t kLeadingCrlfMax = 8;
 constexpr std::size_t kFieldNameMax = 8 * 1024;
 
-// Bytes of chunk framing that are let through for nothing, and per byte of payload behind that. One-byte chunks
-// cost 5 bytes of framing each. Upstreams that stream tiny chunks are real; clients that do are an attack.
+// Chunk framing gets a fixed allowance, plus a ratio per payload byte. A one-byte chunk costs 5 bytes of
+// framing. Real upstreams stream tiny chunks, but a client that does so is attacking.
 constexpr std::uint64_t kRequestFramingGrace = 64 * 1024;
 constexpr std::uint64_t kRequestFramingRatio = 4;
 constexpr std::uint64_t kResponseFramingGrace = 1024 * 1024;
@@ -111,7 +111,7 @@ bool may_be_trailer(std::string_view name) {
     constexpr std::array<std::string_view, 8> kNames = {"authorization", "cache-control",  "content-encoding",
                                                         "content-range", "http2-settings", "max-forwards",
                                                         "range",         "set-cookie"};
-    return field_id(known) == FieldId::kOther && !tells_of_client(known) &&
+    return field_id(known) == FieldId::kOther && !is_forwarding_field(known) &&
            std::none_of(kBegins.begin(), kBegins.end(),
                         [&](std::string_view begin) { return known.starts_with(begin); }) &&
            std::find(kNames.begin(), kNames.end(), known) == kNames.end();
@@ -143,7 +143,7 @@ struct Http1Parser::Partial {
     bool trailers = false;
 };
 
-// llhttp's callbacks. They only note positions; every decision is taken after llhttp_execute() has returned.
+// llhttp's callbacks only record positions. Decisions are made after llhttp_execute() has returned.
 struct Http1Callbacks {
     static Http1Parser& self(llhttp_t* p) { return *static_cast<Http1Parser*>(p->data); }
 
@@ -185,7 +185,7 @@ struct Http1Callbacks {
         return 0;
     }
 
-    // Trailers may come in any number of reads: copied.
+    // Trailers may span any number of reads, so they are copied.
     static int on_trailer_field(Http1Parser& parser, const char* at, std::size_t size) {
         if (!parser.partial_) parser.partial_ = std::make_unique<Http1Parser::Partial>();
         auto& partial = *parser.partial_;
@@ -217,7 +217,7 @@ struct Http1Callbacks {
     static int on_headers_complete(llhttp_t* p) {
         Http1Parser& parser = self(p);
         parser.head_complete_ = true;
-        p->upgrade = 0;  // whether it becomes a tunnel is decided above this layer
+        p->upgrade = 0;  // the caller decides on tunnels
         const bool coded = (p->flags & (F_CHUNKED | F_TRANSFER_ENCODING)) != 0;
         if (parser.side_ == Http1Parser::Side::kRequest) {
             return coded || p->content_length != 0 ? HPE_PAUSED : 0;
@@ -226,7 +226,7 @@ struct Http1Callbacks {
         return HPE_PAUSED;
     }
 
-    // A chunk that no counter of ours could hold would only be waited for.
+    // A chunk whose size overflows our counters could never complete.
     static int on_chunk_header(llhttp_t* p) {
         if (p->content_length <= 0x7FFF'FFFF'FFFF'FFFFu) return 0;
         self(p).error_ = ParseError::kMalformed;
@@ -234,8 +234,8 @@ struct Http1Callbacks {
         return -1;
     }
 
-    // Judged where payload begins: more of it behind must not make good what came before, or the verdict would depend on
-    // how the bytes were cut.
+    // The framing ratio is checked where the payload begins. Later payload must not offset earlier framing,
+    // or the result would depend on how the input was split.
     static int on_body(llhttp_t* p, const char* at, std::size_t size) {
         Http1Parser& parser = self(p);
         const auto framing = static_cast<std::size_t>(at - parser.base_) - parser.payload_;
@@ -419,13 +419,13 @@ Step Http1Parser::head_unfinished(std::string_view seen, std::size_t consumed) {
         partial_ = std::make_unique<Partial>();
         partial_->bytes.assign(seen);
     }
-    // An exact copy, so that a slowly dripped head costs what it holds and no more.
+    // The copy is exact, so a slowly arriving head wastes no memory.
     partial_->fields.assign(scratch_.fields.begin(), scratch_.fields.end());
     return {Step::Kind::kNeedMore, consumed};
 }
 
-// `before`: the head up to the byte that failed; more must not be looked at, or the answer would depend on how the
-// bytes were cut. `at_token`: that byte could stand in a method.
+// `before` is the head up to the failing byte. Later bytes are ignored, or the status would depend on how the
+// input was split. `at_token` says that the failing byte is valid in a method.
 Step Http1Parser::fail_from_llhttp(int code, std::string_view before, bool at_token, std::size_t consumed) {
     if (error_ != ParseError::kNone) return fail(error_, reason_, consumed);  // a callback's own limit
     const char* reason = llhttp_get_error_reason(&parser_);
@@ -448,7 +448,7 @@ Step Http1Parser::fail_from_llhttp(int code, std::string_view before, bool at_to
     return fail(ParseError::kMalformed, reason, consumed);
 }
 
-// After so many bytes of chunk framing and of payload.
+// Returns true if `framing` bytes are out of proportion to `payload` bytes.
 bool Http1Parser::floods(std::uint64_t framing, std::uint64_t payload) const {
     const bool request = side_ == Side::kRequest;
     const std::uint64_t grace = limits_->framing_grace != 0 ? limits_->framing_grace
@@ -502,7 +502,7 @@ std::vector<Field> Http1Parser::trailers() const {
     return out;
 }
 
-// ---- the finished head -------------------------------------------------------------------------------------------
+// ---- the finished head ------------------------------------------------------------------------------------
 
 // What one pass over the fields learns.
 struct Http1Parser::FieldFacts {
@@ -593,7 +593,7 @@ bool Http1Parser::read_transfer_coding(Head& head, const FieldFacts& facts) {
         head.framing = Framing::kChunked;
         return true;
     }
-    // A coding we do not know, alone or well-formed in front of chunked, is not implemented; the rest is malformed.
+    // An unknown coding, alone or before chunked, is "not implemented". Anything else is malformed.
     const std::string_view first = value.substr(0, value.find(','));
     const bool unknown = is_token(first) && !iequals(first, "chunked") && !iequals(first, "identity");
     return reject(unknown ? ParseError::kUnknownCoding : ParseError::kMalformed,
@@ -611,7 +611,7 @@ bool Http1Parser::read_content_length(Head& head, const FieldFacts& facts) {
 }
 
 void Http1Parser::read_connection(Head& head, const FieldFacts& facts) {
-    if (head.has_trailer_field && head.framing != Framing::kChunked) {  // there will be none
+    if (head.has_trailer_field && head.framing != Framing::kChunked) {  // no trailers can follow
         for (FieldRef& f : head.all())
             f.dropped |= f.id == FieldId::kTrailer;
     }
@@ -633,7 +633,7 @@ void Http1Parser::read_connection(Head& head, const FieldFacts& facts) {
                 } else {
                     if (!by_name) {
                         by_name.emplace();
-                        // Nobody can name away where the request goes.
+                        // A Connection option must never remove Host.
                         for (FieldRef& any : head.all())
                             if (any.id != FieldId::kHost) by_name->emplace(cgi_name(head.name(any)), &any);
                     }
@@ -648,7 +648,7 @@ void Http1Parser::read_connection(Head& head, const FieldFacts& facts) {
     head.keep_alive = !close && (head.version_minor == 1 || keep_alive);
     head.upgrade = upgrade && facts.upgrade != nullptr && head.version_minor == 1;
     if (!head.upgrade) return;
-    // RFC 9113 section 3.1 made the upgrade to h2c obsolete; it would lead past every route, as no reader of the tunnel knows.
+    // The h2c upgrade is obsolete (RFC 9113 section 3.1). Requests inside its tunnel would bypass all routes.
     for (const FieldRef& f : head.all()) {
         if (f.id != FieldId::kUpgrade) continue;
         for_each_list_element(head.value(f), [&](std::string_view token) {
@@ -684,7 +684,7 @@ bool Http1Parser::finish_request_head() {
 }
 
 bool Http1Parser::check_request_line(RequestHead& head) {
-    // llhttp lets several spaces and other versions pass; the raw line is the judge (RFC 9112 section 3).
+    // llhttp accepts extra spaces and other versions, so the raw line is checked (RFC 9112 section 3).
     const std::string_view bytes(head.bytes, head.bytes_size);
     const std::size_t space = bytes.find(' ');
     const std::size_t target_end = std::size_t{text_begin_} + text_size_;
@@ -717,7 +717,7 @@ bool Http1Parser::read_target(RequestHead& head) {
     if (target.front() == '/') {  // origin-form
         head.path_begin = head.target_begin;
         head.path_total = head.target_size;
-    } else if (target == "*") {  // asterisk-form: OPTIONS only (RFC 9112 section 3.2.4)
+    } else if (target == "*") {  // OPTIONS only (RFC 9112 §3.2.4)
         if (head.method != Method::kOptions) return reject(ParseError::kMalformed, "'*' is for OPTIONS only");
         head.path_begin = head.target_begin;
         head.path_total = 1;
@@ -777,11 +777,11 @@ bool Http1Parser::finish_response_head() {
     if (!read_transfer_coding(head, facts) || !read_content_length(head, facts)) return false;
     read_connection(head, facts);
     if (response_to_head_ || bodiless_status(head.status)) {
-        // A length here describes what a GET would bring (RFC 9110 section 8.6); 1xx and 204 must not have one.
+        // The length describes the body of a GET (RFC 9110 section 8.6). 1xx and 204 must not have one.
         if (facts.content_length != nullptr && head.status >= 200 && head.status != 204) {
             head.fields[facts.content_length - head.fields].dropped = false;
         }
-        // Some upstreams send the body that they announce here: it would be read as the next response.
+        // Some upstreams send the announced body anyway, and it would be read as the next response.
         if (head.framing != Framing::kNone) head.keep_alive = false;
         head.framing = Framing::kNone;
     } else if (facts.content_lengths == 0 && facts.transfer_encodings == 0) {

@@ -1,14 +1,14 @@
-// Reads HTTP/1.x messages from bytes: llhttp, and on top the rules of RFC 9112 that llhttp 9.2 does not hold.
+// Parses HTTP/1.x messages with llhttp, and adds the rules of RFC 9112 that llhttp 9.2 does not enforce.
 //
-// A pull parser without side effects: step() takes bytes and says what it found; it never calls back into the owner.
-// Nothing is repaired: what is ambiguous is an error (docs/http.md has the table).
+// This is a pull parser without side effects: step() takes bytes, returns what it found, and never calls
+// back. Ambiguous input is an error and is never repaired (docs/http.md has the table).
 //
-// Memory: a head that arrives in one piece is parsed where it lies; only an unfinished head is copied into the
-// parser (and that copy is freed with the head's end). An idle parser holds no buffer.
+// Memory: a head that arrives in one piece is parsed in place. Only an unfinished head is copied into the
+// parser, and that copy is freed when the head ends. An idle parser holds no buffer.
 //
 // Use, once per piece of input, until `consumed` covers it:
 //     Step s = parser.step(input);
-//     kHead: request()/response() is valid until the next step() and while `input` lives; keep what you need
+//     kHead: request()/response() is valid until the next step() and while `input` lives
 //     kBody: s.body slices of this input; kEnd: message complete, trailers() valid until the next step()
 //     kNeedMore: everything was consumed; kError: error() says what; nothing more may be fed
 #pragma once
@@ -33,23 +33,23 @@ enum class ParseError : std::uint8_t {
     kHeadTooLarge,   // 431
     kTooManyFields,  // 431
     kUnknownMethod,  // 501
-    kUnknownCoding,  // 501: a transfer coding other than chunked
+    kUnknownCoding,  // 501: not chunked
     kVersion,        // 505
     kBodyTooLarge,   // 413
-    kFramingFlood,   // 400: chunk overhead out of proportion
+    kFramingFlood,   // 400: excessive chunk overhead
 };
 int status_for(ParseError error);
 
-// Fields that frame, route or modify a message must not come as trailers (RFC 9110 section 6.5.1). Applications behind CGI also take
-// names with other punctuation for them.
+// Fields that frame, route or modify a message must not be trailers (RFC 9110 section 6.5.1). Names with
+// other punctuation count too, because CGI applications confuse them.
 bool may_be_trailer(std::string_view name);
 
 struct ParserLimits {
-    std::size_t head_bytes_max = 32 * 1024;  // start line and fields; trailers count anew
+    std::size_t head_bytes_max = 32 * 1024;  // trailers count separately
     std::uint32_t fields_max = 100;
     std::size_t target_bytes_max = 8 * 1024;
     std::uint64_t body_bytes_max = 0;  // 0 = none
-    // Of chunk framing that is let through beside what is in proportion to the payload. 0 = what the side has.
+    // Allows this many bytes of chunk framing beyond the payload's ratio. 0 selects the side's default.
     std::uint64_t framing_grace = 0;
 };
 
@@ -73,15 +73,15 @@ class Http1Parser {
     Http1Parser(Side side, const ParserLimits& limits, ParserScratch& scratch);
     ~Http1Parser();
 
-    // Ready for the next message. For responses: the method of the request it answers (HEAD has no body).
+    // Prepares for the next message. `response_to_head` says that the request was HEAD, so no body follows.
     void reset(bool response_to_head = false);
 
-    // Between two messages: other limits from here on.
+    // Replaces the limits. Call it between two messages.
     void use(const ParserLimits& limits) { limits_ = &limits; }
 
     Step step(std::string_view input);
 
-    // The peer will send no more. True when that is a proper end (between messages, or of an until-close body).
+    // Handles EOF. Returns true if EOF is valid now: between messages, or in an until-close body.
     bool finish();
 
     RequestHead& request() { return scratch_.request; }
@@ -94,7 +94,7 @@ class Http1Parser {
     const char* error_reason() const { return reason_; }
 
     bool idle() const { return state_ == State::kStart && leading_crlf_ == 0; }
-    // Nothing but empty lines, which may stand before a request (RFC 9112 section 2.2).
+    // Only empty lines have arrived, which may precede a request (RFC 9112 section 2.2).
     bool blank() const { return state_ == State::kStart; }
     bool in_head() const { return state_ == State::kStart || state_ == State::kHead; }
 
@@ -102,7 +102,7 @@ class Http1Parser {
     friend struct Http1Callbacks;
     enum class State : std::uint8_t { kStart, kHead, kHeadDone, kBody, kDone, kFailed };
 
-    struct Partial;  // what must outlive a step() when a head or trailers come in pieces
+    struct Partial;  // an incomplete head, or trailers
 
     Step skip_leading_crlf(std::string_view& input);
     Step parse_head(std::string_view input);
@@ -129,13 +129,14 @@ class Http1Parser {
     ParserScratch& scratch_;
     const ParserLimits* limits_;
     std::unique_ptr<Partial> partial_;
-    const char* base_ = nullptr;  // where the current head, or piece of a body, begins, during step()
+    // During step(), this points to the start of the current head or body piece.
+    const char* base_ = nullptr;
     const char* reason_ = "";
     std::uint64_t body_bytes_ = 0;
     std::uint64_t framing_bytes_ = 0;  // chunk lines, extensions, trailers
-    std::size_t payload_ = 0;          // of the body, in this step()
-    std::uint32_t head_size_ = 0;      // bytes of the head seen so far
-    std::uint32_t text_begin_ = 0;     // of the target or the reason phrase
+    std::size_t payload_ = 0;          // body bytes in this step()
+    std::uint32_t head_size_ = 0;      // head bytes seen so far
+    std::uint32_t text_begin_ = 0;     // target or reason phrase
     std::uint32_t text_size_ = 0;
     Side side_;
     State state_ = State::kStart;

@@ -13,7 +13,8 @@ void PipelinedConnection::open(const uv::SocketAddress& to, const Timeouts& time
                                const tls::Options& tls) {
     timeouts_ = timeouts;
     if (connect(to) != 0) {
-        refused_ = true;  // reported from the loop, so that nobody is called back from within open()
+        // The loop reports the error later, so that open() never calls back.
+        refused_ = true;
         loop().schedule(*this, Duration(0));
         return;
     }
@@ -23,53 +24,53 @@ void PipelinedConnection::open(const uv::SocketAddress& to, const Timeouts& time
 
 void PipelinedConnection::on_connected() {
     connected_ = true;
-    if (unread() != 0) {  // asked once a connection
-        finish(Over::kExtra);
+    if (unread() != 0) {  // checked once per connection
+        finish(EndReason::kUnexpectedData);
         return;
     }
     start_reading();
-    await_bytes();
-    line_opened();
+    arm_timeout();
+    on_opened();
 }
 
-// ---- requests ---------------------------------------------------------------------------------------------------------
+// ---- requests ---------------------------------------------------------------------------------------------
 
 ClientStream& PipelinedConnection::push(Id id, ClientHandler& handler, bool head) {
-    require(connected_ && !gone_, "a request rides on a connection that stands");
-    if (line_.empty() && !ending_) parser_.reset(head);
+    require(connected_ && !gone_, "a pipelined request needs an open connection");
+    if (queue_.empty() && !ending_) parser_.reset(head);
     loop().add_turn_end(*this);
-    return line_.emplace_back(*this, id, handler, head);
+    return queue_.emplace_back(*this, id, handler, head);
 }
 
-char* PipelinedConnection::Ride::reserve(std::size_t size) {
+char* PipelinedConnection::PipelinedRequest::reserve(std::size_t size) {
     std::string& out = connection.outgoing_;
     connection.reserved_at_ = out.size();
     out.resize(out.size() + size);
     return out.data() + connection.reserved_at_;
 }
 
-void PipelinedConnection::Ride::commit(std::size_t size) {
+void PipelinedConnection::PipelinedRequest::commit(std::size_t size) {
     connection.outgoing_.resize(connection.reserved_at_ + size);
 }
 
 void PipelinedConnection::request_written() {
-    require(line_.size() > begun_, "a request is written by whoever rides");
-    line_.back().end = written_ + outgoing_.size();
+    require(queue_.size() > begun_, "request_written() must follow push()");
+    queue_.back().end = written_ + outgoing_.size();
 }
 
-// All that this turn has collected.
+// Writes all requests that this turn has collected.
 void PipelinedConnection::on_turn_end() {
     if (gone_ || outgoing_.empty()) return;
     if (begun_ == 0 && timeouts_.read != Duration(0)) loop().schedule(*this, timeouts_.read);
-    if (begun_ == 0 && timeouts_.read == Duration(0)) loop().cancel(*this);  // it is not idle any more
+    if (begun_ == 0 && timeouts_.read == Duration(0)) loop().cancel(*this);  // stops the idle timer
     write_stable(outgoing_);
     loop().flush();
     written_ += outgoing_.size();
     outgoing_.clear();
     if (outgoing_.capacity() > kKeptMax) std::string().swap(outgoing_);
-    for (; begun_ < line_.size(); ++begun_) {
-        line_sending(line_[begun_].id);
-        if (line_[begun_].handler == nullptr) line_abandoned(line_[begun_].id);
+    for (; begun_ < queue_.size(); ++begun_) {
+        on_request_sending(queue_[begun_].id);
+        if (queue_[begun_].handler == nullptr) on_request_abandoned(queue_[begun_].id);
     }
     note_sent();
 }
@@ -77,8 +78,8 @@ void PipelinedConnection::on_turn_end() {
 void PipelinedConnection::note_sent() {
     // With TLS, kept() counts ciphertext, which is longer. A request then counts as sent a little late.
     const std::uint64_t handed_over = written_ - (blocked() ? std::min<std::uint64_t>(kept(), written_) : 0);
-    for (; sent_ < begun_ && line_[sent_].end <= handed_over; ++sent_)
-        line_sent(line_[sent_].id);
+    for (; sent_ < begun_ && queue_[sent_].end <= handed_over; ++sent_)
+        on_request_sent(queue_[sent_].id);
 }
 
 void PipelinedConnection::on_drained() {
@@ -86,43 +87,44 @@ void PipelinedConnection::on_drained() {
 }
 
 void PipelinedConnection::leave(Id id) {
-    for (Leaving& l : leaving_) {
+    for (PendingFailure& l : pending_failures_) {
         if (l.id == id) l.handler = nullptr;
     }
     if (gone_) return;
-    for (std::size_t i = 0; i < line_.size(); ++i) {
-        if (line_[i].id != id) continue;
-        line_[i].handler = nullptr;
-        if (i < begun_) line_abandoned(id);  // otherwise when it is written
-        if (i == 0) resume(id);              // its answer is read and dropped
+    for (std::size_t i = 0; i < queue_.size(); ++i) {
+        if (queue_[i].id != id) continue;
+        queue_[i].handler = nullptr;
+        if (i < begun_) on_request_abandoned(id);  // otherwise when it is written
+        if (i == 0) resume(id);                    // discards its response
         return;
     }
 }
 
-bool PipelinedConnection::has_riders() const {
-    return std::any_of(line_.begin(), line_.end(), [](const Ride& r) { return r.handler != nullptr; });
+bool PipelinedConnection::has_waiting_requests() const {
+    return std::any_of(queue_.begin(), queue_.end(),
+                       [](const PipelinedRequest& r) { return r.handler != nullptr; });
 }
 
 void PipelinedConnection::pause(Id id) {
-    if (!responding_ || line_.front().id != id || paused_) return;
+    if (!responding_ || queue_.front().id != id || paused_) return;
     paused_ = was_paused_ = true;
     held_ = 0;
 }
 
 void PipelinedConnection::resume(Id id) {
-    if (!paused_ || line_.front().id != id) return;
+    if (!paused_ || queue_.front().id != id) return;
     paused_ = false;
-    if (!held_up_) return;
-    held_up_ = false;
+    if (!read_stalled_) return;
+    read_stalled_ = false;
     start_reading();
-    await_bytes();
+    arm_timeout();
 }
 
-// ---- responses --------------------------------------------------------------------------------------------------------
+// ---- responses --------------------------------------------------------------------------------------------
 
-// The upstream has its time while something is outstanding that has left, and while we read.
-void PipelinedConnection::await_bytes() {
-    if (gone_ || held_up_ || broken_) return;
+// The read timeout runs while a sent request is outstanding and we are reading.
+void PipelinedConnection::arm_timeout() {
+    if (gone_ || read_stalled_ || broken_) return;
     const Duration wait = begun_ > 0 ? timeouts_.read : timeouts_.idle;
     wait == Duration(0) ? loop().cancel(*this) : loop().schedule(*this, wait);
 }
@@ -130,16 +132,16 @@ void PipelinedConnection::await_bytes() {
 void PipelinedConnection::on_read(std::string_view data) {
     if (blocked()) note_sent();
     read_responses(data);
-    await_bytes();
-    settle();
+    arm_timeout();
+    deliver_failures();
 }
 
 void PipelinedConnection::read_responses(std::string_view data) {
     while (!gone_) {
-        if (begun_ == 0) {  // bytes without a request are nobody's answer
+        if (begun_ == 0) {  // unsolicited bytes
             if (!data.empty()) {
-                over_reason_ = "the upstream sent what nobody asked for";
-                finish(Over::kExtra);
+                end_message_ = "the upstream sent unsolicited data";
+                finish(EndReason::kUnexpectedData);
             }
             return;
         }
@@ -150,7 +152,7 @@ void PipelinedConnection::read_responses(std::string_view data) {
                 return;
             case Step::Kind::kError:
                 fail_front(ClientError::kProtocol, parser_.error_reason());
-                finish(Over::kBroke);
+                finish(EndReason::kConnectionLost);
                 return;
             case Step::Kind::kHead:
                 if (!on_head()) return;
@@ -159,8 +161,8 @@ void PipelinedConnection::read_responses(std::string_view data) {
                 on_body();
                 break;
             case Step::Kind::kEnd:
-                if (!responding_) {  // of a 1xx
-                    parser_.reset(line_.front().head);
+                if (!responding_) {  // end of a 1xx
+                    parser_.reset(queue_.front().head);
                 } else if (!on_end()) {
                     return;
                 }
@@ -169,34 +171,34 @@ void PipelinedConnection::read_responses(std::string_view data) {
     }
 }
 
-// False when the connection is no longer to be read.
+// Returns false if the caller must stop reading.
 bool PipelinedConnection::on_head() {
     ResponseHead& head = parser_.response();
     if (head.status < 200) return on_informational(head);
-    if (!line_answers(head.version_minor, head.keep_alive && head.framing != Framing::kUntilClose)) {
-        finish(Over::kExtra);
+    if (!accept_response(head.version_minor, head.keep_alive && head.framing != Framing::kUntilClose)) {
+        finish(EndReason::kUnexpectedData);
         return false;
     }
     responding_ = true;
     paused_ = was_paused_ = false;
     held_ = dropped_ = 0;
-    if (ClientHandler* handler = line_.front().handler) handler->on_response_head(head);
+    if (ClientHandler* handler = queue_.front().handler) handler->on_response_head(head);
     return !gone_;
 }
 
 bool PipelinedConnection::on_informational(ResponseHead& head) {
-    if (head.status == 101) {  // what asks for it does not ride
-        fail_front(ClientError::kProtocol, "the upstream switched protocols unasked");
-        finish(Over::kBroke);
+    if (head.status == 101) {  // upgrades are never pipelined
+        fail_front(ClientError::kProtocol, "the upstream sent an unsolicited upgrade");
+        finish(EndReason::kConnectionLost);
         return false;
     }
     informational_bytes_ += head.bytes_size;
     if (++informational_ > kInformationalMax || informational_bytes_ > kInformationalBytesMax) {
         fail_front(ClientError::kProtocol, "too many informational responses");
-        finish(Over::kBroke);
+        finish(EndReason::kConnectionLost);
         return false;
     }
-    if (ClientHandler* handler = line_.front().handler) handler->on_response_head(head);
+    if (ClientHandler* handler = queue_.front().handler) handler->on_response_head(head);
     return !gone_;
 }
 
@@ -204,119 +206,119 @@ void PipelinedConnection::on_body() {
     std::size_t size = 0;
     for (const std::string_view s : parser_.body())
         size += s.size();
-    if (ClientHandler* handler = line_.front().handler) {
+    if (ClientHandler* handler = queue_.front().handler) {
         if (paused_) held_ += size;
         handler->on_response_body(parser_.body());
-        if (gone_ || !paused_ || held_up_ || held_ <= kHeldMax) return;
-        held_up_ = true;
+        if (gone_ || !paused_ || read_stalled_ || held_ <= kHeldMax) return;
+        read_stalled_ = true;
         stop_reading();
         loop().schedule(*this, timeouts_.stall);
     } else if ((dropped_ += size) > kDroppedMax) {
-        over_reason_ = "the answer in front was too long for a client that had left";
-        finish(Over::kGivenUp);
+        end_message_ = "an earlier response, whose client had left, was too large to discard";
+        finish(EndReason::kCanceled);
     }
 }
 
-// The front's response has ended whole. False when nothing more is to be read.
+// The first request's response is complete. Returns false if the caller must stop reading.
 bool PipelinedConnection::on_end() {
-    ClientHandler* handler = line_.front().handler;
-    const bool goes_on = line_answered(was_paused_) && parser_.error() == ParseError::kNone;
-    line_.pop_front();
+    ClientHandler* handler = queue_.front().handler;
+    const bool goes_on = on_response_complete(was_paused_) && parser_.error() == ParseError::kNone;
+    queue_.pop_front();
     --begun_;
     if (sent_ > 0) --sent_;
     responding_ = paused_ = false;
     informational_ = 0;
     informational_bytes_ = 0;
-    if (held_up_) {
-        held_up_ = false;
+    if (read_stalled_) {
+        read_stalled_ = false;
         start_reading();
     }
-    // The trailers lie in the parser: the handler comes before it is reset, also by what the handler sends next.
+    // The trailers live in the parser. `ending_` keeps a push() from within the handler from resetting it.
     ending_ = true;
     if (handler != nullptr) handler->on_response_end(parser_.trailers());
     ending_ = false;
     if (gone_) return false;
     if (!goes_on) {
-        finish(Over::kGivenUp);
+        finish(EndReason::kCanceled);
         return false;
     }
-    parser_.reset(!line_.empty() && line_.front().head);
+    parser_.reset(!queue_.empty() && queue_.front().head);
     return true;
 }
 
-// ---- ends -------------------------------------------------------------------------------------------------------------
+// ---- ends -------------------------------------------------------------------------------------------------
 
 void PipelinedConnection::on_eof() {
-    if (responding_ && !end_in_doubt() && parser_.finish()) {  // the body of the last response ends so
-        if (on_end()) finish(Over::kBroke);
+    if (responding_ && !eof_unauthenticated() && parser_.finish()) {  // an until-close body ended
+        if (on_end()) finish(EndReason::kConnectionLost);
     } else {
-        broken_off("the upstream closed the connection");
+        on_connection_lost("the upstream closed the connection");
     }
-    settle();
+    deliver_failures();
 }
 
 void PipelinedConnection::on_error(int) {
-    broken_off(tls_failure() ? tls_failure().reason : "the upstream reset the connection");
-    settle();
+    on_connection_lost(tls_failure() ? tls_failure().reason : "the upstream reset the connection");
+    deliver_failures();
 }
 
-// What has been answered waits to be read perhaps (RFC 9112 section 9.5).
+// Responses may still be waiting to be read (RFC 9112 section 9.5).
 void PipelinedConnection::on_write_error(int os_error) {
-    if (!connected_ || line_.empty() || !reading()) {
+    if (!connected_ || queue_.empty() || !reading()) {
         on_error(os_error);
         return;
     }
     broken_ = true;
-    loop().schedule(*this, kLastWords);
+    loop().schedule(*this, kWriteErrorGrace);
 }
 
-void PipelinedConnection::broken_off(const char* reason) {
-    over_reason_ = reason;
-    finish(Over::kBroke);
+void PipelinedConnection::on_connection_lost(const char* reason) {
+    end_message_ = reason;
+    finish(EndReason::kConnectionLost);
 }
 
-void PipelinedConnection::give_up() {
-    over_reason_ = "the connection was given up";
-    finish(Over::kGivenUp);
-    settle();
+void PipelinedConnection::cancel() {
+    end_message_ = "the pipelined connection was canceled";
+    finish(EndReason::kCanceled);
+    deliver_failures();
 }
 
 void PipelinedConnection::on_timeout(Instant) {
     if (gone_) return;
     const uv::Loop::Event event(loop());
     if (refused_ || !connected_) {
-        finish(Over::kBroke);
-    } else if (held_up_) {
-        over_reason_ = "the connection was left to a client that reads slowly";
-        line_stuck();
-    } else if (line_.empty()) {
-        finish(Over::kGivenUp);
+        finish(EndReason::kConnectionLost);
+    } else if (read_stalled_) {
+        end_message_ = "a slow client blocked the pipelined connection";
+        on_pipeline_stalled();
+    } else if (queue_.empty()) {
+        finish(EndReason::kCanceled);
     } else if (broken_) {
-        broken_off("the upstream closed the connection");
+        on_connection_lost("the upstream closed the connection");
     } else {
         const bool taken = sent_ > 0;
         fail_front(
             taken ? ClientError::kReadTimeout : ClientError::kWriteTimeout,
-            taken ? "the upstream did not answer in time" : "the upstream did not take the request in time");
-        over_reason_ = "the answer in front did not come in time";
-        finish(Over::kGivenUp);
+            taken ? "the upstream did not respond in time" : "the upstream did not take the request in time");
+        end_message_ = "an earlier pipelined response timed out";
+        finish(EndReason::kCanceled);
     }
-    settle();
+    deliver_failures();
 }
 
-// The front's own failure, as opposed to that of those behind it.
+// Fails only the first request. The requests behind it get a different failure.
 void PipelinedConnection::fail_front(ClientError error, const char* reason) {
-    Ride& front = line_.front();
-    over_reason_ = reason;
+    PipelinedRequest& front = queue_.front();
+    end_message_ = reason;
     if (front.handler == nullptr) return;
-    leaving_.push_back({front.id, front.handler, {error, true, true, reason, false}});
+    pending_failures_.push_back({front.id, front.handler, {error, true, true, reason, false}});
     front.handler = nullptr;
-    line_abandoned(front.id);
+    on_request_abandoned(front.id);
 }
 
-void PipelinedConnection::finish(Over over) {
+void PipelinedConnection::finish(EndReason why) {
     if (gone_) return;
-    line_over(over);
+    on_pipeline_end(why);
     drop();
 }
 
@@ -325,43 +327,46 @@ void PipelinedConnection::drop() {
     begun_ = sent_ = 0;
     outgoing_.clear();
     loop().cancel(*this);
-    line_gone();
+    on_gone();
     close();
 }
 
-void PipelinedConnection::hand_back(Id id) {
-    take_out(id, {ClientError::kReset, true, true, over_reason_, true});
+void PipelinedConnection::return_request(Id id) {
+    remove_request(id, {ClientError::kReset, true, true, end_message_, true});
 }
 
-void PipelinedConnection::fail_ride(Id id) {
-    const bool begun = responding_ && line_.front().id == id;
-    take_out(id, {begun ? ClientError::kIncomplete : ClientError::kReset, true, true, over_reason_, false});
+void PipelinedConnection::fail_request(Id id) {
+    const bool begun = responding_ && queue_.front().id == id;
+    remove_request(id,
+                   {begun ? ClientError::kIncomplete : ClientError::kReset, true, true, end_message_, false});
 }
 
-void PipelinedConnection::take_out(Id id, const ClientFailure& failure) {
-    for (std::size_t i = 0; i < line_.size(); ++i) {
-        Ride& ride = line_[i];
-        if (ride.id != id) continue;
-        leaving_.push_back({id, ride.handler, failure});
-        leaving_.back().failure.request_sent = i < begun_ && !tls_refused();
-        // Those that have not begun to leave go all together, so none of them is written any more.
+void PipelinedConnection::remove_request(Id id, const ClientFailure& failure) {
+    for (std::size_t i = 0; i < queue_.size(); ++i) {
+        PipelinedRequest& request = queue_[i];
+        if (request.id != id) continue;
+        pending_failures_.push_back({id, request.handler, failure});
+        pending_failures_.back().failure.request_sent = i < begun_ && !tls_refused();
+        // Unsent requests are always removed together, so the whole output buffer is discarded.
         if (i >= begun_) outgoing_.clear();
-        ride.handler = nullptr;  // its place in the line stays until its answer or the end
+        // The entry stays queued until its response arrives or the connection ends.
+        request.handler = nullptr;
         return;
     }
 }
 
-// Last in an event: whoever is told may begin anew elsewhere, or end others.
-void PipelinedConnection::settle() {
-    if (settling_) return;
-    settling_ = true;
-    for (std::size_t i = 0; i < leaving_.size(); ++i) {  // may grow
-        const ClientFailure failure = leaving_[i].failure;
-        if (ClientHandler* handler = std::exchange(leaving_[i].handler, nullptr)) handler->on_failed(failure);
+// This runs last in an event, because a handler may retry on another connection or end other requests.
+void PipelinedConnection::deliver_failures() {
+    if (delivering_) return;
+    delivering_ = true;
+    for (std::size_t i = 0; i < pending_failures_.size(); ++i) {  // may grow
+        const ClientFailure failure = pending_failures_[i].failure;
+        if (ClientHandler* handler = std::exchange(pending_failures_[i].handler, nullptr))
+            handler->on_failed(failure);
     }
-    leaving_.clear();
-    if (gone_) line_.clear();
-    settling_ = false;
+    pending_failures_.clear();
+    if (gone_) queue_.clear();
+    delivering_ = false;
 }
 
 }  // namespace outrider::http

@@ -1,20 +1,21 @@
-// The client's end of an HTTP/1.1 connection with many requests in flight: written back to back, answered in their order.
+// The client's end of a pipelined HTTP/1.1 connection: requests are written back to back, and responses
+// arrive in the same order.
 //
-// The mechanism only: bytes, framing, time-outs, and which handler the response under way goes to. Who may ride, what an
-// end means, and what becomes of those left behind is decided by whoever derives from it (proxy/upstream/pipelined_channel.h, by
-// the rules of filters/policy/channel.h) in answer to the line's hooks.
+// This class is only the mechanism: bytes, framing, timeouts, and matching responses to handlers. A subclass
+// implements the hooks. It decides which requests are pipelined and what happens to them when the connection
+// ends (proxy/upstream/pipeline_driver.h, with the rules of filters/policy/pipeline.h).
 //
-// The write. Requests are collected and leave in one write at the end of the loop's turn, so that what many clients asked
-// in one turn costs one system call. Each is appended whole between push() and request_written().
+// Requests are collected and written once at the end of the loop's turn, so one turn costs one system call.
+// Each request is appended whole between push() and request_written().
 //
 // Invariants
-//   * responses go to requests in their order; a response while nothing is in flight, or to a request that has not begun
-//     to leave, goes to nobody and ends the connection
-//   * each handler hears a whole answer, or on_failed(), or nothing after leave(); it is not called from within push(),
-//     leave(), pause() and resume()
-//   * what arrives in the turn in which a request was collected is no answer to it: it has not left yet
-//   * a handler that pauses gets at most kHeldMax bytes more, and what the read under way brought; then the connection is
-//     not read, and after stall_timeout line_stuck() may take those behind elsewhere
+//   * responses match requests in order. A response without a sent request is discarded and ends the
+//     connection
+//   * a handler gets a complete response or on_failed(), and nothing after leave(). It is never called from
+//     within push(), leave(), pause() or resume()
+//   * bytes that arrive in the turn that collected a request are not its response, because it is still unsent
+//   * a paused handler gets at most kHeldMax more bytes, plus the current read. Then reading stops, and after
+//     the stall timeout on_pipeline_stalled() may move the later requests elsewhere
 // Source: RFC 9112 sections 9.3 to 9.6. Memory: an idle connection holds no buffer above kKeptMax.
 #pragma once
 
@@ -29,77 +30,79 @@ namespace outrider::http {
 
 class PipelinedConnection : public uv::TcpStream, private Timer, private uv::TurnEnd {
   public:
-    // The caller's name of a request; never used twice on one connection.
+    // The caller chooses each request's id, and never reuses one on a connection.
     using Id = std::uint64_t;
     static constexpr std::size_t kHeldMax = 64 * 1024;
-    // Of a response whose client has left: more than that is not read to save the connection.
+    // At most this much of an abandoned response is discarded to save the connection.
     static constexpr std::size_t kDroppedMax = 1024 * 1024;
 
     struct Timeouts {
         Duration connect = std::chrono::seconds(1);
-        Duration read{};  // no byte of what is outstanding for so long; 0 = none
-        Duration idle{};  // nothing in flight for so long; 0 = none
+        Duration read{};  // longest silence; 0 = none
+        Duration idle{};  // 0 = none
         Duration stall = std::chrono::seconds(1);
     };
 
     PipelinedConnection(uv::Loop& loop, const ParserLimits& limits, ParserScratch& scratch);
     ~PipelinedConnection() override = default;
 
-    // line_opened() or line_gone() follows.
+    // on_opened() or on_gone() follows.
     void open(const uv::SocketAddress& to, const Timeouts& timeouts, const tls::Options& tls = {});
     void set_timeouts(const Timeouts& timeouts) { timeouts_ = timeouts; }
 
-    // Joins the line; connected() holds. The caller writes the whole request at once: to the stream, or to outgoing() and then says so.
-    // `head`: HEAD; the response has no body.
+    // Appends a request; requires connected(). The caller writes the whole request at once: to the stream, or
+    // to outgoing() followed by request_written(). `head` marks a HEAD request, whose response has no body.
     ClientStream& push(Id id, ClientHandler& handler, bool head);
     std::string& outgoing() { return outgoing_; }
     void request_written();
 
-    // The handler goes away. Its request is sent all the same and the answer dropped.
+    // Detaches the handler. Its request is still sent, and the response is discarded.
     virtual void leave(Id id);
-    // Of the response under way: its client does not keep up.
+    // These apply back-pressure to the current response, whose client is slow.
     void pause(Id id);
     void resume(Id id);
-    // The caller gives the connection up.
-    void give_up();
+    // Closes the connection. on_pipeline_end() decides what happens to its requests.
+    void cancel();
 
     bool connected() const { return connected_; }
     // A request would have to wait for a client or for the kernel's buffer.
-    bool congested() const { return blocked() || held_up_ || broken_; }
-    // Somebody waits for an answer.
-    bool has_riders() const;
+    bool congested() const { return blocked() || read_stalled_ || broken_; }
+    // Returns true if any handler still waits for a response.
+    bool has_waiting_requests() const;
 
   protected:
-    enum class Over : std::uint8_t {
-        kBroke,    // gone without notice
-        kExtra,    // bytes that nobody asked for
-        kGivenUp,  // by the caller, a time-out, or for idleness
+    enum class EndReason : std::uint8_t {
+        kConnectionLost,  // gone without notice
+        kUnexpectedData,  // unsolicited bytes
+        kCanceled,        // cancel(), a timeout, or idleness
     };
-    // The line, told in the order of what happens. They may call hand_back() and fail_ride(), nothing else of this class.
-    virtual void line_opened() = 0;
-    virtual void line_sending(Id id) = 0;    // its first byte was handed to the kernel
-    virtual void line_sent(Id id) = 0;       // its last byte was
-    virtual void line_abandoned(Id id) = 0;  // its handler has gone; its request has begun to leave
-    // A final response to the front begins. False: it is nobody's, and the connection ends.
-    virtual bool line_answers(std::uint8_t version_minor, bool keep_alive) = 0;
-    // It ended whole. `paused`: its client did not keep up. False: it was the last.
-    virtual bool line_answered(bool paused) = 0;
-    // The front's client has held the connection up for stall_timeout.
-    virtual void line_stuck() = 0;
-    // The connection ends with a line: everyone in it is handed back or fails.
-    virtual void line_over(Over over) = 0;
-    virtual void line_gone() = 0;  // it is closing; forget it
+    // These hooks run in event order. They may call only return_request() and fail_request() on this class.
+    virtual void on_opened() = 0;
+    virtual void on_request_sending(Id id) = 0;  // first byte reached the kernel
+    virtual void on_request_sent(Id id) = 0;     // last byte reached the kernel
+    // The handler has detached, and at least part of its request has been sent.
+    virtual void on_request_abandoned(Id id) = 0;
+    // The first request's final response begins. Returning false rejects the response and ends the
+    // connection.
+    virtual bool accept_response(std::uint8_t version_minor, bool keep_alive) = 0;
+    // The response is complete. `paused` says that its client was slow. Returning false ends the connection.
+    virtual bool on_response_complete(bool paused) = 0;
+    // The first request's client has blocked the connection for the stall timeout.
+    virtual void on_pipeline_stalled() = 0;
+    // The connection is ending. The hook must return or fail every queued request.
+    virtual void on_pipeline_end(EndReason why) = 0;
+    virtual void on_gone() = 0;  // it is closing; forget it
 
-    // Out of the line; the handler hears of it when the event is over.
-    void hand_back(Id id);
-    void fail_ride(Id id);
+    // These remove a request from the pipeline. Its handler gets on_failed() at the end of the event.
+    void return_request(Id id);
+    void fail_request(Id id);
 
   private:
     static constexpr std::size_t kKeptMax = 64 * 1024;
-    // A request's place in the line.
-    class Ride final : public Http1ClientStream {
+    // Represents one request in the pipeline.
+    class PipelinedRequest final : public Http1ClientStream {
       public:
-        Ride(PipelinedConnection& on, Id its_id, ClientHandler& its_handler, bool is_head)
+        PipelinedRequest(PipelinedConnection& on, Id its_id, ClientHandler& its_handler, bool is_head)
             : connection(on), id(its_id), handler(&its_handler), head(is_head) {}
 
         bool connected() const override { return true; }
@@ -112,8 +115,8 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
 
         PipelinedConnection& connection;
         const Id id;
-        ClientHandler* handler;  // null: it has left
-        std::uint64_t end = 0;   // of its request in all that was written
+        ClientHandler* handler;  // null once detached
+        std::uint64_t end = 0;   // end offset in the output
         const bool head;
 
       private:
@@ -122,7 +125,7 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
         void write(std::string_view data, bool) override { connection.outgoing_.append(data); }
         void request_finished() override { connection.request_written(); }
     };
-    struct Leaving {
+    struct PendingFailure {
         Id id = 0;
         ClientHandler* handler = nullptr;
         ClientFailure failure;
@@ -143,38 +146,39 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
     void on_body();
     bool on_end();
     void note_sent();
-    void await_bytes();
+    void arm_timeout();
     void fail_front(ClientError error, const char* reason);
-    void broken_off(const char* reason);
-    void finish(Over over);
+    void on_connection_lost(const char* reason);
+    void finish(EndReason why);
     void drop();
-    void take_out(Id id, const ClientFailure& failure);
-    void settle();
+    void remove_request(Id id, const ClientFailure& failure);
+    void deliver_failures();
 
     Http1Parser parser_;
     Timeouts timeouts_;
-    std::deque<Ride> line_;  // after the connection's end until everybody has been told
-    std::size_t begun_ = 0;  // of the line: handed to the kernel, at least in part
-    std::size_t sent_ = 0;   // of these: whole
+    // The entries outlive the connection's end, until all handlers have been notified.
+    std::deque<PipelinedRequest> queue_;
+    std::size_t begun_ = 0;  // requests at least partly sent
+    std::size_t sent_ = 0;   // requests completely sent
     std::string outgoing_;
-    std::size_t reserved_at_ = 0;   // in it
-    std::uint64_t written_ = 0;     // bytes before outgoing_
-    std::vector<Leaving> leaving_;  // to be told
-    const char* over_reason_ = "";
-    std::size_t held_ = 0;     // bytes delivered to a handler that has paused
-    std::size_t dropped_ = 0;  // of a response whose client has left
+    std::size_t reserved_at_ = 0;                   // offset in outgoing_
+    std::uint64_t written_ = 0;                     // bytes before outgoing_
+    std::vector<PendingFailure> pending_failures_;  // delivered after the event
+    const char* end_message_ = "";
+    std::size_t held_ = 0;     // bytes delivered while paused
+    std::size_t dropped_ = 0;  // bytes of an abandoned response
     std::size_t informational_bytes_ = 0;
     std::uint8_t informational_ = 0;
     bool connected_ = false;
-    bool refused_ = false;  // by our own kernel, at once
+    bool refused_ = false;  // connect() failed at once
     bool gone_ = false;
-    bool responding_ = false;  // the front's final response is under way
-    bool paused_ = false;      // by its handler
-    bool was_paused_ = false;  // some time in this response
-    bool held_up_ = false;     // not read any more because of it
-    bool broken_ = false;      // writing failed; reading goes on for a moment
+    bool responding_ = false;    // reading a final response
+    bool paused_ = false;        // by its handler
+    bool was_paused_ = false;    // during this response
+    bool read_stalled_ = false;  // reading stopped by the pause
+    bool broken_ = false;        // write failed; still reading
     bool ending_ = false;
-    bool settling_ = false;
+    bool delivering_ = false;
 };
 
 }  // namespace outrider::http

@@ -11,14 +11,15 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr std::uint64_t kNotMeasured = ~std::uint64_t{0};
-constexpr Duration kLingerMax = 2s;  // waiting for the client's FIN so that our last bytes are not reset away
-constexpr Duration kDrainIdle = 1s;  // while draining, a connection idle for so long is closed
-constexpr Duration kLookEvery = 1s;  // for a client that left while nothing is read from it
+// We wait this long for the client's FIN, so that a reset cannot destroy our last bytes.
+constexpr Duration kLingerMax = 2s;
+constexpr Duration kDrainIdle = 1s;                // idle timeout while draining
+constexpr Duration kDisconnectCheckInterval = 1s;  // used while reading is stopped
 constexpr std::size_t kPendingMax = 64 * 1024;
-constexpr std::uint64_t kUnsentWatch =
-    16 * 1024;  // below it the kernel holds too little to be worth an attack
+// Below this size, unread output in the kernel is too small to be worth an attack.
+constexpr std::uint64_t kUnsentWatch = 16 * 1024;
 
-// What may wait for its turn before no further request of the connection is begun.
+// Above this many held response bytes, no further pipelined request starts.
 constexpr std::size_t kHeldMax = 64 * 1024;
 
 std::uint64_t bytes_in(Duration window, std::uint64_t rate) {
@@ -49,15 +50,15 @@ Result<void> ServerConnection::start(int fd) {
     return {};
 }
 
-// ---- input --------------------------------------------------------------------------------------------------------
+// ---- input ------------------------------------------------------------------------------------------------
 
 void ServerConnection::on_read(std::string_view data) {
-    if (lingering_ || failed_) return;  // discarded: the answer that closes is on its way
+    if (lingering_ || failed_) return;  // closing: input is discarded
     renew_limits();
     if (!served_ && !head_begun_ && data.front() == tls::kHandshakeRecord && limits_->tls.identity &&
         !secured())
         warn_of_tls();
-    if (!is_http1_ && hand_over(data)) [[unlikely]]
+    if (!is_http1_ && try_switch_to_http2(data)) [[unlikely]]
         return;
     if (tunnel_) {
         if (front_->response_finished_) phase_began_ = loop().now();
@@ -74,7 +75,7 @@ void ServerConnection::on_read(std::string_view data) {
     if (!closing()) arm();
 }
 
-// The parser answers 400 and closes. A TLS client cannot read that response, so the log tells the reason.
+// The parser causes a 400 and a close. A TLS client cannot read that response, so the reason is logged.
 void ServerConnection::warn_of_tls() {
     thread_local Instant quiet_until{};
     if (loop().now() >= quiet_until) {
@@ -85,8 +86,9 @@ void ServerConnection::warn_of_tls() {
     }
 }
 
-// ALPN decides, and without it the first bytes (RFC 9113 sections 3.2 and 3.3). Until they do, the parser reads them as well.
-bool ServerConnection::hand_over(std::string_view data) {
+// ALPN selects the protocol, or else the first bytes do (RFC 9113 sections 3.2 and 3.3). While the first
+// bytes are ambiguous, the HTTP/1 parser reads them too.
+bool ServerConnection::try_switch_to_http2(std::string_view data) {
     constexpr std::string_view kPreface = "PRI * HTTP/2.0";
     const std::string_view missing = kPreface.substr(preface_seen_);
     const bool undecided = protocol() == tls::Protocol::kNone;
@@ -111,17 +113,17 @@ std::size_t ServerConnection::large_read_limit() {
 
 bool ServerConnection::must_wait() const {
     if (waiting_start_) return true;
-    // Behind an upgrade nobody knows yet whether a request or the tunnel's first bytes follow (RFC 9110 section 7.8).
+    // After an upgrade request, either another request or tunnel data may follow (RFC 9110 section 7.8).
     if (back_ != nullptr && !receiving_ && back_->request_.upgrade && !tunnel_ && !back_->response_finished_)
         return true;
-    // A client that asks on without reading must not make us keep its answers.
+    // A client that sends requests without reading must not make us buffer its responses.
     if (!receiving_ && blocked()) return true;
     return !receiving_ && !may_take_more();
 }
 
 // A client that pipelines and does not read must not cost much more than any other.
 bool ServerConnection::may_take_more() const {
-    return stream_count_ < std::min(limits_->pipelined_first + answered_, limits_->pipelined_max);
+    return stream_count_ < std::min(limits_->pipelined_first + prompt_responses_, limits_->pipelined_max);
 }
 
 void ServerConnection::process(std::string_view input) {
@@ -150,7 +152,7 @@ void ServerConnection::process(std::string_view input) {
     if (!closing() && !lingering_) update_reading();
 }
 
-// False when there is nothing more to do with this input.
+// Returns false when this input needs no more processing.
 bool ServerConnection::handle_step(const Step& step) {
     switch (step.kind) {
         case Step::Kind::kNeedMore:
@@ -196,7 +198,7 @@ bool ServerConnection::handle_step(const Step& step) {
     return false;
 }
 
-// At the end of the line.
+// Appends a stream to the queue.
 Http1ServerStream& ServerConnection::add_stream() {
     Http1ServerStream* const stream = handler_.streams_.take([] { return new Http1ServerStream; });
     stream->connection_ = this;
@@ -212,10 +214,10 @@ Http1ServerStream& ServerConnection::add_stream() {
     return *stream;
 }
 
-// It has left the line.
+// The stream has already been removed from the queue.
 void ServerConnection::release(Http1ServerStream& stream) {
     --stream_count_;
-    stream.handler_->on_over();
+    stream.handler_->on_closed();
     stream.recycle();
     handler_.streams_.give(&stream);
 }
@@ -229,7 +231,7 @@ void ServerConnection::begin_stream() {
     stream.keep_alive_ = stream.request_.keep_alive;
     stream.request_complete_ = stream.request_.framing == Framing::kNone;
     receiving_ = !stream.request_complete_;
-    body_rests_ = false;
+    body_timeouts_disabled_ = false;
     awaits_continue_ = receiving_ && stream.request_.expects_continue;
     body_paused_ = false;
     window_open_ = false;
@@ -245,7 +247,7 @@ void ServerConnection::begin_stream() {
 bool ServerConnection::may_start(const Http1ServerStream& stream) const {
     if (&stream == front_) return true;
     if (serial) return false;
-    // In parallel only while everything outstanding is safe (RFC 9112 section 9.3.2), and never beside an upgrade.
+    // Requests run in parallel only if all are safe (RFC 9112 section 9.3.2) and none is an upgrade.
     std::size_t held = 0;
     for (const Http1ServerStream* other = front_; other != nullptr; other = other->next_) {
         held += other->held_.size();
@@ -256,14 +258,14 @@ bool ServerConnection::may_start(const Http1ServerStream& stream) const {
     return true;
 }
 
-// From here on the client owes the body that it held back.
-void ServerConnection::let_body_rest(const Http1ServerStream& stream) {
+void ServerConnection::disable_body_timeouts(const Http1ServerStream& stream) {
     if (&stream != back_ || !receiving_) return;
-    body_rests_ = true;
+    body_timeouts_disabled_ = true;
     window_open_ = false;
     arm();
 }
 
+// From now on the body timeouts apply to the body that the client held back.
 void ServerConnection::continue_sent(const Http1ServerStream& stream) {
     if (&stream != back_ || !awaits_continue_) return;
     awaits_continue_ = false;
@@ -274,7 +276,7 @@ void ServerConnection::continue_sent(const Http1ServerStream& stream) {
 void ServerConnection::start_waiting() {
     if (!waiting_start_ || back_ == nullptr || !may_start(*back_)) return;
     waiting_start_ = false;
-    window_open_ = false;  // the body was not owed before
+    window_open_ = false;  // the body's timing starts now
     back_->started_ = true;
     back_->handler_->on_request();
 }
@@ -289,7 +291,7 @@ void ServerConnection::process_pending() {
     if (!pending_ || processing_ || closing()) return;
     const std::unique_ptr<std::string> input = std::move(pending_);
     process(*input);
-    loop().flush();  // slices of `input` may still wait for the event's end
+    loop().flush();  // writes may point into `input`
 }
 
 void ServerConnection::update_reading() {
@@ -299,7 +301,7 @@ void ServerConnection::update_reading() {
         start_reading();
     } else if (reading()) {
         stop_reading();
-        looked_at_ = loop().now();
+        disconnect_checked_at_ = loop().now();
     }
 }
 
@@ -314,7 +316,7 @@ void ServerConnection::pause_body(Http1ServerStream& stream) {
 void ServerConnection::resume_body(Http1ServerStream& stream) {
     if (&stream != back_ || !body_paused_) return;
     body_paused_ = false;
-    window_open_ = false;  // the client gets its grace again
+    window_open_ = false;  // restarts the grace period
     update_reading();
     if (!processing_) arm();
 }
@@ -330,7 +332,7 @@ void ServerConnection::reject(int status, const char* reason) {
         return;
     }
     Http1ServerStream& stream = add_stream();
-    stream.request_ = {};  // a pooled stream has its last one's
+    stream.request_ = {};  // clears a pooled stream's head
     stream.keep_alive_ = false;
     stream.request_complete_ = true;
     stream.started_ = true;
@@ -356,11 +358,11 @@ void ServerConnection::tunnel_input_ended() {
     if (!closing() && front_ != nullptr) advance_queue();
 }
 
-// ---- ends ---------------------------------------------------------------------------------------------------------
+// ---- ends -------------------------------------------------------------------------------------------------
 
 void ServerConnection::response_done(Http1ServerStream& stream) {
     if (!stream.request_complete_ && !stream.tunnel_) {
-        // The answer overtook its request: what is left of that is never read as a request.
+        // The response ended before its request. The rest of that request must never be parsed as a new one.
         receiving_ = false;
         failed_ = true;
         stream.keep_alive_ = false;
@@ -377,11 +379,11 @@ void ServerConnection::response_done(Http1ServerStream& stream) {
     }
 }
 
-// Retires finished streams from the front, then lets the next one speak and start.
+// Retires finished streams from the front, then lets the next stream write and start.
 void ServerConnection::advance_queue() {
     while (front_ != nullptr && front_->response_finished_) {
         if (front_->tunnel_ && !front_->request_complete_) {
-            shutdown_write();  // our direction of the tunnel is over, theirs is not
+            shutdown_write();  // half-closes the tunnel
             phase_began_ = loop().now();
             return;
         }
@@ -390,7 +392,7 @@ void ServerConnection::advance_queue() {
         if (front_ == nullptr) back_ = nullptr;
         const bool close_now = !done->keep_alive_;
         release(*done);
-        if (answered_ < limits_->pipelined_max) ++answered_;
+        if (prompt_responses_ < limits_->pipelined_max) ++prompt_responses_;
         if (close_now) {
             abort_all(AbortReason::kShutdown);
             linger();
@@ -414,10 +416,10 @@ void ServerConnection::advance_queue() {
     if (front_ == nullptr && !closing() && no_more && !processing_) linger();
 }
 
-void ServerConnection::cut_stream(Http1ServerStream& stream, bool reset) {
-    // Those in front still get their answers; everything from here on is lost with the connection.
+void ServerConnection::abort_stream(Http1ServerStream& stream, bool reset) {
+    // Earlier requests still get their responses. This one and all later ones are lost with the connection.
     if (&stream != front_) {
-        // Nothing of it has been sent, and nothing will be: a part could look like a whole (RFC 9112 section 8).
+        // Nothing of this response is sent, because a part could look complete (RFC 9112 section 8).
         std::string().swap(stream.held_);
         stream.response_finished_ = true;
         stream.keep_alive_ = false;
@@ -464,7 +466,7 @@ void ServerConnection::linger() {
 
 void ServerConnection::on_eof() {
     eof_ = true;
-    looked_at_ = loop().now();
+    disconnect_checked_at_ = loop().now();
     written_at_fin_ = bytes_written();
     if (lingering_) {
         if (queued() == 0) close();
@@ -479,17 +481,17 @@ void ServerConnection::on_eof() {
     if (!closing()) arm();
 }
 
-// Its end of the connection would be noticed by reading only.
-bool ServerConnection::may_leave_unseen() const {
+// Only a read reveals a disconnect, so a connection that is not reading must check for one.
+bool ServerConnection::needs_disconnect_check() const {
     return front_ != nullptr && !reading();
 }
 
-Instant ServerConnection::next_look() const {
-    if (!may_leave_unseen()) return Instant::max();
-    return looked_at_ + (eof_ ? limits_->fin_grace : kLookEvery);
+Instant ServerConnection::next_disconnect_check() const {
+    if (!needs_disconnect_check()) return Instant::max();
+    return disconnect_checked_at_ + (eof_ ? limits_->fin_grace : kDisconnectCheckInterval);
 }
 
-// A client that has closed both directions answers our next bytes with a reset. So after a FIN, only bytes
+// A client that has closed both directions replies to our next bytes with a reset. So after a FIN, only bytes
 // that were written without a reset show that the client still reads.
 bool ServerConnection::client_seems_gone() const {
     if (peer_gone(false)) return true;
@@ -497,7 +499,7 @@ bool ServerConnection::client_seems_gone() const {
     return !front_->response_started_ || bytes_written() == written_at_fin_;
 }
 
-// A half-closed client still gets the answers it waits for; a request that broke off gets none.
+// A half-closed client still gets its responses. An incomplete request gets none.
 void ServerConnection::input_ended() {
     if (lingering_) return;
     if (pending_) {
@@ -510,7 +512,7 @@ void ServerConnection::input_ended() {
     }
     constexpr auto kGone = AbortReason::kClientGone;
     if (back_ == front_) {
-        const bool reset = cut_looks_whole();
+        const bool reset = truncation_undetectable();
         abort_all(kGone);
         reset ? close(true) : linger();
         return;
@@ -523,13 +525,13 @@ void ServerConnection::input_ended() {
     if (broken.started_) broken.handler_->on_aborted(kGone);
 }
 
-// Of a body that ends with the connection nobody could tell that it was cut.
-bool ServerConnection::cut_looks_whole() const {
+// The client cannot detect the truncation of a body that is delimited by the connection's close.
+bool ServerConnection::truncation_undetectable() const {
     return front_ != nullptr && front_->until_close_ && !front_->response_finished_;
 }
 
 void ServerConnection::on_error(int) {
-    if (const tls::Failure failure = tls_failure(); failure.trouble == tls::Trouble::kPlainText && !failed_)
+    if (const tls::Failure failure = tls_failure(); failure.kind == tls::FailureKind::kPlainText && !failed_)
         return refuse(400, failure.reason);
     abort_all(AbortReason::kClientGone);
     close();
@@ -537,7 +539,7 @@ void ServerConnection::on_error(int) {
 
 void ServerConnection::kill(AbortReason reason) {
     if (closing()) return;
-    const bool reset = cut_looks_whole() || blocked();
+    const bool reset = truncation_undetectable() || blocked();
     abort_all(reason);
     close(reset);
 }
@@ -556,7 +558,7 @@ void ServerConnection::drain() {
 }
 
 void ServerConnection::on_blocked() {
-    answered_ = 0;
+    prompt_responses_ = 0;
     window_open_ = false;
     arm();
     if (front_ != nullptr && !front_->response_finished_) front_->handler_->on_response_blocked();
@@ -580,20 +582,20 @@ void ServerConnection::on_drained() {
 }
 
 void ServerConnection::on_closed() {
-    if (const tls::Failure failure = tls_failure()) handler_.count_tls(failure.trouble);
+    if (const tls::Failure failure = tls_failure()) handler_.count_tls(failure.kind);
     replaced_ ? delete this : handler_.on_connection_closed(*this);
 }
 
-// ---- deadlines ----------------------------------------------------------------------------------------------------
+// ---- deadlines --------------------------------------------------------------------------------------------
 
-// Bytes that the client has sent of the body it owes, or taken of the answer we owe.
+// Returns the request body bytes received, or else the response bytes that the client has acknowledged.
 std::uint64_t ServerConnection::progress() const {
-    return owes_body() ? body_received_ : bytes_written() - unsent();
+    return expects_body() ? body_received_ : bytes_written() - unsent();
 }
 
-bool ServerConnection::client_owes_reading() const {
+bool ServerConnection::has_unread_output() const {
     if (blocked()) return true;
-    // Everything left for the kernel, but does the client take it? Asked only by the timer.
+    // The kernel has all output, but the client may not be reading. Only the timer checks that.
     return front_ == nullptr && bytes_written() - idle_written_ > kUnsentWatch;
 }
 
@@ -601,10 +603,10 @@ void ServerConnection::begin_window(Instant now) {
     window_open_ = true;
     window_later_ = false;
     window_began_ = progress_at_ = now;
-    if (owes_body() || blocked()) {
+    if (expects_body() || blocked()) {
         window_base_ = progress();
     } else {
-        // Between requests nothing is measured until the timer comes: no system call a request.
+        // Between requests, measuring starts only when the timer fires. That saves a system call per request.
         window_base_ = kNotMeasured;
         window_later_ = true;
     }
@@ -612,14 +614,14 @@ void ServerConnection::begin_window(Instant now) {
 
 Instant ServerConnection::next_deadline() {
     const Instant now = loop().now();
-    const bool sending = client_owes_reading();
-    if (owes_body() || sending) {
+    const bool sending = has_unread_output();
+    if (expects_body() || sending) {
         if (!window_open_) begin_window(now);
     }
-    Instant deadline = next_look();
-    if (window_open_ && (owes_body() || sending))
+    Instant deadline = next_disconnect_check();
+    if (window_open_ && (expects_body() || sending))
         deadline = std::min(deadline, window_began_ + window_length());
-    if (owes_body()) deadline = std::min(deadline, progress_at_ + limits_->body_idle_timeout);
+    if (expects_body()) deadline = std::min(deadline, progress_at_ + limits_->body_idle_timeout);
     if (lingering_ && !blocked()) return std::min(deadline, phase_began_ + kLingerMax);
     if (front_ == nullptr && !lingering_) {
         const bool in_head = head_begun_ || !served_;
@@ -644,7 +646,7 @@ void ServerConnection::arm() {
 }
 
 void ServerConnection::body_timed_out(AbortReason reason) {
-    if (owes_body() && !back_->response_started_) {
+    if (expects_body() && !back_->response_started_) {
         reject(408, "the request body came too slowly");
         advance_queue();
         return;
@@ -656,37 +658,38 @@ void ServerConnection::body_timed_out(AbortReason reason) {
 void ServerConnection::on_timeout(Instant now) {
     if (closing()) return;
     renew_limits();
-    if (now >= next_look()) {
+    if (now >= next_disconnect_check()) {
         if (client_seems_gone()) {
             kill(AbortReason::kClientGone);
             return;
         }
-        looked_at_ = now;
+        disconnect_checked_at_ = now;
         // The FIN lies behind unread bytes, which may complete the request.
         if (!eof_ && !tunnel_ && peer_gone(true)) {
             front_->handler_->on_client_ended();
             if (closing()) return;
         }
     }
-    const bool sending = client_owes_reading();
-    if (owes_body() && now >= progress_at_ + limits_->body_idle_timeout) {
+    const bool sending = has_unread_output();
+    if (expects_body() && now >= progress_at_ + limits_->body_idle_timeout) {
         body_timed_out(AbortReason::kBodyTimeout);
         return;
     }
-    if (window_open_ && (owes_body() || sending) && now >= window_began_ + window_length()) {
+    if (window_open_ && (expects_body() || sending) && now >= window_began_ + window_length()) {
         const std::uint64_t done = progress();
         const std::uint64_t moved = done - window_base_;
-        const std::uint64_t rate = owes_body() ? limits_->body_rate_min : limits_->read_rate_min;
-        const bool all_gone = !owes_body() && unsent() == 0;
+        const std::uint64_t rate = expects_body() ? limits_->body_rate_min : limits_->read_rate_min;
+        const bool all_gone = !expects_body() && unsent() == 0;
         if (all_gone) {
             idle_written_ = bytes_written();
             window_open_ = false;
         } else {
             if (moved != 0) progress_at_ = now;
-            const std::uint64_t least = handler_.connections_scarce() ? bytes_in(window_length(), rate) : 0;
+            const std::uint64_t bytes_min =
+                handler_.connections_scarce() ? bytes_in(window_length(), rate) : 0;
             const bool measured = window_base_ != kNotMeasured;
-            if ((measured && moved < least) || now - progress_at_ >= limits_->body_idle_timeout) {
-                body_timed_out(owes_body() ? AbortReason::kBodyTimeout : AbortReason::kReadTimeout);
+            if ((measured && moved < bytes_min) || now - progress_at_ >= limits_->body_idle_timeout) {
+                body_timed_out(expects_body() ? AbortReason::kBodyTimeout : AbortReason::kReadTimeout);
                 return;
             }
             window_began_ = now;

@@ -5,7 +5,7 @@
 namespace outrider::http {
 
 namespace {
-constexpr std::size_t kHeldKept = 4096;  // a pooled stream keeps no larger buffers than this
+constexpr std::size_t kHeldKept = 4096;  // largest buffer kept when pooled
 
 void write_status(HeadWriter& head, int status, std::string_view reason) {
     head.text("HTTP/1.1 ");
@@ -49,7 +49,8 @@ void Http1ServerStream::write(std::string_view data, bool stable) {
 }
 
 void Http1ServerStream::send_informational(const ResponseHead& head) {
-    if (request_.version_minor == 0) return;  // HTTP/1.0 knows none (RFC 9110 section 15.2)
+    // HTTP/1.0 has no 1xx responses (RFC 9110 section 15.2).
+    if (request_.version_minor == 0) return;
     if (head.status == 100) connection_->continue_sent(*this);
     const std::string_view reason = head.reason().empty() ? reason_phrase(head.status) : head.reason();
     HeadWriter out(reserve(HeadWriter::bound(head) + reason.size() + 40));
@@ -84,8 +85,8 @@ void Http1ServerStream::end_head(HeadWriter& head, Framing body, std::uint64_t l
     } else if (body == Framing::kNone && !bodiless_) {
         head.text("Content-Length: 0\r\n");
     }
-    // While draining the last answer closes; requests that are already here behind it are answered first.
-    if (connection_->drain_ && next_ == nullptr && !connection_->more_has_come()) keep_alive_ = false;
+    // While draining, the last response closes the connection. Requests already received are served first.
+    if (connection_->drain_ && next_ == nullptr && !connection_->has_next_request()) keep_alive_ = false;
     if (status_ == 101) {
         head.text("Connection: Upgrade\r\n");
     } else if (!keep_alive_) {
@@ -108,9 +109,9 @@ void Http1ServerStream::finish(std::span<const Field> trailers) {
     connection_->response_done(*this);
 }
 
-void Http1ServerStream::cut() {
+void Http1ServerStream::abort() {
     keep_alive_ = false;
-    connection_->cut_stream(*this, until_close_);
+    connection_->abort_stream(*this, until_close_);
 }
 
 void Http1ServerStream::start_tunnel() {
@@ -129,8 +130,8 @@ const uv::TcpStream& Http1ServerStream::transport() const {
 void Http1ServerStream::pause_request() {
     connection_->pause_body(*this);
 }
-void Http1ServerStream::let_body_rest(BodyRest rest) {
-    if (rest.silent && rest.slow) connection_->let_body_rest(*this);
+void Http1ServerStream::disable_body_timeouts(DisabledTimeouts disabled) {
+    if (disabled.request_idle && disabled.request_rate) connection_->disable_body_timeouts(*this);
 }
 void Http1ServerStream::resume_request() {
     connection_->resume_body(*this);

@@ -7,10 +7,10 @@
 namespace outrider::http2 {
 
 namespace {
-constexpr Duration kOneFrameEvery = Duration(std::chrono::seconds(1)) / 33;
-constexpr std::int64_t kForUsefulFrame = 10;
-// A client may answer a long run of DATA frames late. But a day of traffic must not pay for a flood.
-constexpr std::int64_t kSavedMax = 100'000;
+constexpr Duration kFrameInterval = Duration(std::chrono::seconds(1)) / 33;
+constexpr std::int64_t kUsefulFrameCredit = 10;
+// A client may acknowledge a long run of DATA frames late. But a day of traffic must not pay for a flood.
+constexpr std::int64_t kBudgetMax = 100'000;
 constexpr std::uint32_t kPaddingMax = 256;
 
 std::uint32_t big_endian(const std::uint8_t* at) {
@@ -18,9 +18,9 @@ std::uint32_t big_endian(const std::uint8_t* at) {
 }
 }  // namespace
 
-std::optional<ErrorCode> FrameWatch::read(std::string_view bytes, Instant now) {
-    const std::int64_t earned = (now - refilled_) / kOneFrameEvery;
-    refilled_ += earned * kOneFrameEvery;
+std::optional<ErrorCode> FrameMonitor::read(std::string_view bytes, Instant now) {
+    const std::int64_t earned = (now - refilled_) / kFrameInterval;
+    refilled_ += earned * kFrameInterval;
     if (budget_ < kBurst) budget_ = std::min(kBurst, budget_ + earned);
     for (;;) {
         const std::size_t skipped = std::min<std::size_t>(skip_, bytes.size());
@@ -38,7 +38,7 @@ std::optional<ErrorCode> FrameWatch::read(std::string_view bytes, Instant now) {
 }
 
 // RFC 9113 section 4.1.
-std::optional<ErrorCode> FrameWatch::begin_frame(Instant now) {
+std::optional<ErrorCode> FrameMonitor::begin_frame(Instant now) {
     skip_ = big_endian(front_.data()) >> 8;
     const std::uint8_t type = front_[3];
     const auto has = [&](std::uint8_t flag) { return (front_[4] & flag) != 0; };
@@ -63,17 +63,17 @@ std::optional<ErrorCode> FrameWatch::begin_frame(Instant now) {
     return std::nullopt;
 }
 
-bool FrameWatch::within_budget(std::uint32_t useful_frames) {
-    budget_ = std::min(kSavedMax, budget_ + useful_frames * kForUsefulFrame);
+bool FrameMonitor::within_budget(std::uint32_t useful_frames) {
+    budget_ = std::min(kBudgetMax, budget_ + useful_frames * kUsefulFrameCredit);
     return budget_ >= 0;
 }
 
-std::optional<Instant> Pace::judge(Instant now, std::uint64_t bytes, const Rule& rule) {
+std::optional<Instant> RateMonitor::check(Instant now, std::uint64_t bytes, const Rule& rule) {
     if (!running_ || bytes != bytes_) progress_at_ = now;
     bytes_ = bytes;
     if (!running_ || now >= window_began_ + window_) {
-        const std::uint64_t least = rule.rate_min * static_cast<std::uint64_t>(millis_of(window_)) / 1000;
-        if (running_ && bytes - window_base_ < least) return std::nullopt;
+        const std::uint64_t bytes_min = rule.rate_min * static_cast<std::uint64_t>(millis_of(window_)) / 1000;
+        if (running_ && bytes - window_base_ < bytes_min) return std::nullopt;
         window_ = running_ ? rule.grace * 3 / 5 : rule.grace;
         window_began_ = now;
         window_base_ = bytes;

@@ -1,4 +1,5 @@
-// The bounds on one client's HTTP/2 connection that nghttp2 does not have. Pure: time is an argument. docs/http2.md has the table.
+// Adds the limits on a client's HTTP/2 connection that nghttp2 lacks. Pure: time is an argument.
+// docs/http2.md has the table.
 #pragma once
 
 #include <array>
@@ -12,18 +13,18 @@
 
 namespace outrider::http2 {
 
-// Reads the nine bytes in front of each of a client's frames, because nghttp2 does not report the frames that it ignores.
+// Reads the nine-byte header of each client frame, because nghttp2 does not report frames that it ignores.
 //
-// Frames that bring no request further have a budget: 1,000, then 33 a second. Each useful frame allows 10 more, since Go's gRPC
-// clients send a PING for each response.
-class FrameWatch {
+// Frames that advance no request have a budget: a burst of 1,000, then 33 per second. Each useful frame
+// allows 10 more, since Go's gRPC clients send a PING for each response.
+class FrameMonitor {
   public:
-    // Takes the connection's next bytes, from its preface on. Returns the code of a connection error that nghttp2 overlooks, since it
-    // forgets closed streams and ignores priorities (RFC 9113 sections 5.1, 5.1.1 and 6.3).
+    // Takes the connection's next bytes, starting with the preface. Returns a connection error that nghttp2
+    // misses because it forgets closed streams and ignores priorities (RFC 9113 sections 5.1, 5.1.1 and 6.3).
     std::optional<ErrorCode> read(std::string_view bytes, Instant now);
     // `useful_frames`: HEADERS, and DATA with payload, of both sides since the last call.
     bool within_budget(std::uint32_t useful_frames);
-    // When the head began that is unfinished.
+    // Returns when the unfinished header block began, if there is one.
     std::optional<Instant> head_began() const { return head_began_; }
 
   private:
@@ -52,7 +53,7 @@ class EarlyResets {
         reset_[opened_ % kStreams] = false;
         return opened_++;
     }
-    // False: half of them were.
+    // Records an early reset. Returns false once half of the last 1,000 streams were reset early.
     bool tolerates(std::uint32_t number) {
         if (opened_ - number <= kStreams) reset_[number % kStreams] = true;
         return reset_.count() < kStreams / 2;
@@ -64,18 +65,19 @@ class EarlyResets {
     std::uint32_t opened_ = 0;
 };
 
-// Judges the speed at which a client sends or takes what it owes, as HTTP/1.1 does (http::ServerLimits).
-class Pace {
+// Enforces a minimum rate on a client that sends or reads a body, as HTTP/1.1 does (http::ServerLimits).
+class RateMonitor {
   public:
     struct Rule {
         std::optional<Duration> idle_max;
-        Duration grace{};            // later windows are 3/5 of it
+        Duration grace{};            // later windows: 3/5 of it
         std::uint64_t rate_min = 0;  // bytes a second
     };
-    // `bytes` counts all progress so far. Returns when to ask again at the latest, or nothing when the client is too slow.
-    std::optional<Instant> judge(Instant now, std::uint64_t bytes, const Rule& rule);
-    // The client owes nothing. It gets its grace again.
-    void rest() { running_ = false; }
+    // `bytes` counts all progress so far. Returns the time of the next check, or nullopt if the client is too
+    // slow.
+    std::optional<Instant> check(Instant now, std::uint64_t bytes, const Rule& rule);
+    // Stops measuring. The next check() starts a new grace period.
+    void suspend() { running_ = false; }
 
   private:
     Instant window_began_{};

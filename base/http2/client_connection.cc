@@ -7,13 +7,13 @@
 #include <netinet/tcp.h>
 
 #include "base/http/grpc.h"
-#include "base/http/kept_head.h"
+#include "base/http/stored_head.h"
 #include "base/http1/client_connection.h"
 
 namespace outrider::http2 {
 
 namespace {
-// The kernel ends a connection whose bytes stay unacknowledged for so long. By default it tries for 15 minutes.
+// The kernel closes a connection whose bytes stay unacknowledged this long. Its default is 15 minutes.
 constexpr unsigned kUnacknowledgedMillisMax = 20'000;
 // The names of the pseudo-fields, and Content-Length.
 constexpr std::size_t kOwnLinesMax = 96;
@@ -39,13 +39,13 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     void write_body(std::span<const std::string_view> slices, bool) override {
         send_body(slices);
         if (!send_blocked()) return;
-        await_peer();
+        arm_timeout();
         handler_->on_request_blocked();
     }
     void finish(std::span<const http::Field> trailers) override {
         send_end(trailers);
         state_.finished = true;
-        await_peer();
+        arm_timeout();
         if (unsent_bytes() == 0 || send_blocked()) return;
         // Even a small body may wait for a window, and the handler must learn when the body has left.
         wire().is.blocked = true;
@@ -53,14 +53,14 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     }
     void pause_response() override {
         hold_window();
-        await_peer();
+        arm_timeout();
     }
     void resume_response() override {
         if (!window_held()) return;
         release_window();
-        await_peer();
+        arm_timeout();
     }
-    void abandon() override { let_go(); }
+    void abandon() override { detach_handler(); }
 
   private:
     struct State {
@@ -89,7 +89,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     void end_head(http::HeadWriter& out, const http::RequestHead& head) override {
         const bool bodiless = head.framing == http::Framing::kNone;
         wire().is.grpc = grpc::is_call(head);
-        // Some servers answer 411 to a POST without a length.
+        // Some servers respond 411 to a POST without a length.
         if (head.framing == http::Framing::kLength || (bodiless && !http::is_safe(head.method))) {
             out.text("content-length: ");
             out.number(head.content_length);
@@ -103,26 +103,29 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
 
     void on_stream_head(FieldBlock& block, bool more) override;
     void on_stream_body(std::span<const std::string_view> slices, std::size_t) override {
-        await_peer();
+        arm_timeout();
         handler_->on_response_body(slices);
     }
-    void on_stream_end(std::span<const http::Field> trailers) override { let_go().on_response_end(trailers); }
+    void on_stream_end(std::span<const http::Field> trailers) override {
+        detach_handler().on_response_end(trailers);
+    }
     void on_stream_drained() override {
         if (handler_ == nullptr) return;
-        await_peer();
+        arm_timeout();
         handler_->on_request_drained();
     }
     void on_stream_closed(ErrorCode code) override {
         if (handler_ != nullptr && state_.too_large)
-            let_go().on_failed({.error = http::ClientError::kHeadTooLarge, .unprocessed = true});
+            detach_handler().on_failed({.error = http::ClientError::kHeadTooLarge, .unprocessed = true});
         if (handler_ != nullptr)
-            let_go().on_failed(connection_->failure_of(code, head_sent(), state_.response_begun));
+            detach_handler().on_failed(connection_->failure_of(code, head_sent(), state_.response_begun));
         connection_->scratch_.requests.give(this);
     }
     void on_timeout(Instant now) override;
 
-    // The upstream has its time once it has the whole request, has begun to answer or takes no more, and while we read.
-    void await_peer() {
+    // The read timeout runs once the request is sent or blocked, or the response has begun. It stops while we
+    // pause the response.
+    void arm_timeout() {
         if (state_.read_timeout == Duration(0) || stream_closed()) return;
         state_.sent_before = payload_sent();
         if (!window_held() && (state_.finished || state_.response_begun || send_blocked())) {
@@ -131,8 +134,9 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
             connection_->loop().cancel(*this);
         }
     }
-    // Ends the stream. The object lives until on_stream_closed(), or until the handler that this returns retires the connection.
-    http::ClientHandler& let_go() {
+    // Ends the stream. The object lives until on_stream_closed(), or until the returned handler retires the
+    // connection.
+    http::ClientHandler& detach_handler() {
         if (!stream_closed() && head_sent()) ++connection_->resets_;
         reset(ErrorCode::kCancel);
         connection_->loop().cancel(*this);
@@ -140,7 +144,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         return *std::exchange(handler_, nullptr);
     }
     void fail(http::ClientError error, const char* reason) {
-        let_go().on_failed({.error = error, .request_sent = head_sent(), .reason = reason});
+        detach_handler().on_failed({.error = error, .request_sent = head_sent(), .reason = reason});
     }
 
     ClientConnection* connection_ = nullptr;
@@ -159,37 +163,37 @@ void ClientConnection::Request::on_stream_head(FieldBlock& block, bool more) {
             state_.informational_bytes > http::kInformationalBytesMax)
             return fail(http::ClientError::kProtocol, "too many informational responses");
     } else {
-        state_.response_begun = connection_->answered_ = true;
+        state_.response_begun = connection_->got_response_ = true;
         // Trailers may follow "Content-Length: 0".
         const bool bodiless = state_.to_head || head.status == 204 || head.status == 304;
         if (more && !bodiless && head.framing == http::Framing::kNone) head.framing = http::Framing::kChunked;
     }
-    await_peer();
+    arm_timeout();
     handler_->on_response_head(head);
 }
 
 void ClientConnection::Request::on_timeout(Instant now) {
     const uv::Loop::Event event(connection_->loop());
     // A large body is still leaving, window by window.
-    if (unsent_bytes() != 0 && payload_sent() != state_.sent_before) return await_peer();
+    if (unsent_bytes() != 0 && payload_sent() != state_.sent_before) return arm_timeout();
     // Further requests must not follow into a connection that may be dead.
     if (now - connection_->last_read_ >= state_.read_timeout / 2) connection_->stop_accepting();
     if (unsent_bytes() != 0 && !state_.response_begun) {
         fail(http::ClientError::kWriteTimeout, "the upstream did not take the request in time");
     } else {
-        fail(http::ClientError::kReadTimeout, "the upstream did not answer in time");
+        fail(http::ClientError::kReadTimeout, "the upstream did not respond in time");
     }
 }
 
 ClientScratch::ClientScratch() = default;
 ClientScratch::~ClientScratch() = default;
 
-// ---- the connection ---------------------------------------------------------------------------------------------------
+// ---- the connection ---------------------------------------------------------------------------------------
 
 const http::ParserLimits& ClientConnection::head_limits() const {
     // A head that is accepted can be recorded.
     static constexpr http::ParserLimits kLimits{.head_bytes_max = 256 * 1024,
-                                                .fields_max = http::kKeptFieldsMax};
+                                                .fields_max = http::kStoredFieldsMax};
     return kLimits;
 }
 
@@ -198,10 +202,11 @@ void ClientConnection::open(const uv::SocketAddress& to, tls::Options tls, Durat
     connect_timeout_ = connect_timeout;
     idle_timeout_ = idle_timeout;
     if (const int error = connect(to); error != 0) {
-        unopened_ = http::ClientFailure{
-            .error = uv::is_shortage(error) ? http::ClientError::kLocal : http::ClientError::kConnectRefused,
-            .reason = "the upstream cannot be connected to"};
-        loop().schedule(*this, Duration(0));  // nobody is called back from within open()
+        connect_failure_ =
+            http::ClientFailure{.error = uv::is_resource_shortage(error) ? http::ClientError::kLocal
+                                                                         : http::ClientError::kConnectRefused,
+                                .reason = "cannot connect to the upstream"};
+        loop().schedule(*this, Duration(0));  // open() never calls back
         return;
     }
     secure_ = tls.mode != tls::Mode::kOff;
@@ -244,7 +249,7 @@ void ClientConnection::on_read(std::string_view data) {
 }
 
 void ClientConnection::on_settled() {
-    if (!ready_ && settings_came()) start_waiting_requests();
+    if (!ready_ && settings_received()) start_waiting_requests();
     if (!accepting()) retire();
     if (gone_) return;
     if (ready_ && requests_ == 0 && !scheduled()) loop().schedule(*this, idle_timeout_);
@@ -254,7 +259,7 @@ void ClientConnection::on_settled() {
 void ClientConnection::start_waiting_requests() {
     ready_ = true;
     loop().cancel(*this);
-    // A handler may end or begin other requests, so each search starts anew.
+    // A handler may end or begin other requests, so each search starts from the beginning.
     const auto next_waiting = [this]() -> Request* {
         for (Stream& stream : streams()) {
             if (auto& request = static_cast<Request&>(stream); !request.connected()) return &request;
@@ -266,25 +271,25 @@ void ClientConnection::start_waiting_requests() {
         request->on_ready(takes_requests() && ++started <= peer_streams_max());
 }
 
-// ---- ends -------------------------------------------------------------------------------------------------------------
+// ---- ends -------------------------------------------------------------------------------------------------
 
-// What it means that a stream closed before its response had ended.
+// Classifies a stream that closed before its response was complete.
 http::ClientFailure ClientConnection::failure_of(ErrorCode code, bool head_sent, bool response_begun) const {
-    if (unopened_) return *unopened_;
+    if (connect_failure_) return *connect_failure_;
     http::ClientFailure failure{
         .error = response_begun ? http::ClientError::kIncomplete : http::ClientError::kReset,
         .request_sent = head_sent,
-        .reused = answered_ && ended(),
+        .reused = got_response_ && ended(),
         .reason = ended() ? "the upstream closed the connection" : "the upstream reset the stream",
         .unprocessed = !head_sent || (code == ErrorCode::kRefusedStream && !response_begun)};
-    if (!settings_came() && last_read_ != Instant{}) {
+    if (!settings_received() && last_read_ != Instant{}) {
         failure.error = http::ClientError::kProtocol;
         failure.reason = "the upstream does not speak HTTP/2";
-    } else if (failure.unprocessed && settings_came()) {
+    } else if (failure.unprocessed && settings_received()) {
         // A GOAWAY or a limit on streams is no sign of bad health, also on a new connection.
-        failure.reused = answered_ || !head_sent || !takes_requests();
+        failure.reused = got_response_ || !head_sent || !takes_requests();
         failure.reason = "the upstream refused the request, and has not processed it";
-    } else if (code == ErrorCode::kProtocol || trouble()) {
+    } else if (code == ErrorCode::kProtocol || violation()) {
         failure.error = http::ClientError::kProtocol;
         failure.reason = "the stream ended with a protocol error of HTTP/2";
     }
@@ -292,7 +297,7 @@ http::ClientFailure ClientConnection::failure_of(ErrorCode code, bool head_sent,
 }
 
 void ClientConnection::on_error(int) {
-    if (!connected_ || (!ready_ && tls_refused())) unopened_ = http::connect_failure(*this);
+    if (!connected_ || (!ready_ && tls_refused())) connect_failure_ = http::connect_failure(*this);
     end();
 }
 
@@ -300,18 +305,18 @@ void ClientConnection::on_error(int) {
 void ClientConnection::on_write_error(int os_error) {
     if (!connected_) return on_error(os_error);
     stop_accepting();
-    loop().schedule(*this, http::kLastWords);
+    loop().schedule(*this, http::kWriteErrorGrace);
 }
 
 void ClientConnection::on_timeout(Instant) {
     const uv::Loop::Event event(loop());
-    if (!ready_ && !unopened_) {
-        unopened_ = connected_
-                        ? http::ClientFailure{.error = http::ClientError::kReadTimeout,
-                                              .reason = "the upstream sent no SETTINGS of HTTP/2 in time",
-                                              .unprocessed = true}
-                        : http::ClientFailure{.error = http::ClientError::kConnectTimeout,
-                                              .reason = "the upstream did not accept the connection in time"};
+    if (!ready_ && !connect_failure_) {
+        connect_failure_ =
+            connected_ ? http::ClientFailure{.error = http::ClientError::kReadTimeout,
+                                             .reason = "the upstream sent no SETTINGS of HTTP/2 in time",
+                                             .unprocessed = true}
+                       : http::ClientFailure{.error = http::ClientError::kConnectTimeout,
+                                             .reason = "the upstream did not accept the connection in time"};
     }
     end_with(ErrorCode::kNoError);
 }

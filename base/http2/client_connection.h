@@ -1,10 +1,10 @@
-// The client's end of an HTTP/2 connection: many requests to one upstream at a time, each an http::ClientStream.
+// The client's end of an HTTP/2 connection: concurrent requests to one upstream, each an http::ClientStream.
 //
-// A stream counts as connected when the peer's SETTINGS have arrived. So nothing of a request reaches a peer that does not speak
-// HTTP/2, refuses our certificate or has no stream for it, and any request may then go elsewhere.
+// A stream counts as connected when the peer's SETTINGS have arrived. So no request reaches a peer that lacks
+// HTTP/2, rejects our certificate or has no free stream. Such a request can safely be retried elsewhere.
 //
 // Invariants:
-//   * a failure is `unprocessed` only if the request's head has not left, or the peer has said so (RFC 9113 section 8.7)
+//   * a failure is `unprocessed` only if the head was not sent, or the peer says so (RFC 9113 section 8.7)
 //   * a response that has ended is a success, whatever follows on its stream (RFC 9113 section 8.1)
 //   * no PING is sent, since gRPC servers end connections for them. TCP finds a peer that has vanished
 //   * the connection is made with new, and deletes itself after on_gone()
@@ -26,11 +26,11 @@ class ClientConnection : public Session, private Timer {
   public:
     class Request;
 
-    // `connect_timeout` holds for the connection with its TLS handshake, and again for the peer's SETTINGS.
+    // `connect_timeout` applies to connecting with the TLS handshake, and again to the peer's SETTINGS.
     void open(const uv::SocketAddress& to, tls::Options tls, Duration connect_timeout, Duration idle_timeout);
-    // Only while accepting(). `read_timeout`: the longest silence in the direction that is awaited; 0 = none.
+    // Requires accepting(). `read_timeout` is the longest stall in the awaited direction; 0 = none.
     http::ClientStream& begin_request(http::ClientHandler& handler, Duration read_timeout);
-    // The connection takes no new request, and closes behind its last one. Without one, on_gone() comes before this returns.
+    // Stops accepting requests and closes after the last one. An idle connection calls on_gone() at once.
     void retire();
 
     bool accepting() const { return !retired_ && takes_requests() && !peer_expired(); }
@@ -70,7 +70,7 @@ class ClientConnection : public Session, private Timer {
     http::ClientFailure failure_of(ErrorCode code, bool head_sent, bool response_begun) const;
 
     ClientScratch& scratch_;
-    std::optional<http::ClientFailure> unopened_;  // why it never became ready
+    std::optional<http::ClientFailure> connect_failure_;  // why it never became ready
     Duration connect_timeout_{};
     Duration idle_timeout_{};
     Instant last_read_{};
@@ -79,7 +79,7 @@ class ClientConnection : public Session, private Timer {
     bool secure_ = false;
     bool connected_ = false;
     bool ready_ = false;
-    bool answered_ = false;
+    bool got_response_ = false;
     bool retired_ = false;
     bool gone_ = false;
 };

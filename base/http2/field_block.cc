@@ -8,8 +8,8 @@
 namespace outrider::http2 {
 
 namespace {
-constexpr std::size_t kFieldOverhead = 32;  // RFC 9113 section 6.5.2
-constexpr std::size_t kHopeless = 4;        // times the limits
+constexpr std::size_t kFieldOverhead = 32;   // RFC 9113 section 6.5.2
+constexpr std::size_t kHardLimitFactor = 4;  // times the limits
 
 // add() has applied the limits on size and count. The lines that this file adds must not count against them.
 http::ParserLimits without_head_limits(http::ParserLimits limits) {
@@ -17,7 +17,7 @@ http::ParserLimits without_head_limits(http::ParserLimits limits) {
     return limits;
 }
 
-// nghttp2 has refused the fields of a connection already.
+// nghttp2 has already rejected connection-specific fields.
 bool may_be_metadata(std::string_view name) {
     return name != "content-length" && name != "trailer" && name != "te" && !name.starts_with("outrider-");
 }
@@ -41,8 +41,8 @@ bool FieldBlock::add(std::string_view name, std::string_view value, const http::
     facts_.size += name.size() + value.size() + kFieldOverhead;
     if (facts_.too_large || facts_.size > limits.head_bytes_max) {
         facts_.too_large = true;
-        return facts_.size < kHopeless * limits.head_bytes_max &&
-               ++facts_.lines < kHopeless * limits.fields_max;
+        return facts_.size < kHardLimitFactor * limits.head_bytes_max &&
+               ++facts_.lines < kHardLimitFactor * limits.fields_max;
     }
     if (name.starts_with(':')) {
         add_pseudo(name, value);
@@ -119,7 +119,7 @@ std::optional<BadHead> FieldBlock::parse(bool more, http::Http1Parser& parser, h
     start();
     if (!cookies_.empty()) add_line("cookie", cookies_);
     if (more && !facts_.has_length) add_line("transfer-encoding", "chunked");
-    // Some servers of HTTP/1.1 answer 411 without it (RFC 9110 section 8.6).
+    // Some HTTP/1.1 servers respond 411 without a length (RFC 9110 section 8.6).
     const std::string_view method = part(facts_.method);
     if (!more && !facts_.has_length && (method == "POST" || method == "PUT" || method == "PATCH"))
         add_line("content-length", "0");
@@ -159,7 +159,7 @@ std::optional<BadHead> FieldBlock::to_response(bool more, bool to_head, http::Pa
 }
 
 void FieldBlock::to_trailers(const FieldBlock& head, std::vector<http::Field>& out) const {
-    // The trailers of a gRPC response are the application's metadata, which no client takes for fields of the head.
+    // The trailers of a gRPC response are application metadata, which no client merges into the head.
     const bool metadata = head.facts_.status.size != 0 && (text_.starts_with("grpc-status:") ||
                                                            text_.find("\ngrpc-status:") != std::string::npos);
     for_each_line(text_, [&](std::string_view name, std::string_view value) {

@@ -1,7 +1,7 @@
 // Turns the fields of one HEADERS frame into a head or into trailers. Pure.
 //
-// The fields are written as the text of an HTTP/1.1 head, and HTTP/1.1's own parser reads that text. So no head passes in HTTP/2 that
-// would be refused, or read otherwise, in HTTP/1.1 (RFC 9113 section 8.2.1).
+// The fields are written as an HTTP/1.1 head and read by the HTTP/1.1 parser. So HTTP/2 accepts no head that
+// HTTP/1.1 would reject or interpret differently (RFC 9113 section 8.2.1).
 //
 // Invariant: a block that is above its limits keeps no further field.
 #pragma once
@@ -35,7 +35,8 @@ class FieldBlock {
 
     // One of the next three is called, once. Its result points into this block.
     //
-    // Fills `scratch.request`. `more`: a body or trailers may follow. Without a Content-Length the framing is then kChunked.
+    // Fills `scratch.request`. `more` says that a body or trailers may follow; without a Content-Length the
+    // framing is then kChunked.
     std::optional<BadHead> to_request(bool more, const http::ParserLimits& limits,
                                       http::ParserScratch& scratch);
     // Fills `scratch.response` in the same way. `to_head`: the request's method was HEAD.
@@ -54,7 +55,7 @@ class FieldBlock {
     struct Facts {
         Part method, path, authority, status;
         std::size_t head_begin = 0;  // behind the pseudo-fields' values
-        std::size_t size = 0;        // as RFC 9113 section 6.5.2 counts
+        std::size_t size = 0;        // per RFC 9113 section 6.5.2
         std::uint32_t lines = 0;
         bool started = false;
         bool too_large = false;
@@ -77,7 +78,7 @@ class FieldBlock {
     Facts facts_;
 };
 
-// Calls f(name, value) for each line "name: value CRLF", as a HeadWriter writes them. A name may begin with ':'.
+// Calls f(name, value) for each line "name: value CRLF" from a HeadWriter. A name may begin with ':'.
 template <typename F>
 void for_each_line(std::string_view lines, F&& f) {
     while (!lines.empty()) {

@@ -35,7 +35,7 @@ void Server::drain(std::function<void()> done) {
     for (http::AcceptedConnection& connection : connections_)
         connection.drain();
     done_ = std::move(done);
-    tell_when_empty();
+    notify_if_empty();
 }
 
 void Server::kill() {
@@ -47,7 +47,7 @@ void Server::kill() {
 void Server::on_connection_closed(http::AcceptedConnection& connection) {
     delete &connection;
     --connection_count_;
-    tell_when_empty();
+    notify_if_empty();
 }
 
 bool Server::reserve_bytes(std::size_t bytes) {
@@ -56,7 +56,7 @@ bool Server::reserve_bytes(std::size_t bytes) {
     return true;
 }
 
-void Server::tell_when_empty() {
+void Server::notify_if_empty() {
     if (connection_count_ == 0 && done_) std::exchange(done_, nullptr)();
 }
 

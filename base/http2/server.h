@@ -1,5 +1,6 @@
-// A listening socket and the connections that come over it, in HTTP/1.1 or HTTP/2. The admin interface, the API and the demo derive from it,
-// and name who answers. A worker of the proxy keeps its own connections, since workers hand them to each other.
+// A listening socket and its HTTP/1.1 and HTTP/2 connections. The admin interface, the API and the demo
+// derive from it and supply the handlers. Proxy workers manage their own connections, since they migrate
+// them.
 #pragma once
 
 #include <functional>
@@ -29,11 +30,11 @@ class Server : public ServerHandler {
 
     // Stops listening. Each connection ends after its responses. Calls `done` once when none is left.
     void drain(std::function<void()> done);
-    // Stops listening, and cuts every connection.
+    // Stops listening, and aborts every connection.
     void kill();
 
   protected:
-    // Before the connection with this descriptor is served.
+    // Runs before the connection with this descriptor is served.
     virtual void make_room(int) {}
 
     uv::Loop& loop_;
@@ -51,7 +52,7 @@ class Server : public ServerHandler {
     void release_bytes(std::size_t bytes) override { reserved_bytes_ -= bytes; }
     void serve(int fd);
     void stop_listening();
-    void tell_when_empty();
+    void notify_if_empty();
 
     const std::shared_ptr<const http::ServerLimits> limits_;
     const std::size_t connections_max_;

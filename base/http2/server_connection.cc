@@ -6,10 +6,11 @@ namespace outrider::http2 {
 
 namespace {
 constexpr Duration kPingWait = std::chrono::seconds(1);  // between the two GOAWAYs
-// A close with unread input is a reset, which may destroy our last bytes. So we wait for the client's FIN.
-constexpr Duration kLingerLeast = std::chrono::milliseconds(250);
-constexpr Duration kLingerBehindStream = std::chrono::seconds(2);
-// A connection of HTTP/1.1 may hold as much. So others cannot take all memory from a client with one stream.
+// Closing with unread input sends a reset, which may destroy our last bytes. So we wait for the client's FIN.
+constexpr Duration kLingerMin = std::chrono::milliseconds(250);
+constexpr Duration kLingerAfterStream = std::chrono::seconds(2);
+// An HTTP/1.1 connection may buffer as much. This allowance keeps others from starving a single-stream
+// client.
 constexpr std::size_t kUncountedBytes = 192 * 1024;
 
 std::size_t counted_part(std::size_t waiting) {
@@ -30,7 +31,7 @@ void ServerConnection::start(http::ServerConnection& from, std::string_view earl
     peer_ip_ = from.peer_ip();
     idle_since_ = loop().now();
     if (!take_over(from)) return drop(http::AbortReason::kShutdown);
-    keep_alive();  // streams may be silent for hours
+    keep_alive();  // streams may idle for hours
     begin();
     flush();  // SETTINGS precede any GOAWAY
     if (!earlier.empty()) on_read(earlier);
@@ -39,29 +40,29 @@ void ServerConnection::start(http::ServerConnection& from, std::string_view earl
 
 void ServerConnection::on_read(std::string_view data) {
     if (ended()) return;
-    if (const auto error = frames_.read(data, loop().now())) return end_with(*error, Trouble::kProtocol);
+    if (const auto error = frames_.read(data, loop().now())) return end_with(*error, Violation::kProtocol);
     Session::on_read(data);
 }
 
 void ServerConnection::on_parsed() {
     if (!frames_.within_budget(take_useful_frames()))
-        end_with(ErrorCode::kEnhanceYourCalm, Trouble::kFrameFlood);
+        end_with(ErrorCode::kEnhanceYourCalm, Violation::kFrameFlood);
 }
 
-// ---- streams ----------------------------------------------------------------------------------------------------------
+// ---- streams ----------------------------------------------------------------------------------------------
 
-class ServerConnection::Place final : public RefCounted {
+class ServerConnection::StreamSlot final : public RefCounted {
   public:
-    explicit Place(Ref<Places> places) : places_(std::move(places)) { ++places_->kept; }
-    ~Place() override { --places_->kept; }
+    explicit StreamSlot(Ref<HeldSlots> slots) : slots_(std::move(slots)) { ++slots_->count; }
+    ~StreamSlot() override { --slots_->count; }
 
   private:
-    const Ref<Places> places_;
+    const Ref<HeldSlots> slots_;
 };
 
-Ref<RefCounted> ServerConnection::keep_place() {
-    if (!places_) places_ = Ref<Places>(new Places);
-    return Ref<RefCounted>(new Place(places_));
+Ref<RefCounted> ServerConnection::hold_stream_slot() {
+    if (!slots_) slots_ = Ref<HeldSlots>(new HeldSlots);
+    return Ref<RefCounted>(new StreamSlot(slots_));
 }
 
 Stream* ServerConnection::accept_stream() {
@@ -69,7 +70,7 @@ Stream* ServerConnection::accept_stream() {
         drain();
         return nullptr;
     }
-    if (open_streams() + (places_ ? places_->kept : 0) >= kStreamsMax) return nullptr;
+    if (open_streams() + (slots_ ? slots_->count : 0) >= kStreamsMax) return nullptr;
     ServerStream* const stream = owner_.stream_pool().take([] { return new ServerStream; });
     stream->open(*this, resets_.opened());
     owner_.on_streams_changed(1);
@@ -78,7 +79,7 @@ Stream* ServerConnection::accept_stream() {
 
 bool ServerConnection::tolerates_reset(Stream* stream) {
     if (stream == nullptr) {
-        owner_.on_trouble(Trouble::kRefusedStream);
+        owner_.on_violation(Violation::kRefusedStream);
         return resets_.tolerates(resets_.opened());
     }
     const auto& ours = static_cast<const ServerStream&>(*stream);
@@ -106,9 +107,9 @@ bool ServerConnection::count_waiting(std::size_t before, std::size_t after) {
     return true;
 }
 
-// ---- deadlines --------------------------------------------------------------------------------------------------------
+// ---- deadlines --------------------------------------------------------------------------------------------
 
-Pace::Rule ServerConnection::pace_rule(std::uint64_t http::ServerLimits::* rate_min) const {
+RateMonitor::Rule ServerConnection::rate_rule(std::uint64_t http::ServerLimits::* rate_min) const {
     const http::ServerLimits& limits = *owner_.limits();
     const bool scarce = owner_.connections_scarce() || owner_.memory_scarce();
     return {limits.body_idle_timeout, limits.rate_window, scarce ? limits.*rate_min : 0};
@@ -123,7 +124,7 @@ void ServerConnection::on_flushed() {
 }
 
 Instant ServerConnection::check_streams(Instant now) {
-    // A handler that hears of a bound may make any stream watched again.
+    // A handler that is notified of a limit may add any stream to the watch list again.
     List<ServerStream::Watched> due;
     while (ServerStream::Watched* const each = watched_.front())
         due.push_back(*each);
@@ -139,42 +140,42 @@ Instant ServerConnection::check_streams(Instant now) {
 Instant ServerConnection::check_connection(Instant now) {
     const http::ServerLimits& limits = *owner_.limits();
     Instant next = Instant::max();
-    if (const auto began = settings_came() ? frames_.head_began() : idle_since_) {
+    if (const auto began = settings_received() ? frames_.head_began() : idle_since_) {
         next = *began + limits.header_timeout;
-        if (now >= next) end_with(ErrorCode::kEnhanceYourCalm, Trouble::kSlowHead);
+        if (now >= next) end_with(ErrorCode::kEnhanceYourCalm, Violation::kSlowHead);
     } else if (open_streams() == 0 && !draining_) {
         next = idle_since_ + limits.idle_timeout;
         if (now >= next) drain();
     }
-    if (goaway_at_ != Instant::max() && (ping_answered() || now >= goaway_at_)) {
+    if (goaway_at_ != Instant::max() && (ping_acked() || now >= goaway_at_)) {
         goaway_at_ = Instant::max();
         send_goaway();
     }
     return std::min(next, goaway_at_);
 }
 
-// The client has not taken all that the socket was given.
+// The client has not read everything that was written to the socket.
 Instant ServerConnection::check_socket(Instant now) {
-    const Pace::Rule rule = pace_rule(&http::ServerLimits::read_rate_min);
-    if (const auto next = socket_pace_.judge(now, bytes_written() - unsent(), rule)) return *next;
-    owner_.on_trouble(Trouble::kSlowReader);
+    const RateMonitor::Rule rule = rate_rule(&http::ServerLimits::read_rate_min);
+    if (const auto next = socket_rate_.check(now, bytes_written() - unsent(), rule)) return *next;
+    owner_.on_violation(Violation::kSlowReader);
     drop(http::AbortReason::kReadTimeout);
     return Instant::max();
 }
 
 void ServerConnection::on_drained() {
-    socket_pace_.rest();
+    socket_rate_.suspend();
     Session::on_drained();
 }
 
 void ServerConnection::on_timeout(Instant now) {
     if (closing()) return;
     if (!ended()) return send_later();
-    if (trouble() || unsent() == 0) return close(blocked());
-    loop().timers().schedule(*this, std::min(check_socket(now), now + kLingerBehindStream));
+    if (violation() || unsent() == 0) return close(blocked());
+    loop().timers().schedule(*this, std::min(check_socket(now), now + kLingerAfterStream));
 }
 
-// ---- ends -------------------------------------------------------------------------------------------------------------
+// ---- ends -------------------------------------------------------------------------------------------------
 
 std::optional<Instant> ServerConnection::idle_since() const {
     return open_streams() == 0 && !ended() && !blocked() ? std::optional(idle_since_) : std::nullopt;
@@ -188,14 +189,14 @@ void ServerConnection::drain() {
 
 void ServerConnection::kill(http::AbortReason reason) {
     if (closing()) return;
-    flush();  // responses that were finished in this turn
+    flush();  // responses finished in this turn
     if (ended()) return drop(reason);
     killed_ = reason;
     end_with(ErrorCode::kNoError);
 }
 
 void ServerConnection::on_error(int) {
-    if (tls_failure().trouble != tls::Trouble::kNone) owner_.count_tls(tls_failure().trouble);
+    if (tls_failure().kind != tls::FailureKind::kNone) owner_.count_tls(tls_failure().kind);
     drop(http::AbortReason::kClientGone);
 }
 
@@ -206,10 +207,10 @@ void ServerConnection::drop(http::AbortReason reason) {
 }
 
 void ServerConnection::on_ended() {
-    if (trouble()) owner_.on_trouble(*trouble());
-    if (killed_ || (trouble() && blocked())) return close(blocked());
+    if (violation()) owner_.on_violation(*violation());
+    if (killed_ || (violation() && blocked())) return close(blocked());
     shutdown_write();
-    loop().timers().schedule(*this, std::max(loop().now() + kLingerLeast, idle_since_ + kLingerBehindStream));
+    loop().timers().schedule(*this, std::max(loop().now() + kLingerMin, idle_since_ + kLingerAfterStream));
 }
 
 }  // namespace outrider::http2

@@ -1,8 +1,9 @@
-// The server's end of an HTTP/2 connection. Every connection begins as one of HTTP/1.1, which hands its socket over when ALPN or the
-// first bytes say HTTP/2. docs/http2.md has the bounds.
+// The server's end of an HTTP/2 connection. Every connection starts as HTTP/1.1, and hands its socket over
+// when ALPN or the preface selects HTTP/2. docs/http2.md lists the limits.
 //
 // Invariants:
-//   * REFUSED_STREAM, and an id above GOAWAY's last one, mean that no handler has heard of the request (RFC 9113 section 8.7)
+//   * REFUSED_STREAM, or an id above GOAWAY's last, means that no handler saw the request (RFC 9113 section
+//     8.7)
 //   * a request that is reset in the read that brought it never starts
 //   * the owner's new limits apply at once, since the connection may never be idle
 #pragma once
@@ -19,19 +20,19 @@ namespace outrider::http2 {
 // An owner of connections that also takes HTTP/2.
 class ServerHandler : public http::ServerHandler {
   public:
-    // Counts bytes that wait in streams. False: the bound is reached, and nothing was counted.
+    // Reserves memory for bytes buffered in streams. Returns false, and reserves nothing, at the limit.
     virtual bool reserve_bytes(std::size_t bytes) = 0;
     virtual void release_bytes(std::size_t bytes) = 0;
-    // Whether slow streams keep others out, as connections_scarce() does.
+    // Says whether slow streams could lock others out, like connections_scarce().
     virtual bool memory_scarce() const { return false; }
-    virtual void on_trouble(Trouble) {}
+    virtual void on_violation(Violation) {}
     virtual void on_streams_changed(int) {}
 
     http::ParserScratch& scratch() { return scratch_; }
     Pool<ServerStream>& stream_pool() { return stream_pool_; }
 
   protected:
-    // `connection` takes the place of one that has left its list. The owner hears no more of that one.
+    // `connection` replaces one that has been unlinked. The owner gets no more callbacks for the old one.
     virtual void on_connection_replaced(http::AcceptedConnection& connection) = 0;
 
   private:
@@ -60,19 +61,19 @@ class ServerConnection final : public Session, public http::AcceptedConnection, 
     ServerHandler& owner() { return owner_; }
     const std::string& peer_ip() const { return peer_ip_; }
     http::AbortReason abort_reason() const { return killed_.value_or(http::AbortReason::kCanceled); }
-    Pace::Rule pace_rule(std::uint64_t http::ServerLimits::* rate_min) const;
+    RateMonitor::Rule rate_rule(std::uint64_t http::ServerLimits::* rate_min) const;
     // The stream is checked at the turn's end, when its output has left.
     void watch(ServerStream::Watched& stream);
-    // A stream's waiting bytes change. False: there is no memory for more, and nothing was counted.
+    // Updates a stream's buffered bytes. Returns false, and changes nothing, if the memory limit is reached.
     bool count_waiting(std::size_t before, std::size_t after);
-    Ref<RefCounted> keep_place();
+    Ref<RefCounted> hold_stream_slot();
     void release(ServerStream& stream);
 
   private:
-    struct Places final : RefCounted {
-        std::uint32_t kept = 0;
+    struct HeldSlots final : RefCounted {
+        std::uint32_t count = 0;
     };
-    class Place;
+    class StreamSlot;
 
     const http::ParserLimits& head_limits() const override { return owner_.limits()->parser; }
     Stream* accept_stream() override;
@@ -95,11 +96,11 @@ class ServerConnection final : public Session, public http::AcceptedConnection, 
 
     ServerHandler& owner_;
     std::string peer_ip_;
-    FrameWatch frames_;
+    FrameMonitor frames_;
     EarlyResets resets_;
-    Pace socket_pace_;
+    RateMonitor socket_rate_;
     List<ServerStream::Watched> watched_;
-    Ref<Places> places_;  // null until one is kept
+    Ref<HeldSlots> slots_;  // null until first used
     std::size_t waiting_bytes_ = 0;
     Instant idle_since_{};                // the last stream's end
     Instant goaway_at_ = Instant::max();  // of the second GOAWAY

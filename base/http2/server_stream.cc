@@ -14,8 +14,8 @@ void ServerStream::open(ServerConnection& connection, std::uint32_t number) {
     connection_ = &connection;
     state_ = {};
     state_.number = number;
-    body_pace_.rest();
-    reader_pace_.rest();
+    body_rate_.suspend();
+    reader_rate_.suspend();
     began_ = connection.loop().now();
     response_bytes_ = request_bytes_ = 0;
     status_ = 0;
@@ -31,24 +31,24 @@ const uv::TcpStream& ServerStream::transport() const {
 }
 
 // A client that has its response may open the next stream at once, and must not be refused.
-Ref<RefCounted> ServerStream::keep_place() {
-    return response_finished_ ? Ref<RefCounted>() : connection_->keep_place();
+Ref<RefCounted> ServerStream::hold_stream_slot() {
+    return response_finished_ ? Ref<RefCounted>() : connection_->hold_stream_slot();
 }
 
 // A handler that ends its response within its own event lives until that event returns.
 template <typename F>
-void ServerStream::tell_handler(F&& f) {
+void ServerStream::call_handler(F&& f) {
     if (handler_ == nullptr) return;
-    const bool nested = std::exchange(state_.telling, true);
+    const bool nested = std::exchange(state_.in_callback, true);
     f(*handler_);
-    state_.telling = nested;
+    state_.in_callback = nested;
     if (!response_finished_ || nested) return;
-    std::exchange(handler_, nullptr)->on_over();
+    std::exchange(handler_, nullptr)->on_closed();
     storage_.clear_if_larger_than(kHeadKept);
     state_.field_bytes = 0;
 }
 
-// ---- the request ------------------------------------------------------------------------------------------------------
+// ---- the request ------------------------------------------------------------------------------------------
 
 void ServerStream::on_stream_head(FieldBlock& head, bool more) {
     ServerHandler& owner = connection_->owner();
@@ -67,8 +67,8 @@ void ServerStream::on_stream_head(FieldBlock& head, bool more) {
     state_.body_bytes_max = limits.body_bytes_max;
     if (state_.receiving) connection_->watch(watched_);
     handler_ = &owner.new_handler(*connection_, *this);
-    if (!bad) return tell_handler([](http::RequestHandler& handler) { handler.on_request(); });
-    if (bad->status == 431) owner.on_trouble(Trouble::kLargeHead);
+    if (!bad) return call_handler([](http::RequestHandler& handler) { handler.on_request(); });
+    if (bad->status == 431) owner.on_violation(Violation::kLargeHead);
     reject(bad->status, bad->reason);
 }
 
@@ -79,7 +79,7 @@ void ServerStream::on_stream_body(std::span<const std::string_view> slices, std:
     if (state_.body_bytes_max != 0 && request_bytes_ > state_.body_bytes_max)
         return reject(413, "body larger than the limit");
     connection_->watch(watched_);
-    tell_handler([&](http::RequestHandler& handler) { handler.on_request_body(slices); });
+    call_handler([&](http::RequestHandler& handler) { handler.on_request_body(slices); });
 }
 
 void ServerStream::on_stream_end(std::span<const http::Field> trailers) {
@@ -89,13 +89,13 @@ void ServerStream::on_stream_end(std::span<const http::Field> trailers) {
         state_.field_bytes += f.name.size() + f.value.size();
     if (!trailers.empty()) check_memory();
     if (stream_closed()) return;
-    tell_handler([&](http::RequestHandler& handler) { handler.on_request_end(trailers); });
+    call_handler([&](http::RequestHandler& handler) { handler.on_request_end(trailers); });
 }
 
 void ServerStream::pause_request() {
     if (!state_.receiving) return;
     hold_window();
-    body_pace_.rest();
+    body_rate_.suspend();
 }
 
 void ServerStream::resume_request() {
@@ -104,16 +104,16 @@ void ServerStream::resume_request() {
     connection_->watch(watched_);
 }
 
-void ServerStream::let_body_rest(http::BodyRest rest) {
-    state_.rest = rest;
+void ServerStream::disable_body_timeouts(http::DisabledTimeouts disabled) {
+    state_.disabled = disabled;
 }
 
 void ServerStream::reject(int status, const char* reason) {
     state_.receiving = false;
-    tell_handler([&](http::RequestHandler& handler) { handler.on_bad_request(status, reason); });
+    call_handler([&](http::RequestHandler& handler) { handler.on_bad_request(status, reason); });
 }
 
-// ---- the response -----------------------------------------------------------------------------------------------------
+// ---- the response -----------------------------------------------------------------------------------------
 
 http::HeadWriter ServerStream::begin_status(int status, std::size_t fields_bound) {
     http::HeadWriter head = begin_fields(fields_bound + 96);
@@ -154,14 +154,14 @@ void ServerStream::end_head(http::HeadWriter& head, http::Framing body, std::uin
 
 void ServerStream::write_body(std::span<const std::string_view> slices, bool) {
     if (state_.bodiless || response_finished_) return;
-    if (unsent_bytes() == 0) reader_pace_.rest();
+    if (unsent_bytes() == 0) reader_rate_.suspend();
     response_bytes_ += send_body(slices);
     connection_->watch(watched_);
 }
 
 void ServerStream::on_stream_drained() {
-    state_.told_blocked = false;
-    tell_handler([](http::RequestHandler& handler) { handler.on_response_drained(); });
+    state_.blocked_notified = false;
+    call_handler([](http::RequestHandler& handler) { handler.on_response_drained(); });
 }
 
 void ServerStream::finish(std::span<const http::Field> trailers) {
@@ -170,8 +170,8 @@ void ServerStream::finish(std::span<const http::Field> trailers) {
     end_response();
 }
 
-void ServerStream::cut() {
-    send_cut();
+void ServerStream::abort() {
+    send_abort();
     end_response();
 }
 
@@ -181,16 +181,16 @@ void ServerStream::close_after() {
 
 void ServerStream::end_response() {
     response_finished_ = true;
-    // The rest of the request is dropped. A client that reads only after it has written must be able to write.
+    // The rest of the request is discarded. A client that reads only after writing must be able to write.
     state_.receiving = false;
     release_window();
     connection_->watch(watched_);
-    tell_handler([](http::RequestHandler&) {});
+    call_handler([](http::RequestHandler&) {});
 }
 
-// ---- ends -------------------------------------------------------------------------------------------------------------
+// ---- ends -------------------------------------------------------------------------------------------------
 
-void ServerStream::abort(http::AbortReason reason) {
+void ServerStream::abort_with(http::AbortReason reason) {
     state_.aborted = reason;
     reset(ErrorCode::kCancel);
 }
@@ -198,7 +198,7 @@ void ServerStream::abort(http::AbortReason reason) {
 void ServerStream::on_stream_closed(ErrorCode) {
     if (http::RequestHandler* const handler = std::exchange(handler_, nullptr)) {
         handler->on_aborted(state_.aborted.value_or(connection_->abort_reason()));
-        handler->on_over();
+        handler->on_closed();
     }
     watched_.leave_list();
     if (state_.counted != 0) connection_->count_waiting(state_.counted, 0);
@@ -206,14 +206,14 @@ void ServerStream::on_stream_closed(ErrorCode) {
     connection_->release(*this);
 }
 
-// ---- bounds -----------------------------------------------------------------------------------------------------------
+// ---- bounds -----------------------------------------------------------------------------------------------
 
 Instant ServerStream::check(Instant now) {
     watched_.leave_list();
     if (stream_closed()) return Instant::max();
     check_memory();
-    if (send_blocked() && !std::exchange(state_.told_blocked, true))
-        tell_handler([](http::RequestHandler& handler) { handler.on_response_blocked(); });
+    if (send_blocked() && !std::exchange(state_.blocked_notified, true))
+        call_handler([](http::RequestHandler& handler) { handler.on_response_blocked(); });
     const Instant body = check_body(now);
     return std::min(body, check_reader(now));
 }
@@ -225,25 +225,26 @@ bool ServerStream::count_memory() {
         state_.counted = waiting;
         return true;
     }
-    connection_->owner().on_trouble(Trouble::kNoMemory);
+    connection_->owner().on_violation(Violation::kNoMemory);
     return false;
 }
 
 void ServerStream::check_memory() {
     if (count_memory()) return;
-    if (response_started_) return abort(http::AbortReason::kReadTimeout);
+    if (response_started_) return abort_with(http::AbortReason::kReadTimeout);
     reject(kNoMemory.status, kNoMemory.reason);
 }
 
 Instant ServerStream::check_body(Instant now) {
-    const http::BodyRest rest = state_.rest;
-    if (!state_.receiving || window_held() || state_.awaits_continue || (rest.silent && rest.slow))
+    const http::DisabledTimeouts disabled = state_.disabled;
+    if (!state_.receiving || window_held() || state_.awaits_continue ||
+        (disabled.request_idle && disabled.request_rate))
         return Instant::max();
-    Pace::Rule rule = connection_->pace_rule(&http::ServerLimits::body_rate_min);
-    if (rest.silent) rule.idle_max.reset();
-    if (rest.slow) rule.rate_min = 0;
-    if (const auto next = body_pace_.judge(now, request_bytes_, rule)) return *next;
-    response_started_ ? abort(http::AbortReason::kBodyTimeout)
+    RateMonitor::Rule rule = connection_->rate_rule(&http::ServerLimits::body_rate_min);
+    if (disabled.request_idle) rule.idle_max.reset();
+    if (disabled.request_rate) rule.rate_min = 0;
+    if (const auto next = body_rate_.check(now, request_bytes_, rule)) return *next;
+    response_started_ ? abort_with(http::AbortReason::kBodyTimeout)
                       : reject(408, "the request body came too slowly");
     return Instant::max();
 }
@@ -252,13 +253,13 @@ Instant ServerStream::check_reader(Instant now) {
     // Even the end of a body waits for the window.
     const bool waits = !stream_closed() && (unsent_bytes() != 0 || response_finished_);
     // While only the socket holds a stream back, the connection is judged as a whole.
-    if (!waits || connection_->window_is_open(*this)) reader_pace_.rest();
+    if (!waits || connection_->window_is_open(*this)) reader_rate_.suspend();
     if (!waits) return Instant::max();
-    Pace::Rule rule = connection_->pace_rule(&http::ServerLimits::read_rate_min);
-    if (state_.rest.unread) rule.idle_max.reset();
-    if (const auto next = reader_pace_.judge(now, payload_sent(), rule)) return *next;
-    connection_->owner().on_trouble(Trouble::kSlowReader);
-    abort(http::AbortReason::kReadTimeout);
+    RateMonitor::Rule rule = connection_->rate_rule(&http::ServerLimits::read_rate_min);
+    if (state_.disabled.response_idle) rule.idle_max.reset();
+    if (const auto next = reader_rate_.check(now, payload_sent(), rule)) return *next;
+    connection_->owner().on_violation(Violation::kSlowReader);
+    abort_with(http::AbortReason::kReadTimeout);
     return Instant::max();
 }
 

@@ -1,6 +1,8 @@
-// One request of an HTTP/2 client and its response (RFC 9113 section 8). Both bodies may flow at once, and end with trailers.
+// One request of an HTTP/2 client and its response (RFC 9113 section 8). Both bodies may flow at once, and
+// may end with trailers.
 //
-// Invariant: the handler is over when its response is finished or cut. The stream goes on until the client has taken the rest.
+// Invariant: the handler is closed when its response is finished or aborted. The stream lives until the
+// client has read the rest.
 #pragma once
 
 #include "base/http/server_stream.h"
@@ -13,13 +15,13 @@ class ServerConnection;
 
 class ServerStream final : public http::ServerStream, public Stream {
   public:
-    // The stream's place among those of its connection that wait for the client, or hold memory.
+    // Links the stream into its connection's list of streams that wait for the client or hold memory.
     struct Watched final : Linked {
         explicit Watched(ServerStream& of) : stream(of) {}
         ServerStream& stream;
     };
 
-    // `number` is that of EarlyResets.
+    // `number` comes from EarlyResets::opened().
     void open(ServerConnection& connection, std::uint32_t number);
     std::uint32_t number() const { return state_.number; }
     // A reset now would come within a second, and before the response.
@@ -29,17 +31,17 @@ class ServerStream final : public http::ServerStream, public Stream {
 
     std::string_view peer_ip() const override;
     const uv::TcpStream& transport() const override;
-    Ref<RefCounted> keep_place() override;
+    Ref<RefCounted> hold_stream_slot() override;
     void pause_request() override;
     void resume_request() override;
-    void let_body_rest(http::BodyRest rest) override;
+    void disable_body_timeouts(http::DisabledTimeouts disabled) override;
     void send_informational(const http::ResponseHead& head) override;
     void write_body(std::span<const std::string_view> slices, bool stable) override;
     void finish(std::span<const http::Field> trailers) override;
-    void cut() override;
+    void abort() override;
     void close_after() override;
     // A request of HTTP/2 cannot ask for an upgrade.
-    void start_tunnel() override { cut(); }
+    void start_tunnel() override { abort(); }
     bool blocked() const override { return send_blocked() || stream_closed(); }
     std::size_t response_room() const override { return uv::TcpStream::kRead; }
 
@@ -56,10 +58,10 @@ class ServerStream final : public http::ServerStream, public Stream {
     void on_stream_closed(ErrorCode code) override;
 
     template <typename F>
-    void tell_handler(F&& f);
+    void call_handler(F&& f);
     void end_response();
     void reject(int status, const char* reason);
-    void abort(http::AbortReason reason);
+    void abort_with(http::AbortReason reason);
     bool count_memory();
     void check_memory();
     Instant check_body(Instant now);
@@ -71,18 +73,18 @@ class ServerStream final : public http::ServerStream, public Stream {
         std::size_t field_bytes = 0;       // of head and trailers
         std::uint32_t number = 0;
         std::optional<http::AbortReason> aborted;
-        http::BodyRest rest{false, false};
-        bool receiving = false;  // the handler wants more of the body
+        http::DisabledTimeouts disabled{false, false};
+        bool receiving = false;  // the handler wants more body
         bool awaits_continue = false;
         bool bodiless = false;
-        bool telling = false;
-        bool told_blocked = false;
+        bool in_callback = false;
+        bool blocked_notified = false;
     };
     ServerConnection* connection_ = nullptr;
     State state_;
     Watched watched_{*this};
-    Pace body_pace_;
-    Pace reader_pace_;
+    RateMonitor body_rate_;
+    RateMonitor reader_rate_;
 };
 
 }  // namespace outrider::http2

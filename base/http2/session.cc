@@ -9,7 +9,7 @@
 namespace outrider::http2 {
 
 namespace {
-// Frames that nghttp2 keeps for a peer that does not read. Its own bound counts only the responses to PING and SETTINGS.
+// Limits the frames queued for a peer that does not read. nghttp2 itself limits only PING and SETTINGS acks.
 constexpr std::size_t kQueuedFramesMax = 4000;
 
 void append_big_endian(std::string& out, std::uint32_t number) {
@@ -17,7 +17,7 @@ void append_big_endian(std::string& out, std::uint32_t number) {
         out += static_cast<char>(number >> shift);
 }
 
-// RFC 9113 section 6.8. After a fatal error nghttp2 sends nothing more, so this frame is made by hand.
+// After a fatal error nghttp2 sends nothing more, so GOAWAY is built by hand (RFC 9113 section 6.8).
 std::string goaway_frame(std::int32_t last_id, ErrorCode code, std::string_view text) {
     std::string frame;
     append_big_endian(frame, static_cast<std::uint32_t>(8 + text.size()) << 8 | NGHTTP2_GOAWAY);
@@ -28,11 +28,11 @@ std::string goaway_frame(std::int32_t last_id, ErrorCode code, std::string_view 
 }
 }  // namespace
 
-const char* trouble_name(Trouble trouble) {
-    constexpr std::array<const char*, kTroubles> kNames = {
+const char* violation_name(Violation violation) {
+    constexpr std::array<const char*, kViolationKinds> kNames = {
         "protocol_error", "resets",           "frame_flood",    "large_head",  "continuations",
         "slow_head",      "unread_responses", "refused_stream", "slow_reader", "no_memory"};
-    return kNames[static_cast<std::size_t>(trouble)];
+    return kNames[static_cast<std::size_t>(violation)];
 }
 
 void Session::Delete::operator()(nghttp2_session* session) const {
@@ -42,7 +42,7 @@ void Session::Delete::operator()(nghttp2_session* session) const {
 Session::Session(uv::Loop& loop, Side side) : TcpStream(loop), side_(side), session_(new_session()) {}
 
 Session::~Session() {
-    require(streams_.empty() && noted_.empty(), "a session ends before its socket closes");
+    require(streams_.empty() && pending_streams_.empty(), "a session ends before its socket closes");
 }
 
 void Session::begin() {
@@ -72,7 +72,7 @@ bool Session::takes_requests() const {
     return !ended_ && nghttp2_session_check_request_allowed(session_.get()) != 0;
 }
 
-// ---- streams ----------------------------------------------------------------------------------------------------------
+// ---- streams ----------------------------------------------------------------------------------------------
 
 void Session::attach(Stream& stream) {
     require(!ended_, "a session that has ended gets no stream");
@@ -82,9 +82,9 @@ void Session::attach(Stream& stream) {
     ++open_streams_;
 }
 
-void Session::note(Stream& stream) {
-    if (std::exchange(stream.wire().is.noted, true)) return;
-    noted_.push_back(&stream);
+void Session::mark_pending(Stream& stream) {
+    if (std::exchange(stream.wire().is.pending, true)) return;
+    pending_streams_.push_back(&stream);
     send_later();
 }
 
@@ -95,11 +95,11 @@ void Session::mark_closed(Stream& stream, ErrorCode code) {
     if (decoding_ == &stream) decoding_ = nullptr;
     is.closed = true;
     is.code = code;
-    // A client still wants what came of a response. A server must not start a request that nobody waits for.
+    // A client still wants the partial response. A server must not start a request that was canceled.
     if (side_ == Side::kServer) is.muted = true;
     stream.leave_list();
     --open_streams_;
-    note(stream);
+    mark_pending(stream);
 }
 
 void Session::submit_reset(Stream& stream, ErrorCode code) {
@@ -121,51 +121,52 @@ bool Session::window_is_open(Stream& stream) const {
 void Session::submit(Stream& stream) {
     Stream::Wire::State& is = stream.wire().is;
     if (is.blocked && side_ == Side::kServer) {
-        // Large responses take turns. By default nghttp2 prefers the oldest stream, which would starve the others.
+        // Large responses are interleaved. By default nghttp2 prefers the oldest stream and starves the
+        // others.
         const nghttp2_extpri in_turns{NGHTTP2_EXTPRI_DEFAULT_URGENCY, 1};
         nghttp2_session_change_extpri_stream_priority(session_.get(), is.id, &in_turns, 1);
     }
     if (is.head_ready && !std::exchange(is.head_submitted, true)) {
         submit_head(stream);
         clear_buffer(stream.wire().head_out);
-    } else if (is.deferred && (stream.wire().unsent() != 0 || is.end_ready || is.cut)) {
+    } else if (is.deferred && (stream.wire().unsent() != 0 || is.end_ready || is.aborting)) {
         is.deferred = false;
         nghttp2_session_resume_data(session_.get(), is.id);
     }
 }
 
-// Tells each noted stream its events, and gives its output to nghttp2.
+// Dispatches the events of each pending stream, and submits its output to nghttp2.
 void Session::settle() {
     if (std::exchange(settling_, true)) return;
-    for (std::size_t i = 0; i < noted_.size(); ++i) {  // an event may note further streams
-        Stream& stream = *noted_[i];
-        stream.tell(trailers_);
+    for (std::size_t i = 0; i < pending_streams_.size(); ++i) {  // the list may grow
+        Stream& stream = *pending_streams_[i];
+        stream.dispatch_events(trailers_);
         if (!stream.wire().is.closed) submit(stream);
-        stream.wire().is.noted = false;
-        if (stream.wire().is.closed) stream.tell_closed();
+        stream.wire().is.pending = false;
+        if (stream.wire().is.closed) stream.dispatch_close();
     }
-    noted_.clear();
+    pending_streams_.clear();
     settling_ = false;
-    if (ended_ && !std::exchange(end_told_, true)) on_ended();
+    if (ended_ && !std::exchange(end_notified_, true)) on_ended();
 }
 
-// ---- the socket -------------------------------------------------------------------------------------------------------
+// ---- the socket -------------------------------------------------------------------------------------------
 
 void Session::on_read(std::string_view data) {
     if (ended_) return;
-    doubtful_frames_ = 0;
+    suspect_frames_ = 0;
     const auto result = nghttp2_session_mem_recv(
         session_.get(), reinterpret_cast<const std::uint8_t*>(data.data()), data.size());
-    if (result == NGHTTP2_ERR_TOO_MANY_CONTINUATIONS) trouble_ = Trouble::kContinuations;
+    if (result == NGHTTP2_ERR_TOO_MANY_CONTINUATIONS) violation_ = Violation::kContinuations;
     if (result == NGHTTP2_ERR_FLOODED ||
         nghttp2_session_get_outbound_queue_size(session_.get()) > kQueuedFramesMax) {
-        trouble_ = blocked() ? Trouble::kUnreadResponses : Trouble::kFrameFlood;
+        violation_ = blocked() ? Violation::kUnreadResponses : Violation::kFrameFlood;
     }
-    if (trouble_) return end_with(ErrorCode::kEnhanceYourCalm, trouble_);
-    if (result < 0) return end_with(ErrorCode::kProtocol, Trouble::kProtocol);
+    if (violation_) return end_with(ErrorCode::kEnhanceYourCalm, violation_);
+    if (result < 0) return end_with(ErrorCode::kProtocol, Violation::kProtocol);
     on_parsed();
-    // nghttp2 reveals some errors only by the frame that it sends for them. Such a request should not start.
-    if (doubtful_frames_ != 0 && side_ == Side::kServer) send();
+    // nghttp2 reveals some errors only by the frame that it sends. Such a request should not start.
+    if (suspect_frames_ != 0 && side_ == Side::kServer) send();
     settle();
     if (ended_) return;
     send_later();
@@ -176,7 +177,8 @@ void Session::flush() {
     if (settling_) return;
     settle();
     send();
-    settle();  // what this submits leaves in another round of this turn's end
+    // Frames that this submits are sent in another round of this turn's end.
+    settle();
     if (ended_) return;
     settling_ = true;
     on_flushed();
@@ -193,19 +195,19 @@ void Session::send() {
         if (size == 0) break;
         write_copy({reinterpret_cast<const char*>(bytes), static_cast<std::size_t>(size)});
     }
-    loop().flush();  // the batch points into the streams' buffers
+    loop().flush();  // writes point into stream buffers
     unflushed_ = 0;
-    if (trouble_ == Trouble::kResets) return end_with(ErrorCode::kEnhanceYourCalm, trouble_);
+    if (violation_ == Violation::kResets) return end_with(ErrorCode::kEnhanceYourCalm, violation_);
     if (nghttp2_session_want_read(session_.get()) == 0 && nghttp2_session_want_write(session_.get()) == 0)
         end();
 }
 
-// ---- ends -------------------------------------------------------------------------------------------------------------
+// ---- ends -------------------------------------------------------------------------------------------------
 
 void Session::announce_goaway() {
     nghttp2_submit_shutdown_notice(session_.get());
-    // nghttp2 sends a PING before all other frames, but this one must follow the GOAWAY. Callbacks::on_frame_sent submits it.
-    ping_answered_ = false;
+    // nghttp2 sends a PING first, but ours must follow the GOAWAY. So Callbacks::on_frame_sent submits it.
+    ping_acked_ = false;
     send_later();
 }
 
@@ -216,12 +218,12 @@ void Session::send_goaway() {
     send_later();
 }
 
-void Session::end_with(ErrorCode code, std::optional<Trouble> trouble) {
+void Session::end_with(ErrorCode code, std::optional<Violation> violation) {
     if (ended_) return;
-    trouble_ = trouble;
+    violation_ = violation;
     if (begun_) {
         write_copy(goaway_frame(nghttp2_session_get_last_proc_stream_id(session_.get()), code,
-                                trouble ? trouble_name(*trouble) : ""));
+                                violation ? violation_name(*violation) : ""));
         loop().flush();
     }
     end();

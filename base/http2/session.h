@@ -1,11 +1,15 @@
-// One HTTP/2 connection (RFC 9113), for both ends: nghttp2 over a TcpStream. An end derives from it, and from Stream.
+// One HTTP/2 connection (RFC 9113): nghttp2 over a TcpStream. Client and server derive from it and from
+// Stream.
 //
 // Invariants:
-//   * nghttp2's callbacks only note events. Streams hear them when the whole socket read is parsed
+//   * nghttp2's callbacks only record events. Streams get them after the whole socket read is parsed
 //   * output is collected until the turn's end, and leaves in one system call
-//   * nghttp2 is not asked for output while the socket refuses it. So its bound on unread responses to PING and SETTINGS holds
-//   * the connection's window opens when bytes arrive, a stream's when they are passed on. So no stream stops another
-//   * after end(), each stream hears on_stream_closed(), and then on_ended() comes once. Only then may the end call close()
+//   * nghttp2 is not asked for output while the socket is blocked, so its limit on unsent PING and SETTINGS
+//     acks works
+//   * the connection's window opens when bytes arrive, a stream's when they are forwarded. So no stream
+//     blocks another
+//   * after end(), each stream gets on_stream_closed(), then on_ended() comes once. Only then may the
+//     subclass call close()
 #pragma once
 
 #include <cstdint>
@@ -22,8 +26,8 @@ struct nghttp2_session;
 
 namespace outrider::http2 {
 
-// What a peer did wrong.
-enum class Trouble : std::uint8_t {
+// Names the rule or limit that a peer violated.
+enum class Violation : std::uint8_t {
     kProtocol,
     kResets,
     kFrameFlood,
@@ -36,14 +40,14 @@ enum class Trouble : std::uint8_t {
     kSlowReader,
     kNoMemory,
 };
-inline constexpr std::size_t kTroubles = 10;
+inline constexpr std::size_t kViolationKinds = 10;
 // The label in metrics, and the text in GOAWAY.
-const char* trouble_name(Trouble trouble);
+const char* violation_name(Violation violation);
 
 class Session : public uv::TcpStream, private uv::TurnEnd {
   public:
     // These are for Stream.
-    void note(Stream& stream);
+    void mark_pending(Stream& stream);
     void submit_interim(Stream& stream, std::string_view lines);
     void submit_reset(Stream& stream, ErrorCode code);
     void open_window(Stream& stream, std::size_t bytes);
@@ -54,22 +58,24 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     std::uint32_t open_streams() const { return open_streams_; }
     bool ended() const { return ended_; }
     // Why the connection has ended, if the peer broke a rule.
-    std::optional<Trouble> trouble() const { return trouble_; }
+    std::optional<Violation> violation() const { return violation_; }
 
   protected:
     enum class Side : std::uint8_t { kClient, kServer };
     Session(uv::Loop& loop, Side side);
     ~Session() override;
 
-    // Call it when the socket is connected. It sends the preface and begins to read. What streams sent before has waited.
+    // Call this once the socket is connected. It sends the preface and any earlier output, and starts
+    // reading.
     void begin();
-    // Adds a stream for a request of ours, to a session that has not ended. The object may have been used before.
+    // Adds a stream for one of our requests. The session must not have ended. The object may be a recycled
+    // one.
     void attach(Stream& stream);
     List<Stream>& streams() { return streams_; }
-    // Ends the session now. Within a stream's event the streams hear of it after that event, otherwise before this returns.
+    // Ends the session now. Streams are notified before this returns, or after the stream event in progress.
     void end();
     // Sends GOAWAY, and ends the session now.
-    void end_with(ErrorCode code, std::optional<Trouble> trouble = {});
+    void end_with(ErrorCode code, std::optional<Violation> violation = {});
     // Sends GOAWAY with the highest id, and a PING (RFC 9113 section 6.8). Only a server does.
     void announce_goaway();
     // Sends GOAWAY with the last id served. The session ends with its last stream.
@@ -78,8 +84,8 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void flush();
     void send_later() { loop().add_turn_end(*this); }
 
-    bool settings_came() const { return settings_came_; }
-    bool ping_answered() const { return ping_answered_; }
+    bool settings_received() const { return settings_received_; }
+    bool ping_acked() const { return ping_acked_; }
     // The peer's SETTINGS_MAX_CONCURRENT_STREAMS.
     std::uint32_t peer_streams_max() const;
     // The peer's SETTINGS_MAX_HEADER_LIST_SIZE.
@@ -90,17 +96,17 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     std::uint32_t take_useful_frames() { return std::exchange(useful_frames_, 0); }
 
     virtual const http::ParserLimits& head_limits() const = 0;
-    // A socket read is parsed, and no stream has heard of it yet.
+    // A socket read is parsed, and its events have not been dispatched yet.
     virtual void on_parsed() {}
-    // The streams have heard all events of a read or of a turn's end, and the session goes on.
+    // All events of a read or a turn's end have been dispatched, and the session continues.
     virtual void on_settled() {}
-    // All output has left that can. No stream hears of its close during this call.
+    // All possible output has been sent. No stream gets on_stream_closed() during this call.
     virtual void on_flushed() {}
     virtual void on_ended() = 0;
-    // The next two are a server's. They run within nghttp2, so they only note.
+    // The next two are for servers. They run inside nghttp2, so they may only record state.
     // Returns the object for a client's new stream. Null refuses the stream.
     virtual Stream* accept_stream() { return nullptr; }
-    // The peer reset a stream, or broke a rule on it. Null: the stream was refused. False ends the connection.
+    // The peer reset a stream or broke a rule on it; null means a refused stream. False ends the connection.
     virtual bool tolerates_reset(Stream*) { return true; }
 
     void on_read(std::string_view data) override;
@@ -126,20 +132,20 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     const Side side_;
     const std::unique_ptr<nghttp2_session, Delete> session_;
     List<Stream> streams_;
-    std::vector<Stream*> noted_;
+    std::vector<Stream*> pending_streams_;
     std::vector<http::Field> trailers_;
-    Stream* decoding_ = nullptr;  // its HEADERS frame is being read
+    Stream* decoding_ = nullptr;  // whose HEADERS is being read
     std::size_t unflushed_ = 0;   // bytes
     std::uint32_t open_streams_ = 0;
     std::uint32_t useful_frames_ = 0;
-    std::uint32_t doubtful_frames_ = 0;  // of this read: invalid or unfinished
-    std::optional<Trouble> trouble_;
+    std::uint32_t suspect_frames_ = 0;  // invalid or unfinished, this read
+    std::optional<Violation> violation_;
     bool begun_ = false;
     bool settling_ = false;
     bool ended_ = false;
-    bool end_told_ = false;
-    bool settings_came_ = false;
-    bool ping_answered_ = false;
+    bool end_notified_ = false;
+    bool settings_received_ = false;
+    bool ping_acked_ = false;
 };
 
 }  // namespace outrider::http2

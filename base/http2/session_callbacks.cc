@@ -1,4 +1,4 @@
-// What nghttp2 calls, and how lines of text become its fields.
+// Implements nghttp2's callbacks, and converts header lines to nghttp2 fields.
 #include <algorithm>
 
 #include <nghttp2/nghttp2.h>
@@ -12,10 +12,10 @@ namespace outrider::http2 {
 namespace {
 constexpr std::size_t kContinuationsMax = 8;
 constexpr std::size_t kUnreadResponsesMax = 1000;
-constexpr std::size_t kInterimMax = 16;         // 1xx responses of one stream in one read
-constexpr std::size_t kSentHeadMax = 4 << 20;   // above any head that was let in
-constexpr std::size_t kFlushEvery = 256 << 10;  // bounds what a full socket makes us copy
-constexpr std::size_t kCopiedMax = 2048;        // cheaper than a piece of its own
+constexpr std::size_t kInterimMax = 16;         // 1xx per stream and read
+constexpr std::size_t kSentHeadMax = 4 << 20;   // above any accepted head
+constexpr std::size_t kFlushEvery = 256 << 10;  // bounds copying when blocked
+constexpr std::size_t kCopiedMax = 2048;        // cheaper than another iovec
 constexpr std::size_t kFrameHeadSize = 9;
 
 std::string_view text_of(const std::uint8_t* bytes, std::size_t size) {
@@ -69,15 +69,15 @@ struct Session::Callbacks {
         return static_cast<Stream*>(nghttp2_session_get_stream_user_data(raw, id));
     }
     static void count_reset(Session& session, Stream* stream) {
-        if (!session.tolerates_reset(stream)) session.trouble_ = Trouble::kResets;
+        if (!session.tolerates_reset(stream)) session.violation_ = Violation::kResets;
         if (stream != nullptr && session.side_ == Side::kServer) stream->wire().drop_input();
     }
 
     // ---- input
 
     static int on_frame_begins(nghttp2_session*, const nghttp2_frame_hd* head, void* user) {
-        if (head->type == NGHTTP2_DATA) ++self(user).doubtful_frames_;
-        return self(user).trouble_ ? NGHTTP2_ERR_CALLBACK_FAILURE : 0;
+        if (head->type == NGHTTP2_DATA) ++self(user).suspect_frames_;
+        return self(user).violation_ ? NGHTTP2_ERR_CALLBACK_FAILURE : 0;
     }
 
     static int on_fields_begin(nghttp2_session* raw, const nghttp2_frame* frame, void* user) {
@@ -107,13 +107,13 @@ struct Session::Callbacks {
         // The stream was reset. nghttp2 then skips the rest of the block without checking each field.
         if (session.decoding_ == nullptr) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
         Stream::Wire& wire = session.decoding_->wire();
-        FieldBlock& block = wire.is.head_came ? wire.trailers_in : wire.head_in;
+        FieldBlock& block = wire.is.head_received ? wire.trailers_in : wire.head_in;
         if (block.add(text_of(name, name_size), text_of(value, value_size), session.head_limits())) return 0;
-        session.trouble_ = Trouble::kLargeHead;
+        session.violation_ = Violation::kLargeHead;
         return NGHTTP2_ERR_CALLBACK_FAILURE;
     }
 
-    static void fields_came(Session& session, Stream& stream, bool last) {
+    static void on_fields_complete(Session& session, Stream& stream, bool last) {
         Stream::Wire& wire = stream.wire();
         ++session.useful_frames_;
         wire.is.grpc |= wire.head_in.is_grpc();
@@ -131,10 +131,10 @@ struct Session::Callbacks {
         if (wire.head_in.interim()) {
             wire.interim_in.push_back(std::exchange(wire.head_in, {}));
         } else {
-            wire.is.head_came = true;
-            wire.is.end_came = last;
+            wire.is.head_received = true;
+            wire.is.end_received = last;
         }
-        session.note(stream);
+        session.mark_pending(stream);
     }
 
     static int on_data(nghttp2_session* raw, std::uint8_t, std::int32_t id, const std::uint8_t* bytes,
@@ -142,7 +142,7 @@ struct Session::Callbacks {
         nghttp2_session_consume_connection(raw, size);
         if (Stream* const stream = find(raw, id)) {
             stream->wire().body_in.push_back(text_of(bytes, size));
-            self(user).note(*stream);
+            self(user).mark_pending(*stream);
         }
         return 0;
     }
@@ -152,21 +152,21 @@ struct Session::Callbacks {
         switch (frame->hd.type) {
             case NGHTTP2_HEADERS:
                 if (Stream* const stream = std::exchange(session.decoding_, nullptr))
-                    fields_came(session, *stream, ends_stream(*frame));
+                    on_fields_complete(session, *stream, ends_stream(*frame));
                 break;
             case NGHTTP2_DATA:
-                if (session.doubtful_frames_ != 0) --session.doubtful_frames_;
+                if (session.suspect_frames_ != 0) --session.suspect_frames_;
                 if (frame->hd.length > frame->data.padlen) ++session.useful_frames_;
                 if (Stream* const stream = ends_stream(*frame) ? find(raw, frame->hd.stream_id) : nullptr) {
-                    stream->wire().is.end_came = true;
-                    session.note(*stream);
+                    stream->wire().is.end_received = true;
+                    session.mark_pending(*stream);
                 }
                 break;
             case NGHTTP2_SETTINGS:
-                session.settings_came_ = true;
+                session.settings_received_ = true;
                 break;
             case NGHTTP2_PING:
-                if ((frame->hd.flags & NGHTTP2_FLAG_ACK) != 0) session.ping_answered_ = true;
+                if ((frame->hd.flags & NGHTTP2_FLAG_ACK) != 0) session.ping_acked_ = true;
                 break;
             default:
                 break;
@@ -177,7 +177,7 @@ struct Session::Callbacks {
     // nghttp2 has queued RST_STREAM or GOAWAY.
     static int on_invalid_frame(nghttp2_session* raw, const nghttp2_frame* frame, int error, void* user) {
         Session& session = self(user);
-        ++session.doubtful_frames_;
+        ++session.suspect_frames_;
         Stream* const stream = find(raw, frame->hd.stream_id);
         if (stream != nullptr || error == NGHTTP2_ERR_REFUSED_STREAM) count_reset(session, stream);
         if (stream != nullptr) session.mark_closed(*stream, ErrorCode::kProtocol);
@@ -198,11 +198,11 @@ struct Session::Callbacks {
     static ssize_t measure_data(nghttp2_session* raw, std::int32_t id, std::uint8_t*, std::size_t room,
                                 std::uint32_t* flags, nghttp2_data_source*, void*) {
         Stream* const stream = find(raw, id);
-        if (stream == nullptr) return NGHTTP2_ERR_DEFERRED;  // its reset is on the way
+        if (stream == nullptr) return NGHTTP2_ERR_DEFERRED;  // RST_STREAM is queued
         Stream::Wire& wire = stream->wire();
         if (wire.unsent() == 0 && !wire.is.end_ready) {
             wire.is.deferred = true;
-            return wire.is.cut ? NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE : NGHTTP2_ERR_DEFERRED;
+            return wire.is.aborting ? NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE : NGHTTP2_ERR_DEFERRED;
         }
         if (wire.unsent() != 0) *flags |= NGHTTP2_DATA_FLAG_NO_COPY;
         if (wire.unsent() <= room && wire.is.end_ready) {
@@ -228,7 +228,7 @@ struct Session::Callbacks {
         wire.is.body_begin += size;
         wire.is.payload_sent += size;
         ++session.useful_frames_;
-        if (wire.is.blocked && wire.unsent() == 0) session.note(stream);
+        if (wire.is.blocked && wire.unsent() == 0) session.mark_pending(stream);
         session.unflushed_ += size;
         if (session.unflushed_ >= kFlushEvery) {
             session.unflushed_ = 0;
@@ -241,12 +241,13 @@ struct Session::Callbacks {
         Session& session = self(user);
         if (frame->hd.type == NGHTTP2_GOAWAY) {
             if (frame->goaway.error_code != NGHTTP2_NO_ERROR) {
-                session.trouble_ = Trouble::kProtocol;
+                session.violation_ = Violation::kProtocol;
             } else if (frame->goaway.last_stream_id == INT32_MAX) {
                 nghttp2_submit_ping(raw, NGHTTP2_FLAG_NONE, nullptr);
             }
         }
-        // nghttp2 only resets a stream whose window SETTINGS make overflow. RFC 9113 section 6.9.2 wants a connection error.
+        // When SETTINGS overflow a stream's window, nghttp2 only resets the stream. RFC 9113 section 6.9.2
+        // requires a connection error.
         if (frame->hd.type == NGHTTP2_RST_STREAM &&
             frame->rst_stream.error_code == NGHTTP2_FLOW_CONTROL_ERROR &&
             find(raw, frame->hd.stream_id) != nullptr) {
@@ -261,7 +262,7 @@ struct Session::Callbacks {
             is.head_sent = is.head_submitted;  // otherwise it was a 1xx
         }
         // The response has ended before its request (RFC 9113 section 8.1).
-        if (session.side_ == Side::kServer && ends_stream(*frame) && !is.end_came)
+        if (session.side_ == Side::kServer && ends_stream(*frame) && !is.end_received)
             session.submit_reset(*stream, ErrorCode::kNoError);
         return 0;
     }
@@ -280,7 +281,7 @@ nghttp2_session* Session::new_session() {
     nghttp2_option* options = nullptr;
     require(nghttp2_session_callbacks_new(&calls) == 0, "memory for nghttp2's callbacks");
     require(nghttp2_option_new(&options) == 0, "memory for nghttp2's options");
-    // There is no callback for invalid fields: with one, nghttp2 would drop such a field and let the request go on.
+    // No callback is set for invalid fields: with one, nghttp2 would drop the field and accept the request.
     nghttp2_session_callbacks_set_on_begin_frame_callback(calls, Callbacks::on_frame_begins);
     nghttp2_session_callbacks_set_on_begin_headers_callback(calls, Callbacks::on_fields_begin);
     nghttp2_session_callbacks_set_on_header_callback(calls, Callbacks::on_field);
@@ -293,7 +294,7 @@ nghttp2_session* Session::new_session() {
     nghttp2_session_callbacks_set_on_frame_not_send_callback(calls, Callbacks::on_frame_not_sent);
     nghttp2_option_set_no_auto_window_update(options, 1);
     nghttp2_option_set_no_closed_streams(options, 1);
-    // Callbacks::fields_came() checks this instead.
+    // Callbacks::on_fields_complete() checks this instead.
     nghttp2_option_set_no_rfc9113_leading_and_trailing_ws_validation(options, 1);
     nghttp2_option_set_max_continuations(options, kContinuationsMax);
     nghttp2_option_set_max_outbound_ack(options, kUnreadResponsesMax);

@@ -19,16 +19,16 @@ void Stream::Wire::drop_input() {
     body_in.clear();
 }
 
-void Stream::tell(std::vector<http::Field>& trailers) {
+void Stream::dispatch_events(std::vector<http::Field>& trailers) {
     Wire::State& is = wire_.is;
     for (FieldBlock& interim : wire_.interim_in) {
         if (!is.muted) on_stream_head(interim, true);
     }
     wire_.interim_in.clear();
     trailers.clear();
-    if (is.end_came && !is.end_told) wire_.trailers_in.to_trailers(wire_.head_in, trailers);
-    if (!is.muted && is.head_came && !std::exchange(is.head_told, true))
-        on_stream_head(wire_.head_in, !is.end_came || !wire_.body_in.empty() || !trailers.empty());
+    if (is.end_received && !is.end_dispatched) wire_.trailers_in.to_trailers(wire_.head_in, trailers);
+    if (!is.muted && is.head_received && !std::exchange(is.head_dispatched, true))
+        on_stream_head(wire_.head_in, !is.end_received || !wire_.body_in.empty() || !trailers.empty());
     if (!is.muted && !wire_.body_in.empty()) {
         std::size_t bytes = 0;
         for (const std::string_view slice : wire_.body_in)
@@ -39,7 +39,7 @@ void Stream::tell(std::vector<http::Field>& trailers) {
     }
     wire_.body_in.clear();
     if (wire_.body_in.capacity() > kSlicesKept) std::vector<std::string_view>().swap(wire_.body_in);
-    if (!is.muted && is.end_came && !std::exchange(is.end_told, true)) {
+    if (!is.muted && is.end_received && !std::exchange(is.end_dispatched, true)) {
         on_stream_end(trailers);
         wire_.trailers_in.clear();
     }
@@ -52,7 +52,7 @@ void Stream::tell(std::vector<http::Field>& trailers) {
     }
 }
 
-void Stream::tell_closed() {
+void Stream::dispatch_close() {
     wire_.drop_input();
     clear_buffer(wire_.head_out);
     clear_buffer(wire_.body_out);
@@ -67,7 +67,7 @@ http::HeadWriter Stream::begin_fields(std::size_t bound) {
 }
 
 bool Stream::fields_exceed(const http::HeadWriter& fields, std::size_t bytes_max) const {
-    if (8 * fields.size() < bytes_max) return false;  // even with the shortest lines
+    if (8 * fields.size() < bytes_max) return false;  // safe even with shortest lines
     std::size_t bytes = 0;
     for_each_line({wire_.head_out.data(), fields.size()}, [&](std::string_view name, std::string_view value) {
         bytes += name.size() + value.size() + 32;
@@ -79,7 +79,7 @@ void Stream::send_head(const http::HeadWriter& fields, bool bodiless) {
     wire_.head_out.resize(fields.size());
     if (bodiless || wire_.is.closed) return;
     wire_.is.head_ready = true;
-    wire_.is.session->note(*this);
+    wire_.is.session->mark_pending(*this);
 }
 
 void Stream::send_interim(const http::HeadWriter& fields) {
@@ -93,7 +93,7 @@ std::size_t Stream::send_body(std::span<const std::string_view> slices) {
     for (const std::string_view slice : slices)
         wire_.body_out += slice;
     if (wire_.unsent() >= kBlockedAt) wire_.is.blocked = true;
-    wire_.is.session->note(*this);
+    wire_.is.session->mark_pending(*this);
     return wire_.unsent() - before;
 }
 
@@ -108,15 +108,15 @@ void Stream::send_end(std::span<const http::Field> trailers) {
     for (const http::Field& f : trailers)
         wire_.trailers_out.append(f.name).append(": ").append(f.value).append("\r\n");
     wire_.is.head_ready = wire_.is.end_ready = true;
-    wire_.is.session->note(*this);
+    wire_.is.session->mark_pending(*this);
 }
 
-void Stream::send_cut() {
+void Stream::send_abort() {
     if (wire_.is.closed) return;
     if (!wire_.is.head_ready || (wire_.is.head_sent && wire_.unsent() == 0))
         return reset(ErrorCode::kInternal);
-    wire_.is.cut = true;
-    wire_.is.session->note(*this);
+    wire_.is.aborting = true;
+    wire_.is.session->mark_pending(*this);
 }
 
 void Stream::reset(ErrorCode code) {
@@ -127,7 +127,7 @@ void Stream::reset(ErrorCode code) {
 void Stream::release_window() {
     wire_.is.window_held = false;
     const std::size_t bytes = std::exchange(wire_.is.withheld, 0);
-    if (bytes != 0 && !wire_.is.closed && !wire_.is.end_came) wire_.is.session->open_window(*this, bytes);
+    if (bytes != 0 && !wire_.is.closed && !wire_.is.end_received) wire_.is.session->open_window(*this, bytes);
 }
 
 }  // namespace outrider::http2

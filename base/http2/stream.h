@@ -1,12 +1,13 @@
-// One stream of an HTTP/2 connection, for both ends: what has arrived and was not told yet, and what waits to be sent.
+// One HTTP/2 stream, for client and server: input that awaits dispatch, and output that awaits sending.
 //
-// An end derives from it, and adds http::ServerStream or http::ClientStream.
+// A subclass adds http::ServerStream or http::ClientStream.
 //
 // Invariants:
-//   * a stream hears its events when a whole socket read is parsed, at the turn's end, or within Session::end(). No function of
-//     the stream itself calls back
+//   * events are dispatched after a whole socket read is parsed, at the turn's end, or within Session::end().
+//     The stream's own functions never call back
 //   * on_stream_closed() comes once and last, also after reset(). The object must live until then
-//   * a stream keeps no body that it receives. While its window is held, the peer can send at most kStreamWindow more
+//   * a stream buffers no received body. While its window is held, the peer can send at most kStreamWindow
+//     more
 #pragma once
 
 #include <cstdint>
@@ -38,29 +39,29 @@ inline constexpr std::uint32_t kStreamWindow = 65'535;
 inline constexpr std::uint32_t kConnectionWindow = 1 << 20;
 inline constexpr std::uint32_t kStreamsMax = 100;
 
-// Linked for its session.
+// The session keeps its streams in a List.
 class Stream : public Linked {
   public:
-    // The session reads and writes this part. The ends do not.
+    // Only the session and this class use this part; subclasses do not.
     struct Wire {
         struct State {
             Session* session = nullptr;
-            std::int32_t id = 0;  // 0: a request that is not submitted yet
+            std::int32_t id = 0;  // 0: not submitted yet
             ErrorCode code = ErrorCode::kNoError;
             std::size_t body_begin = 0;  // of the unsent rest
             std::size_t withheld = 0;
             std::uint64_t payload_sent = 0;
-            bool noted = false;  // the session will look at it
+            bool pending = false;  // queued for dispatch
             bool closed = false;
-            bool muted = false;  // only its close is told
-            bool head_came = false, head_told = false;
-            bool end_came = false, end_told = false;
+            bool muted = false;  // only its close is dispatched
+            bool head_received = false, head_dispatched = false;
+            bool end_received = false, end_dispatched = false;
             bool head_ready = false, head_submitted = false, head_sent = false;
-            bool end_ready = false, cut = false;
-            bool deferred = false;  // nghttp2 waits for more of the body
+            bool end_ready = false, aborting = false;
+            bool deferred = false;  // nghttp2 awaits more body
             bool blocked = false;
             bool window_held = false;
-            bool grpc = false;  // the stream is a gRPC call
+            bool grpc = false;  // a gRPC call
         } is;
         std::vector<FieldBlock> interim_in;
         FieldBlock head_in, trailers_in;
@@ -71,15 +72,15 @@ class Stream : public Linked {
         void drop_input();
     };
     Wire& wire() { return wire_; }
-    // Tells the noted events. `trailers` is memory to use.
-    void tell(std::vector<http::Field>& trailers);
-    void tell_closed();
+    // Dispatches the recorded events. `trailers` is scratch space.
+    void dispatch_events(std::vector<http::Field>& trailers);
+    void dispatch_close();
 
   protected:
     Stream() = default;
     ~Stream() = default;
 
-    // A request's head, or each head of a response. `more` is false when the message has neither body nor trailers.
+    // Delivers a request's head, or each head of a response. `more` is false if no body or trailers follow.
     virtual void on_stream_head(FieldBlock& head, bool more) = 0;
     // The slices stay valid until the current event ends.
     virtual void on_stream_body(std::span<const std::string_view> slices, std::size_t bytes) = 0;
@@ -87,16 +88,17 @@ class Stream : public Linked {
     virtual void on_stream_end(std::span<const http::Field> trailers) = 0;
     // send_blocked() was true, and all of the body has left now.
     virtual void on_stream_drained() = 0;
-    // The object may be deleted or given to a pool. Above a GOAWAY's last id `code` is kRefusedStream. When the connection has ended
-    // it is kCancel.
+    // The object may now be deleted or pooled. `code` is kRefusedStream above a GOAWAY's last id, and kCancel
+    // when the connection has ended.
     virtual void on_stream_closed(ErrorCode code) = 0;
 
-    // Returns room for `bound` bytes of lines. Pseudo-fields come first: field(":status", "200"). Names may have any case. Fields of
-    // the connection are left out when the head is sent, but "te" is not.
+    // Returns room for `bound` bytes of lines. Pseudo-fields come first: field(":status", "200"). Names may
+    // have any case. Connection-specific fields, except "te", are omitted when the head is sent.
     http::HeadWriter begin_fields(std::size_t bound);
     // Counts as RFC 9113 section 6.5.2 does.
     bool fields_exceed(const http::HeadWriter& fields, std::size_t bytes_max) const;
-    // `bodiless`: the head waits for send_end(), so that both are one frame. Any other head does so until the turn's end.
+    // A `bodiless` head waits for send_end(), so that both share one frame. Other heads wait for the turn's
+    // end.
     void send_head(const http::HeadWriter& fields, bool bodiless);
     // Sends the fields as a 1xx response.
     void send_interim(const http::HeadWriter& fields);
@@ -104,21 +106,21 @@ class Stream : public Linked {
     std::size_t send_body(std::span<const std::string_view> slices);
     void send_end(std::span<const http::Field> trailers);
     // Sends what was given so far, and then RST_STREAM(INTERNAL_ERROR).
-    void send_cut();
-    // Nothing more is sent, and only on_stream_closed() follows. A request whose head has not left never leaves.
+    void send_abort();
+    // Nothing more is sent, and only on_stream_closed() follows. An unsent head is never sent.
     void reset(ErrorCode code);
 
     // The producer should pause until on_stream_drained(). Only send_body() makes it true.
     bool send_blocked() const { return wire_.is.blocked; }
     std::size_t unsent_bytes() const { return wire_.unsent(); }
-    // Frees the sent part of the body once it is the larger part. Returns how many bytes of the body stay in memory.
+    // Frees the sent part of the body once it is the larger part. Returns the body bytes that stay in memory.
     std::size_t shrink_output();
     std::uint64_t payload_sent() const { return wire_.is.payload_sent; }
     // The head was given to the socket.
     bool head_sent() const { return wire_.is.head_sent; }
     bool stream_closed() const { return wire_.is.closed; }
 
-    // Back-pressure: the bytes that are told from now on, and those being told, do not open the window again.
+    // Applies back-pressure: the current and later body bytes do not reopen the window.
     void hold_window() { wire_.is.window_held = true; }
     void release_window();
     bool window_held() const { return wire_.is.window_held; }

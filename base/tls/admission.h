@@ -1,13 +1,15 @@
-// Decides which handshake of a loop takes its next step. Pure: the caller brings the time and does the work.
+// Decides which TLS handshake of a loop takes its next step. Pure: the caller supplies the time and does the
+// work.
 //
-// A handshake costs as much as 25 requests, and an unfinished one holds about 50 KiB. So a turn gives handshakes a budget of time,
-// and a server has places for only so many.
+// A handshake costs as much as 25 requests, and an unfinished one holds about 50 KiB. So each turn has a time
+// budget for handshakes, and a server has a limited number of slots.
 //
 // Invariants:
 //   * a turn takes at least one step, and begins none after kTurnBudget
-//   * at most kPlaces handshakes of clients have begun and not ended; newcomers wait in their order, behind those that have begun
-//   * a place is taken away only for a newcomer, from the oldest handshake, and after its grace
-// The grace lets a burst of honest clients finish. Each eviction shortens it, so that a flood cannot keep newcomers waiting.
+//   * at most kSlots client handshakes are in progress. New ones wait in order, behind those in progress
+//   * only the oldest handshake is evicted, only for a new one, and only after its grace period
+// The grace period lets a burst of honest clients finish. Each eviction shortens it, so a flood cannot keep
+// new clients waiting.
 #pragma once
 
 #include <algorithm>
@@ -22,7 +24,7 @@ namespace outrider::tls {
 template <typename Handshake>
 class Admission {
   public:
-    static constexpr std::size_t kPlaces = 256;
+    static constexpr std::size_t kSlots = 256;
     static constexpr Duration kTurnBudget = std::chrono::milliseconds(2);
     static constexpr Duration kGraceMax = std::chrono::seconds(1);
     static constexpr Duration kGraceMin = std::chrono::milliseconds(100);
@@ -34,57 +36,57 @@ class Admission {
             explicit Link(Ticket& of) : ticket(of) {}
             Ticket& ticket;
         };
-        Ticket(Handshake& of, bool is_server) : handshake(of), needs_place(is_server) {}
+        Ticket(Handshake& of, bool is_server) : handshake(of), needs_slot(is_server) {}
         Handshake& handshake;
-        const bool needs_place;
-        Instant placed_at{};
-        Link line{*this};
-        Link place{*this};
+        const bool needs_slot;
+        Instant admitted_at{};
+        Link queue{*this};
+        Link slot{*this};
     };
 
     // True: the handshake takes its step now. Otherwise it waits until next() names it.
     bool enter(Ticket& ticket, std::uint64_t turn, Instant now) {
-        const bool newcomer = ticket.needs_place && !ticket.place.in_list();
-        const bool behind = !begun_.empty() || (newcomer && (!newcomers_.empty() || taken_ == kPlaces));
+        const bool newcomer = ticket.needs_slot && !ticket.slot.in_list();
+        const bool behind = !begun_.empty() || (newcomer && (!newcomers_.empty() || taken_ == kSlots));
         if (behind || !has_time(turn)) {
-            (newcomer ? newcomers_ : begun_).push_back(ticket.line);
+            (newcomer ? newcomers_ : begun_).push_back(ticket.queue);
             return false;
         }
-        if (newcomer) seat(ticket, now);
+        if (newcomer) acquire_slot(ticket, now);
         return true;
     }
     void spent(Duration time) { spent_ += time; }
     void leave(Ticket& ticket, bool established) {
-        ticket.line.leave_list();
-        if (!ticket.place.in_list()) return;
-        ticket.place.leave_list();
+        ticket.queue.leave_list();
+        if (!ticket.slot.in_list()) return;
+        ticket.slot.leave_list();
         --taken_;
         if (established) grace_ = std::min(kGraceMax, grace_ + kGraceStep);
     }
 
     struct Next {
-        Handshake* handshake = nullptr;  // null: nothing more in this turn
+        Handshake* handshake = nullptr;  // null: done for this turn
         bool evicted = false;            // otherwise it takes its step
     };
     Next next(std::uint64_t turn, Instant now) {
         const std::optional<Instant> at = due();
         if (!at || *at > now || !has_time(turn)) return {};
-        if (begun_.empty() && taken_ == kPlaces) {
-            Ticket& oldest = places_.front()->ticket;
+        if (begun_.empty() && taken_ == kSlots) {
+            Ticket& oldest = slots_.front()->ticket;
             leave(oldest, false);
             grace_ = std::max(kGraceMin, grace_ - kGraceStep);
             return {&oldest.handshake, true};
         }
         Ticket& first = (begun_.empty() ? newcomers_ : begun_).front()->ticket;
-        if (begun_.empty()) seat(first, now);
-        first.line.leave_list();
+        if (begun_.empty()) acquire_slot(first, now);
+        first.queue.leave_list();
         return {&first.handshake, false};
     }
-    // When next() has something to say, given a new turn. No value: nobody waits.
+    // Returns when next() will have work, given a new turn. Returns nullopt if no handshake waits.
     std::optional<Instant> due() {
         if (begun_.empty() && newcomers_.empty()) return {};
-        return begun_.empty() && taken_ == kPlaces ? places_.front()->ticket.placed_at + grace_
-                                                   : Instant::min();
+        return begun_.empty() && taken_ == kSlots ? slots_.front()->ticket.admitted_at + grace_
+                                                  : Instant::min();
     }
 
   private:
@@ -93,15 +95,15 @@ class Admission {
         turn_ = turn;
         return spent_ < kTurnBudget;
     }
-    void seat(Ticket& ticket, Instant now) {
-        ticket.placed_at = now;
-        places_.push_back(ticket.place);
+    void acquire_slot(Ticket& ticket, Instant now) {
+        ticket.admitted_at = now;
+        slots_.push_back(ticket.slot);
         ++taken_;
     }
 
     List<typename Ticket::Link> begun_;
     List<typename Ticket::Link> newcomers_;
-    List<typename Ticket::Link> places_;  // oldest first
+    List<typename Ticket::Link> slots_;  // oldest first
     std::size_t taken_ = 0;
     Duration grace_ = kGraceMax;
     Duration spent_{};

@@ -42,8 +42,8 @@ std::string_view trust_domain(std::string_view name) {
     return name.substr(0, name.find('/'));
 }
 
-Named caller_of(std::span<const std::string> uris, std::span<const std::string> dns_names,
-                std::string_view own_domain) {
+CallerResult caller_of(std::span<const std::string> uris, std::span<const std::string> dns_names,
+                       std::string_view own_domain) {
     if (uris.size() > 1) return {{}, "the certificate has more than one URI name"};
     if (!uris.empty()) {
         if (!is_spiffe_id(uris[0])) return {{}, "the certificate's URI name is not a valid SPIFFE id"};

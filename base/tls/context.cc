@@ -31,7 +31,7 @@ int no_password(char*, int, int, void*) {
     return -1;
 }
 
-// Empty if one is damaged: the file may be half written.
+// Returns an empty list if any certificate is damaged, because the file may be half written.
 std::vector<OwnedX509> read_certificates(const std::string& text) {
     std::vector<OwnedX509> out;
     const OwnedBio in = reader_of(text);
@@ -103,7 +103,8 @@ Context::Context() : raw_(SSL_CTX_new(TLS_method())) {
             "OpenSSL must have ciphers for TLS 1.2");
     SSL_CTX_set_ciphersuites(raw_,
                              "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256");
-    // The default has finite-field groups, with which a client makes one handshake cost a hundred (CVE-2002-20001).
+    // The default includes finite-field groups, which let a client make a handshake 100 times as costly
+    // (CVE-2002-20001).
     SSL_CTX_set1_groups_list(raw_, OPENSSL_VERSION_NUMBER >= 0x30500000
                                        ? "?*X25519MLKEM768/*X25519:P-256:P-384"
                                        : "X25519:P-256:P-384");
@@ -137,7 +138,7 @@ const Context& Context::system() {
     static const Context* const context = [] {
         auto* const made = new Context;
         SSL_CTX_set_default_verify_paths(made->raw_);
-        // The static program runs on systems, and in an image, where OpenSSL's own directory does not exist.
+        // The static binary also runs where OpenSSL's default directory does not exist, as in our image.
         if (std::getenv("SSL_CERT_FILE") == nullptr && ::access(X509_get_default_cert_file(), R_OK) != 0) {
             for (const char* const bundle :
                  {"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"})
@@ -166,7 +167,7 @@ Result<void> Context::use_certificate(const Files& texts, WallTime now) {
         if (now.unix_micros >= one.not_after.unix_micros) return Error{which + " has expired"};
         if (one.not_after.unix_micros < expiry_.unix_micros) expiry_ = one.not_after;
     }
-    Named named = caller_of(leaf.names.uris, leaf.names.dns, {});
+    CallerResult named = caller_of(leaf.names.uris, leaf.names.dns, {});
     if (named.refusal != nullptr) return Error{named.refusal};
     caller_ = std::move(named.caller);
     if (SSL_CTX_use_certificate(raw_, all[0].get()) != 1 || SSL_CTX_use_PrivateKey(raw_, key.get()) != 1)

@@ -1,4 +1,4 @@
-// A certificate, its key and the trusted roots, ready for handshakes at both ends. No file and no clock is read.
+// Holds a certificate, its key and the trusted roots, for client and server. It reads no file and no clock.
 //
 // Invariants:
 //   * a Context never changes, so all threads share one. Renewal puts a new one into the Identity
@@ -40,9 +40,11 @@ struct Certificate {
 
 class Context {
   public:
-    // Fails unless every text is whole, the key fits, and the chain is valid at `now`. An error never quotes a text.
+    // Fails unless every PEM text is complete, the key matches, and the chain is valid at `now`. An error
+    // never quotes a text.
     static Result<std::shared_ptr<const Context>> make(const Files& texts, WallTime now);
-    // Trusts the system's roots and has no certificate. The first call reads them from the disk, so the main thread makes it.
+    // Trusts the system's roots and has no certificate. The first call reads the disk, so the main thread
+    // makes it.
     static const Context& system();
 
     ~Context();
@@ -69,7 +71,7 @@ class Context {
     std::vector<Certificate> roots_;
 };
 
-// Holds the Context that is in force. Any thread may ask.
+// Holds the current Context. It is thread-safe.
 class Identity {
   public:
     // Null until there have been usable files.

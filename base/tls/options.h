@@ -1,4 +1,4 @@
-// The values with which the rest of the program asks for TLS and hears of it. docs/tls.md says what they mean to users.
+// Defines the TLS options and failures that the rest of the program sees. docs/tls.md explains them to users.
 #pragma once
 
 #include <array>
@@ -13,23 +13,26 @@ class Identity;
 
 enum class Mode : std::uint8_t {
     kOff,
-    kOptional,  // a server also takes plain text
-    kMutual,    // our `ca` signed the peer's certificate
-    kPublic,    // only the server has a certificate
+    kOptional,  // server also accepts plain text
+    kMutual,    // `ca` signed the peer's certificate
+    kPublic,    // server certificate only
 };
 
-// The protocols that one end names by ALPN (RFC 7301). A client with kHttp2 fails unless the server agrees.
+// Lists the protocols that one end offers by ALPN (RFC 7301). With kHttp2 a client fails unless the server
+// agrees.
 enum class Offer : std::uint8_t { kNone, kHttp1, kHttp2, kBoth };
 enum class Protocol : std::uint8_t { kNone, kHttp1, kHttp2 };
 
 struct Options {
     Mode mode = Mode::kOff;
-    // Each handshake takes the certificates that are in force then. A client with kPublic needs none.
+    // Each handshake uses the certificates that are current then. A client with kPublic needs none.
     std::shared_ptr<const Identity> identity{};
     Offer offer = Offer::kHttp1;
-    // A client requires this DNS name, IP address or SPIFFE id. If it is empty, the server must be the same caller as this process.
+    // A client requires this DNS name, IP address or SPIFFE id. If empty, the server must have this process's
+    // identity.
     std::string server_name{};
-    // The server is another node of this quorum. Our own SPIFFE id is accepted, too. A wildcard counts only if we have the same one.
+    // The server is another node of this quorum, so our own SPIFFE id is accepted too. A wildcard counts only
+    // if our certificate has the same one.
     bool to_member = false;
     friend bool operator==(const Options&, const Options&) = default;
 };
@@ -43,12 +46,12 @@ struct Files {
 };
 
 // Why TLS ended a connection.
-enum class Trouble : std::uint8_t {
+enum class FailureKind : std::uint8_t {
     kNone,
-    kCertificate,  // the peer's is missing or refused
+    kCertificate,  // peer's is missing or rejected
     kAlert,        // the peer refused the handshake
     kProtocol,
-    kClosed,  // by the peer, in the handshake
+    kClosed,  // by the peer, mid-handshake
     kTimeout,
     kOverflow,   // too many unfinished handshakes
     kPlainText,  // on a port for TLS
@@ -60,12 +63,12 @@ enum class Trouble : std::uint8_t {
 inline constexpr std::array<std::string_view, 11> kOutcomes{
     "ok",       "certificate", "alert",       "protocol",    "closed",       "timeout",
     "overflow", "plain_text",  "no_identity", "key_updates", "renegotiation"};
-static_assert(static_cast<std::size_t>(Trouble::kRenegotiation) + 1 == kOutcomes.size());
+static_assert(static_cast<std::size_t>(FailureKind::kRenegotiation) + 1 == kOutcomes.size());
 
 struct Failure {
-    Trouble trouble = Trouble::kNone;
+    FailureKind kind = FailureKind::kNone;
     const char* reason = "";  // static
-    explicit operator bool() const { return trouble != Trouble::kNone; }
+    explicit operator bool() const { return kind != FailureKind::kNone; }
 };
 
 // Every TLS connection begins with this byte, the type of a handshake record. No HTTP request does.

@@ -117,13 +117,13 @@ struct Session::Callbacks {
         Session& session =
             of(static_cast<SSL*>(X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx())));
         if (X509_verify_cert(store) != 1) {
-            session.fail(Trouble::kCertificate,
+            session.fail(FailureKind::kCertificate,
                          X509_verify_cert_error_string(X509_STORE_CTX_get_error(store)));
             return 0;
         }
         if (const char* const refusal = check_names(session, X509_STORE_CTX_get0_cert(store))) {
             X509_STORE_CTX_set_error(store, X509_V_ERR_CERT_REJECTED);
-            session.fail(Trouble::kCertificate, refusal);
+            session.fail(FailureKind::kCertificate, refusal);
             return 0;
         }
         const auto* const chain = X509_STORE_CTX_get0_chain(store);
@@ -135,14 +135,14 @@ struct Session::Callbacks {
     }
     static const char* check_names(Session& session, X509* leaf) {
         const Names names = names_of(leaf);
-        Named named = caller_of(names.uris, names.dns, trust_domain(session.own_caller_));
+        CallerResult named = caller_of(names.uris, names.dns, trust_domain(session.own_caller_));
         if (named.refusal != nullptr && session.options_.mode != Mode::kPublic) return named.refusal;
         session.caller_ = std::move(named.caller);
-        if (session.end_ == End::kServer || (session.options_.to_member && session.peer_has_own_id()))
+        if (session.end_ == End::kServer || (session.options_.to_member && session.peer_has_own_spiffe_id()))
             return nullptr;
         const std::string& wanted = session.options_.server_name;
         if (wanted.empty())
-            return session.peer_is_twin()
+            return session.peer_has_own_identity()
                        ? nullptr
                        : "the server must have the same SPIFFE id or first DNS name as this process";
         const bool fits = wanted.starts_with(kSpiffe)  ? session.caller_ == wanted
@@ -153,15 +153,17 @@ struct Session::Callbacks {
                    : "the certificate is not valid for the server's name; check server_name or --server-name";
     }
 
-    // Sees each message after the handshake. OpenSSL alone would go on answering both kinds for ever.
+    // Watches the messages after the handshake. OpenSSL alone would reply to renegotiations and key updates
+    // forever.
     static void watch(int sent, int, int type, const void* data, std::size_t size, SSL* ssl, void*) {
         if (sent != 0 || size == 0 || !of(ssl).established_) return;
         const char first = *static_cast<const char*>(data);
         if (type == SSL3_RT_HEADER && first == kHandshakeRecord)
-            of(ssl).fail(Trouble::kRenegotiation, "the peer tried to renegotiate");
+            of(ssl).fail(FailureKind::kRenegotiation, "the peer tried to renegotiate");
         if (type == SSL3_RT_HANDSHAKE && first == SSL3_MT_KEY_UPDATE &&
             ++of(ssl).key_updates_ > kKeyUpdatesMax)
-            of(ssl).fail(Trouble::kKeyUpdates, "the peer changed its keys more than 32 times in a minute");
+            of(ssl).fail(FailureKind::kKeyUpdates,
+                         "the peer changed its keys more than 32 times in a minute");
     }
 };
 
@@ -176,7 +178,7 @@ Session::Session(Options options, End end, WallTime now) : options_(std::move(op
     const bool is_public = options_.mode == Mode::kPublic;
     const Context* const context = is_public && end == End::kClient ? &Context::system() : own.get();
     if (context == nullptr) {
-        fail(Trouble::kNoIdentity, "this process has no usable certificate");
+        fail(FailureKind::kNoIdentity, "this process has no usable certificate");
         return;
     }
     own_expiry_ = context->expiry();
@@ -216,7 +218,7 @@ void Session::begin(std::string_view in, std::string& out) {
     if (ERR_peek_error() != 0) ERR_clear_error();
 }
 
-std::string_view Session::shake(std::string_view in, std::string& out) {
+std::string_view Session::continue_handshake(std::string_view in, std::string& out) {
     if (failure_) return {};
     begin(in, out);
     if (const int result = SSL_do_handshake(ssl_); result != 1) {
@@ -229,7 +231,7 @@ std::string_view Session::shake(std::string_view in, std::string& out) {
     if (size != 0)
         protocol_ = size == 2 && name[0] == 'h' && name[1] == '2' ? Protocol::kHttp2 : Protocol::kHttp1;
     if (options_.offer == Offer::kHttp2 && protocol_ != Protocol::kHttp2) {
-        fail(Trouble::kProtocol, "the peer did not agree to HTTP/2 (ALPN h2)");
+        fail(FailureKind::kProtocol, "the peer did not agree to HTTP/2 (ALPN h2)");
         return {};
     }
     established_ = true;
@@ -245,12 +247,12 @@ std::size_t Session::read(std::string_view in, std::span<char> plain, std::strin
     }
     begin(in, out);
     std::size_t size = 0;
-    // OpenSSL does not read ahead, and each record fits. So nothing is left inside when the input is used up.
+    // OpenSSL does not read ahead, and each record fits. So it buffers no record once the input is consumed.
     while (!in_.empty() && !failure_ && !peer_closed_) {
         const int result = SSL_read(ssl_, plain.data() + size, static_cast<int>(plain.size() - size));
         if (result > 0) {
             size += static_cast<std::size_t>(result);
-            heard_ = true;
+            got_plain_text_ = true;
         } else {
             note_stop(result);
         }
@@ -264,7 +266,7 @@ bool Session::write(std::string_view plain, std::string& out) {
     out_ = &out;
     std::size_t written = 0;
     if (!plain.empty() && SSL_write_ex(ssl_, plain.data(), plain.size(), &written) != 1)
-        fail(Trouble::kProtocol, "the peer left a handshake message unfinished");
+        fail(FailureKind::kProtocol, "the peer left a handshake message unfinished");
     return !failure_;
 }
 
@@ -288,25 +290,26 @@ void Session::note_stop(int result) {
     if (reason == nullptr) reason = "the peer broke the TLS protocol";
     ERR_clear_error();
     const int alert = code - SSL_AD_REASON_OFFSET;
-    const bool refused_late = SSL_version(ssl_) == TLS1_3_VERSION && !heard_ && refuses_handshake(alert);
+    const bool refused_late =
+        SSL_version(ssl_) == TLS1_3_VERSION && !got_plain_text_ && refuses_handshake(alert);
     if (established_ ? refused_late : alert >= 0 && alert <= 255) {
-        fail(Trouble::kAlert, reason);
+        fail(FailureKind::kAlert, reason);
     } else if (code == SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE) {
-        fail(Trouble::kCertificate, "the peer showed no certificate");
+        fail(FailureKind::kCertificate, "the peer showed no certificate");
     } else if (code == SSL_R_WRONG_VERSION_NUMBER && !established_) {
-        fail(Trouble::kProtocol, "the peer does not speak TLS; it may expect plain text");
+        fail(FailureKind::kProtocol, "the peer does not speak TLS; it may expect plain text");
     } else {
-        fail(Trouble::kProtocol, reason);
+        fail(FailureKind::kProtocol, reason);
     }
 }
 
-void Session::fail(Trouble trouble, const char* reason) {
-    if (!failure_) failure_ = {trouble, reason};
+void Session::fail(FailureKind kind, const char* reason) {
+    if (!failure_) failure_ = {kind, reason};
     in_ = {};
 }
 
-bool Session::peer_has_own_id() const {
-    return peer_is_twin() && caller_.starts_with(kSpiffe);
+bool Session::peer_has_own_spiffe_id() const {
+    return peer_has_own_identity() && caller_.starts_with(kSpiffe);
 }
 
 bool Session::peer_has_host(const std::string& host) const {

@@ -27,17 +27,19 @@ enum class End : std::uint8_t { kClient, kServer };
 class Session {
   public:
     static constexpr std::size_t kRecordMax = 16 * 1024;  // bytes of plain text
-    static constexpr unsigned kKeyUpdatesMax = 32;        // of the peer, in a minute
+    static constexpr unsigned kKeyUpdatesMax = 32;        // from the peer, per minute
 
-    // The peer's certificate must be valid at `now`. Without the certificates that it needs, the session has failed at once.
+    // The peer's certificate must be valid at `now`. A session without its required certificates fails at
+    // once.
     Session(Options options, End end, WallTime now);
     ~Session();
     Session(const Session&) = delete;
     Session& operator=(const Session&) = delete;
 
-    // Goes on with the handshake, and returns the bytes of `in` that lie behind it. A client begins with an empty `in`.
-    std::string_view shake(std::string_view in, std::string& out);
-    // Decrypts all of `in` and returns the size of the plain text. `plain` has room for in.size() + kRecordMax bytes.
+    // Continues the handshake, and returns the bytes of `in` that follow it. A client starts with an empty
+    // `in`.
+    std::string_view continue_handshake(std::string_view in, std::string& out);
+    // Decrypts all of `in` and returns the plain text's size. `plain` must hold in.size() + kRecordMax bytes.
     std::size_t read(std::string_view in, std::span<char> plain, std::string& out, Instant now);
     // False after close() or a failure.
     bool write(std::string_view plain, std::string& out);
@@ -46,7 +48,8 @@ class Session {
 
     bool established() const { return established_; }
     bool peer_closed() const { return peer_closed_; }  // by close_notify
-    // In TLS 1.3 a client may hear of Trouble::kAlert after it is established. The server has read no plain text then.
+    // In TLS 1.3 a client may get FailureKind::kAlert once established. The server has read no plain text
+    // then.
     Failure failure() const { return failure_; }
 
     // The rest describes the peer of an established session.
@@ -54,11 +57,12 @@ class Session {
     bool peer_verified() const { return verified_; }
     const std::string& caller() const { return caller_; }
     // The peer is the same caller as this process.
-    bool peer_is_twin() const { return !caller_.empty() && caller_ == own_caller_; }
-    bool peer_has_own_id() const;
-    // The peer's certificate is valid for this DNS name or IP address. A wildcard counts only if ours has the same one.
+    bool peer_has_own_identity() const { return !caller_.empty() && caller_ == own_caller_; }
+    bool peer_has_own_spiffe_id() const;
+    // Checks the peer's certificate for this DNS name or IP address. A wildcard counts only if ours has the
+    // same one.
     bool peer_has_host(const std::string& host) const;
-    // When the first certificate of the peer's chain expires. Without a certificate it is the end of time.
+    // Returns the earliest expiry in the peer's chain, or the maximum time without a certificate.
     WallTime peer_expiry() const { return expiry_; }
     // The same for the chain that this end showed.
     WallTime own_expiry() const { return own_expiry_; }
@@ -70,7 +74,7 @@ class Session {
     struct Callbacks;
     void begin(std::string_view in, std::string& out);
     void note_stop(int result);
-    void fail(Trouble trouble, const char* reason);
+    void fail(FailureKind kind, const char* reason);
 
     const Options options_;
     ssl_st* ssl_ = nullptr;
@@ -87,7 +91,7 @@ class Session {
     const End end_;
     bool established_ = false;
     bool verified_ = false;
-    bool heard_ = false;  // some plain text has come
+    bool got_plain_text_ = false;  // some plain text has come
     bool peer_closed_ = false;
     bool closed_ = false;
 };

@@ -21,16 +21,17 @@ namespace outrider::uv {
 
 namespace {
 constexpr int kBacklog = 4096;          // the kernel's somaxconn bounds it
-constexpr int kUnsentMax = 256 * 1024;  // bytes that the kernel holds and has not sent yet, a connection
-// Keepalive: 60 s of silence and three probes that are not answered.
+constexpr int kUnsentMax = 256 * 1024;  // unsent kernel bytes per connection
+// Keepalive stops after 60 s of silence and three unacknowledged probes.
 constexpr int kSilentSeconds = 60;
 constexpr int kProbeSeconds = 10;
 constexpr int kProbes = 3;
-constexpr unsigned kAcceptsATurn = 64;  // then others get their turn; poll is level-triggered
-constexpr Duration kRest = std::chrono::milliseconds(100);  // of an acceptor that cannot accept
-constexpr std::int64_t kShedReportMillis = 60'000;  // of the whole process: a flood sheds thousands a second
+constexpr unsigned kAcceptsPerTurn = 64;                             // for fairness; poll is level-triggered
+constexpr Duration kAcceptBackoff = std::chrono::milliseconds(100);  // when accept() lacks resources
+// The whole process logs once per interval, because a flood sheds thousands of connections per second.
+constexpr std::int64_t kShedReportMillis = 60'000;
 
-int open_reserve() {
+int open_spare_fd() {
     return ::open("/dev/null", O_RDONLY | O_CLOEXEC);
 }
 
@@ -50,19 +51,20 @@ void count_shed(Instant now) {
         total - shed_reported.exchange(total));
 }
 
-// The whole hard limit for as long as this lives. It is every thread's, so the others give back what they accept meanwhile.
-class HeldBackOpen {
+// Raises the soft limit to the hard limit while it lives. The limit is process-wide, so other threads close
+// any reserved descriptor that they get meanwhile.
+class ReservedFdScope {
   public:
-    HeldBackOpen() {
+    ReservedFdScope() {
         if (::getrlimit(RLIMIT_NOFILE, &before_) != 0) return;
         const rlimit all{before_.rlim_max, before_.rlim_max};
         ::setrlimit(RLIMIT_NOFILE, &all);
     }
-    ~HeldBackOpen() {
+    ~ReservedFdScope() {
         if (before_.rlim_max != 0) ::setrlimit(RLIMIT_NOFILE, &before_);
     }
-    HeldBackOpen(const HeldBackOpen&) = delete;
-    HeldBackOpen& operator=(const HeldBackOpen&) = delete;
+    ReservedFdScope(const ReservedFdScope&) = delete;
+    ReservedFdScope& operator=(const ReservedFdScope&) = delete;
 
   private:
     rlimit before_{};
@@ -83,7 +85,7 @@ bool is_stale(const SocketAddress& address, bool ours) {
 }
 }  // namespace
 
-Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port, bool ask_first) {
+Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port, bool check_in_use) {
     const auto failed = [&](const char* what, int fd) {
         const int error = errno;
         if (fd >= 0) ::close(fd);
@@ -92,16 +94,16 @@ Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port,
     const int fd = ::socket(address.storage.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd < 0) return failed("open a socket for", fd);
     if (address.is_unix()) {
-        if (is_stale(address, !ask_first)) ::unlink(address.path().c_str());
+        if (is_stale(address, !check_in_use)) ::unlink(address.path().c_str());
         if (::bind(fd, address.raw(), address.size()) != 0) return failed("listen on", fd);
         if (::listen(fd, kBacklog) != 0) return failed("listen on", fd);
         return fd;
     }
     const int on = 1;
     ::setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
-    if (reuse_port && ask_first && address.port() != 0) {
-        // Taken by somebody else? SO_REUSEPORT would share the port with another process of the same user without a
-        // word, so a plain bind asks first.
+    if (reuse_port && check_in_use && address.port() != 0) {
+        // SO_REUSEPORT would silently share the port with another process of the same user. So a plain bind
+        // first checks that the port is free.
         const int probe = ::socket(address.storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
         ::setsockopt(probe, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
         if (::bind(probe, address.raw(), address.size()) != 0) {
@@ -113,11 +115,12 @@ Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port,
     }
     if (reuse_port) ::setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &on, sizeof on);
     if (address.storage.ss_family == AF_INET6) ::setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on);
-    // Accepted sockets inherit it. Without it the kernel takes up to tcp_wmem's maximum (4 MiB) for each client that does
-    // not read: 600 of them put a machine of 24 GiB under TCP memory pressure.
+    // Accepted sockets inherit this limit. Otherwise the kernel buffers up to tcp_wmem's maximum (4 MiB) for
+    // each client that does not read. 600 such clients put a 24 GiB machine under TCP memory pressure.
     const int unsent_max = kUnsentMax;
     ::setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_max, sizeof unsent_max);
-    // Inherited, too: a client that vanished without a FIN is noticed also when there is nothing to send to it.
+    // Keepalive is inherited too. It detects a client that vanished without a FIN, even on an idle
+    // connection.
     ::setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
     ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &kSilentSeconds, sizeof kSilentSeconds);
     ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &kProbeSeconds, sizeof kProbeSeconds);
@@ -141,7 +144,7 @@ SocketAddress local_address(int fd) {
 }
 
 Acceptor::Acceptor(Loop& loop, int fd, OnAccept on_accept, Descriptors from)
-    : loop_(loop), fd_(fd), reserve_(open_reserve()), on_accept_(std::move(on_accept)), from_(from) {
+    : loop_(loop), fd_(fd), spare_fd_(open_spare_fd()), on_accept_(std::move(on_accept)), from_(from) {
     require(uv_poll_init(loop.raw(), &poll_, fd) == 0, "a listening socket can be polled");
     poll_.data = this;
     listen();
@@ -151,7 +154,7 @@ void Acceptor::listen() {
     uv_poll_start(&poll_, UV_READABLE, [](uv_poll_t* handle, int, int) {
         auto* acceptor = static_cast<Acceptor*>(handle->data);
         const Loop::Event event(acceptor->loop_);
-        acceptor->accept_some(kAcceptsATurn);
+        acceptor->accept_some(kAcceptsPerTurn);
     });
 }
 
@@ -159,8 +162,8 @@ void Acceptor::on_timeout(Instant) {
     listen();
 }
 
-void Acceptor::accept_some(unsigned most) {
-    for (unsigned i = 0; i < most; ++i) {
+void Acceptor::accept_some(unsigned count_max) {
+    for (unsigned i = 0; i < count_max; ++i) {
         const int fd = accept_one();
         if (fd >= 0) {
             if (from_ == Descriptors::kShared && static_cast<std::uint64_t>(fd) >= shared_max) {
@@ -175,9 +178,9 @@ void Acceptor::accept_some(unsigned most) {
         const bool no_descriptor = errno == EMFILE || errno == ENFILE;
         if (no_descriptor && shed_one()) continue;
         if (no_descriptor || errno == ENOMEM || errno == ENOBUFS) {
-            // The poll is level-triggered: without a rest the loop would spin.
+            // The poll is level-triggered, so without a pause the loop would spin.
             uv_poll_stop(&poll_);
-            loop_.schedule(*this, kRest);
+            loop_.schedule(*this, kAcceptBackoff);
         }
         return;
     }
@@ -187,11 +190,11 @@ void Acceptor::accept_some(unsigned most) {
 int Acceptor::accept_one() {
     const auto accept = [this] { return ::accept4(fd_, nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC); };
     const int fd = accept();
-    if (fd >= 0 || errno != EMFILE || from_ != Descriptors::kHeldBack) return fd;
+    if (fd >= 0 || errno != EMFILE || from_ != Descriptors::kReserved) return fd;
     int error = 0;
     int taken = -1;
     {
-        const HeldBackOpen open;
+        const ReservedFdScope open;
         taken = accept();
         error = errno;
     }
@@ -203,22 +206,22 @@ std::uint64_t Acceptor::shed_total() {
     return shed.load(std::memory_order_relaxed);
 }
 
-// Out of descriptors: takes the connection with the reserved one and closes it, so that its client hears at once. False when
-// another thread was quicker to take that descriptor.
+// When descriptors run out, this accepts a connection with the spare one and closes it, so the client fails
+// fast. Returns false if another thread took that descriptor first.
 bool Acceptor::shed_one() {
-    if (reserve_ >= 0) ::close(reserve_);
+    if (spare_fd_ >= 0) ::close(spare_fd_);
     const int fd = ::accept4(fd_, nullptr, nullptr, SOCK_CLOEXEC);
     if (fd >= 0) ::close(fd);
-    reserve_ = open_reserve();
+    spare_fd_ = open_spare_fd();
     if (fd < 0) return false;
     count_shed(loop_.now());
     return true;
 }
 
 void Acceptor::refuse_new() {
-    if (address().is_unix()) return;  // who connects has no handshake to wait for: nobody is in between
-    // A classic BPF program on the listening socket sees its TCP headers: segments with SYN and without ACK are dropped,
-    // the last ACKs of handshakes pass. Whoever is dropped tries again a second later and is refused by then.
+    if (address().is_unix()) return;  // no handshake to wait for
+    // A classic BPF filter on the listening socket drops segments with SYN and without ACK. The final ACKs of
+    // handshakes pass. A dropped client retries a second later, and is refused by then.
     sock_filter program[] = {
         {BPF_LD | BPF_B | BPF_ABS, 0, 0, 13},     // the flags
         {BPF_ALU | BPF_AND | BPF_K, 0, 0, 0x12},  // ACK | SYN
@@ -239,11 +242,11 @@ void Acceptor::close(Acceptor* acceptor) {
     acceptor->loop_.cancel(*acceptor);
     uv_close(reinterpret_cast<uv_handle_t*>(&acceptor->poll_), [](uv_handle_t* handle) {
         auto* done = static_cast<Acceptor*>(handle->data);
-        if (done->reserve_ >= 0) ::close(done->reserve_);
+        if (done->spare_fd_ >= 0) ::close(done->spare_fd_);
         delete done;
     });
-    // Now, not in the callback: nobody may complete a handshake in between. And after uv_close, which takes the number out of
-    // epoll: by then another thread may have been given it.
+    // The socket closes now and not in the callback, so that no handshake completes in between. uv_close
+    // comes first because it removes the number from epoll, and another thread may reuse that number.
     ::close(fd);
 }
 
@@ -255,14 +258,14 @@ std::uint64_t random_seed() {
     return seed;
 }
 
-bool is_held_back(int fd) {
+bool is_reserved_fd(int fd) {
     return static_cast<std::uint64_t>(fd) >= shared_max.load(std::memory_order_relaxed);
 }
 
-OpenFiles raise_open_files(std::uint64_t held_back) {
+OpenFiles raise_open_files(std::uint64_t reserved) {
     rlimit limit{};
     if (::getrlimit(RLIMIT_NOFILE, &limit) != 0) return {};
-    const std::uint64_t shared = limit.rlim_max - std::min<std::uint64_t>(held_back, limit.rlim_max / 4);
+    const std::uint64_t shared = limit.rlim_max - std::min<std::uint64_t>(reserved, limit.rlim_max / 4);
     const rlimit wanted{shared, limit.rlim_max};
     if (::setrlimit(RLIMIT_NOFILE, &wanted) == 0) {
         shared_max = shared;

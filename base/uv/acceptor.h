@@ -14,26 +14,28 @@
 namespace outrider::uv {
 
 // Opens, binds and listens; the socket is closed on exec and does not block. Port 0: the kernel picks one.
-// A Unix socket's file is made, and takes the place of one on which nobody listens any more.
-// `reuse_port`: other sockets of this process share the address; `ask_first`: it is an error when anybody listens there.
-Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port, bool ask_first = true);
+// A Unix socket's file is created, and replaces a stale one. With `reuse_port`, other sockets of this process
+// share the address. With `check_in_use`, an existing listener on the address is an error.
+Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port, bool check_in_use = true);
 // Another descriptor of the same listening socket.
 Result<int> share_socket(int fd);
 SocketAddress local_address(int fd);
 
-// The process's open files: everybody may have `shared`; what is above, up to `all`, is held back for acceptors that ask for it.
+// Any code may use descriptors below `shared`. The rest, up to `all`, is reserved for kReserved acceptors.
 struct OpenFiles {
     std::uint64_t shared = 0;
     std::uint64_t all = 0;
 };
-// Raises the soft limit of open files to the hard limit, less `held_back` (at most a quarter of it).
-OpenFiles raise_open_files(std::uint64_t held_back = 0);
+// Raises the soft limit of open files to the hard limit, less `reserved` (at most a quarter of it).
+OpenFiles raise_open_files(std::uint64_t reserved = 0);
 
-// One that is held back, got by chance in the moment at which an acceptor raised the limit: to be given back.
-bool is_held_back(int fd);
+// Detects a reserved descriptor, obtained by chance while an acceptor had raised the limit. The caller must
+// close it.
+bool is_reserved_fd(int fd);
 
-// The descriptors that an acceptor may use. All kHeldBack acceptors share one thread, because the limit is the process's.
-enum class Descriptors : std::uint8_t { kShared, kHeldBack };
+// Selects the descriptors that an acceptor may use. All kReserved acceptors share one thread, because the
+// limit is process-wide.
+enum class Descriptors : std::uint8_t { kShared, kReserved };
 
 class Acceptor final : private Timer {
   public:
@@ -42,11 +44,11 @@ class Acceptor final : private Timer {
 
     // Takes over a listening socket.
     Acceptor(Loop& loop, int fd, OnAccept on_accept, Descriptors from = Descriptors::kShared);
-    // First half of a farewell: no new connection begins, those whose handshake is under way are still accepted. Close a
-    // moment later. Closing at once would reset whoever is in between.
+    // Starts a graceful close: new handshakes are dropped, and those in progress are still accepted. Call
+    // close() a moment later. Closing at once would reset connections in mid-handshake.
     void refuse_new();
-    // Deletes itself once the loop let go of it. What already waits in the kernel's queue is accepted first, so that
-    // a listener that goes away does not reset connections it has half taken.
+    // Accepts the connections in the kernel's queue, so that none is reset, and then closes the socket. The
+    // acceptor is deleted once libuv has closed its handle.
     static void close(Acceptor* acceptor);
 
     SocketAddress address() const { return local_address(fd_); }
@@ -57,19 +59,20 @@ class Acceptor final : private Timer {
     ~Acceptor() override = default;
     void listen();
     void on_timeout(Instant now) override;
-    void accept_some(unsigned most);
+    void accept_some(unsigned count_max);
     int accept_one();
     bool shed_one();
 
     Loop& loop_;
     uv_poll_t poll_{};
     int fd_;
-    int reserve_;  // a descriptor given up when there is none left, so that the queue can still be emptied
+    // This descriptor is closed when none is left, so that the accept queue can still be emptied.
+    int spare_fd_;
     OnAccept on_accept_;
     Descriptors from_;
 };
 
-// Numbers that only the kernel knows: seeds for Random. Never fails.
+// Returns a seed for Random from the kernel. It never fails.
 std::uint64_t random_seed();
 
 // Calls `f(signum)` on the loop's thread for each of the signals. One instance a process.

@@ -51,8 +51,8 @@ class Reader {
     // is too long, or `host` is asked for and a byte may not stand in a host name.
     std::optional<std::string> name(bool host) {
         std::string out;
-        std::optional<std::size_t> behind;  // where the cursor goes once a pointer has been followed
-        std::size_t pointer_limit = at_;    // the next pointer must point before this
+        std::optional<std::size_t> behind;  // resume offset after a pointer
+        std::size_t pointer_limit = at_;    // pointers must point before this
         for (;;) {
             const std::uint8_t length = u8();
             if (!good_) return std::nullopt;
@@ -97,7 +97,7 @@ ResolveError malformed(const char* what) {
     return {ResolveFailure::kMalformed, what};
 }
 
-// One record of the answer section into `records`; false when it does not parse.
+// Reads one record of the answer section into `records`. Returns false if it does not parse.
 bool read_record(Reader& reader, SrvRecords& records, Duration& ttl) {
     if (!reader.name(false)) return false;
     const std::uint16_t type = reader.u16();
@@ -130,8 +130,8 @@ Resolution<SrvRecords> parse_srv_response(std::span<const std::uint8_t> message)
     Reader reader(message);
     reader.skip(4);  // id and flags
     const std::uint16_t questions = reader.u16();
-    const std::uint16_t answers = reader.u16();
-    reader.skip(4);  // counts of the sections that are not read
+    const std::uint16_t record_count = reader.u16();
+    reader.skip(4);  // authority and additional counts
     for (std::uint16_t i = 0; i < questions; ++i) {
         if (!reader.name(false)) return malformed("the question does not parse");
         reader.skip(4);
@@ -139,7 +139,7 @@ Resolution<SrvRecords> parse_srv_response(std::span<const std::uint8_t> message)
     }
     SrvRecords records;
     Duration ttl = Duration::max();
-    for (std::uint16_t i = 0; i < answers; ++i) {
+    for (std::uint16_t i = 0; i < record_count; ++i) {
         if (!read_record(reader, records, ttl)) return malformed("a record does not parse");
     }
     if (records.targets.empty()) {

@@ -14,7 +14,7 @@ namespace {
 
 constexpr std::size_t kPemBytesMax = 1 << 20;
 
-// The message names the key and not the path, in whose place a user may have put the secret itself.
+// The message names the TOML key and not the path, because a user may have pasted the secret as the path.
 Result<void> read_pem(const std::string& key, const std::string& path, std::string& text) {
     if (path.empty()) return {};
     const std::string file = "the " + key + " file ";
@@ -87,7 +87,7 @@ Result<std::shared_ptr<const tls::Identity>> read_identity(const tls::Files& pat
 
 void IdentityFiles::follow(const std::optional<tls::Files>& paths) {
     paths_ = paths;
-    if (paths_) return look();
+    if (paths_) return reload();
     // The identity stays for requests that began under earlier settings.
     loop_.cancel(*this);
     problem_.clear();
@@ -95,12 +95,12 @@ void IdentityFiles::follow(const std::optional<tls::Files>& paths) {
 
 void IdentityFiles::on_timeout(Instant) {
     const bool before = valid_;
-    look();
+    reload();
     if (valid_ != before) on_change_();
 }
 
-void IdentityFiles::look() {
-    loop_.schedule(*this, kEvery);
+void IdentityFiles::reload() {
+    loop_.schedule(*this, kReloadInterval);
     Result<void> renewed = renew();
     valid_ = !missing() && loop_.wall().unix_micros < identity_->context()->expiry().unix_micros;
     if (renewed && !valid_) renewed = Error{"the certificate has expired"};

@@ -1,9 +1,10 @@
 // Keeps a tls::Identity up to date with three PEM files. Main thread.
 //
-// The files are read every kEvery, and their texts are compared. Unlike a watch, that also works for mounted volumes, which swap
-// a directory behind a symlink.
+// The files are read every kReloadInterval, and their contents are compared. Unlike a file watch, that also
+// works for mounted volumes, which swap a directory behind a symlink.
 //
-// Invariant: new files are used together or not at all. Until usable ones come, the old certificates stay, even expired.
+// Invariant: new files are used together or not at all. Until then the old certificates stay, even if
+// expired.
 #pragma once
 
 #include <functional>
@@ -22,7 +23,7 @@ Result<std::shared_ptr<const tls::Identity>> read_identity(const tls::Files& pat
 
 class IdentityFiles final : private Timer {
   public:
-    static constexpr Duration kEvery = std::chrono::seconds(5);
+    static constexpr Duration kReloadInterval = std::chrono::seconds(5);
 
     // `on_change` is called when the timer finds that valid() has changed.
     explicit IdentityFiles(
@@ -36,7 +37,7 @@ class IdentityFiles final : private Timer {
     std::shared_ptr<const tls::Identity> identity() const { return identity_; }
     // There are files to follow, and they have never been usable.
     bool missing() const { return paths_ && !identity_->context(); }
-    // At the last look there was a certificate that had not expired.
+    // At the last reload there was a certificate that had not expired.
     bool valid() const { return valid_; }
     // Why the files are not used as they are now. Empty when they are.
     const std::string& problem() const { return problem_; }
@@ -46,7 +47,7 @@ class IdentityFiles final : private Timer {
 
   private:
     void on_timeout(Instant now) override;
-    void look();
+    void reload();
     Result<void> renew();
 
     Loop& loop_;

@@ -37,7 +37,7 @@ std::string error_text(int uv_error) {
     return uv_strerror_r(uv_error, buffer, sizeof buffer);
 }
 
-bool is_shortage(int uv_error) {
+bool is_resource_shortage(int uv_error) {
     switch (uv_error) {
         case UV_EMFILE:
         case UV_ENFILE:
@@ -69,7 +69,7 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
     timer_.data = prepare_.data = async_.data = this;
     uv_prepare_start(&prepare_, [](uv_prepare_t* handle) {
         auto& loop = *static_cast<Loop*>(handle->data);
-        // A stream that the hooks blocked or broke hears of it after them, and may add hooks again.
+        // A stream that the hooks blocked or broke is notified afterwards, and may add hooks again.
         while (!loop.turn_ends_.empty())
             loop.run_turn_ends();
         if (loop.now_valid_)
@@ -77,7 +77,7 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
         loop.arm_timer();
         if (loop.spin_.on()) loop.sleep_or_poll();
         ++loop.turn_;
-        loop.now_valid_ = false;  // the poll that follows may sleep
+        loop.now_valid_ = false;  // the next poll may sleep
     });
 }
 
@@ -96,9 +96,9 @@ Loop::~Loop() {
     require(uv_loop_close(&loop_) == 0, "every handle is closed before its loop");
 }
 
-TlsShare& Loop::tls_share() {
-    if (!tls_share_) tls_share_ = std::make_unique<TlsShare>(*this);
-    return *tls_share_;
+TlsLoopState& Loop::tls_state() {
+    if (!tls_state_) tls_state_ = std::make_unique<TlsLoopState>(*this);
+    return *tls_state_;
 }
 
 void Loop::run() {
@@ -115,7 +115,7 @@ void Loop::stop() {
 
 void Loop::refresh_now() {
     now_ = read_clock();
-    // The wall clock is only for logs and dates: its distance from the monotonic one is looked up ten times a second.
+    // The wall clock is only for logs and dates, so its offset is refreshed just ten times per second.
     if (now_ - wall_checked_ > std::chrono::milliseconds(100)) {
         wall_checked_ = now_;
         wall_offset_nanos_ = clock_nanos(CLOCK_REALTIME) - now_.time_since_epoch().count();
@@ -134,7 +134,7 @@ void Loop::arm_timer() {
     }
     now_valid_ = false;
     const Duration wait = *wake - now();
-    // Rounded up, and against the time that libuv holds to be now.
+    // The delay is rounded up, and libuv's cached time is refreshed first.
     const auto millis =
         wait <= Duration(0) ? 0 : static_cast<std::uint64_t>((wait.count() + 999'999) / 1'000'000);
     uv_update_time(&loop_);
@@ -150,8 +150,8 @@ void Loop::arm_timer() {
         millis, 0);
 }
 
-void Loop::spin(Duration most) {
-    spin_.set_most(most);
+void Loop::spin(Duration duration_max) {
+    spin_.set_duration_max(duration_max);
     if (!spin_.on()) uv_idle_stop(&polling_);
 }
 
@@ -159,7 +159,7 @@ void Loop::spin(Duration most) {
 void Loop::sleep_or_poll() {
     now_valid_ = false;
     const bool polls = spin_.polls(now(), since_poll_);
-    since_poll_.events = since_poll_.answered = false;
+    since_poll_.events = since_poll_.completed = false;
     if (polls) {
         uv_idle_start(&polling_, [](uv_idle_t*) {});
     } else {
@@ -219,7 +219,8 @@ void Loop::add_turn_end(TurnEnd& hook) {
     turn_ends_.push_back(&hook);
 }
 
-// In the prepare phase, not the check phase: timers fire in between, and what they collected must not wait for the poll.
+// Hooks run in the prepare phase, not the check phase. Timers fire in between, and their output must not wait
+// for the poll.
 void Loop::run_turn_ends() {
     const Event event(*this);
     for (std::size_t i = 0; i < turn_ends_.size(); ++i) {  // a hook may add hooks

@@ -1,16 +1,16 @@
 // One event loop: time, deadlines, tasks from other threads, the shared read buffer and the write batch.
 //
-// Everything of one loop runs on the thread that calls run(); only post() and stop() may be called from others.
+// A loop runs entirely on the thread that calls run(). Other threads may call only post() and stop().
 //
 // The write batch. Writes of one event (a read callback, a timer) are collected and leave in one system call
 // when the event ends or when another stream writes: a head built here and a body still lying in the read
 // buffer go out together without being copied. Every callback from libuv runs inside a Loop::Event; when it
 // ends, the batch is flushed and the streams that were blocked or broken by it are told.
 //
-// Sleeping. A turn's poll sleeps until something happens. With spin() and while an answer is awaited, or behind one, it first
-// polls without sleeping (base/spin_policy.h).
+// Sleeping. A turn's poll sleeps until something happens. With spin(), the loop first busy-polls while a
+// response is outstanding or has just ended (base/spin_policy.h).
 //
-// Memory: the read buffer (128 KiB) and the batch's text (64 KiB) exist once a loop; idle connections hold neither.
+// Memory: each loop has one read buffer (128 KiB) and one batch text (64 KiB). Idle connections hold neither.
 #pragma once
 
 #include <array>
@@ -34,15 +34,15 @@ namespace outrider::uv {
 
 class Loop;
 class TcpStream;
-class TlsShare;
+class TlsLoopState;
 
-// Base of whatever has something to do at the end of a turn: Loop::add_turn_end().
+// An object with work for the end of a turn derives from this; see Loop::add_turn_end().
 class TurnEnd {
   public:
     TurnEnd() = default;
     TurnEnd(const TurnEnd&) = delete;
     TurnEnd& operator=(const TurnEnd&) = delete;
-    virtual ~TurnEnd();  // it does not run any more
+    virtual ~TurnEnd();  // removes the hook
 
   protected:
     virtual void on_turn_end() = 0;
@@ -85,19 +85,19 @@ class Loop {
         return wall_;
     }
 
-    // How long to poll before sleeping while an answer is awaited, or behind one; zero, the default: not at all.
-    void spin(Duration most);
-    // Each answer that somebody waits for on this loop, from its request to its end.
-    void answer_awaited() { ++since_poll_.awaited; }
-    void answer_ended() {
+    // Sets how long to busy-poll before sleeping when an event is expected. Zero, the default, disables that.
+    void spin(Duration duration_max);
+    // Call these two at the start and the end of each wait for a response on this loop.
+    void response_awaited() { ++since_poll_.awaited; }
+    void response_ended() {
         --since_poll_.awaited;
-        since_poll_.answered = true;
+        since_poll_.completed = true;
     }
 
     // Counts the turns. What is read in a turn was there when the turn's poll returned.
     std::uint64_t turn() const { return turn_; }
-    // The time that a request waits for this loop itself: how long turns with events took, from a poll's return to the next poll. A
-    // mean over about the last eight.
+    // Returns how long a request waits for this loop itself. It is the mean busy time, from a poll's return
+    // to the next poll, over about eight turns.
     Duration turn_length() const { return turn_length_; }
 
     TimerWheel& timers() { return timers_; }
@@ -107,19 +107,19 @@ class Loop {
     // Runs `task` on the loop's thread. Any thread; tasks of one thread keep their order.
     void post(std::function<void()> task);
 
-    // Runs `hook` once at the end of this turn, inside an Event: after everything that happened in it, timers too, and before
-    // the loop may sleep. What many events of a turn collected leaves here in one system call. Adding a hook that is already
-    // there changes nothing. A hook that is added while others run still runs in this turn, also when it adds itself.
+    // Runs `hook` once at the end of this turn, inside an Event: after all events and timers, and before the
+    // loop may sleep. So the output of many events can leave in one system call. Adding a hook twice changes
+    // nothing. A hook that is added while hooks run still runs in this turn, even if it adds itself.
     void add_turn_end(TurnEnd& hook);
 
     // Runs `f` after `delay` on this loop, once. For rare things; connections have their own Timer.
     void after(Duration delay, std::function<void()> f);
 
-    // Sends what is batched now: before memory goes that write_stable() was given.
+    // Sends the batch now. Call this before freeing memory that was passed to write_stable().
     void flush() { flush_batch(); }
 
     std::span<char> read_buffer() { return {read_buffer_.get(), kReadBuffer}; }
-    TlsShare& tls_share();
+    TlsLoopState& tls_state();
 
     // Scope of one event: the outermost one flushes at its end.
     class Event {
@@ -164,7 +164,7 @@ class Loop {
     uv_loop_t loop_{};
     uv_timer_t timer_{};
     uv_prepare_t prepare_{};
-    uv_idle_t polling_{};  // while it is started, polls do not sleep
+    uv_idle_t polling_{};  // while active, polls never sleep
     uv_async_t async_{};
     std::optional<Instant> armed_for_;
     Instant now_{};
@@ -183,8 +183,8 @@ class Loop {
     std::vector<TcpStream*> to_notify_;
     std::unordered_map<Timer*, std::unique_ptr<Timer>> one_shots_;
     std::unique_ptr<char[]> read_buffer_;
-    std::unique_ptr<TlsShare> tls_share_;  // made when first asked for
-    std::vector<TurnEnd*> turn_ends_;      // null: gone meanwhile
+    std::unique_ptr<TlsLoopState> tls_state_;  // created on first use
+    std::vector<TurnEnd*> turn_ends_;          // null: gone meanwhile
 
     std::mutex tasks_mutex_;
     std::vector<std::function<void()>> tasks_;
@@ -194,10 +194,10 @@ class Loop {
 
 // An operating-system error number as a short text ("connection refused").
 std::string error_text(int uv_error);
-// This process has no descriptor, port or memory left for what it asked: no news of whom it wanted to reach.
-bool is_shortage(int uv_error);
-// How a connection's end reads for `it`, the peer; 0 = its end was read. Met by a write, or with bytes left unread, the same end
-// has another number: which one depends on who was quicker, and is no news.
+// Returns true if this process lacks a descriptor, port or memory. Such an error says nothing about the peer.
+bool is_resource_shortage(int uv_error);
+// Describes a connection's end, with "it" meaning the peer; 0 means EOF. Depending on timing, one close
+// appears as EOF, EPIPE or ECONNRESET, so these share one text.
 std::string end_text(int uv_error);
 
 }  // namespace outrider::uv

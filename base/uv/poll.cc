@@ -2,7 +2,7 @@
 
 namespace outrider::uv {
 
-// Lives until libuv has let go of it.
+// The handle lives until libuv has closed it.
 struct Poll::Handle {
     uv_poll_t poll{};
     Loop* loop = nullptr;

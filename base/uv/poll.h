@@ -1,7 +1,7 @@
 // Tells when a socket can be read or written, for a library that reads and writes its sockets itself.
 //
-// The socket stays its owner's, who closes it after this object is gone. All on the loop's thread; callbacks arrive inside a
-// Loop::Event. The handler may destroy the Poll from within a callback.
+// The owner keeps the socket, and closes it after destroying this object. Everything runs on the loop's
+// thread, and callbacks arrive inside a Loop::Event. The handler may destroy the Poll from within a callback.
 #pragma once
 
 #include <memory>
@@ -28,8 +28,8 @@ class Poll {
     Poll(const Poll&) = delete;
     Poll& operator=(const Poll&) = delete;
 
-    // Level-triggered. An error or a hang-up of the socket counts as both, once, so that whoever reads or writes learns of it;
-    // nothing is watched after it until the next call. A system call at the end of the turn, if anything changed.
+    // Polling is level-triggered. An error or hang-up is reported once as both readable and writable. After
+    // that, nothing is watched until the next call. A change costs one system call at the end of the turn.
     void watch(bool readable, bool writable);
 
   private:

@@ -63,11 +63,11 @@ Duration ttl_of(int seconds) {
     return std::chrono::seconds(std::max(0, seconds));
 }
 
-ResolvedAddresses addresses_of(const ares_addrinfo& answer) {
+ResolvedAddresses addresses_of(const ares_addrinfo& info) {
     ResolvedAddresses out{.ips = {}, .ttl = Duration::max()};
     std::unordered_set<std::string> seen;
     for (const int family : {AF_INET, AF_INET6}) {
-        for (const ares_addrinfo_node* node = answer.nodes; node != nullptr; node = node->ai_next) {
+        for (const ares_addrinfo_node* node = info.nodes; node != nullptr; node = node->ai_next) {
             if (node->ai_family != family) continue;
             const void* address =
                 family == AF_INET
@@ -80,7 +80,7 @@ ResolvedAddresses addresses_of(const ares_addrinfo& answer) {
             if (seen.insert(text).second) out.ips.emplace_back(text);
         }
     }
-    for (const ares_addrinfo_cname* cname = answer.cnames; cname != nullptr; cname = cname->next) {
+    for (const ares_addrinfo_cname* cname = info.cnames; cname != nullptr; cname = cname->next) {
         out.ttl = std::min(out.ttl, ttl_of(cname->ttl));
     }
     return out;
@@ -97,13 +97,13 @@ const char* to_string(ResolveFailure failure) {
         case ResolveFailure::kServerFailure:
             return "server failure";
         case ResolveFailure::kMalformed:
-            return "malformed answer";
+            return "malformed response";
     }
     return "unknown";
 }
 
-// Two c-ares channels: one that knows /etc/hosts only, one that knows DNS only. A single channel
-// for both does not tell which of them answered, and only DNS answers carry a TTL.
+// There are two c-ares channels: one for /etc/hosts and one for DNS. A single channel would not reveal the
+// source of a result, and only DNS results carry a TTL.
 //
 // Results are queued and delivered once c-ares has returned: it must not be destroyed from within
 // its own callbacks, and our users may do anything in theirs.
@@ -191,7 +191,8 @@ class Resolver::Impl {
             mask |= ARES_OPT_DOMAINS;
         }
 #ifdef ARES_OPT_QUERY_CACHE
-        settings.qcache_max_ttl = 0;  // on by default where it exists, and would outlive our own TTLs
+        // The cache is on by default where it exists, and would outlive our own TTLs.
+        settings.qcache_max_ttl = 0;
         mask |= ARES_OPT_QUERY_CACHE;
 #endif
         int status = ares_init_options(channel, &settings, mask);
@@ -228,10 +229,10 @@ class Resolver::Impl {
         return std::nullopt;
     }
 
-    static void on_hosts(void* data, int status, int /*timeouts*/, ares_addrinfo* answer) {
+    static void on_hosts(void* data, int status, int /*timeouts*/, ares_addrinfo* info) {
         auto* lookup = static_cast<AddressLookup*>(data);
         if (status == ARES_SUCCESS || lookup->impl->closing_) {
-            finish_addresses(lookup, status, answer, kHostsTtl);
+            finish_addresses(lookup, status, info, kHostsTtl);
             return;
         }
         if (is_localhost(lookup->name)) {
@@ -243,7 +244,7 @@ class Resolver::Impl {
         ares_getaddrinfo(lookup->impl->dns_, lookup->name.c_str(), nullptr, &hints, on_dns, lookup);
     }
 
-    // RFC 6761 section 6.3: never asked of a server. Small images have no /etc/hosts that says it.
+    // These names are never sent to a server (RFC 6761 section 6.3). Small images lack them in /etc/hosts.
     static bool is_localhost(std::string_view name) {
         if (!name.empty() && name.back() == '.') name.remove_suffix(1);
         constexpr std::string_view kLocalhost = "localhost";
@@ -252,19 +253,19 @@ class Resolver::Impl {
         return iequals(name.substr(at), kLocalhost) && (at == 0 || name[at - 1] == '.');
     }
 
-    static void on_dns(void* data, int status, int /*timeouts*/, ares_addrinfo* answer) {
-        finish_addresses(static_cast<AddressLookup*>(data), status, answer, std::nullopt);
+    static void on_dns(void* data, int status, int /*timeouts*/, ares_addrinfo* info) {
+        finish_addresses(static_cast<AddressLookup*>(data), status, info, std::nullopt);
     }
 
-    static void finish_addresses(AddressLookup* raw, int status, ares_addrinfo* answer,
+    static void finish_addresses(AddressLookup* raw, int status, ares_addrinfo* info,
                                  std::optional<Duration> fixed_ttl) {
         const std::unique_ptr<AddressLookup> lookup(raw);
-        const std::unique_ptr<ares_addrinfo, decltype(&ares_freeaddrinfo)> owned(answer, ares_freeaddrinfo);
-        if (status != ARES_SUCCESS || answer == nullptr) {
+        const std::unique_ptr<ares_addrinfo, decltype(&ares_freeaddrinfo)> owned(info, ares_freeaddrinfo);
+        if (status != ARES_SUCCESS || info == nullptr) {
             finish(*lookup, error_of(lookup->name, status));
             return;
         }
-        ResolvedAddresses addresses = addresses_of(*answer);
+        ResolvedAddresses addresses = addresses_of(*info);
         if (addresses.ips.empty()) {
             finish(*lookup, error_of(lookup->name, ARES_ENODATA));
             return;
@@ -383,7 +384,7 @@ class Resolver::Impl {
     uv_timer_t timer_{};
     std::size_t lookups_max_;
     std::size_t lookups_ = 0;
-    int status_ = ARES_SUCCESS;  // of the initialisation; every look-up reports it
+    int status_ = ARES_SUCCESS;  // every look-up reports init errors
     ares_channel hosts_ = nullptr;
     ares_channel dns_ = nullptr;
     std::unordered_map<ares_socket_t, Poll*> polls_;

@@ -3,19 +3,15 @@
 //
 // Contract
 //   * One thread: the loop's. All calls and callbacks happen there.
-//   * A callback fires exactly once, never before the call that started it has returned, and never
-//   after
+//   * A callback fires exactly once, never before the call that started it has returned, and never after
 //     close() or the destructor. It may start look-ups, call close() and destroy the resolver.
-//   * Failures are values. A look-up ends after at most about timeout * (2^tries - 1) per server
-//   and search
+//   * Failures are values. A look-up ends after at most about timeout * (2^tries - 1) per server and search
 //     domain (c-ares doubles the time with each try).
-//   * close() cancels everything at once. The loop must turn once more before it is closed, so that
-//   libuv
-//     can let go of the handles. An idle resolver does not keep the loop alive.
-//   * No cache: whoever asks decides when to ask again (filters/policy/dns_refresh.h).
-//   * System settings (/etc/resolv.conf: servers, search domains, ndots) are read once, at
-//   construction;
-//     /etc/hosts at each look-up.
+//   * close() cancels everything at once. The loop must turn once more before it is closed, so that libuv can
+//     close the handles. An idle resolver does not keep the loop alive.
+//   * There is no cache: the caller decides when to resolve again (filters/policy/dns_refresh.h).
+//   * /etc/resolv.conf (servers, search domains, ndots) is read once, at construction. /etc/hosts is read at
+//     each look-up.
 #pragma once
 
 #include <cstddef>
@@ -35,7 +31,7 @@ struct ResolverOptions {
     // "127.0.0.1:5353", "[::1]:53", "10.0.0.10"; empty = the system's. /etc/hosts counts in either
     // case.
     std::vector<std::string> servers;
-    Duration timeout = std::chrono::seconds(2);  // of the first try at each server
+    Duration timeout = std::chrono::seconds(2);  // first try, per server
     int tries = 3;
     // false: names are taken as they are, whatever the system's search list says.
     bool search_domains = true;
@@ -44,16 +40,19 @@ struct ResolverOptions {
 };
 
 enum class ResolveFailure : std::uint8_t {
-    kNotFound,       // the name, or a record of the asked type, does not exist; or it is no valid name
-    kTimeout,        // no server answered in time
-    kServerFailure,  // a server refused or failed, none could be reached, or the limit above
-    kMalformed,      // an answer came and could not be read
+    // The name is invalid or does not exist, or it has no record of the requested type.
+    kNotFound,
+    kTimeout,  // no server responded in time
+    // A server refused or failed, no server was reachable, or lookups_max was exceeded.
+    kServerFailure,
+    kMalformed,  // the response does not parse
 };
 const char* to_string(ResolveFailure failure);  // "not found", "timeout", ...
 
 struct ResolveError {
     ResolveFailure failure = ResolveFailure::kServerFailure;
-    std::string message;  // "ledger.default: not found (Domain name not found)"
+    // For example: "ledger.default: not found (Domain name not found)".
+    std::string message;
 };
 
 // Exactly one of the two; std::get_if picks.
@@ -64,15 +63,18 @@ using Resolution = std::variant<T, ResolveError>;
 inline constexpr Duration kHostsTtl = std::chrono::seconds(60);
 
 struct ResolvedAddresses {
-    std::vector<std::string> ips;  // never empty, no duplicates, IPv4 before IPv6, IPv6 without brackets
-    Duration ttl{};                // the smallest of all records on the way, CNAMEs included
+    // The list is never empty and has no duplicates. IPv4 comes before IPv6, which has no brackets.
+    std::vector<std::string> ips;
+    Duration ttl{};  // minimum over records and CNAMEs
 };
 
 struct SrvTarget {
     std::string host;
     std::uint16_t port = 0;
-    std::uint16_t priority = 0;  // lower is preferred; higher ones are for when those fail (RFC 2782)
-    std::uint16_t weight = 0;    // share within a priority; 0 = seldom, not never
+    // Lower values are preferred; higher ones are fallbacks (RFC 2782).
+    std::uint16_t priority = 0;
+    // This is the share within a priority. 0 means seldom, not never.
+    std::uint16_t weight = 0;
     friend bool operator==(const SrvTarget&, const SrvTarget&) = default;
 };
 struct SrvRecords {
@@ -86,18 +88,18 @@ struct SrvEndpoint {
     friend bool operator==(const SrvEndpoint&, const SrvEndpoint&) = default;
 };
 struct ResolvedSrv {
-    std::vector<SrvEndpoint> endpoints;  // never empty, by priority, then as the server ordered them
-    Duration ttl{};                      // the smallest of the SRV and all address records
+    // The list is never empty. It is sorted by priority, then in the server's order.
+    std::vector<SrvEndpoint> endpoints;
+    Duration ttl{};  // minimum over all records
 };
 
-// Addresses of at most this many targets of one SRV answer are looked up; the rest, which are the
-// least preferred ones, is left out.
+// At most this many targets of one SRV response are resolved. The least preferred ones are dropped.
 inline constexpr std::size_t kSrvTargetsMax = 1024;
-// ... and this many at a time, so that a large answer does not overflow a UDP socket's buffer.
+// This many targets are resolved at a time, so that the responses do not overflow a UDP socket's buffer.
 inline constexpr std::size_t kSrvLookupsAtOnce = 32;
-// At most this many addresses of one target are used, or its equal share of kSrvAddressesMax when that is more: without a bound an
-// answer of 1,024 targets with thousands of addresses each would be held and handed on at once. Which ones does not depend on
-// the order in which the server lists them.
+// Each target contributes at most its equal share of kSrvAddressesMax, or kSrvTargetAddressesMin if that is
+// more. Otherwise 1,024 targets with thousands of addresses each would be held at once. The selection does
+// not depend on the server's order.
 inline constexpr std::size_t kSrvAddressesMax = 4096;
 inline constexpr std::size_t kSrvTargetAddressesMin = 64;
 // When some targets have no address, the endpoints found are used and the ttl is at most this.
@@ -123,7 +125,8 @@ class Resolver {
 
   private:
     class Impl;
-    Impl* impl_;  // owns itself until libuv has closed its handles; null once closed
+    // The Impl owns itself until libuv has closed its handles. The pointer is null after close().
+    Impl* impl_;
 };
 
 }  // namespace outrider::uv

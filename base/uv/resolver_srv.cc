@@ -9,8 +9,8 @@
 namespace outrider::uv {
 namespace {
 
-// One SRV answer whose targets are being resolved. Lives in the callbacks of its look-ups; when the
-// resolver closes, those are dropped and this with them, so `resolver` never dangles.
+// Resolves the targets of one SRV response. The callbacks of its look-ups own the job. Closing the resolver
+// drops those callbacks, so `resolver` never dangles.
 class SrvJob : public std::enable_shared_from_this<SrvJob> {
   public:
     SrvJob(Resolver& resolver, SrvRecords records, std::function<void(Resolution<ResolvedSrv>)> callback)
@@ -44,7 +44,7 @@ class SrvJob : public std::enable_shared_from_this<SrvJob> {
         const std::size_t max = std::max(kSrvTargetAddressesMin, kSrvAddressesMax / records_.targets.size());
         if (auto* found = std::get_if<ResolvedAddresses>(&result);
             found != nullptr && found->ips.size() > max) {
-            std::sort(found->ips.begin(), found->ips.end());  // servers rotate their answers
+            std::sort(found->ips.begin(), found->ips.end());  // servers rotate their records
             found->ips.resize(max);
             found->ips.shrink_to_fit();
         }

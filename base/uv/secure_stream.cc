@@ -10,13 +10,13 @@ namespace outrider::uv {
 namespace {
 // A busy connection ends in order during this time, so that no request meets the expiry itself.
 constexpr std::chrono::microseconds kExpiryNotice = std::chrono::seconds(1);
-// A client leaves before the server closes under its next request, also if their clocks differ a little.
+// A client closes early, so the server never closes during its next request, even with some clock skew.
 constexpr std::chrono::microseconds kOwnExpiryNotice = std::chrono::seconds(3);
-// The wall clock may be set meanwhile.
-constexpr std::chrono::microseconds kExpiryLook = std::chrono::minutes(1);
+// The expiry is checked this often, because the wall clock may be adjusted.
+constexpr std::chrono::microseconds kExpiryCheckInterval = std::chrono::minutes(1);
 }  // namespace
 
-void TlsShare::wake() {
+void TlsLoopState::wake() {
     const std::optional<Instant> due = admission.due();
     if (!due || posted_) return;
     if (*due > loop_.now()) {
@@ -28,14 +28,14 @@ void TlsShare::wake() {
     loop_.post([this] { run(); });
 }
 
-void TlsShare::log(tls::Failure failure, const std::string& peer) {
-    Instant& quiet = quiet_until_[static_cast<std::size_t>(failure.trouble)];
+void TlsLoopState::log(tls::Failure failure, const std::string& peer) {
+    Instant& quiet = quiet_until_[static_cast<std::size_t>(failure.kind)];
     if (loop_.now() < quiet) return;
     quiet = loop_.now() + std::chrono::seconds(10);
     log_warning("TLS with {} failed: {}", peer, failure.reason);
 }
 
-void TlsShare::run() {
+void TlsLoopState::run() {
     for (;;) {
         const auto next = admission.next(loop_.turn(), loop_.now());
         if (next.handshake == nullptr) break;
@@ -48,10 +48,10 @@ void TlsShare::run() {
 
 TcpStream::Secure::Secure(TcpStream& stream, const tls::Options& options, tls::End end)
     : stream_(&stream),
-      share_(stream.loop_.tls_share()),
+      shared_(stream.loop_.tls_state()),
       options_(options),
       end_(end),
-      state_(end == tls::End::kServer ? State::kFirstByte : State::kShaking),
+      state_(end == tls::End::kServer ? State::kFirstByte : State::kHandshaking),
       ticket_(*this, end == tls::End::kServer),
       peer_(end == tls::End::kServer ? stream.peer().text() : "") {}
 
@@ -60,26 +60,26 @@ void TcpStream::Secure::move_to(TcpStream& stream) {
     if (session() != nullptr && session_->peer_verified()) stream_->loop_.schedule(*this, until_notice());
 }
 
-// ---- input --------------------------------------------------------------------------------------------------------------
+// ---- input ------------------------------------------------------------------------------------------------
 
 void TcpStream::Secure::on_connected() {
     peer_ = stream_->peer().text();
     stream_->poll_input(true);
-    ask_to_shake({});
+    request_handshake_step({});
 }
 
 void TcpStream::Secure::on_bytes(std::string_view data) {
     switch (state_) {
         case State::kFirstByte:
             if (data.front() != tls::kHandshakeRecord) return take_plain_text(data);
-            state_ = State::kShaking;
+            state_ = State::kHandshaking;
             [[fallthrough]];
-        case State::kShaking:
-            return ask_to_shake(data);
+        case State::kHandshaking:
+            return request_handshake_step(data);
         case State::kOpen:
             if (session_->peer_closed() || session_->failure()) {
                 stream_->poll_input(false);
-                return stream_->tell_end(0);
+                return stream_->notify_end(0);
             }
             if (const std::string_view plain = decrypt(data); !plain.empty()) stream_->on_read(plain);
             return;
@@ -95,61 +95,64 @@ void TcpStream::Secure::take_plain_text(std::string_view data) {
     state_ = State::kPlain;
     send_early_output();
     if (options_.mode == tls::Mode::kOptional) return stream_->on_read(data);
-    failure_ = {tls::Trouble::kPlainText, "this port speaks TLS, and the client sent plain text"};
+    failure_ = {tls::FailureKind::kPlainText, "this port speaks TLS, and the client sent plain text"};
     stream_->on_error(UV_EPROTO);
 }
 
 std::string_view TcpStream::Secure::decrypt(std::string_view data) {
-    const std::size_t size = session_->read(data, share_.plain, share_.ciphertext, stream_->loop_.now());
+    const std::size_t size = session_->read(data, shared_.plain, shared_.ciphertext, stream_->loop_.now());
     send_ciphertext();
-    // The socket reports an end from now on. So the owner hears of it like a FIN: behind the data, and only while it reads.
+    // From now on the socket reports EOF. So the owner sees the end like a FIN: after the data, and only
+    // while reading.
     if (session_->peer_closed() || session_->failure()) ::shutdown(stream_->fd(), SHUT_RD);
-    return {share_.plain.data(), size};
+    return {shared_.plain.data(), size};
 }
 
 int TcpStream::Secure::on_end(int error) {
     // A check of the port, which sends no byte, is no failed handshake.
     if (state_ == State::kFirstByte) state_ = State::kFailed;
-    if (shaking()) {
-        give_up({tls::Trouble::kClosed,
-                 end_ == tls::End::kServer
-                     ? "the client closed the connection during the handshake"
-                     : "the server closed the connection during the handshake; it may expect plain text"});
+    if (handshaking()) {
+        abort_handshake(
+            {tls::FailureKind::kClosed,
+             end_ == tls::End::kServer
+                 ? "the client closed the connection during the handshake"
+                 : "the server closed the connection during the handshake; it may expect plain text"});
     }
     return state_ != State::kPlain && failure() ? UV_EPROTO : error;
 }
 
-// ---- the handshake ------------------------------------------------------------------------------------------------------
+// ---- the handshake ----------------------------------------------------------------------------------------
 
-void TcpStream::Secure::ask_to_shake(std::string_view data) {
-    if (share_.admission.enter(ticket_, stream_->loop_.turn(), stream_->loop_.now())) return shake(data);
+void TcpStream::Secure::request_handshake_step(std::string_view data) {
+    if (shared_.admission.enter(ticket_, stream_->loop_.turn(), stream_->loop_.now()))
+        return continue_handshake(data);
     waiting_input_ = data;
     stream_->poll_input(false);
-    share_.wake();
+    shared_.wake();
 }
 
 void TcpStream::Secure::resume() {
-    // Under overload the turn's budget would go to clients that have given up.
-    if (!session_ && stream_->peer_gone(true)) return stream_->tell_end(0);
+    // Under overload, the turn's budget would otherwise go to clients that have already disconnected.
+    if (!session_ && stream_->peer_gone(true)) return stream_->notify_end(0);
     stream_->poll_input(true);
-    shake(std::exchange(waiting_input_, {}));
+    continue_handshake(std::exchange(waiting_input_, {}));
 }
 
-void TcpStream::Secure::shake(std::string_view data) {
+void TcpStream::Secure::continue_handshake(std::string_view data) {
     const Instant began = read_clock();
     if (!session_)
         session_ = std::make_unique<tls::Session>(std::move(options_), end_, stream_->loop_.wall());
-    const std::string_view rest = session_->shake(data, share_.ciphertext);
+    const std::string_view rest = session_->continue_handshake(data, shared_.ciphertext);
     send_ciphertext();
-    share_.admission.spent(read_clock() - began);
+    shared_.admission.spent(read_clock() - began);
     if (session_->failure()) return fail(session_->failure());
     if (session_->established()) open(rest);
 }
 
 void TcpStream::Secure::open(std::string_view rest) {
     state_ = State::kOpen;
-    share_.admission.leave(ticket_, true);
-    share_.wake();
+    shared_.admission.leave(ticket_, true);
+    shared_.wake();
     if (session_->peer_verified()) stream_->loop_.schedule(*this, until_notice());
     send_early_output();
     const std::string_view plain = decrypt(rest);
@@ -161,19 +164,19 @@ void TcpStream::Secure::open(std::string_view rest) {
     if (!plain.empty()) stream_->on_read(plain);
 }
 
-void TcpStream::Secure::give_up(tls::Failure failure) {
+void TcpStream::Secure::abort_handshake(tls::Failure failure) {
     failure_ = failure;
     state_ = State::kFailed;
-    share_.admission.leave(ticket_, false);
-    share_.wake();
+    shared_.admission.leave(ticket_, false);
+    shared_.wake();
 }
 
 void TcpStream::Secure::fail(tls::Failure failure) {
-    give_up(failure);
+    abort_handshake(failure);
     stream_->on_error(UV_EPROTO);
 }
 
-// ---- output -------------------------------------------------------------------------------------------------------------
+// ---- output -----------------------------------------------------------------------------------------------
 
 void TcpStream::Secure::send(std::span<uv_buf_t> pieces) {
     if (state_ == State::kOpen) return encrypt(pieces);
@@ -184,7 +187,7 @@ void TcpStream::Secure::send(std::span<uv_buf_t> pieces) {
     if (!holds_output()) return;
     for (const uv_buf_t& piece : pieces)
         early_output_.append(piece.base, piece.len);
-    // A client's producer must pause. A server has read no request yet, so it writes no more than a refusal.
+    // A client's producer must pause. A server has read no request yet, so it writes at most a refusal.
     if (end_ == tls::End::kServer) return;
     stream_->queued_ += bytes;
     stream_->loop_.notify_later(*stream_);
@@ -200,10 +203,11 @@ void TcpStream::Secure::send_early_output() {
     if (std::exchange(stream_->shutdown_wanted_, false)) stream_->shutdown_write();
 }
 
-// Each record costs a fixed time, so small pieces share one. A piece that fills a record, or is the last, is not copied.
+// Each record has a fixed cost, so small pieces share one. A piece that fills a record, or is the last, is
+// not copied.
 void TcpStream::Secure::encrypt(std::span<uv_buf_t> pieces) {
     constexpr std::size_t kFull = tls::Session::kRecordMax;
-    std::string& record = share_.record;
+    std::string& record = shared_.record;
     bool written = true;
     for (const uv_buf_t& piece : pieces) {
         std::string_view rest(piece.base, piece.len);
@@ -213,9 +217,9 @@ void TcpStream::Secure::encrypt(std::span<uv_buf_t> pieces) {
             const bool complete = record.size() + part.size() == kFull || &piece == &pieces.back();
             if (!complete || !record.empty()) part = record.append(part);
             if (!complete) break;
-            written = session_->write(part, share_.ciphertext);
+            written = session_->write(part, shared_.ciphertext);
             record.clear();
-            if (share_.ciphertext.size() >= 2 * Loop::kReadBuffer) send_ciphertext();
+            if (shared_.ciphertext.size() >= 2 * Loop::kReadBuffer) send_ciphertext();
         }
     }
     require(record.empty(), "no plain text is left for another connection's record");
@@ -226,27 +230,28 @@ void TcpStream::Secure::encrypt(std::span<uv_buf_t> pieces) {
 }
 
 void TcpStream::Secure::send_ciphertext() {
-    std::string& bytes = share_.ciphertext;
+    std::string& bytes = shared_.ciphertext;
     uv_buf_t piece = uv_buf_init(bytes.data(), static_cast<unsigned>(bytes.size()));
     if (!bytes.empty() && stream_->write_error_ == 0) stream_->send_to_socket({&piece, 1}, bytes.size());
     bytes.clear();
 }
 
-// ---- ends ---------------------------------------------------------------------------------------------------------------
+// ---- ends -------------------------------------------------------------------------------------------------
 
 void TcpStream::Secure::send_close_notify() {
     if (state_ != State::kOpen) return;
-    session_->close(share_.ciphertext);
+    session_->close(shared_.ciphertext);
     send_ciphertext();
 }
 
 void TcpStream::Secure::on_close(bool reset) {
     stream_->loop_.cancel(*this);
-    const bool owed = shaking() || (state_ == State::kFirstByte && options_.mode != tls::Mode::kOptional);
-    // Only a server closes for nothing but time. A client's owner knows why it gave up.
-    constexpr tls::Failure kLate{tls::Trouble::kTimeout, "the handshake did not end in time"};
-    if (owed) give_up(end_ == tls::End::kServer && stream_->write_error_ == 0 ? kLate : tls::Failure{});
-    if (failure()) share_.log(failure(), peer_);
+    const bool owed = handshaking() || (state_ == State::kFirstByte && options_.mode != tls::Mode::kOptional);
+    // A server closes an unfinished handshake only on timeout. A client's owner knows its own reason.
+    constexpr tls::Failure kLate{tls::FailureKind::kTimeout, "the handshake did not end in time"};
+    if (owed)
+        abort_handshake(end_ == tls::End::kServer && stream_->write_error_ == 0 ? kLate : tls::Failure{});
+    if (failure()) shared_.log(failure(), peer_);
     if (!reset && !stream_->blocked()) send_close_notify();
 }
 
@@ -256,7 +261,7 @@ Duration TcpStream::Secure::until_notice() const {
     };
     auto wait = until(session_->peer_expiry()) - kExpiryNotice;
     if (end_ == tls::End::kClient) wait = std::min(wait, until(session_->own_expiry()) - kOwnExpiryNotice);
-    return std::clamp(wait, std::chrono::microseconds(0), kExpiryLook);
+    return std::clamp(wait, std::chrono::microseconds(0), kExpiryCheckInterval);
 }
 
 void TcpStream::Secure::on_timeout(Instant) {
@@ -264,7 +269,7 @@ void TcpStream::Secure::on_timeout(Instant) {
     wait == Duration(0) ? stream_->on_peer_expiring() : stream_->loop_.schedule(*this, wait);
 }
 
-// ---- what the stream's owner asks -----------------------------------------------------------------------------------------
+// ---- what the stream's owner asks -------------------------------------------------------------------------
 
 void TcpStream::secure(const tls::Options& options) {
     if (options.mode == tls::Mode::kOff) return;

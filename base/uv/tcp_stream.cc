@@ -94,7 +94,7 @@ socklen_t SocketAddress::size() const {
 }
 
 // The rest of a write that the kernel did not take, in one block with libuv's request.
-struct TcpStream::KeptWrite {
+struct TcpStream::QueuedWrite {
     uv_write_t request;
     TcpStream* stream;
     std::size_t size;
@@ -116,7 +116,7 @@ Result<void> TcpStream::adopt(int fd) {
         ::close(fd);
         return Error{"cannot use an accepted socket: " + error_text(error)};
     }
-    // Small answers must not wait for the peer's delayed acknowledgement.
+    // Small responses must not wait for the peer's delayed acknowledgement.
     uv_tcp_nodelay(&tcp_, 1);
     return {};
 }
@@ -140,17 +140,17 @@ int TcpStream::connect(const SocketAddress& to) {
     init_handle();
     const int fd = ::socket(to.raw()->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd < 0) return -errno;
-    if (is_held_back(fd)) {
+    if (is_reserved_fd(fd)) {
         ::close(fd);
         return UV_EMFILE;
     }
-    // The kernel says at once whether somebody listens.
+    // For a Unix socket, connect() succeeds or fails at once.
     const int refused = to.is_unix() && ::connect(fd, to.raw(), to.size()) != 0 ? -errno : 0;
     if (const int error = refused != 0 ? refused : uv_tcp_open(&tcp_, fd); error != 0) {
         ::close(fd);
         return error;
     }
-    if (to.is_unix()) return tell_connected();
+    if (to.is_unix()) return notify_connected();
     auto* request = new uv_connect_t;
     request->data = this;
     const int error = uv_tcp_connect(request, &tcp_, to.raw(), [](uv_connect_t* done, int status) {
@@ -169,8 +169,8 @@ int TcpStream::connect(const SocketAddress& to) {
     return error;
 }
 
-// on_connected() from the loop's next turn, as for a connection that took its time: an empty write has its callback there.
-int TcpStream::tell_connected() {
+// Defers on_connected() to the loop's next turn, as for TCP, by using the callback of an empty write.
+int TcpStream::notify_connected() {
     auto* request = new uv_write_t;
     request->data = this;
     const uv_buf_t nothing = uv_buf_init(nullptr, 0);
@@ -193,7 +193,7 @@ void TcpStream::socket_connected() {
 void TcpStream::start_reading() {
     if (reading_ || closing_ || !open_) return;
     reading_ = true;
-    if (!tls_ || !tls_->shaking()) poll_input(true);
+    if (!tls_ || !tls_->handshaking()) poll_input(true);
 }
 
 void TcpStream::poll_input(bool on) {
@@ -216,7 +216,7 @@ void TcpStream::poll_input(bool on) {
 void TcpStream::stop_reading() {
     if (!reading_) return;
     reading_ = false;
-    if (!tls_ || !tls_->shaking()) poll_input(false);
+    if (!tls_ || !tls_->handshaking()) poll_input(false);
 }
 
 void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buffer) {
@@ -224,31 +224,31 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
     if (size == 0 || stream->closing_) return;
     const Loop::Event event(stream->loop_);
     if (size > 0) {
-        // The rest of a large body is a smaller read: a stream that carries large bodies goes on to be asked for its limit.
+        // The tail of a large body is a smaller read, so `large_` stays set down to a quarter of kRead.
         stream->large_ = static_cast<std::size_t>(size) >= (stream->large_ ? kRead / 4 : kRead);
         const std::string_view data(buffer->base, static_cast<std::size_t>(size));
         stream->tls_ ? stream->tls_->on_bytes(data) : stream->on_read(data);
         return;
     }
     if (size == UV_EOF) {
-        // libuv also says EOF when poll reports a hang-up behind a partial read, and a reset is a hang-up: a body that
-        // ends with the connection would then look whole. The socket knows.
+        // libuv also reports EOF for a hang-up after a partial read, and a reset is a hang-up. An until-close
+        // body would then look complete, so SO_ERROR is checked.
         int error = 0;
         socklen_t error_size = sizeof error;
         ::getsockopt(stream->fd(), SOL_SOCKET, SO_ERROR, &error, &error_size);
-        stream->tell_end(-error);
+        stream->notify_end(-error);
     } else {
-        stream->tell_end(static_cast<int>(size));
+        stream->notify_end(static_cast<int>(size));
     }
 }
 
-void TcpStream::tell_end(int error) {
+void TcpStream::notify_end(int error) {
     reading_ = false;
     if (tls_) error = tls_->on_end(error);
     error == 0 ? on_eof() : on_error(error);
 }
 
-void TcpStream::make_batch_mine() {
+void TcpStream::claim_batch() {
     if (loop_.batch_.owner == this) return;
     loop_.flush_batch();
     loop_.batch_.owner = this;
@@ -274,7 +274,7 @@ void TcpStream::write_stable(std::string_view data) {
         write_copy(data);
         return;
     }
-    make_batch_mine();
+    claim_batch();
     if (loop_.batch_.piece_count == Loop::kBatchPieces) {
         loop_.flush_batch();
         loop_.batch_.owner = this;
@@ -289,7 +289,7 @@ void TcpStream::write_copy(std::string_view data) {
 }
 
 char* TcpStream::reserve(std::size_t size) {
-    make_batch_mine();
+    claim_batch();
     auto& batch = loop_.batch_;
     if (batch.text_used + size > Loop::kBatchText || batch.piece_count == Loop::kBatchPieces) {
         loop_.flush_batch();
@@ -338,7 +338,7 @@ void TcpStream::send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes) {
 
 void TcpStream::keep(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes) {
     const std::size_t rest = bytes - skip;
-    auto* kept = static_cast<KeptWrite*>(std::malloc(offsetof(KeptWrite, data) + rest));
+    auto* kept = static_cast<QueuedWrite*>(std::malloc(offsetof(QueuedWrite, data) + rest));
     require(kept != nullptr, "memory for a kept write");
     kept->stream = this;
     kept->size = rest;
@@ -355,7 +355,7 @@ void TcpStream::keep(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t b
     uv_buf_t buffer = uv_buf_init(kept->data, static_cast<unsigned>(rest));
     const int error = uv_write(&kept->request, reinterpret_cast<uv_stream_t*>(&tcp_), &buffer, 1,
                                [](uv_write_t* request, int status) {
-                                   auto* done = reinterpret_cast<KeptWrite*>(request);
+                                   auto* done = reinterpret_cast<QueuedWrite*>(request);
                                    TcpStream* stream = done->stream;
                                    stream->queued_ -= done->size;
                                    std::free(done);
@@ -381,18 +381,18 @@ void TcpStream::keep(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t b
 void TcpStream::deliver_notices() {
     if (closing_) return;
     if (write_error_ != 0) {
-        if (!write_error_told_) {
-            write_error_told_ = true;
+        if (!write_error_notified_) {
+            write_error_notified_ = true;
             on_write_error(write_error_);
         }
         return;
     }
-    if (queued_ != 0 && !told_blocked_) {
-        told_blocked_ = true;
+    if (queued_ != 0 && !blocked_notified_) {
+        blocked_notified_ = true;
         drained_pending_ = false;
         on_blocked();
-    } else if (queued_ == 0 && (told_blocked_ || drained_pending_)) {
-        told_blocked_ = drained_pending_ = false;
+    } else if (queued_ == 0 && (blocked_notified_ || drained_pending_)) {
+        blocked_notified_ = drained_pending_ = false;
         if (shutdown_wanted_) finish_shutdown();
         on_drained();
     }
@@ -422,7 +422,7 @@ void TcpStream::close(bool reset) {
     closing_ = true;
     reading_ = false;
     if (!open_) {
-        init_handle();  // so that on_closed() comes from the loop like any other
+        init_handle();  // on_closed() needs a handle
     }
     const auto closed = [](uv_handle_t* handle) {
         auto* stream = static_cast<TcpStream*>(handle->data);
@@ -453,7 +453,7 @@ bool TcpStream::end_arrived() const {
 }
 
 std::size_t TcpStream::unread() const {
-    if (secured()) return tls_->undelivered();  // the socket may hold session tickets
+    if (secured()) return tls_->undelivered();  // ignores unread session tickets
     int waiting = 0;
     return ::ioctl(fd(), FIONREAD, &waiting) == 0 ? static_cast<std::size_t>(waiting) : 0;
 }

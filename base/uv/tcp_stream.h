@@ -1,14 +1,14 @@
-// A TCP connection on a loop, or one through a Unix socket: reads into the loop's shared buffer, writes at once what the kernel takes and keeps
-// only the rest.
+// A TCP or Unix socket connection on a loop. It reads into the loop's shared buffer, writes at once, and
+// queues only what the kernel does not accept.
 //
-// Derive from it; the object is created with new and destroyed by on_closed() (after close() no other callback
-// comes). Callbacks arrive inside a Loop::Event.
+// Derive from this class. Create the object with new, and delete it in on_closed(), the only callback after
+// close(). Callbacks arrive inside a Loop::Event.
 //
 // Invariants:
 //   * data handed to on_read() is valid until on_read()'s event ends
 //   * at most one read's worth of output is kept per stream when the producer pauses on on_blocked()
 //   * on_blocked() and on_drained() alternate
-//   * after secure() the owner still reads and writes plain text; the counts of written and kept bytes are of ciphertext
+//   * after secure() the owner still reads and writes plain text, but the byte counts refer to ciphertext
 #pragma once
 
 #include <cstddef>
@@ -31,7 +31,7 @@ namespace outrider::uv {
 struct SocketAddress {
     sockaddr_storage storage{};
 
-    // `ip`: or "unix:/path", and the port does not count.
+    // `ip` may also be "unix:/path"; the port is then ignored.
     static Result<SocketAddress> parse(const std::string& ip, std::uint16_t port);
     // Takes a literal address, or "localhost", which is 127.0.0.1 (config/syntax.h).
     static Result<SocketAddress> to_listen(const std::string& host, std::uint16_t port) {
@@ -39,7 +39,7 @@ struct SocketAddress {
     }
     bool is_unix() const { return storage.ss_family == AF_UNIX; }
     std::string path() const;  // of a Unix socket
-    std::string ip() const;    // without brackets; "unix:" for a Unix socket
+    std::string ip() const;    // no brackets; or "unix:"
     std::uint16_t port() const;
     std::string text() const;  // "ip:port", "[ip6]:port", "unix:/path"
     const sockaddr* raw() const { return reinterpret_cast<const sockaddr*>(&storage); }
@@ -60,12 +60,13 @@ class TcpStream {
     Result<void> adopt(int fd);
     // 0: on_connected() or on_error() follows. Otherwise libuv's number of the error, and neither follows.
     int connect(const SocketAddress& to);
-    // Takes the socket and its TLS from a stream that keeps no output, and closes that stream without a word to the peer. On
-    // failure the caller closes both. Reading has to be started again.
+    // Takes the socket and its TLS state from a stream with no queued output, and closes that stream
+    // unnoticed by the peer. On failure the caller closes both. The caller must start reading again.
     Result<void> take_over(TcpStream& from);
 
-    // Follows adopt() or connect() at once; Mode::kOff changes nothing. A client hears on_connected() after the handshake, a server
-    // on_secured(). Output waits until then. A failure is told by on_error(). The owner bounds the handshake's time.
+    // Call this right after adopt() or connect(); Mode::kOff changes nothing. After the handshake a client
+    // gets on_connected(), and a server on_secured(). Output waits until then. A failure arrives as
+    // on_error(). The owner enforces the handshake timeout.
     void secure(const tls::Options& options);
     // Null in plain text, and until the handshake has ended.
     const tls::Session* tls_session() const { return tls_ ? open_session() : nullptr; }
@@ -76,12 +77,12 @@ class TcpStream {
     bool peer_expired() const {
         return secured() && loop_.wall().unix_micros >= tls_session()->peer_expiry().unix_micros;
     }
-    // After Trouble::kPlainText the owner may answer in plain text. It gets no input.
+    // After FailureKind::kPlainText the owner may respond in plain text, but gets no input.
     tls::Failure tls_failure() const;
-    // The peer refused the handshake and has read nothing. In TLS 1.3 a client learns that after on_connected().
-    bool tls_refused() const { return tls_failure().trouble == tls::Trouble::kAlert; }
-    // For on_eof(): no close_notify came, so anybody on the network may have sent the FIN.
-    bool end_in_doubt() const { return secured() && !tls_session()->peer_closed(); }
+    // The peer refused the handshake and read nothing. A TLS 1.3 client learns that after on_connected().
+    bool tls_refused() const { return tls_failure().kind == tls::FailureKind::kAlert; }
+    // For on_eof(): no close_notify arrived, so an attacker on the network may have forged the FIN.
+    bool eof_unauthenticated() const { return secured() && !tls_session()->peer_closed(); }
 
     void start_reading();
     void stop_reading();
@@ -94,16 +95,19 @@ class TcpStream {
     char* reserve(std::size_t size);
     void commit(std::size_t size);
 
-    // A read of kLargeRead is only for a sink that takes at least half of it at once: what it refuses has to be kept.
+    // kLargeRead is only for a sink that accepts at least half of it at once, because the rest must be
+    // queued.
     static constexpr std::size_t kRead = 64 * 1024;
     static constexpr std::size_t kLargeRead = Loop::kReadBuffer;
-    // How much a source may read for this sink now. A system call: ask only when bodies are known to be large.
+    // Returns how much a source may read for this sink now. It is a system call, so use it only for large
+    // bodies.
     std::size_t read_limit_for_sink() const;
 
-    // Bytes that have arrived and were not read. A system call. With TLS only the plain text that came with the handshake counts.
+    // Returns the bytes received and not yet read (a system call). With TLS it counts only the plain text
+    // that arrived with the handshake.
     std::size_t unread() const;
-    // The connection is broken or, with `fin_counts`, the peer has ended its direction. For a stream that does not read, and so
-    // hears of neither. A system call.
+    // Returns true if the connection is broken or, with `fin_counts`, the peer has sent FIN. A stream that is
+    // not reading learns of neither otherwise. This is a system call.
     bool peer_gone(bool fin_counts) const;
 
     // Bytes kept because the kernel did not take them.
@@ -113,23 +117,24 @@ class TcpStream {
     std::size_t kept() const {
         return uv_stream_get_write_queue_size(reinterpret_cast<const uv_stream_t*>(&tcp_));
     }
-    // On a connection that should be silent: the peer's FIN, a reset or unasked bytes have arrived, and the loop has yet to read
-    // them. A system call.
+    // Returns true if a FIN, a reset or unsolicited bytes are waiting on a connection that should be idle.
+    // This is a system call.
     bool end_arrived() const;
 
-    // Bytes that the peer has not acknowledged: kept here and in the kernel. A system call; not for every exchange.
+    // Returns the unacknowledged bytes, in our queue and in the kernel. This system call is not for every
+    // exchange.
     std::size_t unsent() const;
     std::uint64_t bytes_written() const { return bytes_written_; }
 
-    // Asks a silent peer after a minute whether it is still there, so that one that vanished is heard of. For what may be silent
-    // for long on purpose.
+    // Enables TCP keepalive after a minute of silence, to detect a vanished peer. Use it for connections that
+    // may be idle for long.
     void keep_alive();
 
     // Sends what is batched and queued, then FIN. Reading goes on.
     void shutdown_write();
 
-    // The end: nothing more is sent, on_closed() follows. reset: RST instead of FIN, so that the peer cannot take a
-    // cut body for a whole one.
+    // Closes the stream: nothing more is sent, and on_closed() follows. `reset` sends RST instead of FIN, so
+    // the peer cannot mistake a truncated body for a complete one.
     void close(bool reset = false);
     bool closing() const { return closing_; }
 
@@ -142,32 +147,30 @@ class TcpStream {
 
     virtual void on_connected() {}
     virtual void on_secured() {}
-    // The peer's certificate is about to expire, or the one that a client showed: take no new work, and close after the last.
+    // The peer's certificate, or a client's own, is about to expire. Accept no new work, and close when idle.
     virtual void on_peer_expiring() {}
     virtual void on_read(std::string_view data) = 0;
-    virtual void on_eof() = 0;                // the peer sent FIN
-    virtual void on_error(int uv_error) = 0;  // reset, refused, broken pipe; call close()
-    virtual void on_write_error(int os_error) {
-        on_error(os_error);
-    }  // nothing more can be sent; reading may go on
-    virtual void on_blocked() {}   // output is being kept: stop producing
-    virtual void on_drained() {}   // everything kept has left
-    virtual void on_closed() = 0;  // last call; delete this
-    // How much the next read may bring (at most Loop::kReadBuffer) when the last ones were full or nearly so.
+    virtual void on_eof() = 0;                                         // the peer sent FIN
+    virtual void on_error(int uv_error) = 0;                           // the owner must call close()
+    virtual void on_write_error(int os_error) { on_error(os_error); }  // writing failed; reading may continue
+    virtual void on_blocked() {}                                       // output is queued: stop producing
+    virtual void on_drained() {}                                       // everything kept has left
+    virtual void on_closed() = 0;                                      // last call; delete this
+    // Limits the next read (at most Loop::kReadBuffer) after reads that were full or nearly full.
     virtual std::size_t large_read_limit() { return kRead; }
 
   private:
     friend class Loop;
-    struct KeptWrite;
+    struct QueuedWrite;
 
     void init_handle();
-    int tell_connected();
+    int notify_connected();
     void socket_connected();
     void poll_input(bool on);
-    void tell_end(int error);
+    void notify_end(int error);
     const tls::Session* open_session() const;
     void push_piece(const char* data, std::size_t size);
-    void make_batch_mine();
+    void claim_batch();
     void send_batch(std::span<uv_buf_t> pieces, std::size_t bytes);
     void send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes);
     void keep(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes);
@@ -186,11 +189,12 @@ class TcpStream {
     bool reading_ = false;
     bool closing_ = false;
     bool shutdown_wanted_ = false;
-    bool told_blocked_ = false;
+    bool blocked_notified_ = false;
     bool drained_pending_ = false;
     bool notify_pending_ = false;
-    bool write_error_told_ = false;
-    bool large_ = false;  // the stream carries large bodies: a read was full, and none since was small
+    bool write_error_notified_ = false;
+    // The stream carries large bodies: one read was full, and no read since was small.
+    bool large_ = false;
 };
 
 }  // namespace outrider::uv

@@ -9,7 +9,7 @@
 
 namespace outrider::uv {
 
-// Lives until libuv has let go of it.
+// The handle lives until libuv has closed it.
 struct UdpSocket::Handle {
     uv_udp_t udp{};
     Loop* loop = nullptr;

@@ -1,7 +1,7 @@
 // A UDP socket on a loop that sends and receives over IPv4 and IPv6. The only place for uv_udp_*.
 //
-// A datagram may always be lost, so a failed send is a value that its caller may count, and never an error to handle.
-// Everything happens on the loop's thread. Callbacks arrive inside a Loop::Event, and may destroy the socket.
+// A datagram may always be lost, so the caller may count a failed send but need not handle it. Everything
+// runs on the loop's thread. Callbacks arrive inside a Loop::Event, and may destroy the socket.
 #pragma once
 
 #include <functional>
@@ -24,7 +24,7 @@ class UdpSocket {
     // Listens on the IP address `only`, or on all addresses. Port 0: the kernel picks one.
     static Result<std::unique_ptr<UdpSocket>> open(Loop& loop, std::uint16_t port, OnDatagram on_datagram,
                                                    const std::string& only = {});
-    ~UdpSocket();  // the loop has to turn once more
+    ~UdpSocket();  // needs one more loop turn
     UdpSocket(const UdpSocket&) = delete;
     UdpSocket& operator=(const UdpSocket&) = delete;
 

@@ -21,8 +21,8 @@ Result<void> write_all(File& file, const std::string& name, std::uint64_t offset
     return {};
 }
 
-Result<void> put_in_place(FileSystem& files, File& file, const std::string& directory,
-                          const std::string& from, const std::string& to) {
+Result<void> sync_and_rename(FileSystem& files, File& file, const std::string& directory,
+                             const std::string& from, const std::string& to) {
     if (const IoError error = file.sync_data()) return failed("sync", from, error);
     if (const IoError error = files.rename(from, to)) return failed("rename", from, error);
     if (const IoError error = files.sync_directory(directory)) return failed("sync", directory, error);
@@ -36,7 +36,7 @@ Result<void> write_file(FileSystem& files, const std::string& directory, const s
     auto opened = files.open(temporary, FileSystem::OpenMode::kCreate);
     if (opened.error) return failed("create", temporary, opened.error);
     if (auto written = write_all(*opened.file, temporary, 0, bytes); !written) return written;
-    return put_in_place(files, *opened.file, directory, temporary, path);
+    return sync_and_rename(files, *opened.file, directory, temporary, path);
 }
 
 Result<std::unique_ptr<FileLock>> lock_directory(FileSystem& files, const std::string& directory,

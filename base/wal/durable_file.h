@@ -1,4 +1,4 @@
-// Writes files whole before they get their name: there is the old file, or the new one, and nothing between.
+// Replaces files atomically: after a crash there is either the complete old file or the complete new one.
 #pragma once
 
 #include <cstddef>
@@ -17,10 +17,10 @@ Error failed(std::string_view what, const std::string& file, const IoError& caus
 Result<void> write_all(File& file, const std::string& name, std::uint64_t offset, std::string_view bytes);
 
 // Makes the file durable under its final name.
-Result<void> put_in_place(FileSystem& files, File& file, const std::string& directory,
-                          const std::string& from, const std::string& to);
+Result<void> sync_and_rename(FileSystem& files, File& file, const std::string& directory,
+                             const std::string& from, const std::string& to);
 
-// Writes the file anew, by way of NAME.tmp. Durable on return.
+// Replaces the file atomically through NAME.tmp. The file is durable on return.
 Result<void> write_file(FileSystem& files, const std::string& directory, const std::string& name,
                         std::string_view bytes);
 

@@ -1,7 +1,7 @@
-// The part of a file system that the log needs. Tests and the simulator put a disk under the log that loses, tears and
-// fails. posix_files.h is the real one.
+// The part of a file system that the log needs. Tests and the simulator substitute a disk that loses writes,
+// tears them and fails. posix_files.h is the real one.
 //
-// All calls block. Errors are the operating system's numbers: the log must tell a full disk from a broken one.
+// All calls block. Errors are errno values, because the log must tell a full disk from a broken one.
 #pragma once
 
 #include <cstddef>
@@ -51,16 +51,16 @@ class FileSystem {
   public:
     enum class OpenMode : std::uint8_t {
         kExisting,
-        kCreate,  // empty; one that is there is emptied. Readable by its owner only
+        kCreate,  // truncates; owner-only permissions
     };
     struct [[nodiscard]] Opened {
-        std::unique_ptr<File> file;  // set unless there is an error
+        std::unique_ptr<File> file;  // null on error
         IoError error;
     };
     struct [[nodiscard]] Locked {
-        std::unique_ptr<FileLock> lock;  // set unless there is an error or another holds it
+        std::unique_ptr<FileLock> lock;  // null on error or contention
         IoError error;
-        std::string holder;  // when another holds it: who, in words ("process 4711"), if known
+        std::string holder;  // on contention: "process 4711"
     };
 
     virtual ~FileSystem() = default;
@@ -73,7 +73,7 @@ class FileSystem {
     virtual IoError remove(const std::string& path) = 0;
     // fsync(2) of a directory: the names created, changed and removed in it.
     virtual IoError sync_directory(const std::string& path) = 0;
-    // Creates the file if need be; two locks on one file exclude each other, in one process too. Does not wait.
+    // Locks the file without waiting, and creates it if needed. Locks exclude each other even in one process.
     virtual Locked lock(const std::string& path) = 0;
     // For ids: all 64 bits, never the same in two logs.
     virtual std::uint64_t random() = 0;

@@ -107,8 +107,8 @@ class PosixFile final : public File {
     Descriptor fd_;
 };
 
-// flock(2): it belongs to the open file, so that a second open in this process is excluded too, and the kernel
-// drops it when the process ends.
+// An flock(2) lock belongs to the open file, so it also excludes a second open in this process. The kernel
+// releases the lock when the process ends.
 class PosixLock final : public FileLock {
   public:
     explicit PosixLock(Descriptor fd) : fd_(std::move(fd)) {}
@@ -121,7 +121,7 @@ class PosixFiles final : public FileSystem {
   public:
     IoError make_directory(const std::string& path) override {
         std::filesystem::path parent = std::filesystem::path(path).lexically_normal();
-        if (!parent.has_filename()) parent = parent.parent_path();  // of a path with a slash at its end
+        if (!parent.has_filename()) parent = parent.parent_path();  // strips a trailing slash
         parent = parent.parent_path();
         std::error_code error;
         if (!parent.empty()) std::filesystem::create_directories(parent, error);

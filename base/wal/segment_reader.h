@@ -1,25 +1,23 @@
 // Reads the records of one segment and says how it ends. Pure: the segment's bytes come in whole.
 //
-// Torn or corrupt. At the first place that holds no sound record (format.h):
-//   * only zeros, or nothing, until the end of the file          -> kEnd: the log ends here in good order. Space that
-//                                                                   was written ahead, or ext4 after a power loss
-//   * the segment is not the log's last                          -> kCorrupt: all of it was durable before the next
-//                                                                   one was created
-//   * behind it stands the sound header of a record whose
-//     `durable` lies above this place                            -> kCorrupt: this place had reached the disk when
-//                                                                   that record was written, and is damaged now
-//   * otherwise                                                  -> kTorn: nothing shows that what stood here was
-//                                                                   ever durable, so nobody was told that it was.
-//                                                                   The log ends here and what follows is cut off
-// "A bad record before a good one" would be too much: sectors of one unsynced batch reach the disk in any order, and a
-// power loss may leave its second record without its first. It also is enough: each synced batch's first record
-// proves everything before it.
+// At the first offset without a valid record (format.h), the reader tells a torn tail from corruption:
+//   * kEnd: only zeros, or nothing, follow until EOF. The log ends cleanly. The zeros are preallocated space,
+//     or come from ext4 after a power loss.
+//   * kCorrupt: the segment is not the log's last. All of it was durable before the next one was created.
+//   * kCorrupt: a later valid header has a `durable` above this offset. So this offset was once on the disk,
+//     and is damaged now.
+//   * kTorn: otherwise. Nothing shows that these bytes were ever durable, so they were never acknowledged.
+//     The log ends at this offset, and the rest is truncated.
+// The rule "a bad record before a good one is corruption" would be too strict. Sectors of an unsynced batch
+// reach the disk in any order, so a power loss may keep the second record without the first. `durable` is
+// also sufficient: the first record after a sync proves everything before it.
 //
-// This reader cannot notice damage in the last synced batch when nothing was written since: the batch looks like a torn tail
-// and is cut. No log of one copy can tell (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage",
-// FAST '18, section 3.3.3); a quorum has other copies.
+// Damage in the last synced batch is undetectable if nothing was written since: the batch looks torn and is
+// truncated. No single-copy log can tell the difference (Alagappan et al., "Protocol-Aware Recovery for
+// Consensus-Based Storage", FAST '18, section 3.3.3); a quorum has other copies.
 //
-// A segment header is never torn: a segment gets its name when its header is durable (wal.h). A bad one is damage.
+// A segment header is never torn, because a segment is named only once its header is durable (wal.h). A bad
+// header is corruption.
 #pragma once
 
 #include <cstdint>
@@ -35,17 +33,19 @@ class SegmentReader {
 
     struct Step {
         Kind kind = Kind::kEnd;
-        std::uint64_t offset = 0;  // of the record; of the log's end (kEnd, kTorn); of the damage (kCorrupt)
-        RecordView record;         // kRecord
+        // This locates the record (kRecord), the log's end (kEnd, kTorn) or the damage (kCorrupt).
+        std::uint64_t offset = 0;
+        RecordView record;                       // kRecord
         RecordFault fault = RecordFault::kNone;  // kTorn, kCorrupt
-        std::uint64_t proof = 0;                 // kCorrupt in the last segment: the record that proves it
+        // For kCorrupt in the last segment, this is the offset of the record that proves it.
+        std::uint64_t proof = 0;
     };
 
     // `header` is what decode_segment_header() read from `segment`; both outlive the reader.
     SegmentReader(const SegmentHeader& header, std::string_view segment, bool last)
         : header_(header), segment_(segment), last_(last) {}
 
-    // After anything but kRecord, the same again.
+    // After any result but kRecord, further calls return the same result.
     Step next();
 
     // The index of the next record, or of the first that is missing.

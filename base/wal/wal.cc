@@ -13,7 +13,7 @@ namespace outrider::wal {
 namespace {
 
 constexpr std::string_view kTemporarySuffix = ".tmp";
-constexpr std::size_t kEncodedKept = std::size_t{1} << 20;  // of the encoding buffer between batches
+constexpr std::size_t kEncodedCapacityMax = std::size_t{1} << 20;  // buffer capacity kept between batches
 
 constexpr std::array<char, 65536> kZeros{};
 
@@ -24,7 +24,7 @@ Error Wal::error(const std::string& what, const std::string& file, const IoError
 }
 
 Error Wal::fail(const std::string& what, const std::string& file, const IoError& cause) {
-    failed_ = fmt::format("{}; nothing more is accepted until the log is opened anew",
+    failed_ = fmt::format("{}; nothing more is accepted until the log is reopened",
                           error(what, file, cause).message);
     return Error{*failed_};
 }
@@ -56,7 +56,7 @@ File::Count Wal::write_ahead(File& file, std::uint64_t offset, std::string_view 
         pieces.emplace_back(kZeros.data(), n);
         at += n;
     }
-    // One call writes it all, unless the disk is full. Zeros are nice to have: they are not asked for twice.
+    // One call writes everything unless the disk is full. The zeros are optional, so they are not retried.
     File::Count total = file.write_at(offset, pieces);
     while (total.bytes < bytes.size() && !total.error) {
         const std::array<std::string_view, 1> rest{bytes.substr(total.bytes)};
@@ -105,7 +105,7 @@ Result<Index> Wal::append(std::span<const Record> records) {
     Segment& active = segments_.back();
     const std::uint64_t goal = offset > active.bytes ? preallocation_goal(offset) : offset;
     const File::Count count = write_ahead(*file_, end_, encoded_, goal);
-    if (encoded_.capacity() > kEncodedKept) encoded_ = {};
+    if (encoded_.capacity() > kEncodedCapacityMax) encoded_ = {};
     active.bytes = std::max(active.bytes, end_ + count.bytes);
     if (count.bytes < total) return undo_append(count.error, count.bytes);
     const Index first = next_index_;
@@ -114,18 +114,18 @@ Result<Index> Wal::append(std::span<const Record> records) {
     return first;
 }
 
-// Cuts off what was written of a batch. The cut is synced before anything is written in its place: a crash must not
-// find the sectors of two batches mixed.
+// Truncates a partly written batch. The truncation is synced before the next write, so that a crash cannot
+// mix the sectors of two batches.
 Error Wal::undo_append(const IoError& cause, std::uint64_t written) {
     const std::string file = path(segments_.back().first_index);
-    Error said = error("append to", file, cause);
-    if (written == 0) return said;
+    Error append_error = error("append to", file, cause);
+    if (written == 0) return append_error;
     if (const IoError failure = file_->truncate(end_)) return fail("cut a failed append from", file, failure);
     segments_.back().bytes = end_;
     if (const IoError failure = file_->sync_data()) return fail("sync", file, failure);
     durable_ = end_;
     durable_index_ = next_index_;
-    return said;
+    return append_error;
 }
 
 Result<void> Wal::sync() {
@@ -144,7 +144,7 @@ Result<void> Wal::rotate() {
     return create_segment(next_index_);
 }
 
-// The active segment exactly as long as its records, and synced: a reader takes it for granted of all but the last.
+// Truncates the active segment to its records and syncs it. Readers expect that of all segments but the last.
 Result<void> Wal::seal() {
     Segment& active = segments_.back();
     const std::string file = path(active.first_index);
@@ -172,7 +172,7 @@ Result<void> Wal::write_header(File& file, SegmentHeader& header, std::uint64_t&
     return {};
 }
 
-// A segment gets its name when its header is durable, so that no crash leaves a header by halves.
+// A segment is named only once its header is durable, so that no crash leaves a partial header.
 Result<void> Wal::create_segment(Index first_index) {
     const std::string name = path(first_index);
     const std::string temporary = name + std::string(kTemporarySuffix);
@@ -239,7 +239,7 @@ Result<void> Wal::truncate_after(Index index) {
     return {};
 }
 
-// Cuts the last segment behind `index`; opens it when it is not the active one yet.
+// Truncates the last segment after `index`, and makes it the active one.
 Result<void> Wal::cut_active(Index index) {
     Segment& active = segments_.back();
     Buffer buffer;

@@ -1,32 +1,32 @@
-// A segmented write-ahead log: records go in at the end, whole segments leave at the front, and what sync() has
-// confirmed is there after a crash. It knows nothing of what its records mean.
+// A segmented write-ahead log. Records are appended at the end, and whole segments are deleted at the front.
+// Records that sync() has confirmed survive a crash. The log does not interpret its records.
 //
-// One owner: calls block on the disk, so a log lives on a thread of its own (wal_thread.h), or in a simulator.
+// Calls block on the disk, so a log has one owner: a dedicated thread (wal_thread.h) or a simulator.
 // The bytes are specified in format.h, how a torn end is told from damage in segment_reader.h.
 //
 // Invariants
 //   * Indexes run without a gap from first_index() to next_index() - 1, through at least one segment.
-//   * A record that sync() has confirmed is delivered by every later open(), in order and unchanged, until release()
-//     or truncate_after() takes it away.
-//   * A record that append() has accepted and no sync() confirmed may be missing after a crash, with all behind it.
+//   * A record that sync() has confirmed is delivered by every later open(), in order and unchanged, until
+//     release() or truncate_after() deletes it.
+//   * A record that was appended but not synced may be missing after a crash, with all later records.
 //   * A record whose append() failed while failed() stayed false is never delivered.
 //   * What open() has delivered is durable: the caller may act on it.
-//   * A segment exceeds options.segment_bytes only by being one batch, or by records written under a larger setting.
-//   * Every change of a name in the directory is followed by an fsync of the directory before anything relies on it.
+//   * A segment exceeds options.segment_bytes only if it is one batch, or was written under a larger setting.
+//   * Every change of a name in the directory is followed by a directory fsync before anything relies on it.
 //
 // Errors
-//   * append() fails and failed() is false: nothing was appended, the log is whole and may be used. So it is when the
-//     disk is full: what was written of the batch is cut off again and that cut is synced, so the log ends with
-//     its last whole record, and appending works again when there is space.
-//   * failed() is true: an fsync failed, or the cut just mentioned did. Nothing that is not yet confirmed will be, and
-//     every operation but reading is refused until the log is opened anew. An fsync must not be tried again:
-//     the kernel marks the pages that it could not write as clean, so the second call succeeds without
-//     having written them (PostgreSQL's "fsyncgate" of 2018; wiki.postgresql.org/wiki/Fsync_Errors). For the same
-//     reason open() writes the records again that no later record proves to have been synced before it syncs
-//     them: the page cache may show bytes that the disk has never got (Rebello et al., "Can Applications Recover from
-//     fsync Failures?", ATC '20). A device that reports ENOSPC only at fsync (thin volumes, NFS) ends here as well.
-//   * open() fails: the directory is locked, cannot be used, or holds what open() must not guess about. The sentence
-//     names the file and the offset. No record that was durable is touched.
+//   * append() fails and failed() is false: nothing was appended, and the log is intact and usable. A full
+//     disk causes this. The partial batch is truncated and the truncation is synced, so appending works again
+//     when there is space.
+//   * failed() is true: an fsync or that truncation failed. No unconfirmed record will be confirmed, and
+//     every operation but reading is refused until the log is reopened. An fsync must not be retried: the
+//     kernel marks the pages that it could not write as clean, so the second call succeeds without writing
+//     them (PostgreSQL's "fsyncgate" of 2018; wiki.postgresql.org/wiki/Fsync_Errors). For the same reason,
+//     open() rewrites and syncs the records that no later record proves durable. The page cache may show
+//     bytes that never reached the disk (Rebello et al., "Can Applications Recover from fsync Failures?", ATC
+//     '20). A device that reports ENOSPC only at fsync (thin volumes, NFS) also causes this state.
+//   * open() fails: the directory is locked or unusable, or its contents are inconsistent. The message names
+//     the file and the offset. No durable record is modified.
 #pragma once
 
 #include <cstdint>
@@ -46,34 +46,35 @@
 
 namespace outrider::wal {
 
-// In one append(). With it every offset in a segment fits into the format's 32 bits.
+// Limits one append(), so that every offset in a segment fits into the format's 32 bits.
 inline constexpr std::uint64_t kBatchBytesMax = std::uint64_t{256} << 20;
 
 struct WalOptions {
-    // A new segment begins before this is exceeded. Small ones give space back sooner; each costs four fsyncs and a
-    // file. open() holds one segment in memory. At most 1 GiB.
+    // A new segment begins before this size is exceeded; at most 1 GiB. Small segments free space sooner, but
+    // each costs four fsyncs and a file. open() holds one segment in memory.
     std::uint64_t segment_bytes = std::uint64_t{64} << 20;
-    // Zeros are written this far ahead, so that most syncs find the file's size unchanged and need not commit the
-    // file system's journal; 0: never. At most 16 MiB. Costs every byte twice, and up to this much space. Measured on
-    // ext4, append and sync of 4 KB, mean: 165 us without, 86 us with 256 KiB, 97 us with 1 MiB (wal_figures).
-    // fallocate(2) would not do: its blocks are marked as unwritten, and writing them goes through the journal again.
+    // Zeros are written this far ahead (0 = never; at most 16 MiB). Most syncs then find the file's size
+    // unchanged, and need not commit the file system's journal. The cost is writing every byte twice, and up
+    // to this much space. On ext4, append and sync of 4 KB took a mean of 165 us without, 86 us with 256 KiB,
+    // and 97 us with 1 MiB. fallocate(2) would not help: its blocks are marked as unwritten, so writing them
+    // needs the journal again.
     std::uint64_t preallocate_bytes = std::uint64_t{256} << 10;
     // The first index of a new log.
     Index first_index{1};
 };
 
-// To be appended. `type` is the user's own.
+// Holds a record to append. The user defines `type`.
 struct Record {
     std::uint8_t type = 0;
     std::string_view payload;
 };
 
 struct Position {
-    Index segment;             // its first index, which is its name
+    Index segment;             // named by its first index
     std::uint64_t offset = 0;  // of the record's header
 };
 
-// As it was found; payload is valid during the call only.
+// Holds a record that was read. `payload` is valid only during the callback.
 struct Entry {
     Index index;
     std::uint8_t type = 0;
@@ -98,28 +99,28 @@ struct Recovery {
 
 class Wal {
   public:
-    // Makes the directory if it is missing (not its parents), locks it, and delivers every record to `on_entry` in
-    // order. When it fails, what was delivered must be forgotten. `files` outlives the log.
+    // Creates the directory if it is missing, locks it, and delivers every record to `on_entry` in order. On
+    // failure the caller must discard the delivered records. `files` must outlive the log.
     static Result<std::unique_ptr<Wal>> open(FileSystem& files, const std::string& directory,
                                              const WalOptions& options, const OnEntry& on_entry);
 
     Wal(const Wal&) = delete;
     Wal& operator=(const Wal&) = delete;
 
-    // Writes the records, all of them in one segment with one write, and answers the first one's index. Not durable
-    // before sync(). After a crash without sync() the first few of them may be there without the rest.
+    // Writes the records to one segment with one write, and returns the first one's index. They are not
+    // durable before sync(). After a crash without sync(), any prefix of them may survive.
     Result<Index> append(std::span<const Record> records);
     // All that was appended is durable on success. Costs nothing when it is already.
     Result<void> sync();
 
     // Ends the segment, synced, and begins another, so that release() can free all that was written so far.
     Result<void> rotate();
-    // Deletes the segments that hold nothing but records below `before`, the oldest first; never the last segment.
-    // Not failed() after an error: some of them are still there, to be tried again.
+    // Deletes, oldest first, the segments that hold only records below `before`, but never the last segment.
+    // After an error with failed() false, some segments remain and the call may be retried.
     Result<void> release(Index before);
-    // Deletes every record behind `index`, durably, the last segments first; a crash in between leaves a longer log. Not
-    // below first_index() - 1. What else the caller keeps in records (a vote, a watermark) goes too: whoever mixes
-    // such state into the log appends it again, and must bear that a crash may come between.
+    // Durably deletes every record after `index`, newest segment first; a crash in between leaves a longer
+    // log. `index` must be at least first_index() - 1. Other state in those records (a vote, a watermark) is
+    // deleted too. The caller must append such state again, and must tolerate a crash in between.
     Result<void> truncate_after(Index index);
 
     // Reads every record from `from` on (or from first_index()), synced or not.
@@ -164,7 +165,8 @@ class Wal {
     Result<void> seal();
     Result<void> remove_segment(const Segment& segment);
     Result<void> cut_active(Index index);
-    // Writes `bytes`, and zeros behind them up to `goal`. How much was written; less than bytes.size() is a failure.
+    // Writes `bytes`, then zeros up to `goal`. Returns the count written; less than bytes.size() is a
+    // failure.
     File::Count write_ahead(File& file, std::uint64_t offset, std::string_view bytes,
                             std::uint64_t goal) const;
     std::uint64_t preallocation_goal(std::uint64_t end) const;
@@ -179,7 +181,8 @@ class Wal {
     const std::string directory_;
     const WalOptions options_;
     std::unique_ptr<FileLock> lock_;
-    std::deque<Segment> segments_;  // by index, never empty once open; the last is the active one
+    // Segments are ordered by index, and the last one is active. An open log has at least one.
+    std::deque<Segment> segments_;
     std::optional<std::string> failed_;
     Recovery recovery_;
     std::uint64_t log_id_ = 0;

@@ -1,4 +1,4 @@
-// How a log is opened: what lies in its directory is checked, read, and brought to a durable end.
+// Opens a log: validates and reads its segments, and makes their end durable.
 #include <algorithm>
 #include <array>
 #include <utility>
@@ -100,7 +100,7 @@ Result<void> Wal::recover(const OnEntry& on_entry) {
     return {};
 }
 
-// Cuts a torn end off and makes what was delivered durable (wal.h, "Errors": why it is written again).
+// Truncates a torn tail and makes the delivered records durable. wal.h ("Errors") explains the rewrite.
 Result<void> Wal::recover_end(const SegmentReader& reader, const SegmentReader::Step& end,
                               const Buffer& buffer) {
     Segment& active = segments_.back();
@@ -149,7 +149,7 @@ Result<SegmentHeader> Wal::load(const Segment& segment, Buffer& buffer, std::uni
     return header;
 }
 
-// A segment must belong to this log and follow the segment before it without a gap (next_index_ still has that one's end).
+// A segment must belong to this log and follow the previous segment, whose end is next_index_, without a gap.
 Result<void> Wal::check_place(std::size_t position, const SegmentHeader& header) const {
     if (position == 0) return {};
     const std::string name = path(header.first_index);

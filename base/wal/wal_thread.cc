@@ -5,7 +5,7 @@
 namespace outrider::wal {
 namespace {
 
-constexpr std::uint64_t kTaskBytes = 256;  // what a queued task counts for
+constexpr std::uint64_t kTaskBytes = 256;  // accounted size of a task
 
 }  // namespace
 
@@ -67,17 +67,17 @@ void WalThread::run() {
             if (queue_.empty()) return;
             items.swap(queue_);
         }
-        carry_out(items);
+        process(items);
         items.clear();
     }
 }
 
-void WalThread::carry_out(std::vector<Item>& items) {
+void WalThread::process(std::vector<Item>& items) {
     std::size_t begin = 0;
     while (begin < items.size()) {
         if (items[begin].task) {
             items[begin].task(*log_);
-            give_back(items[begin].bytes);
+            release_bytes(items[begin].bytes);
             ++begin;
             continue;
         }
@@ -89,7 +89,7 @@ void WalThread::carry_out(std::vector<Item>& items) {
             ++end;
         }
         commit(items, begin, end);
-        give_back(bytes);
+        release_bytes(bytes);
         begin = end;
     }
 }
@@ -105,11 +105,11 @@ void WalThread::commit(std::vector<Item>& items, std::size_t begin, std::size_t 
     for (std::size_t i = begin; i < end; ++i) {
         if (items[i].on_done) items[i].on_done(first);
         if (first) first = *first + items[i].batch.size();
-        items[i] = {};  // its memory and what the answer holds on to
+        items[i] = {};  // frees the batch and callback
     }
 }
 
-void WalThread::give_back(std::uint64_t bytes) {
+void WalThread::release_bytes(std::uint64_t bytes) {
     const std::lock_guard lock(mutex_);
     queued_bytes_ -= bytes;
 }

@@ -1,11 +1,12 @@
-// A log on a thread of its own: batches from any thread in, one write and one fdatasync for all that wait, answers out.
-// Group commit needs no timer: while one sync runs, the next group gathers.
+// Runs a log on a dedicated thread, with group commit: one write and one fdatasync cover all waiting batches.
+// Any thread may submit. No timer is needed, because the next group gathers while a sync runs.
 //
 // Invariants
-//   * Batches and tasks are carried out in the order in which they were handed in, each whole.
-//   * Every answer is given exactly once, in that order, on the log's thread; a success after the sync that covers it.
-//   * Queued bytes never exceed queue_bytes_max: append() and submit() answer false, and nothing was taken.
-//   * After a failure of the log (Wal::failed()) every batch is answered with that error at once.
+//   * Batches and tasks run in submission order, each as a whole.
+//   * Every callback runs exactly once, in that order, on the log's thread. Success follows the covering
+//     sync.
+//   * Queued bytes never exceed queue_bytes_max: append() and submit() return false and queue nothing.
+//   * After the log has failed (Wal::failed()), every batch gets that error at once.
 #pragma once
 
 #include <condition_variable>
@@ -26,7 +27,7 @@ namespace outrider::wal {
 // Records that go in together, with their bytes.
 class Batch {
   public:
-    // At most kPayloadBytesMax; a larger one is answered with an error when it is appended.
+    // A payload above kPayloadBytesMax causes an error when the batch is appended.
     void add(std::uint8_t type, std::string_view payload) {
         sizes_.push_back({type, payload.size()});
         payloads_.append(payload);
@@ -34,7 +35,7 @@ class Batch {
     }
     bool empty() const { return sizes_.empty(); }
     std::size_t size() const { return sizes_.size(); }
-    // In the log.
+    // Returns the size in the log, including record headers.
     std::uint64_t bytes() const { return bytes_; }
     // Appends its records to `out`; they point into this batch.
     void records(std::vector<Record>& out) const;
@@ -53,24 +54,26 @@ class WalThread {
   public:
     struct Options {
         std::uint64_t queue_bytes_max = std::uint64_t{64} << 20;
-        // In one write and sync, unless one batch is larger: what has just come does not wait for all of a long queue.
+        // Limits one write and sync, unless a single batch is larger. So a batch does not wait for a whole
+        // long queue.
         std::uint64_t group_bytes_max = std::uint64_t{4} << 20;
-        // false: answers come when the bytes are written, and a crash of the machine may take them.
+        // If false, callbacks run once the bytes are written, and a machine crash may lose those bytes.
         bool sync = true;
     };
-    // The index of the batch's first record. Called on the log's thread: it posts to where the caller lives.
+    // Receives the index of the batch's first record. It runs on the log's thread, and posts to the caller's.
     using OnDone = std::function<void(const Result<Index>&)>;
     using Task = std::function<void(Wal&)>;
 
     WalThread(std::unique_ptr<Wal> log, Options options);
-    // Carries out what is queued.
+    // Processes the queued items first.
     ~WalThread();
     WalThread(const WalThread&) = delete;
     WalThread& operator=(const WalThread&) = delete;
 
     // From any thread.
     [[nodiscard]] bool append(Batch batch, OnDone on_done);
-    // Anything else that the log does (release, truncate_after, scan), behind what was appended before it, synced.
+    // Runs any other operation (release, truncate_after, scan) after the earlier batches are appended and
+    // synced.
     [[nodiscard]] bool submit(Task task);
     std::uint64_t queued_bytes() const;
 
@@ -84,10 +87,10 @@ class WalThread {
 
     bool enqueue(Item item);
     void run();
-    void carry_out(std::vector<Item>& items);
-    // Appends and syncs items[begin, end), all batches, and answers them.
+    void process(std::vector<Item>& items);
+    // Appends and syncs items[begin, end), which are all batches, and runs their callbacks.
     void commit(std::vector<Item>& items, std::size_t begin, std::size_t end);
-    void give_back(std::uint64_t bytes);
+    void release_bytes(std::uint64_t bytes);
 
     const std::unique_ptr<Wal> log_;
     const Options options_;
@@ -96,7 +99,7 @@ class WalThread {
     mutable std::mutex mutex_;
     std::condition_variable wake_;
     std::vector<Item> queue_;
-    std::uint64_t queued_bytes_ = 0;  // what is being carried out included
+    std::uint64_t queued_bytes_ = 0;  // includes items in progress
     bool idle_ = false;
     bool stopping_ = false;
     std::thread thread_;  // last: it uses the others

@@ -1,1 +1,1 @@
-"""What bench/compare is made of: processes, peers, measurements, profiles, tables."""
+"""The modules behind the benchmark scripts: processes, peers, measurements, profiles and tables."""

@@ -1,4 +1,4 @@
-"""The two proxies of bench/resilience, their variants, and what each says it has sent to its endpoints."""
+"""The two proxies of bench/resilience, their variants, and their counts of upstream attempts."""
 
 import os
 import re
@@ -25,19 +25,19 @@ def fill(template, values):
 
 
 def without_tables(text, tables):
-    """TOML less these tables: from their header up to the next one."""
+    """Returns the TOML text without these tables."""
     for table in tables:
         text = re.sub(rf"^\[{re.escape(table)}\]\n(?:(?!\[).*\n)*", "", text, flags=re.MULTILINE)
     return text
 
 
 def slug(label):
-    """For file names."""
+    """Returns the label in a form that suits file names."""
     return re.sub(r"[^a-z0-9]+", "-", label.lower())
 
 
 class Outrider:
-    """outrider with everything on, less the tables in `without`."""
+    """outrider with all filters enabled, except the tables in `without`."""
 
     name = "outrider"
 
@@ -51,13 +51,13 @@ class Outrider:
         return "" if os.access(self.program, os.X_OK) else f"outrider is not there ({INSTALL['outrider']})"
 
     def peer(self, ports, run):
-        """As what it is started in the folder `run`, before the services on these ports."""
+        """Writes the configuration to the folder `run`, and returns a Peer for services on these ports."""
         self.access = os.path.join(run, f"{self.slug}.access.log") if self.logs else "off"
         taken = set()
         port, self.admin = free_port(taken), free_port(taken)
         text = fill("resilience-outrider.toml", {
-            "PORT": port, "ADMIN": self.admin, "ACCESS": self.access, "HEDGE": self.hedge, "HEALTH": self.health,
-            "ENDPOINTS": ", ".join(f'"127.0.0.1:{endpoint}"' for endpoint in ports)})
+            "PORT": port, "ADMIN": self.admin, "ACCESS": self.access, "HEDGE": self.hedge,
+            "HEALTH": self.health, "ENDPOINTS": ", ".join(f'"127.0.0.1:{endpoint}"' for endpoint in ports)})
         path = os.path.join(run, f"{self.slug}.toml")
         with open(path, "w") as config:
             config.write(without_tables(text, self.without))
@@ -77,7 +77,7 @@ class Outrider:
 
 
 class Haproxy:
-    """haproxy with what it has against failures; `limit`: what it is told about the endpoints' capacity."""
+    """haproxy with its resilience features. `limit` configures the endpoints' capacity."""
 
     name = "haproxy"
 
@@ -102,7 +102,7 @@ class Haproxy:
                     os.path.join(run, f"{self.slug}.log"))
 
     def attempts(self):
-        """How often a server was chosen so far, again after a failure included."""
+        """Returns how often a server was chosen so far, including retries."""
         with socket.socket(socket.AF_UNIX) as control:
             control.settimeout(5)
             control.connect(self.socket)

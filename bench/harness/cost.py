@@ -1,4 +1,4 @@
-"""What all filters cost while nothing trips: outrider with everything on against outrider with everything off."""
+"""Measures the cost of idle filters: outrider with all filters enabled, against outrider with none."""
 
 import shutil
 import statistics
@@ -9,7 +9,7 @@ from harness.contestants import EVERYTHING, Outrider
 from harness.measure import Bench, disturbance
 from harness.report import table
 
-# As many connections as the adaptive limit begins with (16): nothing trips. Where the column `failed` is not 0, it did.
+# The adaptive limit starts at 16, so 16 connections are never shed. The column `failed` confirms that.
 LOADS = [("16 connections, closed loop", ("--path", "/1024", "--connections", "16")),
          ("5,000 a second, 16 connections", ("--path", "/1024", "--connections", "16", "--rate", "5000"))]
 CONNECTIONS = 16
@@ -17,7 +17,7 @@ RATIO_MAX = 1.10
 
 
 def variants(arena):
-    """They differ in nothing but the filters; no access log, which would hide them."""
+    """Returns variants that differ only in their filters. An access log would hide the difference."""
     return [Outrider(arena.build, "all off", without=EVERYTHING, logs=False),
             Outrider(arena.build, "all on", logs=False, hedge="p99.9", health="/0")]
 
@@ -47,19 +47,21 @@ def measure(arena, backends, ports, rounds, notice, out):
         if all(counts):
             out({"part": "instructions", "off": counts[0], "on": counts[1]})
             ratio = counts[1] / counts[0]
-            checks.append(("all filters on, nothing tripping: user instructions per request, on / off", "at most 1.10",
-                           "outrider", f"{ratio:.3f} ({counts[1]:,.0f} / {counts[0]:,.0f})", ratio <= RATIO_MAX))
+            checks.append(("all filters on, nothing tripping: user instructions per request, on / off",
+                           "at most 1.10", "outrider", f"{ratio:.3f} ({counts[1]:,.0f} / {counts[0]:,.0f})",
+                           ratio <= RATIO_MAX))
     else:
         notice("note: instructions are left out: no valgrind (apt-get install valgrind)")
     return checks
 
 
 def compare(bench, name, load, running, rounds, out):
-    """Interleaved: off on, on off, ..."""
+    """Measures both variants in alternating order."""
     runs = {peer.name: [] for peer, _ in running}
     for turn in range(rounds):
         for peer, child in running if turn % 2 == 0 else running[::-1]:
-            result = bench.load_undisturbed(peer.port, child.pids(), *load, "--seconds", "1", "--warmup", "0.3")
+            result = bench.load_undisturbed(peer.port, child.pids(), *load, "--seconds", "1",
+                                            "--warmup", "0.3")
             if result:
                 runs[peer.name].append(result)
                 out({"part": "cost", "load": name, "peer": peer.name, **result})
@@ -76,5 +78,5 @@ def compare(bench, name, load, running, rounds, out):
     off, on = ([result["cpu_us"] for result in results] for results in runs.values())
     ratio = statistics.median(on) / statistics.median(off)
     each = sorted(b / a for a, b in zip(off, on))
-    return (f"all filters on, nothing tripping: CPU per request, on / off, {name}", "at most 1.10", "outrider",
-            f"{ratio:.3f} (pairs {each[0]:.2f}–{each[-1]:.2f})", ratio <= RATIO_MAX)
+    return (f"all filters on, nothing tripping: CPU per request, on / off, {name}", "at most 1.10",
+            "outrider", f"{ratio:.3f} (pairs {each[0]:.2f}–{each[-1]:.2f})", ratio <= RATIO_MAX)

@@ -1,4 +1,4 @@
-"""What a recording says: success, latency, load and recovery of each phase."""
+"""Computes success rate, latency, load and recovery time for each phase of a recording."""
 
 from harness.services import NANOSECONDS
 
@@ -6,13 +6,13 @@ STEADY = 5  # buckets of 100 ms in a row that make a recovery
 
 
 def quantile(ordered, fraction):
-    """Of a sorted list; nothing when it is empty."""
+    """Returns a quantile of a sorted list, or None if the list is empty."""
     return ordered[min(len(ordered) - 1, int(fraction * len(ordered)))] if ordered else None
 
 
 def latencies(requests, status=200):
-    """Milliseconds from when each was due, sorted."""
-    return sorted(latency / 1e6 for _, latency, answered in requests if answered == status)
+    """Returns the sorted latencies in milliseconds, measured from each request's scheduled time."""
+    return sorted(latency / 1e6 for _, latency, code in requests if code == status)
 
 
 def phase_figures(recording, span):
@@ -23,9 +23,11 @@ def phase_figures(recording, span):
         statuses[status] = statuses.get(status, 0) + 1
     seconds = (span.end - span.begin) / NANOSECONDS
     came = recording.came(span)
-    offered = max(span.attempts, sum(came))  # haproxy does not count what leaves its queue, services no refused connect
+    # haproxy does not count requests that leave its queue, and services do not count refused connects.
+    offered = max(span.attempts, sum(came))
     return {
-        "scenario": recording.scenario, "proxy": recording.label, "phase": span.name, "seconds": round(seconds, 2),
+        "scenario": recording.scenario,
+        "proxy": recording.label, "phase": span.name, "seconds": round(seconds, 2),
         "requests": len(requests), "statuses": {str(key): statuses[key] for key in sorted(statuses)},
         "success": len(good) / len(requests) if requests else None,
         "p50_ms": quantile(good, 0.5), "p99_ms": quantile(good, 0.99), "max_ms": good[-1] if good else None,
@@ -40,9 +42,11 @@ def failures(recording, spans):
 
 
 def recovery(recording, span):
-    """Seconds from when the services listened again until there was a success and, from then on for half a second,
-    99 of 100 of the requests that came due succeeded (perhaps after they were held back).
-    Nothing: no service was started in this phase. Infinite: it never came to that."""
+    """Returns the seconds from the services' restart until the proxy recovered.
+
+    Recovery needs one success, and 99 % success among the requests scheduled in the next half second. The
+    result is None if the phase started no service, and infinite if the proxy never recovered.
+    """
     if span.returned is None:
         return None
     width = NANOSECONDS / 10
@@ -53,11 +57,11 @@ def recovery(recording, span):
         if 0 <= at < count:
             asked[at] += 1
             good[at] += status == 200
-    answered = min((due + latency for due, latency, status in recording.requests
-                    if status == 200 and span.returned < due + latency < span.end), default=float("inf"))
+    code = min((due + latency for due, latency, status in recording.requests
+                if status == 200 and span.returned < due + latency < span.end), default=float("inf"))
     for first in range(count - STEADY + 1):
         if all(good[i] >= 0.99 * asked[i] for i in range(first, first + STEADY)):
-            return max(first * width, answered - span.returned) / NANOSECONDS
+            return max(first * width, code - span.returned) / NANOSECONDS
     return float("inf")
 
 

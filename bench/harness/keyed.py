@@ -1,4 +1,5 @@
-"""The sidecars of bench/idempotency: one route without idempotency, and the same route with each kind of store."""
+"""The sidecars of bench/idempotency: one route without idempotency, and the same route with each kind of
+store."""
 
 import contextlib
 import json
@@ -22,7 +23,7 @@ PROBE_BYTES = 2 << 20
 
 @dataclass(frozen=True)
 class Variant:
-    """A sidecar; `store`: the lines of its [store.bench], empty: no idempotency."""
+    """A sidecar. `store` holds the lines of its [store.bench]; an empty one disables idempotency."""
 
     name: str
     store: str = ""
@@ -38,10 +39,10 @@ VARIANTS = (
 
 
 class KeyedPeer(Peer):
-    """outrider as a variant; each start begins with an empty store."""
+    """One variant of outrider. Each start begins with an empty store."""
 
     def __init__(self, variant, place, window):
-        """`place`: folder for its files, folder for its store, build folder, ports of backend and Redis."""
+        """`place` gives the folders and the ports of the backend and of Redis."""
         taken = set()
         slug = "".join(c if c.isalnum() else "-" for c in variant.name)
         self.admin = free_port(taken)
@@ -50,33 +51,34 @@ class KeyedPeer(Peer):
         store = ""
         if variant.store:
             lines = variant.store.replace("{DIRECTORY}", self.directory)
-            store = f"\n[store.bench]\n{lines.replace('{REDIS}', str(place.redis.port if place.redis else 0))}\n"
+            store = (
+                f"\n[store.bench]\n{lines.replace('{REDIS}', str(place.redis.port if place.redis else 0))}\n")
         keyed = f'\n[route.idempotency]\nstore = "bench"\nwindow = "{window}"\n' if store else ""
         port = free_port(taken)
         path = os.path.join(place.run, f"{slug}-{window}.toml")
         with open(path, "w") as config:
             config.write(fill("idempotency-outrider.toml", {
-                "PORT": port, "ADMIN": self.admin, "BACKEND": place.backend, "WINDOW": window, "IDEMPOTENCY": keyed,
-                "STORE": store}))
+                "PORT": port, "ADMIN": self.admin, "BACKEND": place.backend, "WINDOW": window,
+                "IDEMPOTENCY": keyed, "STORE": store}))
         program = os.path.join(place.build, "cli", "outrider")
         super().__init__(variant.name, port, "core", [program, "run", "-c", path],
                          os.path.join(place.run, f"{slug}-{window}.log"))
 
-    def start(self, core, prefix=(), patience=15.0):
+    def start(self, core, prefix=(), timeout=15.0):
         shutil.rmtree(self.directory, ignore_errors=True)
         if self.redis:
             self.redis.command("FLUSHALL")
-        return super().start(core, prefix, patience)
+        return super().start(core, prefix, timeout)
 
     def store(self):
-        """What the admin endpoint says of the store."""
+        """Returns the store's status from the admin endpoint."""
         reply = urllib.request.urlopen(f"http://127.0.0.1:{self.admin}/idempotency", timeout=5).read()
         return json.loads(reply)["stores"][0]
 
 
 @dataclass
 class Place:
-    """Where the sidecars of one call run."""
+    """The folders and servers that the sidecars of one run share."""
 
     run: str      # configurations, output
     stores: str   # the logs
@@ -100,7 +102,7 @@ class Redis:
             sys.exit("bench/idempotency: redis-server does not start")
 
     def command(self, text):
-        """An inline command and its one-line or bulk answer."""
+        """Sends an inline command and returns its one-line or bulk reply."""
         with socket.create_connection(("127.0.0.1", self.port), 5) as connection:
             connection.sendall(text.encode() + b"\r\n")
             reply = connection.makefile("rb")
@@ -108,7 +110,7 @@ class Redis:
             return reply.read(int(line[1:])).decode() if line.startswith("$") else line
 
     def counts(self):
-        """What it has processed so far. Each call adds a little of its own."""
+        """Returns the server's counters. Each call adds a little to them."""
         rows = dict(line.split(":", 1) for line in self.command("INFO stats").splitlines() if ":" in line)
         return {name: int(rows.get(key, 0)) for name, key in self.COUNTS.items()}
 
@@ -117,12 +119,12 @@ class Redis:
 
 
 def redis_problem():
-    """Why the variant redis cannot be measured, if so."""
+    """Returns why the redis variant cannot run, or an empty string."""
     return "" if shutil.which("redis-server") else "redis-server is not there (apt-get install redis-server)"
 
 
 def fdatasync_micros(directory, seconds):
-    """p50 and p99 of writing 512 bytes over what is there, and fdatasync: what a log of claims asks of a disk."""
+    """Returns p50 and p99 of overwriting 512 bytes and calling fdatasync, as the log store does."""
     path = os.path.join(directory, "probe")
     block = b"x" * BLOCK
     micros = []

@@ -4,8 +4,8 @@ import statistics
 
 from harness.keyed import PLAIN
 from harness.measure import FOREIGN_MAX
-from harness.report import (disturbed, failures, median, number, print_asked, print_instructions, print_syscalls, ratio,
-                            spread, table, unique)
+from harness.report import (disturbed, failures, median, number, print_goals, print_instructions,
+                            print_syscalls, ratio, spread, table, unique)
 
 THROUGHPUT_MIN = 0.60    # of the same route without idempotency
 ADDED_P50_MAX = 1000     # us, on a disk whose fdatasync takes at most
@@ -15,7 +15,7 @@ SEGMENTS_MAX = 2
 
 
 def print_all(records):
-    """Everything there is, in the order in which it was measured first."""
+    """Prints all tables, in the order of first measurement."""
     for part, show in (("load", print_closed), ("rate", print_fixed), ("syscalls", print_syscalls),
                        ("instructions", print_instructions)):
         chosen = [record for record in records if record["part"] == part]
@@ -28,10 +28,11 @@ def print_all(records):
     if of_part["redis"]:
         print_redis(of_part["redis"])
     for record in of_part["expiry"]:
-        print(f"\nexpiry: {record['keys']:,} keys of {record['window']} in {record['seconds']:.1f} s; files of the log "
-              f"{mib(record['peak'])} at most, {mib(record['left'])} in {record['segments']} segments when "
+        print(f"\nexpiry: {record['keys']:,} keys of {record['window']} in {record['seconds']:.1f} s; "
+              f"files of the log {mib(record['peak'])} at most, "
+              f"{mib(record['left'])} in {record['segments']} segments when "
               f"all had expired ({record['keys_left']} keys left)")
-    print_asked(checks(records))
+    print_goals(checks(records))
 
 
 def mib(size):
@@ -74,8 +75,8 @@ def print_closed(workload, of_peer, base):
                      number(median(runs, "latency_us", "p50")), number(median(runs, "latency_us", "p99")),
                      f"{share_replayed(runs):.3f}", number(disturbed(runs), 2), failures(runs)])
     table(f"{workload}: closed loop, median of n rounds (+ and ratios: to {base})",
-          ["store", "n", "CPU us/req", "min–max", "+CPU", "ratio", "req/s", "min–max", "ratio", "CPU", "sys", "p50 us",
-           "p99 us", "replayed", "foreign", "failed"], rows)
+          ["store", "n", "CPU us/req", "min–max", "+CPU", "ratio", "req/s", "min–max", "ratio", "CPU", "sys",
+           "p50 us", "p99 us", "replayed", "foreign", "failed"], rows)
     warn_if_disturbed(of_peer)
 
 
@@ -92,8 +93,8 @@ def print_fixed(workload, of_peer, base):
                 f"{share_replayed(runs):.3f}", number(disturbed(runs), 2), failures(runs)]
         rows.append(row)
     table(f"{workload}: fixed rate, latency from when each request was due, us (+: to {base})",
-          ["store", "n", "CPU us/req", "min–max", "req/s", "p50", "+p50", "p99", "+p99", "p50 min–max", "replayed",
-           "foreign", "failed"], rows)
+          ["store", "n", "CPU us/req", "min–max", "req/s", "p50", "+p50", "p99", "+p99", "p50 min–max",
+           "replayed", "foreign", "failed"], rows)
     warn_if_disturbed(of_peer)
 
 
@@ -103,8 +104,8 @@ def warn_if_disturbed(of_peer):
 
 
 def print_disk(rows):
-    print(f"\ndisk: 512 bytes overwritten and fdatasync, {len(rows)} probes between the runs: "
-          f"p50 {median(rows, 'p50'):.0f} us ({spread(rows, 'p50', digits=0)}), p99 {median(rows, 'p99'):.0f} us")
+    print(f"\ndisk: 512 bytes overwritten and fdatasync, {len(rows)} probes between the runs: p50 "
+          f"{median(rows, 'p50'):.0f} us ({spread(rows, 'p50', digits=0)}), p99 {median(rows, 'p99'):.0f} us")
 
 
 def print_redis(records):
@@ -112,14 +113,15 @@ def print_redis(records):
              *(f"{record[name] / record['requests']:.2f}" for name in ("commands", "reads", "writes")),
              number(record["reads"] / record["seconds"]), number(record["bytes in"] / record["requests"]),
              number(record["bytes out"] / record["requests"])] for record in records]
-    table("Redis, by its own count",
-          ["", "requests", "commands/req", "reads/req", "writes/req", "reads/s", "bytes in/req", "bytes out/req"], rows)
+    table("Redis, by its own count", ["", "requests", "commands/req", "reads/req", "writes/req", "reads/s",
+                                      "bytes in/req", "bytes out/req"], rows)
 
 
 def checks(records):
-    """(what, asked, measured, reached)"""
+    """Returns the goals as (description, goal, measured, reached)."""
     def runs(part, begins, peer):
-        return [r for r in records if r["part"] == part and r["workload"].startswith(begins) and r["peer"] == peer]
+        return [r for r in records
+                if r["part"] == part and r["workload"].startswith(begins) and r["peer"] == peer]
 
     found = []
     log, plain = runs("load", "first use", "log"), runs("load", "first use", PLAIN)
@@ -139,8 +141,8 @@ def checks(records):
     redis, plain = runs("load", "first use", "redis"), runs("load", "first use", PLAIN)
     if redis and plain:
         value = added(redis, plain, "cpu_us")
-        found.append(("redis, fresh keys: CPU added per request", f"at most {REDIS_CPU_MAX} us", f"{value:.1f} us",
-                      value <= REDIS_CPU_MAX))
+        found.append(("redis, fresh keys: CPU added per request", f"at most {REDIS_CPU_MAX} us",
+                      f"{value:.1f} us", value <= REDIS_CPU_MAX))
     plain = runs("load", "replays", PLAIN)
     for name in ("memory", "log", "redis"):
         again = runs("load", "replays", name)

@@ -1,4 +1,4 @@
-"""The measurements: one load run with its share of foreign CPU time, memory of held connections."""
+"""Measures one load run with the CPU time of other processes, and the memory of held connections."""
 
 import contextlib
 import json
@@ -8,9 +8,10 @@ import sys
 import time
 from dataclasses import dataclass
 
-from harness.processes import (Child, busy_seconds, memory_kib, read_line, run_seconds)
+from harness.processes import Child, busy_seconds, memory_kib, read_line, run_seconds
 
-FOREIGN_MAX = 0.06  # seconds of anybody else's CPU time per second on the two cores
+# Other processes may use this many CPU seconds a second on the two cores.
+FOREIGN_MAX = 0.06
 TRIES = 3
 
 
@@ -50,7 +51,7 @@ WORKLOADS = [
 
 
 class Bench:
-    """Where everything runs; what every measurement needs."""
+    """The load generator, backends and cores that every measurement uses."""
 
     def __init__(self, load_program, backend, load_core, proxy_core, more_backends=()):
         self.load_program = load_program
@@ -60,7 +61,8 @@ class Bench:
         self.proxy_core = proxy_core
 
     def load(self, port, pids, *options):
-        """One run of the load generator: its JSON, and how much CPU time went to others. None: failed."""
+        """Runs the load generator once. Returns its JSON plus other processes' CPU time, or None on
+        failure."""
         own = sorted({self.backend.pid, *pids, *(backend.pid for backend in self.more_backends)})
         cores = {self.load_core, self.proxy_core}
         busy, steal = busy_seconds(cores)
@@ -84,7 +86,7 @@ class Bench:
         return result
 
     def load_undisturbed(self, port, pids, *options):
-        """The least disturbed of up to TRIES runs; the first that is quiet enough ends the trying."""
+        """Returns the first quiet run, or the least disturbed of TRIES runs."""
         best = None
         for attempt in range(1, TRIES + 1):
             result = self.load(port, pids, *options)
@@ -99,7 +101,7 @@ class Bench:
 
     @contextlib.contextmanager
     def held(self, port, *options):
-        """Connections held by a load generator; yields what it said when they stood."""
+        """Holds connections open with a load generator, and yields its report."""
         argv = [self.load_program, "--port", str(port), *options]
         child = Child(argv, self.load_core, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         try:
@@ -112,7 +114,7 @@ class Bench:
 
     @contextlib.contextmanager
     def fresh(self, peer):
-        """The peer newly started and used for 50 requests: memory freed by others must not help it."""
+        """Starts the peer and warms it with 50 requests, so that it cannot reuse previously freed memory."""
         child = peer.start(self.proxy_core)
         if child is None:
             raise RuntimeError(f"{peer.name} does not start; see {peer.log}")

@@ -25,38 +25,39 @@ class Peer:
     port: int
     tier: str
     argv: list
-    log: str  # what it prints goes there
+    log: str  # path for its output
     admin_port: int = 0
 
     @property
     def is_direct(self):
-        """What a request costs without a proxy; fixed rates are compared with it."""
+        """Returns whether this is the baseline without a proxy."""
         return self.name == "direct"
 
     def missing(self):
-        """What is not there to start it, and how to get it; nothing when it can be started."""
+        """Returns what is missing and how to install it, or an empty string."""
         if shutil.which(self.argv[0]):
             return ""
         program = os.path.basename(self.argv[0])
         return f"{program} is not there ({INSTALL.get(program, 'not in PATH')})"
 
-    def ridden(self):
-        """Attempts so far, and those that went on pipelined connections; nothing of peers that have no such thing."""
+    def pipeline_counts(self):
+        """Returns the counts of all attempts and of pipelined ones, or None without pipelining."""
         if not self.pipelined:
             return None
-        reply = urllib.request.urlopen(f"http://127.0.0.1:{self.admin_port}/metrics", timeout=20).read().decode()
+        reply = urllib.request.urlopen(f"http://127.0.0.1:{self.admin_port}/metrics",
+                                       timeout=20).read().decode()
         names = ("outrider_upstream_attempts_total", "outrider_pipeline_requests_total")
-        return [sum(float(line.rsplit(" ", 1)[1]) for line in reply.splitlines() if line.startswith(name + "{"))
-                for name in names]
+        return [sum(float(line.rsplit(" ", 1)[1])
+                    for line in reply.splitlines() if line.startswith(name + "{")) for name in names]
 
     @property
     def pipelined(self):
         return self.name.startswith("outrider-pipelined")
 
-    def start(self, core, prefix=(), patience=15.0):
-        """Starts it and waits until it accepts; a Child, or nothing (its output is in self.log)."""
+    def start(self, core, prefix=(), timeout=15.0):
+        """Starts the peer and waits until it accepts. Returns a Child, or None (see self.log)."""
         child = Child([*prefix, *self.argv], core, log=self.log)
-        if wait_for_port(self.port, child, patience):
+        if wait_for_port(self.port, child, timeout):
             return child
         child.stop()
         return None
@@ -99,4 +100,5 @@ def make_peer(columns, run, build, backend_port, taken):
         return target
 
     command = re.sub(r"\{CONFIG:([^}]+)\}", config, command)
-    return Peer(name, port, tier, shlex.split(fill(command)), os.path.join(run, f"{name}.log"), values["ADMIN"])
+    return Peer(name, port, tier, shlex.split(fill(command)), os.path.join(run, f"{name}.log"),
+                values["ADMIN"])

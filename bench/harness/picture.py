@@ -53,7 +53,7 @@ class Drawing:
 
 
 def save(path, recordings, rate):
-    """`recordings`: of the same phases, one a proxy."""
+    """Writes the SVG. `recordings` has one recording for each proxy, all with the same phases."""
     spans = recordings[0].spans
     drawing = Drawing((spans[-1].end - spans[0].begin) / NANOSECONDS)
     failed_top = TOP + LATENCY + GAP
@@ -80,7 +80,8 @@ def draw_phases(drawing, spans, bottom):
         calm = "return" in span.name or span.name == "healthy"
         drawing.rectangle(drawing.x(begin), TOP - 22, drawing.x(end) - drawing.x(begin), bottom - TOP + 22,
                           "#f1faf3" if calm else "#fff1f0" if i % 2 else "#ffe4e1")
-        drawing.text(drawing.x((begin + end) / 2), TOP - 7, span.name, 12, "middle", extra='font-weight="bold"')
+        drawing.text(drawing.x((begin + end) / 2), TOP - 7, span.name, 12, "middle",
+                     extra='font-weight="bold"')
 
 
 def draw_latency(drawing, recordings, top):
@@ -146,8 +147,8 @@ def draw_seconds(drawing, bottom):
 
 
 def draw_legend(drawing, recordings, rate):
-    title = ("One of three endpoints slows from 5 to 500 ms, answers 500, is killed, returns; then all are killed and "
-             f"return. {rate:,.0f} requests/s, open loop")
+    title = (f"One of three endpoints slows from 5 to 500 ms, responds 500, is killed, returns; "
+             f"then all are killed and return. {rate:,.0f} requests/s, open loop")
     drawing.text(LEFT, 24, title, 14, extra='font-weight="bold"')
     x = LEFT
     for recording, colour in zip(recordings, COLOURS):

@@ -1,4 +1,4 @@
-"""Processes of the bench: started on one core, looked at through /proc, stopped by their own group."""
+"""Starts processes on one core, inspects them through /proc, and stops them by process group."""
 
 import contextlib
 import ctypes
@@ -17,14 +17,15 @@ libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Child:
-    """One program in its own process group, pinned to one core (None: to none); dies with the bench."""
+    """A program in its own process group, pinned to `core` unless that is None. It dies with the bench."""
 
     def __init__(self, argv, core, log=None, stdin=None, stdout=None):
         def prepare():
             if core is not None:
                 os.sched_setaffinity(0, {core})
             libc.prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
-            if os.nice(0) < 0:  # `nice -n -15 bench/…`: between sessions only the session's own counts (sched(7))
+            # `nice -n -15 bench/…`: between sessions only the session's own counts (sched(7)).
+            if os.nice(0) < 0:
                 with contextlib.suppress(OSError), open("/proc/self/autogroup", "w") as group:
                     group.write(str(os.nice(0)))
 
@@ -44,13 +45,13 @@ class Child:
     def running(self):
         return self.process.poll() is None
 
-    def stop(self, patience=4.0, sign=signal.SIGTERM):
-        """Asks the group to end, insists after `patience` seconds."""
+    def stop(self, timeout=4.0, sign=signal.SIGTERM):
+        """Signals the process group, and kills it after `timeout` seconds."""
         for attempt in (sign, signal.SIGKILL):
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(self.pid, attempt)
             try:
-                self.process.wait(patience)
+                self.process.wait(timeout)
                 break
             except subprocess.TimeoutExpired:
                 continue
@@ -84,7 +85,7 @@ def run_seconds(pids):
 
 
 def busy_seconds(cores):
-    """CPU seconds the cores were busy for anybody, and seconds the hypervisor took from them."""
+    """Returns the cores' busy seconds, and the seconds that the hypervisor stole."""
     names = {f"cpu{core}" for core in cores}
     busy = steal = 0
     with open("/proc/stat") as stat:
@@ -111,7 +112,7 @@ def memory_kib(pids):
 
 
 def free_port(taken):
-    """A port nobody listens on, below those the kernel gives to outgoing connections."""
+    """Returns an unused port below the kernel's ephemeral range."""
     with open("/proc/sys/net/ipv4/ip_local_port_range") as span:
         first_ephemeral = int(span.read().split()[0])
     while True:
@@ -127,9 +128,9 @@ def free_port(taken):
         return port
 
 
-def wait_for_port(port, child, patience=15.0):
+def wait_for_port(port, child, timeout=15.0):
     """True once something accepts on the port; False when the child ends or time runs out."""
-    until = time.monotonic() + patience
+    until = time.monotonic() + timeout
     while time.monotonic() < until and child.running():
         try:
             socket.create_connection(("127.0.0.1", port), 0.5).close()
@@ -139,14 +140,14 @@ def wait_for_port(port, child, patience=15.0):
     return False
 
 
-def read_line(stream, patience):
-    """One line of a pipe as text; nothing when it does not come in time."""
-    ready, _, _ = select.select([stream], [], [], patience)
+def read_line(stream, timeout):
+    """Returns one line of a pipe, or an empty string on a timeout."""
+    ready, _, _ = select.select([stream], [], [], timeout)
     return stream.readline().decode() if ready else ""
 
 
 def raise_open_files(wanted=65536):
-    """What the children will be allowed; 10,000 connections need two descriptors each in a proxy."""
+    """Raises and returns the descriptor limit. A proxy needs two for each of 10,000 connections."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(ValueError, OSError):
         resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), max(hard, wanted)))

@@ -1,4 +1,4 @@
-"""System calls, user instructions and allocations per request: counts, so they hold on a noisy machine as well."""
+"""Counts system calls, user instructions and allocations per request. Counts hold on a noisy machine too."""
 
 import glob
 import os
@@ -19,7 +19,7 @@ LOAD = ("--path", "/1024")
 
 
 def syscall_tool():
-    """perf (its tracepoints do not disturb the proxy), else strace, else nothing."""
+    """Returns "perf", whose tracepoints do not disturb the proxy, or else "strace", or None."""
     if shutil.which("perf"):
         probe = subprocess.run(["perf", "stat", "-e", "raw_syscalls:sys_enter", "true"],
                                capture_output=True, check=False)
@@ -29,7 +29,7 @@ def syscall_tool():
 
 
 def syscalls(bench, peer, connections, run, tool, load=LOAD):
-    """System calls per request by name, with "all" for their sum. `load`: what is asked for."""
+    """Returns system calls per request by name, with their sum as "all". `load` describes the requests."""
     output = os.path.join(run, "syscalls.txt")
     load = (*load, "--connections", str(connections), "--requests")
     with bench.fresh(peer) as child:
@@ -45,10 +45,10 @@ def syscalls(bench, peer, connections, run, tool, load=LOAD):
             time.sleep(0.7)
             result = bench.load(peer.port, child.pids(), *load, str(requests))
         finally:
-            tracer.stop(patience=10, sign=signal.SIGINT)
+            tracer.stop(timeout=10, sign=signal.SIGINT)
     counts = read_perf(output) if tool == "perf" else read_strace(output)
-    answered = result["requests"] if result else 0
-    return {name: count / answered for name, count in counts.items()} if answered else {}
+    completed = result["requests"] if result else 0
+    return {name: count / completed for name, count in counts.items()} if completed else {}
 
 
 def perf_command(pids, output):
@@ -85,21 +85,25 @@ ALLOCATORS = {"malloc", "calloc", "realloc", "memalign", "aligned_alloc", "posix
 
 
 def instructions(bench, peer, run, connections=64, load=LOAD):
-    """User instructions per request, or nothing."""
+    """Returns the user instructions per request, or None."""
     counted = counts(bench, peer, run, connections, load)
     return counted["instructions"] if counted else None
 
 
 def counts(bench, peer, run, connections=64, load=LOAD):
-    """User instructions and allocations per request under callgrind: the difference of two counts of requests, so that
-    starting and stopping cancel out. Of peers that pipeline, also the share of requests that did. Nothing when a run failed."""
+    """Returns user instructions and allocations per request under callgrind, or None if a run failed.
+
+    It subtracts two runs of different length, so that start and exit cancel out. For a peer that pipelines,
+    it also returns the share of pipelined requests.
+    """
     few, many = CALLGRIND_COUNTS
     runs = [callgrind(bench, peer, run, requests, connections, load) for requests in (few, many)]
     if not all(runs):
         return None
-    counted = {name: (runs[1][name] - runs[0][name]) / (many - few) for name in ("instructions", "allocations")}
-    if "rode" in runs[1]:
-        counted["rode"] = runs[1]["rode"]
+    counted = {name: (runs[1][name] - runs[0][name]) / (many - few)
+               for name in ("instructions", "allocations")}
+    if "pipelined" in runs[1]:
+        counted["pipelined"] = runs[1]["pipelined"]
     return counted
 
 
@@ -108,7 +112,7 @@ def callgrind(bench, peer, run, requests, connections, load):
     for old in glob.glob(pattern + ".*"):
         os.unlink(old)
     prefix = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={pattern}.%p"]
-    child = peer.start(bench.proxy_core, prefix, patience=60)
+    child = peer.start(bench.proxy_core, prefix, timeout=60)
     if child is None:
         return None
     counted = {"instructions": 0, "allocations": 0}
@@ -116,11 +120,11 @@ def callgrind(bench, peer, run, requests, connections, load):
         time.sleep(0.5)
         result = bench.load(peer.port, child.pids(), *load, "--connections", str(connections),
                             "--requests", str(requests))
-        ridden = peer.ridden()
-        if ridden:
-            counted["rode"] = ridden[1] / max(ridden[0], 1)
+        pipeline_counts = peer.pipeline_counts()
+        if pipeline_counts:
+            counted["pipelined"] = pipeline_counts[1] / max(pipeline_counts[0], 1)
     finally:
-        child.stop(patience=30)
+        child.stop(timeout=30)
     if not result or result["requests"] != requests:
         return None
     for path in glob.glob(pattern + ".*"):
@@ -130,7 +134,7 @@ def callgrind(bench, peer, run, requests, connections, load):
 
 
 def read_callgrind(lines, counted):
-    """Adds up one file of callgrind: the total, and the calls of ALLOCATORS. A function's name stands behind its number once."""
+    """Adds one callgrind file's total and its calls of ALLOCATORS. The file names each function once."""
     names = {}
     called = None
     total = 0

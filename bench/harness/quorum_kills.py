@@ -1,4 +1,4 @@
-"""How long nobody can write after the leader was killed: puts at both survivors every few milliseconds, until one succeeds."""
+"""Measures the write outage after a leader kill: puts go to both survivors until one succeeds."""
 
 import asyncio
 import contextlib
@@ -6,14 +6,14 @@ import time
 
 EVERY = 0.010      # seconds between two puts
 BEFORE = 0.3       # puts already run when the leader is killed
-GIVE_UP = 30.0
+TIMEOUT = 30.0
 BODY = b'{"key":"a2lsbA==","value":"eA=="}'
 REQUEST = (b"POST /v3/kv/put HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"
            % (len(BODY), BODY))
 
 
 async def put(port):
-    """True: it was acknowledged."""
+    """Returns whether the put was acknowledged."""
     writer = None
     try:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -39,7 +39,7 @@ async def probe(ports, kill):
     tasks = set()
     start = time.monotonic()
     number = 0
-    while not done.done() and time.monotonic() - start < GIVE_UP:
+    while not done.done() and time.monotonic() - start < TIMEOUT:
         task = asyncio.create_task(one(ports[number % len(ports)]))
         tasks.add(task)
         task.add_done_callback(tasks.discard)
@@ -51,11 +51,11 @@ async def probe(ports, kill):
         task.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await asyncio.gather(*tasks, return_exceptions=True)
-    return done.result() if done.done() else GIVE_UP
+    return done.result() if done.done() else TIMEOUT
 
 
 def without_writer(cluster):
-    """Kills the leader, starts it again when another has taken its place; the seconds in between."""
+    """Kills the leader, restarts it after the failover, and returns the outage in seconds."""
     leader = cluster.leader()
     ports = [node.port for node in cluster.nodes if node is not leader]
     seconds = asyncio.run(probe(ports, lambda: cluster.kill_node(leader)))

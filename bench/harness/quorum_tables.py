@@ -1,12 +1,12 @@
-"""Prints the records of bench/quorum, and what was asked beside what was measured."""
+"""Prints the records of bench/quorum, and the goals beside the results."""
 
 import statistics
 
-from harness.report import described, median, number, print_asked, ratios, spread, table, unique
+from harness.report import described, median, number, print_goals, ratios, spread, table, unique
 
 OURS, THEIRS = "outrider", "etcd"
 
-# part, workload, figure, what it is called, at most or at least, so much of etcd's
+# Each row holds part, workload, figure, title, direction, and the bound on the ratio to etcd.
 RATIOS = (
     ("load", "put/64", ("cpu_us",), "CPU per put, 64 clients", "at most", 0.33),
     ("load", "put/64", ("rps",), "puts a second, 64 clients", "at least", 2.5),
@@ -33,13 +33,13 @@ def print_all(records):
         print_memory(rows_of(records, "memory", "memory"))
     probes = [record["p50"] for record in records if record["part"] == "disk"]
     if probes:
-        print(f"\nThe disk, between the rounds: fdatasync of 512 bytes takes {statistics.median(probes):.0f} us (p50; "
-              f"{min(probes):.0f}–{max(probes):.0f})")
+        print(f"\nThe disk, between the rounds: fdatasync of 512 bytes takes {statistics.median(probes):.0f} "
+              f"us (p50; {min(probes):.0f}–{max(probes):.0f})")
     busy = [record["foreign"] for record in records if "foreign" in record]
     if busy and statistics.median(busy) > FOREIGN_MAX:
-        print("Others used these cores: rates and latencies say little, CPU is somewhat too high; the ratios, taken round by "
-              "round, hold better.")
-    print_asked(checks(records))
+        print("Others used these cores: rates and latencies say little, CPU is somewhat too high; "
+              "the ratios, taken round by round, hold better.")
+    print_goals(checks(records))
 
 
 def workloads(records, part):
@@ -55,17 +55,18 @@ def rows_of(records, part, workload):
 
 
 def against(rows, peer, *figure):
-    """To etcd's, round by round."""
+    """Returns the ratio to etcd, computed round by round."""
     return "-" if peer == THEIRS else described(ratios(rows[peer], rows.get(THEIRS, []), *figure))
 
 
 def print_load(workload, rows):
     kind, clients = workload.split("/")
     names = {"put": "puts", "read": "linearizable reads", "serializable": "serializable reads"}
-    table(f"{names[kind]}, {clients} client{'s' if clients != '1' else ''} (ratios to {THEIRS}: median of the rounds, min–max)",
-          ["", "n", "CPU us/op", "min–max", "ratio", "op/s", "ratio", "p50 us", "ratio", "p99 us", "ratio", "foreign", "failed"],
-          [[peer, str(len(runs)), number(median(runs, "cpu_us"), 1), spread(runs, "cpu_us"), against(rows, peer, "cpu_us"),
-            number(median(runs, "rps")), against(rows, peer, "rps"),
+    table(f"{names[kind]}, {clients} client{'s' if clients != '1' else ''} (ratios to {THEIRS}: "
+          "median of the rounds, min–max)", ["", "n", "CPU us/op", "min–max", "ratio", "op/s", "ratio",
+                                             "p50 us", "ratio", "p99 us", "ratio", "foreign", "failed"],
+          [[peer, str(len(runs)), number(median(runs, "cpu_us"), 1), spread(runs, "cpu_us"),
+            against(rows, peer, "cpu_us"), number(median(runs, "rps")), against(rows, peer, "rps"),
             number(median(runs, "latency_us", "p50")), against(rows, peer, "latency_us", "p50"),
             number(median(runs, "latency_us", "p99")), against(rows, peer, "latency_us", "p99"),
             number(median(runs, "foreign"), 2), number(sum(run["errors"] + run["non_200"] for run in runs))]
@@ -74,8 +75,8 @@ def print_load(workload, rows):
 
 def print_watch(workload, rows):
     table(f"{int(workload):,} watchers of one key; the next put when all have heard of the last",
-          ["", "n", "CPU us/event", "min–max", "ratio", "events/s", "ratio", "delay p50 us", "ratio", "p99 us", "ratio",
-           "foreign", "lost or twice"],
+          ["", "n", "CPU us/event", "min–max", "ratio",
+           "events/s", "ratio", "delay p50 us", "ratio", "p99 us", "ratio", "foreign", "lost or twice"],
           [[peer, str(len(runs)), number(median(runs, "cpu_us"), 2), spread(runs, "cpu_us", digits=2),
             against(rows, peer, "cpu_us"), number(median(runs, "events_per_second")),
             against(rows, peer, "events_per_second"),
@@ -98,12 +99,14 @@ def print_kills(workload, rows):
 def print_memory(rows):
     mib = 1 / 1024
     table("memory of a node (MiB, the largest of three), and bytes that a put leaves on a node's disk",
-          ["", "n", "RSS at start", "RSS after", "ratio", "without files' pages", "ratio", "most", "puts", "disk B/put", "ratio"],
-          [[peer, str(len(runs)), number(median(runs, "before", "rss") * mib, 1), number(median(runs, "after", "rss") * mib, 1),
+          ["", "n", "RSS at start",
+           "RSS after", "ratio", "without files' pages", "ratio", "most", "puts", "disk B/put", "ratio"],
+          [[peer, str(len(runs)),
+            number(median(runs, "before", "rss") * mib, 1), number(median(runs, "after", "rss") * mib, 1),
             against(rows, peer, "after", "rss"), number(median(runs, "after", "anonymous") * mib, 1),
             against(rows, peer, "after", "anonymous"), number(median(runs, "after", "peak") * mib, 1),
-            number(median(runs, "puts")), number(median(runs, "disk_per_put")), against(rows, peer, "disk_per_put")]
-           for peer, runs in rows.items()])
+            number(median(runs, "puts")), number(median(runs, "disk_per_put")),
+            against(rows, peer, "disk_per_put")] for peer, runs in rows.items()])
 
 
 def checks(records):
@@ -116,15 +119,16 @@ def checks(records):
             rows.append((f"{what}, of {THEIRS}'s", f"{sense} {bound:.2f}", described(found),
                          middle <= bound if sense == "at most" else middle >= bound))
     for workload in workloads(records, "kill"):
-        seconds = {peer: [run["seconds"] for run in runs] for peer, runs in rows_of(records, "kill", workload).items()}
+        seconds = {peer: [run["seconds"] for run in runs]
+                   for peer, runs in rows_of(records, "kill", workload).items()}
         if OURS not in seconds:
             continue
         if workload == "defaults":
             worst = max(seconds[OURS])
-            rows.append((f"s without a writer, defaults, each of {len(seconds[OURS])} kills", f"at most {KILL_DEFAULTS_MAX:.2f}",
-                         number(worst, 2), worst <= KILL_DEFAULTS_MAX))
+            rows.append((f"s without a writer, defaults, each of {len(seconds[OURS])} kills",
+                         f"at most {KILL_DEFAULTS_MAX:.2f}", number(worst, 2), worst <= KILL_DEFAULTS_MAX))
         elif THEIRS in seconds:
             ours, theirs = statistics.median(seconds[OURS]), statistics.median(seconds[THEIRS])
-            rows.append((f"s without a writer, {workload}, median", f"at most {theirs:.2f} ({THEIRS}'s)", number(ours, 2),
-                         ours <= theirs))
+            rows.append((f"s without a writer, {workload}, median", f"at most {theirs:.2f} ({THEIRS}'s)",
+                         number(ours, 2), ours <= theirs))
     return rows

@@ -1,4 +1,5 @@
-"""The clusters of bench/quorum: three nodes each of outrider's control plane and of Debian's etcd-server, on loopback."""
+"""The clusters of bench/quorum: three nodes each of outrider's control plane and of Debian's etcd-server, on
+loopback."""
 
 import contextlib
 import errno
@@ -11,12 +12,12 @@ from dataclasses import dataclass
 from harness.processes import Child, free_port
 
 SIZE = 3
-PATIENCE = 60.0  # for a cluster to serve
+TIMEOUT = 60.0  # for a cluster to serve
 
 
 @dataclass(frozen=True)
 class Timing:
-    """Milliseconds; None: what each has by default."""
+    """Raft timeouts in milliseconds. None selects each program's default."""
 
     name: str
     heartbeat: int = None
@@ -44,21 +45,21 @@ class Node:
     def pid(self):
         return self.child.pid
 
-    def post(self, path, body, patience=5.0):
-        """The parsed answer; None when it is no success."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=patience)
+    def post(self, path, body, timeout=5.0):
+        """Returns the parsed response, or None on failure."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=timeout)
         try:
             connection.request("POST", path, json.dumps(body))
             response = connection.getresponse()
-            answer = response.read()
-            return json.loads(answer) if response.status == 200 else None
+            payload = response.read()
+            return json.loads(payload) if response.status == 200 else None
         except (OSError, ValueError, http.client.HTTPException):
             return None
         finally:
             connection.close()
 
     def disk_bytes(self):
-        """Written to the files of its data directory; not what is allocated ahead of its use."""
+        """Returns the bytes written to the data directory, without preallocated space."""
         total = 0
         for folder, _, names in os.walk(self.data):
             for name in names:
@@ -68,7 +69,7 @@ class Node:
 
 
 def data_bytes(path):
-    """Of a file, without its holes; space that is allocated and not written is a hole as well (lseek(2))."""
+    """Returns a file's size without holes. Preallocated space counts as a hole (lseek(2))."""
     total = at = 0
     fd = os.open(path, os.O_RDONLY)
     try:
@@ -85,7 +86,7 @@ def data_bytes(path):
 
 
 class Cluster:
-    """`kind`: what the tables call it."""
+    """Three nodes. `kind` is the cluster's name in the tables."""
 
     kind = ""
 
@@ -94,7 +95,8 @@ class Cluster:
         taken = set()
         slug = f"{self.kind}-{time.monotonic_ns()}"
         self.directory = os.path.join(run, slug)
-        self.nodes = [Node(f"{self.kind}-{i}", os.path.join(self.directory, str(i)), taken) for i in range(SIZE)]
+        self.nodes = [Node(f"{self.kind}-{i}", os.path.join(self.directory, str(i)), taken)
+                      for i in range(SIZE)]
 
     def argv(self, node):
         raise NotImplementedError
@@ -110,7 +112,7 @@ class Cluster:
         node.starts += 1
 
     def kill_node(self, node):
-        """SIGKILL; returns when it was sent, by time.monotonic()."""
+        """Sends SIGKILL, and returns the time.monotonic() of the signal."""
         at = time.monotonic()
         node.child.process.kill()
         node.child.stop()
@@ -120,20 +122,20 @@ class Cluster:
         return [node.pid for node in self.nodes]
 
     def leader(self):
-        """The node that all say is the leader; waits for it."""
-        until = time.monotonic() + PATIENCE
+        """Waits until all nodes agree on a leader, and returns it."""
+        until = time.monotonic() + TIMEOUT
         while time.monotonic() < until:
-            answers = [node.post("/v3/maintenance/status", {}) for node in self.nodes]
-            if all(answers) and len({(a.get("leader"), a.get("raftTerm")) for a in answers}) == 1:
-                for node, answer in zip(self.nodes, answers):
-                    if answer["header"]["member_id"] == answer.get("leader"):
+            statuses = [node.post("/v3/maintenance/status", {}) for node in self.nodes]
+            if all(statuses) and len({(a.get("leader"), a.get("raftTerm")) for a in statuses}) == 1:
+                for node, response in zip(self.nodes, statuses):
+                    if response["header"]["member_id"] == response.get("leader"):
                         if node.post("/v3/kv/range", {"key": "eA=="}) is not None:
                             return node
             for node in self.nodes:
                 if not node.child.running():
                     raise RuntimeError(f"{node.name} ended; see {node.directory} (--keep)")
             time.sleep(0.02)
-        raise RuntimeError(f"{self.kind}: no leader after {PATIENCE:g} s; see {self.directory} (--keep)")
+        raise RuntimeError(f"{self.kind}: no leader after {TIMEOUT:g} s; see {self.directory} (--keep)")
 
     def stop(self):
         for node in self.nodes:
@@ -154,7 +156,8 @@ class Outrider(Cluster):
                  f'api_listen = "127.0.0.1:{node.port}"', f'peer_listen = "127.0.0.1:{node.peer_port}"',
                  f"peers = {{ {peers} }}"]
         if self.timing.heartbeat:
-            lines += [f'heartbeat = "{self.timing.heartbeat}ms"', f'election_timeout = "{self.timing.election}ms"']
+            lines += [f'heartbeat = "{self.timing.heartbeat}ms"',
+                      f'election_timeout = "{self.timing.election}ms"']
         path = os.path.join(node.directory, "control.toml")
         with open(path, "w") as config:
             config.write("\n".join(lines) + "\n")
@@ -171,10 +174,11 @@ class Etcd(Cluster):
         client, peer = (f"http://127.0.0.1:{port}" for port in (node.port, node.peer_port))
         peers = ",".join(f"{other.name}=http://127.0.0.1:{other.peer_port}" for other in self.nodes)
         argv = ["etcd", "--name", node.name, "--data-dir", node.data, "--listen-client-urls", client,
-                "--advertise-client-urls", client, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-                "--initial-cluster", peers]
+                "--advertise-client-urls", client, "--listen-peer-urls", peer,
+                "--initial-advertise-peer-urls", peer, "--initial-cluster", peers]
         if self.timing.heartbeat:
-            argv += ["--heartbeat-interval", str(self.timing.heartbeat), "--election-timeout", str(self.timing.election)]
+            argv += ["--heartbeat-interval", str(self.timing.heartbeat), "--election-timeout",
+                     str(self.timing.election)]
         return argv
 
 
@@ -182,7 +186,7 @@ KINDS = {kind.kind: kind for kind in (Outrider, Etcd)}
 
 
 def memory_kib(pid):
-    """Resident: all, without pages of files, at most so far."""
+    """Returns the resident memory: total, anonymous and peak."""
     found = {}
     with open(f"/proc/{pid}/status") as status:
         for line in status:

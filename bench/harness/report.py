@@ -6,7 +6,7 @@ from harness.measure import FOREIGN_MAX, disturbance
 
 
 def print_tables(records, base=None):
-    """Everything there is, in the order in which it was measured first."""
+    """Prints all tables, in the order of first measurement."""
     peers = unique(record["peer"] for record in records)
     base = base or next((peer for peer in peers if peer.startswith("haproxy")), None)
     for part, show in (("load", print_load), ("rate", print_rate), ("memory", print_memory),
@@ -48,14 +48,14 @@ def spread(rows, *path, digits=1, scale=1.0):
 
 
 def ratio(value, reference):
-    """A difference can be negative on a noisy machine; a ratio of such things would say nothing."""
+    """Formats a ratio. Noise can make a difference negative, and then the ratio is omitted."""
     if value is None or reference is None or value <= 0 or reference <= 0:
         return "-"
     return f"{value / reference:.2f}"
 
 
 def ratios(rows, others, *path):
-    """Of two peers, round by round."""
+    """Returns the ratios between two peers, round by round."""
     return [mine / theirs for mine, theirs in zip(values(rows, *path), values(others, *path)) if theirs]
 
 
@@ -64,11 +64,11 @@ def described(found):
     return f"{statistics.median(found):.2f} ({min(found):.2f}–{max(found):.2f})" if found else "-"
 
 
-def print_asked(rows):
-    """(what, asked, measured, whether it was reached)"""
+def print_goals(rows):
+    """Prints rows of (description, goal, measured, reached)."""
     if rows:
-        table("What was asked", ["", "asked", "measured", ""],
-              [[what, asked, measured, "yes" if reached else "NO"] for what, asked, measured, reached in rows])
+        table("What was asked", ["", "asked", "measured", ""], [
+            [what, asked, measured, "yes" if reached else "NO"] for what, asked, measured, reached in rows])
 
 
 def table(title, header, rows):
@@ -96,11 +96,11 @@ def print_load(workload, of_peer, base):
                      number(median(runs, "cpu_share"), 2), number(median(runs, "system_share"), 2),
                      number(median(runs, "latency_us", "p50")),
                      ratio(median(runs, "latency_us", "p50"), median(reference, "latency_us", "p50")),
-                     number(median(runs, "latency_us", "p99")), number(median(runs, "rode"), 2),
+                     number(median(runs, "latency_us", "p99")), number(median(runs, "pipelined"), 2),
                      number(disturbed(runs), 2), failures(runs)])
     table(f"{workload}: closed loop, median of n rounds (ratios to {base})",
           ["peer", "n", "CPU us/req", "min–max", "ratio", "req/s", "min–max", "ratio", "CPU", "sys",
-           "p50 us", "ratio", "p99 us", "rode", "foreign", "failed"], rows)
+           "p50 us", "ratio", "p99 us", "pipelined", "foreign", "failed"], rows)
     warn_if_disturbed(of_peer)
 
 
@@ -117,12 +117,12 @@ def print_rate(workload, of_peer, base):
         for quantile in quantiles:
             added = difference(runs, direct, quantile)
             row += [number(added), ratio(added, difference(reference, direct, quantile))]
-        row += [number(median(runs, "rode"), 2), number(disturbed(runs), 2), failures(runs)]
+        row += [number(median(runs, "pipelined"), 2), number(disturbed(runs), 2), failures(runs)]
         rows.append(row)
     table(f"{workload}: fixed rate, latency from when each request was due, us; + is what the proxy adds "
           f"to direct (ratios to {base})",
           ["peer", "n", "CPU us/req", "min–max", "ratio", "req/s", *quantiles,
-           "+p50", "ratio", "+p99", "ratio", "+p99.9", "ratio", "rode", "foreign", "failed"], rows)
+           "+p50", "ratio", "+p99", "ratio", "+p99.9", "ratio", "pipelined", "foreign", "failed"], rows)
     warn_if_disturbed(of_peer)
 
 
@@ -179,6 +179,7 @@ def print_syscalls(workload, of_peer, base):
 def print_instructions(workload, of_peer, base):
     reference = median(of_peer.get(base, []), "instructions")
     table(f"user instructions and allocations per request, {workload}, callgrind (ratios to {base})",
-          ["peer", "instructions", "ratio", "allocations", "rode"],
+          ["peer", "instructions", "ratio", "allocations", "pipelined"],
           [[peer, number(median(runs, "instructions")), ratio(median(runs, "instructions"), reference),
-            number(median(runs, "allocations"), 2), number(median(runs, "rode"), 2)] for peer, runs in of_peer.items()])
+            number(median(runs, "allocations"), 2), number(median(runs, "pipelined"), 2)]
+           for peer, runs in of_peer.items()])

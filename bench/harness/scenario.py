@@ -1,4 +1,4 @@
-"""Plays a scenario: a proxy before its services, a fixed open-loop load, and phases in which things break."""
+"""Runs a scenario: a proxy in front of its services, a fixed open-loop load, and phases with faults."""
 
 import json
 import os
@@ -11,7 +11,8 @@ from harness.measure import children_seconds
 from harness.processes import Child, busy_seconds, run_seconds
 from harness.services import NANOSECONDS, Services
 
-WARMUP = 1.5      # seconds of load before the first phase: connections stand, recent latencies are known
+# These seconds of load before the first phase open connections and collect latencies.
+WARMUP = 1.5
 BUCKET = 0.1      # of the services' reports
 CONNECTIONS_MAX = 4000
 
@@ -26,13 +27,14 @@ class Phase:
 
 @dataclass
 class Span:
-    """A phase as it was: ns of CLOCK_MONOTONIC."""
+    """A completed phase. Times are nanoseconds of CLOCK_MONOTONIC."""
 
     name: str
     begin: int
     end: int
-    attempts: float         # that the proxy counted while it lasted
-    returned: int = None    # when the last service that it started again began to listen
+    attempts: float         # counted by the proxy
+    # This is when the last restarted service began to listen.
+    returned: int = None
 
 
 @dataclass
@@ -48,7 +50,7 @@ class Recording:
         return [request for request in self.requests if span.begin <= request[0] < span.end]
 
     def came(self, span):
-        """Requests that each service got while the span lasted, the service's buckets cut proportionally."""
+        """Returns each service's requests during the span. Partly covered buckets count proportionally."""
         sums = []
         for rows in self.received:
             total = 0.0
@@ -62,7 +64,7 @@ class Recording:
 
 @dataclass
 class Arena:
-    """Where scenarios are played."""
+    """The folders, cores and options that all scenarios share."""
 
     build: str
     run: str
@@ -99,7 +101,7 @@ class Accounts:
 
 
 def play(arena, scenario, contestant, count, rate, phases, settings=()):
-    """One proxy through one scenario, everything freshly started. Ends the bench when it cannot be played."""
+    """Runs one scenario for one proxy with fresh processes. Exits if the scenario cannot run."""
     recording = Recording(scenario, contestant.label)
     run = os.path.join(arena.run, f"{scenario}-{contestant.slug}")
     os.mkdir(run)
@@ -111,7 +113,8 @@ def play(arena, scenario, contestant, count, rate, phases, settings=()):
         loads = []
         try:
             time.sleep(1.0)  # the first health checks
-            accounts = Accounts(arena, lambda: [proxy.pid] + [s.child.pid for s in services.each if s.child.running()]
+            accounts = Accounts(arena, lambda: [proxy.pid] + [s.child.pid
+                                                              for s in services.each if s.child.running()]
                                 + [load.pid for load in loads if load.running()])
             seconds = WARMUP + sum(phase.seconds for phase in phases)
             start_load(arena, run, peer, rate, seconds + 0.3, loads)

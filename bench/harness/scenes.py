@@ -1,4 +1,4 @@
-"""The scenarios of bench/resilience and the figures that are asked of outrider in each."""
+"""The scenarios of bench/resilience, and outrider's goals in each."""
 
 import collections
 import json
@@ -14,7 +14,7 @@ NO_RETRIES = ("route.retry", "route.hedge")
 
 
 class Scenes:
-    """Plays them for every contestant in turn and keeps what was measured."""
+    """Runs the scenarios for each proxy in turn and keeps the results."""
 
     def __init__(self, arena, rate, notice, out):
         self.arena, self.rate, self.notice, self.out = arena, rate, notice, out
@@ -36,7 +36,7 @@ class Scenes:
         return recording
 
     def check(self, what, asked, label, measured, reached):
-        """`reached`: None for a contestant of whom nothing is asked."""
+        """Records a goal. `reached` is None for a proxy to which the goal does not apply."""
         self.checks.append((what, asked, label, measured, reached))
         self.out({"part": "check", "what": what, "asked": asked, "proxy": label, "measured": measured,
                   "reached": reached})
@@ -45,7 +45,7 @@ class Scenes:
         present = [Outrider(self.arena.build), Haproxy()]
         return [contestant for contestant in present if not contestant.missing()]
 
-    # --- one of three turns slow, fails, dies, returns; then all three ------------------------------------------
+    # --- one of three turns slow, fails, dies, returns; then all three --------------------------------------
     def run_timeline(self):
         def one(**settings):
             return lambda services: services.each[1].control(**settings)
@@ -53,7 +53,7 @@ class Scenes:
         phases = [
             Phase("healthy", self.seconds(5)),
             Phase("one slow", self.seconds(6), one(service_us=500_000)),
-            Phase("one answers 500", self.seconds(6), one(service_us=SERVICE_MS * 1000, fail=500)),
+            Phase("one responds 500", self.seconds(6), one(service_us=SERVICE_MS * 1000, fail=500)),
             Phase("one dead", self.seconds(6), lambda services: services.each[1].kill()),
             Phase("it returns", self.seconds(8), lambda services: services.each[1].start()),
             Phase("all dead", self.seconds(5), lambda services: services.kill_all()),
@@ -72,8 +72,8 @@ class Scenes:
         rows = [phase_figures(recording, span) for span in recording.spans[-2:]]
         for row in rows:
             factor = row["amplification"]
-            self.check(f"total outage, {row['phase']}: load offered to the endpoints / incoming", "at most 1.2",
-                       recording.label, f"{factor:.2f}", factor <= 1.2 if asked else None)
+            self.check(f"total outage, {row['phase']}: load offered to the endpoints / incoming",
+                       "at most 1.2", recording.label, f"{factor:.2f}", factor <= 1.2 if asked else None)
         seconds = rows[-1]["recovery_seconds"]
         self.check("total outage: 99 of 100 succeed again, after the endpoints listen",
                    f"at most {2 * INTERVAL:g} s (two health intervals)", recording.label, f"{seconds:.1f} s",
@@ -83,12 +83,13 @@ class Scenes:
         healthy, slow = (phase_figures(recording, span) for span in recording.spans[:2])
         factor = slow["p99_ms"] / healthy["p99_ms"]
         failed = failures(recording, recording.spans[1:2])
-        self.check("one of three slows 5 to 500 ms: p99 of what succeeds / healthy p99", "at most 3", recording.label,
+        self.check("one of three slows 5 to 500 ms: p99 of what succeeds / healthy p99",
+                   "at most 3", recording.label,
                    f"{factor:.1f} ({slow['p99_ms']:.0f} / {healthy['p99_ms']:.1f} ms; {failed:,} failed)",
                    factor <= 3 if asked else None)
 
     def explain(self, contestant, recording):
-        """Why outrider answered what was no success, by its own access log."""
+        """Reports the reasons for outrider's failed responses, from its access log."""
         reasons = collections.Counter()
         with open(contestant.access, errors="replace") as lines:
             for line in lines:
@@ -100,7 +101,7 @@ class Scenes:
                       "attempts": attempts, "count": count})
             self.notice(f"  outrider's log: {count} x {status}, flags {flags}, attempts {attempts}")
 
-    # --- kill -9 ------------------------------------------------------------------------------------------------
+    # --- kill -9 --------------------------------------------------------------------------------------------
     def run_kill(self):
         phases = []
         for turn in range(2 if self.arena.quick else 6):
@@ -110,20 +111,21 @@ class Scenes:
         for contestant in self.both():
             recording = self.play("kill", contestant, 3, self.rate, phases)
             failed = failures(recording, recording.spans)
-            self.check(f"kill -9 of one of three, {len(phases) // 2} times: failed responses", "0", recording.label,
-                       f"{failed} of {len(recording.requests):,}",
+            self.check(f"kill -9 of one of three, {len(phases) // 2} times: failed responses",
+                       "0", recording.label, f"{failed} of {len(recording.requests):,}",
                        failed == 0 if contestant.name == "outrider" else None)
             if contestant.name == "outrider":
                 self.explain(contestant, recording)
 
-    # --- one answers 500 to everything --------------------------------------------------------------------------
+    # --- one responds 500 to everything ---------------------------------------------------------------------
     def run_errors(self):
         def fail(services):
             services.each[1].control(fail=500)
 
-        phases = [Phase("healthy", self.seconds(2)), Phase("one answers 500", self.seconds(6), fail)]
+        phases = [Phase("healthy", self.seconds(2)), Phase("one responds 500", self.seconds(6), fail)]
         build = self.arena.build
-        bare, bare_asked = "no retries, failures seen", "at most consecutive_failures (5), and what is in work"
+        bare, bare_asked = ("no retries, failures seen",
+                            "at most consecutive_failures (5), and what is in work")
         contestants = [
             (Outrider(build, "outrider, no retries", without=NO_RETRIES), 5, bare, bare_asked),
             (Haproxy("haproxy, no retries", retries=False), 5, bare, bare_asked),
@@ -135,14 +137,15 @@ class Scenes:
                 continue
             recording = self.play("errors", contestant, 3, self.rate, phases)
             failed = failures(recording, recording.spans[1:])
-            # What was in work when it began to fail still succeeds, and so interrupts the failures in a row.
+            # Requests in flight when the fault began still succeed, which resets the count of consecutive
+            # failures.
             in_work = max(row[5] for row in recording.received[1])
             allowed = in_work if "no retries" in what else 0
-            self.check(f"one of three answers 500 to everything: {what}", asked, recording.label,
+            self.check(f"one of three responds 500 to everything: {what}", asked, recording.label,
                        f"{failed} (up to {in_work} in work there)" if allowed else str(failed),
                        failed <= bound + allowed if contestant.name == "outrider" else None)
 
-    # --- overload -----------------------------------------------------------------------------------------------
+    # --- overload -------------------------------------------------------------------------------------------
     def run_overload(self):
         phases = [Phase("half its capacity", self.seconds(6)),
                   Phase("twice its capacity", self.seconds(8), extra_rate=1.5 * CAPACITY),
@@ -170,14 +173,15 @@ class Scenes:
         good, shed = latencies(requests), latencies(requests, 503)
         seconds = (overload.end - overload.begin) / 1e9
         p99 = quantile(good, 0.99) or float("inf")  # no success at all
-        self.check("twice what one endpoint can do: p99 of what succeeds / healthy p99", "at most 3", recording.label,
-                   f"{p99 / normal:.1f} ({p99:.1f} / {normal:.1f} ms; {len(good) / seconds:,.0f} of {CAPACITY:,.0f}/s)",
-                   p99 / normal <= 3 if asked else None)
+        self.check("twice what one endpoint can do: p99 of what succeeds / healthy p99",
+                   "at most 3", recording.label, f"{p99 / normal:.1f} ({p99:.1f} / {normal:.1f} ms; "
+                   f"{len(good) / seconds:,.0f} of {CAPACITY:,.0f}/s)", p99 / normal <= 3 if asked else None)
         if shed:
             within = sum(1 for latency in shed if latency < 5) / len(shed)
-            self.check("twice what one endpoint can do: time of the 503s, p99", "under 5 ms", recording.label,
-                       f"{quantile(shed, 0.99):.1f} ms (max {shed[-1]:.1f}; {within:.2%} under 5; {len(shed):,})",
-                       quantile(shed, 0.99) < 5 if asked else None)
+            self.check(
+                "twice what one endpoint can do: time of the 503s, p99", "under 5 ms", recording.label,
+                f"{quantile(shed, 0.99):.1f} ms (max {shed[-1]:.1f}; {within:.2%} under 5; {len(shed):,})",
+                quantile(shed, 0.99) < 5 if asked else None)
 
 
 def finite(seconds):
@@ -187,4 +191,3 @@ def finite(seconds):
 
 def scene_names():
     return [name.removeprefix("run_") for name in vars(Scenes) if name.startswith("run_")]
-

@@ -37,7 +37,7 @@ class Service:
             sys.exit(f"bench/resilience: a service does not start: {self.program} {self.port}")
 
     def kill(self):
-        """SIGKILL: nothing is said to anybody but by the kernel."""
+        """Sends SIGKILL, so that only the kernel closes the connections."""
         os.kill(self.child.pid, signal.SIGKILL)
         self.child.process.wait()
 
@@ -55,7 +55,7 @@ class Service:
             return int(lines.readline().split()[0])
 
     def buckets(self):
-        """(ns at the end of 100 ms; within them: came, answered 200, failed, health checks; then in work)."""
+        """Returns a row for each 100 ms: (end in ns, received, 200s, failed, health checks, in flight)."""
         rows = []
         for log in self.logs:
             with open(log) as lines:

@@ -12,7 +12,7 @@ namespace outrider::cli {
 
 namespace {
 
-// Endpoints are written as URLs elsewhere, too.
+// Other tools write endpoints as URLs, so ctl accepts that form, too.
 std::string_view without_scheme(std::string_view endpoint) {
     if (!endpoint.starts_with("http://") && !endpoint.starts_with("https://")) return endpoint;
     endpoint.remove_prefix(endpoint.find("//") + 2);
@@ -87,7 +87,7 @@ void add_ctl(CLI::App& app, int& code) {
             if (!parsed) return parsed.error();
             return *parsed > Duration(0) ? std::string() : "a timeout is above 0";
         });
-    ctl->add_flag("--json", options->json, "Print what the API answers, one JSON object a line");
+    ctl->add_flag("--json", options->json, "Print the API's responses, one JSON object a line");
     add_tls_options(*ctl, *options);
     add_ctl_kv(*ctl, options);
     add_ctl_watch(*ctl, options);

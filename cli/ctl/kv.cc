@@ -8,7 +8,7 @@
 namespace outrider::cli {
 namespace {
 
-// How a range is named by `get` and `del`.
+// Holds the arguments that name a range for `get` and `del`.
 struct RangeArguments {
     std::string key;
     std::string end;
@@ -55,7 +55,7 @@ std::string table_of(const v3::RangeResponse& response, bool keys_only) {
     return table.text();
 }
 
-// ---- get ----------------------------------------------------------------------------------------------------------------
+// ---- get ----
 
 struct GetArguments {
     RangeArguments range;
@@ -134,7 +134,7 @@ void add_get(CLI::App& kv, const CtlOptionsPtr& options) {
     get->callback([arguments, options] {
         CtlRun run(*options);
         *options->code = run.run([&] {
-            run.ask(arguments->request(), [&](const v3::RangeResponse& response) {
+            run.execute(arguments->request(), [&](const v3::RangeResponse& response) {
                 if (run.json()) run.print(client::to_json(response) + "\n");
                 if (!run.json()) {
                     show_range(run, *arguments, response);
@@ -148,7 +148,7 @@ void add_get(CLI::App& kv, const CtlOptionsPtr& options) {
     });
 }
 
-// ---- put, create, cas -----------------------------------------------------------------------------------------------------
+// ---- put, create, cas ----
 
 // A value given as "-" comes from standard input, whole.
 std::optional<std::string> value_from(const std::string& argument) {
@@ -183,7 +183,7 @@ struct PutArguments {
     }
 };
 
-// Runs `begin` with the value; standard input that cannot be read is a failure like any other.
+// Runs `begin` with the value, or fails if standard input cannot be read.
 int run_with_value(const CtlOptionsPtr& options, const std::string& argument,
                    const std::function<void(CtlRun&, std::string)>& begin) {
     const auto value = value_from(argument);
@@ -220,13 +220,13 @@ void add_put(CLI::App& kv, const CtlOptionsPtr& options) {
     });
 }
 
-// The put, if the comparison holds; exit 1 when it does not.
+// Puts if the comparison holds; otherwise exits with 1.
 void put_if(CtlRun& run, const v3::Compare& compare, const v3::PutRequest& put,
             const std::string& otherwise) {
     v3::TxnRequest txn;
     *txn.add_compare() = compare;
     *txn.add_success()->mutable_request_put() = put;
-    run.ask(txn, [&run, otherwise](const v3::TxnResponse& response) {
+    run.execute(txn, [&run, otherwise](const v3::TxnResponse& response) {
         if (run.json()) {
             run.print(client::to_json(response) + "\n");
             run.finish(response.succeeded() ? 0 : 1);
@@ -252,7 +252,7 @@ void add_create(CLI::App& kv, const CtlOptionsPtr& options) {
             absent.set_target(v3::Compare::CREATE);
             absent.set_create_revision(0);
             put_if(run, absent, arguments->request(std::move(value)),
-                   "the key " + printable(arguments->key) + " is there");
+                   "the key " + printable(arguments->key) + " already exists");
         });
     });
 }
@@ -277,7 +277,7 @@ void add_cas(CLI::App& kv, const CtlOptionsPtr& options) {
     });
 }
 
-// ---- del, compact -----------------------------------------------------------------------------------------------------------
+// ---- del, compact ----
 
 void add_del(CLI::App& kv, const CtlOptionsPtr& options) {
     struct Arguments {

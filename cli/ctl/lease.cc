@@ -62,7 +62,7 @@ void add_revoke(CLI::App& lease, const CtlOptionsPtr& options) {
     });
 }
 
-// Renews at a third of the time to live until Ctrl-C or the lease is gone; the rules are LeaseKeeper's.
+// Renews at a third of the time to live, until Ctrl-C or until the lease is gone. LeaseKeeper has the rules.
 class KeepAliveRun {
   public:
     KeepAliveRun(CtlRun& run, std::int64_t id, bool once)
@@ -81,9 +81,9 @@ class KeepAliveRun {
         if (keeper_) keeper_->renewal_sent(sent);
         run_.client().call(
             request, run_.call_options(),
-            [this, sent](const client::Reply<v3::LeaseKeepAliveResponse>& reply) { answered(sent, reply); });
+            [this, sent](const client::Reply<v3::LeaseKeepAliveResponse>& reply) { on_reply(sent, reply); });
     }
-    void answered(Instant sent, const client::Reply<v3::LeaseKeepAliveResponse>& reply) {
+    void on_reply(Instant sent, const client::Reply<v3::LeaseKeepAliveResponse>& reply) {
         const Instant now = run_.loop().now();
         const Duration ttl = std::chrono::seconds(reply.body.ttl());
         if (!reply.ok() && (!keeper_ || once_)) {
@@ -95,14 +95,14 @@ class KeepAliveRun {
             return;
         }
         if (!keeper_) keeper_.emplace(sent, ttl);
-        reply.ok() ? keeper_->renewal_answered(sent, ttl, now) : keeper_->renewal_failed(now);
+        reply.ok() ? keeper_->renewal_acked(sent, ttl, now) : keeper_->renewal_failed(now);
         if (reply.ok()) {
             run_.print(run_.json() ? client::to_json(reply.body) + "\n"
                                    : "lease " + lease_text(id_) + " renewed for " +
                                          std::to_string(reply.body.ttl()) + " s\n");
         }
         if (keeper_->observe(now) != client::LeaseKeeper::State::kHeld) {
-            run_.fail("no renewal was answered in time: " + reply.reason);
+            run_.fail("no renewal succeeded in time: " + reply.reason);
         } else if (once_) {
             run_.finish();
         } else {
@@ -153,7 +153,7 @@ void add_ttl(CLI::App& lease, const CtlOptionsPtr& options) {
             v3::LeaseTimeToLiveRequest request;
             request.set_id(lease_id(arguments->id));
             request.set_keys(arguments->keys);
-            run.ask(request, [&](const v3::LeaseTimeToLiveResponse& response) {
+            run.execute(request, [&](const v3::LeaseTimeToLiveResponse& response) {
                 const bool gone = response.ttl() < 0;
                 if (run.json()) {
                     run.print(client::to_json(response) + "\n");

@@ -24,7 +24,7 @@ std::string table_of(const google::protobuf::RepeatedPtrField<v3::Member>& membe
     return table.text();
 }
 
-// The id of the member that `text` names: by its name, or its id as printed or in decimal.
+// Returns the id of the member that `text` names: by its name, or by its id in hexadecimal or decimal.
 Result<std::uint64_t> find_member(const v3::MemberListResponse& list, const std::string& text) {
     std::optional<std::uint64_t> found;
     for (const v3::Member& member : list.members()) {
@@ -40,13 +40,13 @@ Result<std::uint64_t> find_member(const v3::MemberListResponse& list, const std:
     return *found;
 }
 
-// Looks the member up, then sends what `request_for` makes of its id.
+// Looks the member up, then sends the request that `request_for` builds from its id.
 template <typename Request>
 int run_on_member(const CtlOptionsPtr& options, const std::string& text,
                   const std::function<Request(std::uint64_t)>& request_for, const std::string& done) {
     CtlRun run(*options);
     return run.run([&] {
-        run.ask(v3::MemberListRequest(), [&](const v3::MemberListResponse& list) {
+        run.execute(v3::MemberListRequest(), [&](const v3::MemberListResponse& list) {
             const auto id = find_member(list, text);
             if (!id) {
                 run.fail(id.error());
@@ -157,7 +157,7 @@ void add_update(CLI::App& member, const CtlOptionsPtr& options) {
     });
 }
 
-// ---- status ---------------------------------------------------------------------------------------------------------------
+// ---- status ----
 
 std::string size_text(std::int64_t bytes) {
     static constexpr const char* kUnits[] = {"B", "KiB", "MiB", "GiB"};
@@ -180,25 +180,25 @@ std::string version_of(const v3::StatusResponse& status) {
     return status.outriderversion().empty() ? "etcd " + status.version() : status.outriderversion();
 }
 
-// Asks every endpoint at once, and each for itself: no fail-over.
+// Queries all endpoints in parallel, without failover.
 class StatusRun {
   public:
     explicit StatusRun(CtlRun& run)
-        : run_(run), endpoints_(run.options().endpoint_list()), answers_(endpoints_.size()) {
+        : run_(run), endpoints_(run.options().endpoint_list()), results_(endpoints_.size()) {
         const Instant begun = run_.loop().now();
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
             client::CallOptions options = run_.call_options();
             options.endpoint = i;
             run_.client().call(v3::StatusRequest(), options,
                                [this, i, begun](const client::Reply<v3::StatusResponse>& reply) {
-                                   answers_[i] = {reply, run_.loop().now() - begun};
-                                   if (++answered_ == endpoints_.size()) show();
+                                   results_[i] = {reply, run_.loop().now() - begun};
+                                   if (++completed_ == endpoints_.size()) show();
                                });
         }
     }
 
   private:
-    struct Answer {
+    struct EndpointResult {
         client::Reply<v3::StatusResponse> reply;
         Duration took{};
     };
@@ -207,10 +207,10 @@ class StatusRun {
         run_.json() ? show_json() : show_table();
         int failed = 0;
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
-            if (answers_[i].reply.ok()) continue;
+            if (results_[i].reply.ok()) continue;
             ++failed;
             // A failed attempt's reason names the endpoint; a refusal's does not.
-            const std::string& reason = answers_[i].reply.reason;
+            const std::string& reason = results_[i].reply.reason;
             const std::string named = endpoints_[i] + ": ";
             std::fprintf(stderr, "outrider ctl: %s%s\n", reason.starts_with(named) ? "" : named.c_str(),
                          reason.c_str());
@@ -220,7 +220,7 @@ class StatusRun {
     void show_json() {
         std::string text;
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
-            const auto& reply = answers_[i].reply;
+            const auto& reply = results_[i].reply;
             std::string endpoint;
             append_json_escaped(endpoint, endpoints_[i]);
             text += "{\"endpoint\":\"" + endpoint + "\",";
@@ -238,14 +238,14 @@ class StatusRun {
         Table table({"ENDPOINT", "MEMBER", "ROLE", "VERSION", "TERM", "INDEX", "APPLIED", "REVISION", "SIZE",
                      "TIME", "ERRORS"});
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
-            const auto& reply = answers_[i].reply;
+            const auto& reply = results_[i].reply;
             if (!reply.ok()) {
-                table.add({endpoints_[i], "-", "no answer", "-", "-", "-", "-", "-", "-", "-", "-"});
+                table.add({endpoints_[i], "-", "no response", "-", "-", "-", "-", "-", "-", "-", "-"});
                 continue;
             }
             const v3::StatusResponse& status = reply.body;
             char took[32];
-            std::snprintf(took, sizeof took, "%.1f ms", seconds_of(answers_[i].took) * 1e3);
+            std::snprintf(took, sizeof took, "%.1f ms", seconds_of(results_[i].took) * 1e3);
             table.add({endpoints_[i], hex_id(status.header().member_id()), role_of(status),
                        version_of(status), std::to_string(status.raftterm()),
                        std::to_string(status.raftindex()), std::to_string(status.raftappliedindex()),
@@ -257,8 +257,8 @@ class StatusRun {
 
     CtlRun& run_;
     const std::vector<std::string> endpoints_;
-    std::vector<Answer> answers_;
-    std::size_t answered_ = 0;
+    std::vector<EndpointResult> results_;
+    std::size_t completed_ = 0;
 };
 
 }  // namespace
@@ -273,7 +273,7 @@ void add_ctl_member(CLI::App& ctl, const CtlOptionsPtr& options) {
     add_update(*member, options);
 
     auto* status =
-        ctl.add_subcommand("status", "Print the status of each endpoint; exit 1 when one does not answer")
+        ctl.add_subcommand("status", "Print the status of each endpoint; exit 1 when one does not respond")
             ->fallthrough();
     status->callback([options] {
         CtlRun run(*options);

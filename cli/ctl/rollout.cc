@@ -1,4 +1,4 @@
-// `outrider ctl rollout`: apply and undo are the shell of rollout::Coordinator; status and history only read.
+// `outrider ctl rollout`: apply and undo drive rollout::Coordinator; status and history only read.
 #include <charconv>
 #include <csignal>
 #include <cstdio>
@@ -22,8 +22,8 @@ namespace {
 using namespace std::chrono_literals;
 using rollout::Coordinator;
 
-constexpr Duration kRolloutCall = 4s;
-constexpr Duration kReleasePatience = 1s;
+constexpr Duration kRolloutCallTimeout = 4s;
+constexpr Duration kReleaseTimeout = 1s;
 
 struct RolloutCommand {
     CtlOptionsPtr options;
@@ -71,14 +71,14 @@ class RolloutRun final : private Timer {
     void step() {
         for (const Coordinator::Line& line : coordinator_->take_lines())
             print(line);
-        if (const auto ending = coordinator_->ending())
-            return end(*ending == Coordinator::Ending::kDone ? 0 : 1);
+        if (const auto outcome = coordinator_->outcome())
+            return end(*outcome == Coordinator::Outcome::kDone ? 0 : 1);
         if (const auto txn = coordinator_->poll(run_.loop().now())) {
-            client::transact(run_.client(), *txn, kRolloutCall,
-                             [this](const Result<rollout::Answer>& answer) {
+            client::transact(run_.client(), *txn, kRolloutCallTimeout,
+                             [this](const Result<rollout::TxnResult>& reply) {
                                  const Instant now = run_.loop().now();
-                                 answer ? coordinator_->on_answer(now, *answer)
-                                        : coordinator_->on_no_answer(now, answer.error());
+                                 reply ? coordinator_->on_response(now, *reply)
+                                       : coordinator_->on_failure(now, reply.error());
                                  step();
                              });
         }
@@ -88,9 +88,9 @@ class RolloutRun final : private Timer {
     void end(int code) {
         if (std::exchange(ended_, true)) return;
         lease_.release([this, code](bool) { run_.finish(code); });
-        run_.loop().after(kReleasePatience, [this, code] { run_.finish(code); });
+        run_.loop().after(kReleaseTimeout, [this, code] { run_.finish(code); });
     }
-    // A closed terminal must not end the run before the trial is taken back, so errors of the output are ignored.
+    // Output errors are ignored: a closed terminal must not end the run before the trial is rolled back.
     void print(const Coordinator::Line& line) const {
         std::string text = fmt::format("{:<7} {}", line.step, printable(line.text));
         proxy::Json json{
@@ -112,12 +112,12 @@ class RolloutRun final : private Timer {
     bool ended_ = false;
 };
 
-// Reads the keys, and ends the run with the reason if the quorum does not answer.
+// Reads the keys, and fails the run if the quorum does not respond.
 void read_view(CtlRun& run, const rollout::Keys& keys, std::vector<store::Op> reads,
                std::function<void(const rollout::View&)> done) {
     client::transact(run.client(), {{}, std::move(reads), {}}, {},
-                     [&run, keys, done = std::move(done)](const Result<rollout::Answer>& answer) {
-                         answer ? done(keys.view_of(*answer)) : run.fail(answer.error());
+                     [&run, keys, done = std::move(done)](const Result<rollout::TxnResult>& reply) {
+                         reply ? done(keys.view_of(*reply)) : run.fail(reply.error());
                      });
 }
 
@@ -125,7 +125,7 @@ int lead_rollout(const RolloutCommand& command) {
     CtlRun run(*command.options);
     std::optional<RolloutRun> leading;
     const rollout::Keys& keys = command.plan.keys;
-    // A lease asks for ever and gives no reason, so a read finds out whether the quorum is there.
+    // A lease retries for ever and reports no reason, so a read first checks that the quorum is reachable.
     return run.run([&] {
         read_view(run, keys, {rollout::get(keys.current())},
                   [&](const rollout::View&) { leading.emplace(run, command.plan); });
@@ -154,7 +154,7 @@ int apply_file(RolloutCommand& command) {
     return lead_rollout(command);
 }
 
-// ---- status and history -----------------------------------------------------------------------------------------------
+// ---- status and history ----
 
 std::string why_it_serves(const rollout::View& view, const rollout::View::Sidecar& sidecar) {
     const rollout::Report& report = sidecar.report.value;
@@ -239,7 +239,7 @@ int show_rollouts(const RolloutCommand& command, bool history) {
     });
 }
 
-// ---- the command line -------------------------------------------------------------------------------------------------
+// ---- command line ----
 
 void take_canaries(const std::string& text, rollout::Plan& plan) {
     double percent = 0;

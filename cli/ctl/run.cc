@@ -15,19 +15,19 @@ client::ClientOptions client_options(const CtlOptions& options) {
     out.endpoints = options.endpoint_list();
     out.tls = options.tls_options();
     out.call_timeout = options.timeout_value();
-    // A member that is silent must leave time for another one.
+    // A silent member must leave time to try another one.
     out.attempt_timeout = std::min(out.attempt_timeout, out.call_timeout / 3);
     out.connect_timeout = std::min(out.connect_timeout, out.call_timeout / 3);
     return out;
 }
 
-// etcd's text, which does not say what is too large; etcd itself has no limit of its own for keys.
+// etcd's message does not say what is too large; etcd itself has no separate limit for keys.
 const std::string kTooLarge = "etcdserver: request is too large";
 constexpr const char* kLimits = " (outrider's limits are 16 KiB a key and 1.5 MiB a request)";
 
-constexpr Duration kCloseTime = std::chrono::seconds(1);
+constexpr Duration kCloseTimeout = std::chrono::seconds(1);
 
-// In columns of a terminal, near enough: code points.
+// Approximates the width in terminal columns by counting code points.
 std::size_t width_of(std::string_view text) {
     return static_cast<std::size_t>(std::count_if(
         text.begin(), text.end(), [](char c) { return (static_cast<unsigned char>(c) & 0xc0) != 0x80; }));
@@ -56,9 +56,9 @@ void CtlRun::finish(int code) {
         loop_.stop();
         return;
     }
-    // One that stays open would count for an hour. But the result is there: nobody waits for long.
+    // An unclosed session stays on the server for an hour. The result is already known, so the wait is short.
     client_->close_sessions([this] { loop_.stop(); });
-    loop_.after(kCloseTime, [this] { loop_.stop(); });
+    loop_.after(kCloseTimeout, [this] { loop_.stop(); });
 }
 
 void CtlRun::open_session(std::function<void(bool once)> done) {
@@ -86,9 +86,10 @@ std::string CtlRun::reason_of(client::Outcome outcome, int code, const std::stri
         case client::Outcome::kUnknown:
             return "the outcome is unknown, the change may have taken effect: " + reason;
         case client::Outcome::kUnavailable:
-            return (endpoint.empty() ? "no endpoint answered: " : "no endpoint could serve it: ") + reason;
+            return (endpoint.empty() ? "no endpoint responded: " : "no endpoint could serve it: ") + reason;
         case client::Outcome::kRefused:
-            if (code == 0) return endpoint + ": " + reason;  // not the quorum's words: whose, then?
+            // Without a code the refusal is not from the quorum, so name its source.
+            if (code == 0) return endpoint + ": " + reason;
             if (reason == kTooLarge) return reason + kLimits;
             break;
         case client::Outcome::kOk:
@@ -159,16 +160,16 @@ std::optional<std::uint64_t> parse_id(std::string_view text) {
     return id;
 }
 
-CLI::Validator whole_number(std::int64_t least, const std::string& unit) {
-    const auto check = [least, unit](const std::string& text) {
+CLI::Validator whole_number(std::int64_t minimum, const std::string& unit) {
+    const auto check = [minimum, unit](const std::string& text) {
         std::int64_t number = 0;
         const char* last = text.data() + text.size();
         const auto [end, error] = std::from_chars(text.data(), last, number);
-        if (error == std::errc() && end == last && number >= least) return std::string();
+        if (error == std::errc() && end == last && number >= minimum) return std::string();
         return "\"" + text + "\" is not " +
-               (unit.empty()
-                    ? "a whole number, at least " + std::to_string(least)
-                    : "a number of " + unit + ", at least " + std::to_string(least) + " and without a unit");
+               (unit.empty() ? "a whole number, at least " + std::to_string(minimum)
+                             : "a number of " + unit + ", at least " + std::to_string(minimum) +
+                                   " and without a unit");
     };
     return CLI::Validator(check, "");
 }

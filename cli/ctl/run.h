@@ -21,17 +21,17 @@ class CtlRun {
     explicit CtlRun(const CtlOptions& options);
     ~CtlRun();
 
-    // Calls `begin`, turns the loop until finish() and returns its code.
+    // Calls `begin`, runs the loop until finish(), and returns its code.
     int run(const std::function<void()>& begin);
     void finish(int code = 0);
     // The reason goes to stderr.
     void fail(const std::string& reason);
 
-    // A call that must succeed: otherwise the run ends with the reason. `done` gets the answer. A write takes effect once, however often
-    // it has to be sent, where the cluster has sessions.
+    // Makes a call, and passes the response to `done`. A failed call ends the run with the reason. If the
+    // cluster has sessions, a write takes effect once, however often it is sent.
     template <typename Request>
-    void ask(const Request& request,
-             std::function<void(const typename client::Rpc<Request>::Response&)> done) {
+    void execute(const Request& request,
+                 std::function<void(const typename client::Rpc<Request>::Response&)> done) {
         if constexpr (client::kTakesSession<Request> &&
                       client::Rpc<Request>::kEffect == client::Effect::kOnce) {
             open_session([this, request, done = std::move(done)](bool once) { call(request, once, done); });
@@ -39,20 +39,21 @@ class CtlRun {
             call(request, false, std::move(done));
         }
     }
-    // The same, and with --json the answer is printed and nothing else.
+    // Works like execute(), but with --json it prints the response instead of calling `done`.
     template <typename Request>
     void show(const Request& request,
               std::function<void(const typename client::Rpc<Request>::Response&)> done) {
-        ask(request, [this, done = std::move(done)](const typename client::Rpc<Request>::Response& response) {
-            if (json()) {
-                print(client::to_json(response) + "\n");
-                finish();
-            } else {
-                done(response);
-            }
-        });
+        execute(request,
+                [this, done = std::move(done)](const typename client::Rpc<Request>::Response& response) {
+                    if (json()) {
+                        print(client::to_json(response) + "\n");
+                        finish();
+                    } else {
+                        done(response);
+                    }
+                });
     }
-    // Why a reply is not ok, for people.
+    // Explains a failed reply to the user.
     template <typename Response>
     static std::string reason_of(const client::Reply<Response>& reply) {
         return reason_of(reply.outcome, reply.code, reply.endpoint, reply.reason);
@@ -66,7 +67,7 @@ class CtlRun {
     bool json() const { return options_.json; }
     client::CallOptions call_options() const;
 
-    // To stdout, at once. The run ends when nobody reads it.
+    // Writes to stdout and flushes. The run fails if stdout has no reader.
     void print(std::string_view text);
 
   private:
@@ -84,8 +85,9 @@ class CtlRun {
             }
         });
     }
-    // For a write, so that it can be sent again when a leader dies with its answer. `done` hears false when the cluster opens none:
-    // it is an etcd, a member is too old, or its store is full, which must not keep anybody from deleting. Then the write goes without.
+    // Opens a session, so that a write can be retried when a leader dies before it responds. `done` gets
+    // false when the cluster opens none: it is an etcd, a member is too old, or its store is full. The write
+    // then goes without a session, because a full store must still allow deletes.
     void open_session(std::function<void(bool once)> done);
 
     CtlOptions options_;
@@ -96,7 +98,7 @@ class CtlRun {
     int code_ = 0;
 };
 
-// Columns as wide as their widest cell, two spaces between; the first row is the heading.
+// Aligns columns to their widest cell, with two spaces between them. The first row is the heading.
 class Table {
   public:
     explicit Table(std::vector<std::string> heading) : rows_{std::move(heading)} {}
@@ -108,14 +110,14 @@ class Table {
     std::vector<std::vector<std::string>> rows_;
 };
 
-// A key or a value as text for people: what is not printable UTF-8 as \xNN.
+// Formats a key or a value for display; bytes that are not printable UTF-8 become \xNN.
 std::string printable(std::string_view bytes);
-// Ids of members and leases as people see them: 0x and 16 hexadecimal digits.
+// Formats a member or lease id as 0x and 16 hexadecimal digits.
 std::string hex_id(std::uint64_t id);
-// So, or decimal, as the API's JSON has them.
+// Parses that form, or decimal as in the API's JSON.
 std::optional<std::uint64_t> parse_id(std::string_view text);
-std::string check_id(const std::string& text);  // for CLI11: empty, or what is wrong
-// For CLI11: whole numbers from `least` on.
-CLI::Validator whole_number(std::int64_t least, const std::string& unit = {});
+std::string check_id(const std::string& text);  // CLI11 check; empty if valid
+// Returns a CLI11 check for whole numbers from `minimum` up.
+CLI::Validator whole_number(std::int64_t minimum, const std::string& unit = {});
 
 }  // namespace outrider::cli

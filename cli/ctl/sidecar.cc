@@ -1,4 +1,4 @@
-// `outrider ctl leadership` and `outrider ctl gossip`: the commands that ask a sidecar's admin interface.
+// `outrider ctl leadership` and `outrider ctl gossip` call a sidecar's admin endpoint.
 #include <array>
 #include <cstdio>
 
@@ -29,37 +29,37 @@ int sidecar_failed(const std::string& reason) {
     return 1;
 }
 
-// The answer, or nothing after the reason has been printed.
-std::optional<Json> ask_sidecar(const SidecarCommand& command, const char* method, const std::string& path) {
+// Returns the response body, or prints the reason and returns nullopt.
+std::optional<Json> call_sidecar(const SidecarCommand& command, const char* method, const std::string& path) {
     const auto address = admin_address(command.target);
     if (!address) {
         sidecar_failed(address.error());
         return std::nullopt;
     }
-    const auto answer = admin_call(*address, method, path, command.options->timeout_value());
-    const Json body = answer ? Json::parse(answer->body, nullptr, false) : Json();
-    if (body.is_object() && answer->status == 200) return body;
-    sidecar_failed(!answer            ? "no sidecar at " + config::to_string(*address) + ": " + answer.error()
-                   : body.is_object() ? body.value("detail", answer->body)
-                                      : answer->body);
+    const auto response = admin_call(*address, method, path, command.options->timeout_value());
+    const Json body = response ? Json::parse(response->body, nullptr, false) : Json();
+    if (body.is_object() && response->status == 200) return body;
+    sidecar_failed(!response ? "no sidecar at " + config::to_string(*address) + ": " + response.error()
+                   : body.is_object() ? body.value("detail", response->body)
+                                      : response->body);
     return std::nullopt;
 }
 
 int list_leaders(const SidecarCommand& command) {
-    const auto answer = ask_sidecar(command, "GET", "/leader");
-    if (!answer) return 1;
+    const auto response = call_sidecar(command, "GET", "/leader");
+    if (!response) return 1;
     if (command.options->json) {
-        std::printf("%s\n", answer->dump().c_str());
+        std::printf("%s\n", response->dump().c_str());
         return 0;
     }
     Table table({"GROUP", "LEADER", "TOKEN", "SINCE", "LEASE"});
-    for (const Json& group : answer->at("groups")) {
+    for (const Json& group : response->at("groups")) {
         if (!group.contains("leader")) {
             table.add({group["group"], "-", "-", "-", "-"});
             continue;
         }
         const std::chrono::seconds since(group["since_seconds"].get<std::int64_t>());
-        char remaining[32] = "-";  // a member of a group that has a quorum does not know it
+        char remaining[32] = "-";  // unknown with the quorum backend
         if (group.contains("lease_left_seconds"))
             std::snprintf(remaining, sizeof remaining, "%.1fs", group["lease_left_seconds"].get<double>());
         table.add({group["group"], group["leader"], std::to_string(group["token"].get<std::uint64_t>()),
@@ -70,9 +70,9 @@ int list_leaders(const SidecarCommand& command) {
 }
 
 int transfer_lead(const SidecarCommand& command) {
-    const auto answer = ask_sidecar(command, "POST", "/leader/" + command.group + "/transfer");
-    if (!answer) return 1;
-    std::printf("%s", command.options->json ? (answer->dump() + "\n").c_str()
+    const auto response = call_sidecar(command, "POST", "/leader/" + command.group + "/transfer");
+    if (!response) return 1;
+    std::printf("%s", command.options->json ? (response->dump() + "\n").c_str()
                                             : "this sidecar hands the lead over; `list` shows who leads\n");
     return 0;
 }
@@ -87,39 +87,39 @@ int print_gossip_key() {
 }
 
 int list_gossip_members(const SidecarCommand& command) {
-    const auto answer = ask_sidecar(command, "GET", "/members");
-    if (!answer) return 1;
-    if (!answer->contains("self")) return sidecar_failed("this sidecar has no [gossip]");
+    const auto response = call_sidecar(command, "GET", "/members");
+    if (!response) return 1;
+    if (!response->contains("self")) return sidecar_failed("this sidecar has no [gossip]");
     if (command.options->json) {
-        std::printf("%s\n", answer->dump().c_str());
+        std::printf("%s\n", response->dump().c_str());
         return 0;
     }
     const auto cell = [](const Json& text) { return text == "" ? "-" : text.get<std::string>(); };
     Table members({"NAME", "SERVICE", "STATE", "READY", "ADDRESS", "GOSSIP"});
-    for (const Json& member : answer->at("members"))
+    for (const Json& member : response->at("members"))
         members.add({cell(member["name"]), cell(member["service"]), cell(member["state"]),
                      member["ready"].get<bool>() ? "yes" : "no", cell(member["address"]),
                      cell(member["gossip"])});
     std::fputs(members.text().c_str(), stdout);
     Table marks({"ENDPOINT", "MARK", "BY", "FOR"});
-    for (const Json& mark : answer->at("marks")) {
+    for (const Json& mark : response->at("marks")) {
         const std::chrono::seconds remaining(mark.value("remaining_seconds", 0));
         marks.add({cell(mark["endpoint"]), cell(mark["mark"]), cell(mark["by"]),
                    mark["mark"] == "avoid" ? to_string(remaining) : "-"});
     }
-    if (!answer->at("marks").empty()) std::printf("\n%s", marks.text().c_str());
+    if (!response->at("marks").empty()) std::printf("\n%s", marks.text().c_str());
     return 0;
 }
 
 int mark_endpoint(const SidecarCommand& command, bool avoid) {
     const std::string path = avoid ? "/members/avoid?for=" + command.avoid_for + "&" : "/members/allow?";
-    const auto answer = ask_sidecar(command, "POST", path + "endpoint=" + command.endpoint);
-    if (!answer) return 1;
+    const auto response = call_sidecar(command, "POST", path + "endpoint=" + command.endpoint);
+    if (!response) return 1;
     const std::string sentence = avoid ? "members avoid " + command.endpoint + " for " + command.avoid_for +
                                              "; marks remove at most half of a cluster"
                                        : "members may use " + command.endpoint + " again";
-    std::puts((command.options->json ? answer->dump() : sentence).c_str());
-    if (avoid && answer->at("avoided_in").empty())
+    std::puts((command.options->json ? response->dump() : sentence).c_str());
+    if (avoid && response->at("avoided_in").empty())
         std::fputs(
             "warning: the mark has no effect on this sidecar: no cluster has that endpoint, or too few "
             "others\n",

@@ -28,10 +28,10 @@ std::string first_line(const std::string& text) {
     return text.substr(0, text.find('\n'));
 }
 
-// A backup on its way into a file, line by line.
-class Taking {
+// Decodes a streamed backup line by line, and writes it to a file.
+class BackupReceiver {
   public:
-    Taking(wal::File& file, std::string name) : file_(file), name_(std::move(name)) {}
+    BackupReceiver(wal::File& file, std::string name) : file_(file), name_(std::move(name)) {}
 
     bool take(int status, std::string_view piece) {
         text_.append(piece);
@@ -42,10 +42,10 @@ class Taking {
         }
         return true;
     }
-    bool whole() const { return any_ && remaining_ == 0; }
+    bool complete() const { return any_ && remaining_ == 0; }
     const std::string& text() const { return text_; }
-    const std::string& wrong() const { return wrong_; }          // with what came
-    const std::string& unwritten() const { return unwritten_; }  // with the file
+    const std::string& parse_error() const { return parse_error_; }
+    const std::string& write_error() const { return write_error_; }
 
   private:
     static constexpr std::size_t kRefusalMax = 64 * 1024;
@@ -53,7 +53,7 @@ class Taking {
     bool take_line(std::string_view line) {
         auto piece = node::parse_backup_line(line);
         if (!piece) {
-            wrong_ = piece.error();
+            parse_error_ = piece.error();
             return false;
         }
         any_ = true;
@@ -64,7 +64,7 @@ class Taking {
             at_ += count.bytes;
             left.remove_prefix(count.bytes);
             if (!count.error && count.bytes != 0) continue;
-            unwritten_ = fmt::format("cannot write {}: {}", name_, count.error.text());
+            write_error_ = fmt::format("cannot write {}: {}", name_, count.error.text());
             return false;
         }
         return true;
@@ -74,13 +74,14 @@ class Taking {
     const std::string name_;
     std::uint64_t at_ = 0;
     std::string text_;
-    std::string wrong_;
-    std::string unwritten_;
+    std::string parse_error_;
+    std::string write_error_;
     std::uint64_t remaining_ = 0;
     bool any_ = false;
 };
 
-// The outcome of one download. After a problem of this machine no other endpoint is tried, since it would fail the same way.
+// Describes the outcome of one download. After a local problem no other endpoint is tried, since it would
+// fail the same way.
 struct Download {
     std::string endpoint_problem;
     std::string own_problem;
@@ -93,28 +94,30 @@ Download download(const std::string& endpoint, const std::string& name, Duration
     if (secure.server_name.empty()) secure.server_name = where->host;
     auto opened = wal::posix_files().open(name, wal::FileSystem::OpenMode::kCreate);
     if (opened.error) return {{}, fmt::format("cannot create {}: {}", name, opened.error.text())};
-    Taking taking(*opened.file, name);
-    const auto status = http_call(*where,
-                                  {.method = "POST",
-                                   .path = "/v3/maintenance/snapshot",
-                                   .body = "{}",
-                                   .connect = std::chrono::seconds(5),
-                                   .silence = std::chrono::seconds(60),
-                                   .timeout = timeout,
-                                   .tls = secure},
-                                  [&](int code, std::string_view piece) { return taking.take(code, piece); });
-    if (!taking.unwritten().empty()) return {{}, taking.unwritten()};
-    if (!taking.wrong().empty()) return {taking.wrong(), {}};
+    BackupReceiver receiver(*opened.file, name);
+    const auto status =
+        http_call(*where,
+                  {.method = "POST",
+                   .path = "/v3/maintenance/snapshot",
+                   .body = "{}",
+                   .connect = std::chrono::seconds(5),
+                   .silence = std::chrono::seconds(60),
+                   .timeout = timeout,
+                   .tls = secure},
+                  [&](int code, std::string_view piece) { return receiver.take(code, piece); });
+    if (!receiver.write_error().empty()) return {{}, receiver.write_error()};
+    if (!receiver.parse_error().empty()) return {receiver.parse_error(), {}};
     if (!status) return {status.error(), {}};
-    if (*status != 200) return {fmt::format("it answers {}: {}", *status, first_line(taking.text())), {}};
-    if (!taking.whole()) return {"the backup ended too early", {}};
+    if (*status != 200)
+        return {fmt::format("responded with {}: {}", *status, first_line(receiver.text())), {}};
+    if (!receiver.complete()) return {"the backup ended too early", {}};
     if (const wal::IoError error = opened.file->sync_data())
         return {{}, fmt::format("cannot sync {}: {}", name, error.text())};
     return {};
 }
 
-// The file to write: `named`, or what it leads to as a symbolic link. What is there is replaced only by `force`, and only
-// when it is a regular file: a rename would put one in the place of a device, a pipe or a link.
+// Returns the file to write: `named`, or its target if it is a symbolic link. Only a regular file is
+// replaced, and only with `force`; a rename would otherwise overwrite a device, a pipe or a link.
 Result<std::string> target_of(const std::string& named, bool force) {
     namespace fs = std::filesystem;
     if (named == "-") return Error{"a backup is not written to standard output: give a file's name"};
@@ -191,7 +194,7 @@ int snapshot_save(const SnapshotSave& save, bool json) {
     const auto target = target_of(save.file, save.force);
     if (!target) return ctl_failed("snapshot save: " + target.error());
     const std::string part = *target + ".part";
-    const auto give_up = [&part](const std::string& reason) {
+    const auto fail_save = [&part](const std::string& reason) {
         std::remove(part.c_str());
         return ctl_failed("snapshot save: " + reason);
     };
@@ -199,16 +202,16 @@ int snapshot_save(const SnapshotSave& save, bool json) {
     bool saved = false;
     for (std::size_t i = 0; i < save.endpoints.size() && !saved; ++i) {
         const Download done = download(save.endpoints[i], part, save.timeout, save.tls);
-        if (!done.own_problem.empty()) return give_up(done.own_problem);
+        if (!done.own_problem.empty()) return fail_save(done.own_problem);
         saved = done.endpoint_problem.empty();
         if (!saved) problems += (i == 0 ? "" : "; ") + save.endpoints[i] + ": " + done.endpoint_problem;
     }
-    if (!saved) return give_up(problems);
+    if (!saved) return fail_save(problems);
     wal::FileSystem& files = wal::posix_files();
     const auto status = node::read_backup(files, part);
-    if (!status) return give_up(status.error());
+    if (!status) return fail_save(status.error());
     if (const wal::IoError error = files.rename(part, *target))
-        return give_up(fmt::format("cannot rename {}: {}", part, error.text()));
+        return fail_save(fmt::format("cannot rename {}: {}", part, error.text()));
     if (const wal::IoError error = files.sync_directory(folder_of(*target)))
         return ctl_failed(fmt::format("snapshot save: cannot sync {}: {}", folder_of(*target), error.text()));
     print(save.file, *status, json);

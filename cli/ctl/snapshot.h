@@ -1,5 +1,5 @@
-// outrider ctl snapshot save | status | restore: backups of the quorum (add_ctl_snapshot in ctl.h). Each returns the process's exit
-// code.
+// `outrider ctl snapshot save | status | restore` handle backups of the quorum (add_ctl_snapshot in ctl.h).
+// Each function returns the process's exit code.
 #pragma once
 
 #include <cstdint>
@@ -12,20 +12,22 @@
 namespace outrider::cli {
 
 struct SnapshotSave {
-    std::vector<std::string> endpoints;  // host:port; the first that answers
+    std::vector<std::string> endpoints;  // host:port, tried in order
     std::string file;
-    bool force = false;                           // replaces a regular file that is there
-    Duration timeout = std::chrono::minutes(10);  // of all of it
+    bool force = false;                           // replaces an existing regular file
+    Duration timeout = std::chrono::minutes(10);  // for a whole download
     tls::Options tls{};
 };
-// Writes beside the file and renames; the file is there when the backup is whole, checked and durable.
+// Writes a temporary file and renames it, so the file appears only when the backup is complete, verified and
+// durable.
 int snapshot_save(const SnapshotSave& save, bool json);
 
 int snapshot_status(const std::string& file, bool json);
 
 struct SnapshotRestore {
     std::string file;
-    std::string config_path;  // takes data, name, peers and cluster from a node's file; else they are given
+    // If set, this node configuration supplies data, name, peers and cluster.
+    std::string config_path;
     std::string data;
     std::string name;
     std::vector<std::string> peers;  // NAME=HOST:PORT

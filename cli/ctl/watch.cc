@@ -1,4 +1,4 @@
-// ctl watch: events as they come, over disconnects and compactions, until Ctrl-C.
+// ctl watch prints events as they happen, across disconnects and compactions, until Ctrl-C.
 #include "control/client/watch.h"
 
 #include <csignal>
@@ -40,11 +40,11 @@ class WatchRun {
           watch_(
               run.client(), arguments.options(run.options().timeout_value()),
               [this](const client::WatchUpdate& update) { show(update); },
-              [this](const std::string& reason) { trouble(reason); }),
+              [this](const std::string& reason) { on_error(reason); }),
           signals_(run.loop(), {SIGINT, SIGTERM}, [this](int) { run_.finish(); }) {
-        // A watch that stands goes on for ever; one that never came to stand is a failure.
+        // An established watch runs for ever; a watch that is never established is a failure.
         run.loop().after(run.options().timeout_value(), [this] {
-            if (!watch_.ever_streamed()) run_.fail("no endpoint answered: " + last_trouble_);
+            if (!watch_.ever_streamed()) run_.fail("no endpoint responded: " + last_error_);
         });
     }
 
@@ -75,9 +75,9 @@ class WatchRun {
         if (event.has_prev_kv()) line += "  (before: " + printable(event.prev_kv().value()) + ")";
         return line + "\n";
     }
-    // Once for a row of failures: the watch tries again by itself.
-    void trouble(const std::string& reason) {
-        const bool known = std::exchange(last_trouble_, reason) == reason;
+    // Reports a repeated failure only once: the watch retries by itself.
+    void on_error(const std::string& reason) {
+        const bool known = std::exchange(last_error_, reason) == reason;
         if (watch_.ever_streamed() && !known)
             std::fprintf(stderr, "outrider ctl: the watch continues after a failure: %s\n", reason.c_str());
     }
@@ -86,7 +86,7 @@ class WatchRun {
     const WatchArguments& arguments_;
     client::Watch watch_;
     uv::Signals signals_;
-    std::string last_trouble_;
+    std::string last_error_;
     std::int64_t shown_ = 0;
 };
 

@@ -1,4 +1,5 @@
-// outrider demo: a restart under load, a payment that is sent three times, and then everything is the reader's.
+// outrider demo shows a restart under load and a payment that is sent three times, then lets the user
+// experiment.
 #include "cli/demo/demo.h"
 
 #include <atomic>
@@ -10,7 +11,7 @@
 #include <vector>
 
 #include "cli/admin_client.h"
-#include "cli/demo/parts.h"
+#include "cli/demo/common.h"
 
 namespace outrider::cli {
 
@@ -40,7 +41,8 @@ std::string sidecar_config(std::uint16_t port, std::uint16_t admin, const std::s
            ledger + "\"]\n\n[store.keys]\nkind = \"memory\"\n";
 }
 
-// The ledger is killed while requests arrive, and started again two seconds later. Half of them are payments.
+// Kills the ledger while requests arrive, and restarts it two seconds later. Half of the requests are
+// payments.
 void restart_under_load(std::uint16_t port, Child& ledger, Child& sidecar, const std::string& address) {
     constexpr int kRequests = 200;
     constexpr Duration kEvery = 20ms;
@@ -50,18 +52,19 @@ void restart_under_load(std::uint16_t port, Child& ledger, Child& sidecar, const
         "1. A restart. 50 requests a second, half of them payments; the application gets kill -9 and is back "
         "two seconds later.\n");
     std::fflush(stdout);
-    std::atomic<int> answered{0};
+    std::atomic<int> succeeded{0};
     std::vector<std::thread> clients;
     for (int i = 0; i < kRequests && interrupted == 0; ++i) {
         if (i == kKilledAt) stop(ledger, SIGKILL);
         if (i == kStartedAt) {
             if (auto again = start({kSelf, "ledger", "--quiet", "--listen", address}, true)) ledger = *again;
         }
-        clients.emplace_back([port, i, &answered] {
-            const Answer answer = i % 2 == 0 ? ask(port, "GET", "/accounts/1")
-                                             : ask(port, "POST", "/transfers", kPayment,
-                                                   payment_fields("load-" + std::to_string(i)));
-            if (answer.status == 200 || answer.status == 201) ++answered;
+        clients.emplace_back([port, i, &succeeded] {
+            const DemoResponse response = i % 2 == 0
+                                              ? send_request(port, "GET", "/accounts/1")
+                                              : send_request(port, "POST", "/transfers", kPayment,
+                                                             payment_fields("load-" + std::to_string(i)));
+            if (response.status == 200 || response.status == 201) ++succeeded;
         });
         pause_for(kEvery);
     }
@@ -69,15 +72,15 @@ void restart_under_load(std::uint16_t port, Child& ledger, Child& sidecar, const
     for (std::thread& client : clients)
         client.join();
     if (interrupted != 0) return;
-    std::printf("   %d of %d requests were answered, %d failed. New requests waited in the sidecar.\n\n",
-                answered.load(), kRequests, kRequests - answered.load());
+    std::printf("   %d of %d requests succeeded, %d failed. New requests waited in the sidecar.\n\n",
+                succeeded.load(), kRequests, kRequests - succeeded.load());
 }
 
-// Three times the same payment under one key, as a client sends it that lost the answer.
+// Sends the same payment three times under one key, as a client does that has lost the response.
 void pay_three_times(std::uint16_t port, const std::string& ledger) {
     const auto ledger_port = static_cast<std::uint16_t>(std::stoi(ledger.substr(ledger.rfind(':') + 1)));
     const auto transfers = [&] {
-        const std::string all = ask(ledger_port, "GET", "/transfers").body;
+        const std::string all = send_request(ledger_port, "GET", "/transfers").body;
         int count = 0;
         for (std::size_t i = all.find("\"amount\""); i != std::string::npos;
              i = all.find("\"amount\"", i + 1))
@@ -87,9 +90,10 @@ void pay_three_times(std::uint16_t port, const std::string& ledger) {
     std::printf("2. A payment, sent three times with one Idempotency-Key.\n");
     const int before = transfers();
     for (int i = 1; i <= 3; ++i) {
-        const Answer answer = ask(port, "POST", "/transfers", kPayment, payment_fields("demo"));
-        std::printf("   answer %d: %d %s\n", i, answer.status,
-                    answer.body.substr(0, answer.body.find('\n')).c_str());
+        const DemoResponse response =
+            send_request(port, "POST", "/transfers", kPayment, payment_fields("demo"));
+        std::printf("   response %d: %d %s\n", i, response.status,
+                    response.body.substr(0, response.body.find('\n')).c_str());
     }
     std::printf("   The ledger booked %d: the retries got the stored response.\n", transfers() - before);
 }
@@ -108,7 +112,7 @@ void print_what_to_try(std::uint16_t port, std::uint16_t admin, const fs::path& 
     std::fflush(stdout);
 }
 
-// Returns at a signal, or when a child ends by itself.
+// Returns on a signal, or when a child exits by itself.
 void wait_for_end(Child& ledger, Child& sidecar) {
     while (interrupted == 0) {
         for (Child* child : {&ledger, &sidecar}) {

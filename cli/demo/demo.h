@@ -1,5 +1,5 @@
-// outrider demo: the ledger application and a sidecar in front of it, real processes on loopback, until Ctrl-C.
-// outrider demo leader: three of each, of which one leads. Ends by itself.
+// `outrider demo` runs the ledger application behind a sidecar, as real processes on loopback, until Ctrl-C.
+// `outrider demo leader` runs three of each, of which one leads, and ends by itself.
 #pragma once
 
 #include <cstdint>
@@ -8,9 +8,9 @@
 namespace outrider::cli {
 
 struct DemoOptions {
-    std::uint16_t port = 8080;        // of the sidecar; another free one when taken
+    std::uint16_t port = 8080;        // sidecar's; another if taken
     std::uint16_t admin_port = 9901;  // likewise
-    std::string lease = "5s";         // of `demo leader`, whose length follows it
+    std::string lease = "5s";         // scales `demo leader`'s duration
 };
 
 int demo(const DemoOptions& options);

@@ -1,6 +1,8 @@
-// outrider demo leader: three ledgers share one journal, and one at a time may write. Its leader is killed, the next one stopped.
+// outrider demo leader: three ledgers share one journal, and only the leader may write. The first leader is
+// killed, and the next one is paused.
 //
-// All numbers are measured: a write counts as acknowledged when its client got 201, and as lost when the journal lacks it.
+// All numbers are measured: a write counts as acknowledged when its client got 201, and as lost when the
+// journal lacks it.
 #include <algorithm>
 #include <array>
 #include <atomic>
@@ -22,8 +24,8 @@
 #include "base/units.h"
 #include "base/uv/loop.h"
 #include "cli/admin_client.h"
+#include "cli/demo/common.h"
 #include "cli/demo/demo.h"
-#include "cli/demo/parts.h"
 
 namespace outrider::cli {
 
@@ -35,8 +37,8 @@ constexpr std::size_t kMembers = 3;
 constexpr std::size_t kWritersPerSidecar = 12;
 constexpr Duration kBetweenWrites = 50ms;
 
-// False: Ctrl-C ends the demonstration.
-bool rest(Duration length) {
+// Returns false after Ctrl-C, which ends the demonstration.
+bool interruptible_sleep(Duration length) {
     for (const Instant end = uv::read_clock() + length; uv::read_clock() < end && interrupted == 0;)
         pause_for(20ms);
     return interrupted == 0;
@@ -69,7 +71,7 @@ struct Member {
 };
 using Members = std::array<Member, kMembers>;
 
-// Clients that write through all sidecars, each one write after the other.
+// Runs clients that write through all sidecars; each client sends one write at a time.
 class Writers {
   public:
     explicit Writers(const Members& members) {
@@ -77,7 +79,7 @@ class Writers {
             threads_.emplace_back([this, i, port = members[i % kMembers].port] { write(i, port); });
     }
     void join() {
-        over_ = true;
+        stopping_ = true;
         for (std::thread& thread : threads_)
             thread.join();
     }
@@ -92,12 +94,13 @@ class Writers {
 
   private:
     void write(std::size_t writer, std::uint16_t port) {
-        for (int i = 0; !over_; ++i) {
+        for (int i = 0; !stopping_; ++i) {
             const std::string reference = std::to_string(writer) + "-" + std::to_string(i);
-            const Answer answer = ask(port, "POST", "/transfers",
-                                      R"({"from":1,"to":2,"amount":1,"reference":")" + reference + "\"}",
-                                      "Content-Type: application/json\r\n");
-            if (answer.status == 201) {
+            const DemoResponse response =
+                send_request(port, "POST", "/transfers",
+                             R"({"from":1,"to":2,"amount":1,"reference":")" + reference + "\"}",
+                             "Content-Type: application/json\r\n");
+            if (response.status == 201) {
                 const std::lock_guard lock(mutex_);
                 acknowledged_.push_back({uv::read_clock(), reference});
             }
@@ -105,15 +108,15 @@ class Writers {
         }
     }
 
-    std::atomic<bool> over_{false};
+    std::atomic<bool> stopping_{false};
     mutable std::mutex mutex_;
     std::vector<Acknowledged> acknowledged_;
     std::vector<std::thread> threads_;
 };
 
-// What the ledgers' journal has.
-struct Booked {
-    explicit Booked(const fs::path& journal) {
+// Summarises the ledgers' journal.
+struct JournalSummary {
+    explicit JournalSummary(const fs::path& journal) {
         std::ifstream lines(journal);
         std::string reference;
         std::uint64_t id = 0, from = 0, to = 0, amount = 0, token = 0, highest = 0;
@@ -124,7 +127,8 @@ struct Booked {
         }
     }
     std::unordered_set<std::string> references;
-    std::size_t outdated = 0;  // writes of a former leader behind those of a newer one
+    // Counts a former leader's writes that follow those of a newer leader.
+    std::size_t outdated = 0;
 };
 
 class LeaderDemo {
@@ -140,13 +144,13 @@ class LeaderDemo {
         if (writers_) writers_->join();
     }
 
-    // False: it failed, and stderr has the reason.
+    // Both return false on failure, with the reason on stderr.
     bool start_all();
     bool show();
 
   private:
     bool start_sidecar(Member& member);
-    // Null after Ctrl-C, or when nobody leads in time.
+    // Returns null after Ctrl-C, or when no leader is elected in time.
     Member* wait_for_leader(const Member* former);
     bool kill_leader(Member& leader);
     bool stop_leader(Member& leader);
@@ -204,14 +208,14 @@ bool LeaderDemo::start_all() {
 
 Member* LeaderDemo::wait_for_leader(const Member* former) {
     const Instant end = uv::read_clock() + 4 * lease_ + 10s;
-    while (uv::read_clock() < end && rest(50ms)) {
+    while (uv::read_clock() < end && interruptible_sleep(50ms)) {
         for (Member& member : members_) {
             if (&member == former) continue;
-            const auto answer = admin_call({"127.0.0.1", member.admin}, "GET", "/leader/ledger", 1s);
-            if (answer && answer->status == 200) return &member;
+            const auto response = admin_call({"127.0.0.1", member.admin}, "GET", "/leader/ledger", 1s);
+            if (response && response->status == 200) return &member;
         }
     }
-    if (interrupted == 0) demo_failed("nobody leads");
+    if (interrupted == 0) demo_failed("no leader was elected");
     return nullptr;
 }
 
@@ -225,7 +229,7 @@ std::string LeaderDemo::writes_per_second() const {
 
 std::string LeaderDemo::pause_and_losses(Instant since) const {
     const auto all = writers_->acknowledged();
-    const Booked booked(journal_);
+    const JournalSummary booked(journal_);
     // The pause may not be over yet.
     Duration longest = all.empty() ? Duration{} : uv::read_clock() - all.back().at;
     std::size_t lost = 0;
@@ -244,7 +248,7 @@ bool LeaderDemo::kill_leader(Member& leader) {
     stop(leader.sidecar, SIGKILL);
     say("killed " + leader.name + "'s sidecar");
     const Member* const next = wait_for_leader(&leader);
-    if (next == nullptr || !rest(500ms)) return false;
+    if (next == nullptr || !interruptible_sleep(500ms)) return false;
     say(next->name + " leads", pause_and_losses(killed));
     // Two of three have to vote for the next change.
     if (!start_sidecar(leader)) return false;
@@ -254,11 +258,12 @@ bool LeaderDemo::kill_leader(Member& leader) {
     return true;
 }
 
-// Stops the ledger and its sidecar, as a host does that pauses a virtual machine. The ledger stops first, so that writes wait in it.
+// Stops the ledger and its sidecar, like a host that pauses a virtual machine. The ledger stops first, so
+// that writes queue up in it.
 bool LeaderDemo::stop_leader(Member& leader) {
     const Instant stopped = uv::read_clock();
     {
-        // A ledger that is stopped while it has the journal's lock would stop all of them.
+        // A ledger that is stopped while it holds the journal's lock would block all of them.
         const int journal = ::open(journal_.c_str(), O_RDONLY | O_CLOEXEC);
         ::flock(journal, LOCK_EX);
         ::kill(leader.ledger.pid, SIGSTOP);
@@ -266,22 +271,23 @@ bool LeaderDemo::stop_leader(Member& leader) {
         ::waitpid(leader.ledger.pid, &status, WUNTRACED);
         ::close(journal);
     }
-    if (!rest(100ms)) return false;
+    if (!interruptible_sleep(100ms)) return false;
     ::kill(leader.sidecar.pid, SIGSTOP);
     say("stopped " + leader.name + " and its sidecar");
     const Member* const next = wait_for_leader(&leader);
-    if (next == nullptr || !rest(500ms)) return false;
+    if (next == nullptr || !interruptible_sleep(500ms)) return false;
     say(next->name + " leads", pause_and_losses(stopped));
-    if (!rest(stopped + 2 * lease_ - uv::read_clock())) return false;
+    if (!interruptible_sleep(stopped + 2 * lease_ - uv::read_clock())) return false;
     ::kill(leader.ledger.pid, SIGCONT);
     ::kill(leader.sidecar.pid, SIGCONT);
-    if (!rest(1s)) return false;
-    const auto seen = nlohmann::json::parse(ask(leader.ledger_port, "GET", "/control").body, nullptr, false);
-    if (!seen.contains("observed")) return demo_failed(leader.name + " does not answer") == 0;
+    if (!interruptible_sleep(1s)) return false;
+    const auto seen =
+        nlohmann::json::parse(send_request(leader.ledger_port, "GET", "/control").body, nullptr, false);
+    if (!seen.contains("observed")) return demo_failed(leader.name + " does not respond") == 0;
     say(leader.name + " woke up; " + next->name + " leads",
         std::to_string(seen["observed"]["outdated_writes"].get<std::uint64_t>()) +
-            " old writes were waiting in " + leader.name + "; " + std::to_string(Booked(journal_).outdated) +
-            " took effect");
+            " old writes were waiting in " + leader.name + "; " +
+            std::to_string(JournalSummary(journal_).outdated) + " took effect");
     return true;
 }
 
@@ -295,11 +301,11 @@ bool LeaderDemo::show() {
     writers_ = std::make_unique<Writers>(members_);
     for (const auto& fail : {&LeaderDemo::kill_leader, &LeaderDemo::stop_leader}) {
         Member* const leader = wait_for_leader(nullptr);
-        if (leader == nullptr || !rest(1500ms)) return false;
+        if (leader == nullptr || !interruptible_sleep(1500ms)) return false;
         say(leader->name + " leads", writes_per_second());
-        if (!rest(2 * lease_) || !(this->*fail)(*leader)) return false;
+        if (!interruptible_sleep(2 * lease_) || !(this->*fail)(*leader)) return false;
     }
-    return rest(2s);
+    return interruptible_sleep(2s);
 }
 
 }  // namespace

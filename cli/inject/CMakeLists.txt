@@ -1,6 +1,6 @@
 pkg_check_modules(YAML REQUIRED IMPORTED_TARGET GLOBAL yaml-cpp)
 
-# The sidecar is the manifests' own: what kustomize adds, `outrider inject` adds too.
+# Embeds the sidecar's manifest, so that `outrider inject` adds the same lines as kustomize.
 set(sidecar ${CMAKE_SOURCE_DIR}/deploy/kubernetes/sidecar/sidecar.yaml)
 set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${sidecar})
 file(READ ${sidecar} text)

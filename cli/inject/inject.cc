@@ -13,11 +13,11 @@
 namespace outrider::cli {
 namespace {
 
-constexpr std::size_t kTextMax = std::size_t{4} * 1024 * 1024;  // config::read_file cuts above this
+constexpr std::size_t kTextMax = std::size_t{4} * 1024 * 1024;  // config::read_file truncates above this
 
 using Path = std::vector<std::string>;
 
-// Where each kind keeps the specification of its pods.
+// Maps each workload kind to the path of its pod spec.
 const std::map<std::string, Path>& workloads() {
     static const Path in_template = {"spec", "template", "spec"};
     static const std::map<std::string, Path> all = {
@@ -52,7 +52,7 @@ bool has(const YAML::Node& list, const std::string& name) {
                        [&](const auto& item) { return scalar(item, "name") == name; });
 }
 
-// As JSON, which is YAML's flow style too.
+// Formats the node as JSON, which is also valid YAML flow style.
 std::string flow(const YAML::Node& node) {
     if (node.IsScalar()) {
         const std::string& text = node.Scalar();
@@ -78,7 +78,7 @@ std::vector<std::string_view> lines_of(std::string_view text) {
     return lines;
 }
 
-// The text to insert into one of the pod's lists, in both of YAML's styles.
+// Holds the text to insert into one of the pod's lists, in both of YAML's styles.
 struct Addition {
     std::string list;                // "initContainers"
     std::vector<std::string> lines;  // without indentation and line ends
@@ -107,7 +107,7 @@ std::vector<Addition> read_sidecar(std::string_view image) {
     return all;
 }
 
-// The parser of yaml-cpp 0.7 makes documents without end of a text such as ", a": this one throws at the second.
+// yaml-cpp 0.7 parses a text such as ", a" into endless documents. This handler throws at the second one.
 class EndlessCheck : public YAML::EventHandler {
   public:
     explicit EndlessCheck(const std::string& text) {
@@ -154,7 +154,7 @@ class Injector {
             if (!document.IsNull()) visit(document);
     }
 
-    std::vector<Insertion> insertions;  // in the order of the text
+    std::vector<Insertion> insertions;  // in text order
     std::vector<std::string> notes;
 
   private:
@@ -174,7 +174,7 @@ class Injector {
             const Entry next = find(pod.value, step);
             if (!next.value.IsDefined() || !next.value.IsMap())
                 throw YAML::Exception(pod.value.Mark(), name + " has no " + step + " with keys in it");
-            pod.key.reset(next.key);  // an assignment would change the document
+            pod.key.reset(next.key);  // assignment would change the document
             pod.value.reset(next.value);
         }
         if (has(find(pod.value, "initContainers").value, "outrider") ||
@@ -216,10 +216,10 @@ class Injector {
         add_lines(parent, addition, is_new);
     }
 
-    // Below the line of the parent's key, so that comments stay with what they are about.
+    // Inserts below the line of the parent's key, so that comments stay with the lines they describe.
     void add_lines(const Entry& parent, const Addition& addition, bool is_new) {
         const std::size_t at = text_.find('\n', static_cast<std::size_t>(parent.key.Mark().pos)) + 1;
-        // The next line with something in it is the first of the parent's value.
+        // The next line with content is the first line of the parent's value.
         std::size_t first = text_.find_first_not_of(" \r\n", at);
         while (first < text_.size() && text_[first] == '#')
             first = text_.find_first_not_of(" \r\n", text_.find('\n', first));
@@ -258,10 +258,10 @@ bool is_image(std::string_view text) {
 }
 
 Result<Injected> inject(std::string_view text, std::string_view image) {
-    require(is_image(image), "inject() is given the name of an image");
+    require(is_image(image), "inject() needs a valid image name");
     if (text.size() > kTextMax) return Error{"1:1: the file is larger than 4 MiB"};
     if (text.find('\0') != std::string_view::npos) return Error{"1:1: the file is not UTF-8 text"};
-    const std::size_t mark = text.starts_with("\xEF\xBB\xBF") ? 3 : 0;  // the parser does not count it
+    const std::size_t mark = text.starts_with("\xEF\xBB\xBF") ? 3 : 0;  // the parser skips the BOM
     try {
         Injector injector(text.substr(mark), image);
         std::stable_sort(injector.insertions.begin(), injector.insertions.end(),

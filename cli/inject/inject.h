@@ -1,8 +1,7 @@
 // Adds the sidecar to the workloads in a file of Kubernetes manifests.
 //
-// The text is parsed only to find places in it. New text goes in at these places, and nothing else changes: comments,
-// order, quotes and line ends stay. A workload that has a container named "outrider" is left alone, so injecting twice
-// is injecting once.
+// The text is parsed only to find the insertion points. Nothing else changes: comments, order, quotes and
+// line ends stay. A workload that has a container named "outrider" is skipped, so injection is idempotent.
 #pragma once
 
 #include <string>
@@ -15,10 +14,11 @@ namespace outrider::cli {
 
 struct Injected {
     std::string text;
-    std::vector<std::string> notes;  // what was left alone and why: "Service/ledger is no workload"
+    // Says what was skipped and why, such as "Service/ledger is no workload".
+    std::vector<std::string> notes;
 };
 
-// Whether this can stand for an image in a manifest; it need not exist.
+// Returns whether the text is a valid image name for a manifest; the image need not exist.
 bool is_image(std::string_view text);
 
 // `image` replaces the sidecar's own, unless it is empty. An error is "LINE:COLUMN: reason".

@@ -1,4 +1,4 @@
-// deploy/kubernetes/sidecar/sidecar.yaml as it was when this program was built (CMakeLists.txt puts it in).
+// Holds deploy/kubernetes/sidecar/sidecar.yaml as of build time; CMakeLists.txt embeds it.
 #pragma once
 
 namespace outrider::cli {

@@ -1,4 +1,4 @@
-// Encodes commands for the replicated log and for the way from a follower to the leader (control/proto/command.proto).
+// Encodes commands for the replicated log and for forwarding to the leader (control/proto/command.proto).
 #pragma once
 
 #include <string>

@@ -3,7 +3,7 @@
 namespace outrider::api {
 namespace {
 
-// Enums of the wire are open: a number that has no name is taken for the first value, as etcd's comparisons do.
+// Protobuf enums are open. An unknown number maps to the first value, as in etcd's comparisons.
 template <typename To>
 To enum_of(int value, To last) {
     return value >= 0 && value <= static_cast<int>(last) ? static_cast<To>(value) : To{};
@@ -14,7 +14,7 @@ store::Compare compare_from(const v3::Compare& in) {
     out.range = {in.key(), in.range_end()};
     out.result = enum_of(in.result(), store::Compare::Result::kNotEqual);
     out.target = enum_of(in.target(), store::Compare::Target::kLease);
-    // A value for another target than the compared one is ignored.
+    // Only the value for the compared target is read.
     switch (out.target) {
         case store::Compare::Target::kVersion:
             out.number = in.version();

@@ -1,4 +1,4 @@
-// Converts the store's plain values to the messages of control/proto and back: field by field, nothing is judged here.
+// Converts between the store's plain values and the messages of control/proto, without validation.
 #pragma once
 
 #include "control/proto/kv.pb.h"
@@ -11,7 +11,7 @@ namespace v3 = outrider::control::v3;
 store::RangeRequest from_proto(const v3::RangeRequest& in);
 store::PutRequest from_proto(const v3::PutRequest& in);
 store::DeleteRequest from_proto(const v3::DeleteRangeRequest& in);
-// Messages nest at most as deep as protobuf's parsers let them (100).
+// Protobuf's parsers limit the nesting depth to 100.
 store::TxnRequest from_proto(const v3::TxnRequest& in);
 
 void to_proto(const store::RangeRequest& in, v3::RangeRequest& out);
@@ -20,11 +20,11 @@ void to_proto(const store::DeleteRequest& in, v3::DeleteRangeRequest& out);
 void to_proto(const store::TxnRequest& in, v3::TxnRequest& out);
 
 void to_proto(const store::KeyValue& in, v3::KeyValue& out);
-// Without their headers.
+// These three leave the response header unset.
 void to_proto(const store::RangeResponse& in, v3::RangeResponse& out);
 void to_proto(const store::PutResponse& in, v3::PutResponse& out);
 void to_proto(const store::DeleteResponse& in, v3::DeleteRangeResponse& out);
-// With the headers of the operations inside, which etcd gives a revision and nothing else.
+// Sets the headers of the nested operations. As in etcd, they carry only a revision.
 void to_proto(const store::TxnResponse& in, v3::TxnResponse& out);
 
 }  // namespace outrider::api

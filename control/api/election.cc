@@ -19,7 +19,7 @@ store::Compare created(const std::string& key, store::Revision revision) {
 
 store::RangeRequest one_by_creation(const std::string& name, store::RangeRequest::Order order) {
     store::RangeRequest range;
-    range.range = all_of(name);
+    range.range = election_range(name);
     range.limit = 1;
     range.order = order;
     range.target = store::RangeRequest::Target::kCreate;
@@ -55,10 +55,10 @@ store::TxnRequest enter(const Candidate& candidate) {
 
 store::Revision entered_at(const store::Response& response) {
     const auto* txn = std::get_if<store::TxnResponse>(&response.body);
-    require(txn != nullptr && !txn->responses.empty(), "this is the answer to enter()");
+    require(txn != nullptr && !txn->responses.empty(), "the response must belong to enter()");
     if (txn->succeeded) return response.revision;
     const auto* own = std::get_if<store::RangeResponse>(&txn->responses.front().body);
-    require(own != nullptr && own->kvs.size() == 1, "a key that was created is there");
+    require(own != nullptr && own->kvs.size() == 1, "an existing candidate key must be in the response");
     return own->kvs.front().create_revision;
 }
 
@@ -72,11 +72,11 @@ store::RangeRequest leader_of(const std::string& name) {
     return one_by_creation(name, store::RangeRequest::Order::kAscend);
 }
 
-store::KeyRange all_of(const std::string& name) {
-    return {name + '/', name + '0'};  // '0' is the character behind '/'
+store::KeyRange election_range(const std::string& name) {
+    return {name + '/', name + '0'};  // '0' follows '/'
 }
 
-store::TxnRequest if_still(const std::string& key, store::Revision entered, store::Op op) {
+store::TxnRequest if_created_at(const std::string& key, store::Revision entered, store::Op op) {
     store::TxnRequest txn;
     txn.compare = {created(key, entered)};
     txn.success = {std::move(op)};

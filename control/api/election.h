@@ -1,8 +1,9 @@
-// Makes locks and elections of keys, leases and transactions, as etcd's v3lock and v3election services do. So clients of
-// an etcd that use its Go library's `concurrency` package and clients of this API take part in the same lock.
+// Builds locks and elections from keys, leases and transactions, as etcd's v3lock and v3election services do.
+// Users of etcd's Go `concurrency` package and clients of this API can therefore share a lock.
 //
-// Each candidate writes the key NAME/LEASE, in hexadecimal, attached to its lease. The one whose key was created first holds the lock, or
-// leads. The others wait for the keys before theirs to go. A lock is an election whose candidates have no value.
+// Each candidate writes the key NAME/LEASE (in hexadecimal), attached to its lease. The candidate with the
+// oldest key holds the lock, or leads. The others wait until all older keys are deleted. A lock is an
+// election whose candidates have no value.
 #pragma once
 
 #include <string>
@@ -11,29 +12,30 @@
 
 namespace outrider::api {
 
-// The time to live of a lease that the server grants because the request names none. Nobody renews it: the client knows no id.
+// The server grants a lease with this TTL when the request names no lease. That lease is never renewed,
+// because the client does not know its id.
 inline constexpr std::int64_t kCandidateTtlSeconds = 60;
 
 struct Candidate {
     std::string name;
-    store::LeaseId lease;  // 0: one is to be granted
+    store::LeaseId lease;  // 0: the server grants one
     std::string value;
 
     std::string key() const;
 };
 
-// Writes the candidate's key, or its value if the key is there already.
+// Creates the candidate's key, or updates its value if the key exists.
 store::TxnRequest enter(const Candidate& candidate);
-// The revision at which the key was created, from the answer to enter().
+// Extracts the key's create revision from the response to enter().
 store::Revision entered_at(const store::Response& response);
-// The last key that was created before the candidate's: nobody is before it when there is none.
+// Reads the newest key that is older than the candidate's. An empty result means that the candidate leads.
 store::RangeRequest before(const Candidate& candidate, store::Revision entered);
-// The key of who leads.
+// Reads the leader's key.
 store::RangeRequest leader_of(const std::string& name);
-// Every key of the election.
-store::KeyRange all_of(const std::string& name);
+// Covers every key of the election.
+store::KeyRange election_range(const std::string& name);
 
-// A transaction that does `op` if the key is still the one that was created at `entered`.
-store::TxnRequest if_still(const std::string& key, store::Revision entered, store::Op op);
+// Builds a transaction that runs `op` only if the key's create revision is still `entered`.
+store::TxnRequest if_created_at(const std::string& key, store::Revision entered, store::Op op);
 
 }  // namespace outrider::api

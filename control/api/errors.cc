@@ -36,10 +36,10 @@ Problem problem_of(store::Status status) {
             return {Code::kOutOfRange, "etcdserver: too large lease TTL"};
         case Status::kRequestTooLarge:
             return {Code::kInvalidArgument, "etcdserver: request is too large"};
-        // From here on etcd has none.
+        // The remaining statuses have no counterpart in etcd.
         case Status::kResponseTooLarge:
             return {Code::kResourceExhausted,
-                    "the answer is too large: ask for less with limit, keys_only or a range"};
+                    "the response is too large: ask for less with limit, keys_only or a range"};
         case Status::kTooDeep:
             return {Code::kInvalidArgument, "transactions are nested too deep"};
         case Status::kSessionUnknown:
@@ -51,11 +51,11 @@ Problem problem_of(store::Status status) {
         case Status::kSessionsFull:
             return {Code::kResourceExhausted,
                     "too many sessions are open: close some, or wait until idle ones end"};
-        case Status::kSessionAnswerGone:
+        case Status::kSessionResponseGone:
             return {Code::kFailedPrecondition,
                     "the command took effect when it was first sent; its answer was too large to be kept"};
     }
-    require(false, "only what was refused has a problem");
+    require(false, "problem_of() needs a status other than kOk");
     return {Code::kInternal, ""};
 }
 
@@ -68,32 +68,32 @@ int http_status(Code code) {
 
 namespace {
 
-Answer refusal(Code code, std::string_view error, std::string_view message) {
-    Answer answer;
-    answer.status = http_status(code);
-    answer.code = code;
-    answer.error = error;
-    answer.body = "{\"error\":\"";
-    append_json_escaped(answer.body, error);
-    answer.body += "\",\"message\":\"";
-    append_json_escaped(answer.body, message);
-    answer.body += "\",\"code\":" + std::to_string(static_cast<int>(code)) + "}";
-    return answer;
+HttpResponse refusal(Code code, std::string_view error, std::string_view message) {
+    HttpResponse response;
+    response.status = http_status(code);
+    response.code = code;
+    response.error = error;
+    response.body = "{\"error\":\"";
+    append_json_escaped(response.body, error);
+    response.body += "\",\"message\":\"";
+    append_json_escaped(response.body, message);
+    response.body += "\",\"code\":" + std::to_string(static_cast<int>(code)) + "}";
+    return response;
 }
 
 }  // namespace
 
-Answer refuse(Code code, std::string_view text) {
+HttpResponse refuse(Code code, std::string_view text) {
     return refusal(code, text, text);
 }
 
-Answer refuse_without_space(Bytes store_max) {
+HttpResponse refuse_no_space(Bytes store_max) {
     return refusal(kNoSpace.code, kNoSpace.text,
                    std::string(kNoSpace.text) + ": control.max_store is " + to_string(store_max) +
                        ". Delete keys to make room");
 }
 
-Answer refuse(store::Status status) {
+HttpResponse refuse(store::Status status) {
     return refuse(problem_of(status));
 }
 

@@ -1,5 +1,5 @@
-// The one place where the store's refusals get their gRPC code, their HTTP status and their text: etcd's, to the letter, so
-// that clients that match them work.
+// Maps the store's errors to a gRPC code, an HTTP status and a text. The texts are exactly etcd's, because
+// clients match on them.
 #pragma once
 
 #include <cstdint>
@@ -14,14 +14,14 @@ namespace outrider::api {
 
 using Code = grpc::Code;
 
-// How the messages of a call are written: as by etcd's JSON gateway, or as protobuf behind gRPC's prefix.
+// A call's messages are either JSON, as in etcd's gateway, or protobuf with gRPC's length prefix.
 enum class Encoding : std::uint8_t { kJson, kGrpc };
 
-struct Answer {
-    int status = 200;  // of HTTP
+struct HttpResponse {
+    int status = 200;
     std::string_view content_type = "application/json";
     std::string body;
-    // For a refusal, gRPC sends these two instead of the body.
+    // For an error, gRPC sends these two instead of the body.
     Code code = Code::kOk;
     std::string error{};
 };
@@ -31,22 +31,23 @@ struct Problem {
     std::string_view text;
 };
 
-// The problem for a status that is not kOk.
+// `status` must not be kOk.
 Problem problem_of(store::Status status);
-Answer refuse(store::Status status);
-// {"error": …, "message": …, "code": …}
-Answer refuse(Code code, std::string_view text);
-// kNoSpace: its `message` goes on, with the limit and what makes room. The cluster itself compacts what was deleted.
-Answer refuse_without_space(Bytes store_max);
+HttpResponse refuse(store::Status status);
+// The body is {"error": …, "message": …, "code": …}.
+HttpResponse refuse(Code code, std::string_view text);
+// Returns kNoSpace, with the limit and a remedy appended to `message`. The cluster compacts deleted keys by
+// itself.
+HttpResponse refuse_no_space(Bytes store_max);
 int http_status(Code code);
 
-// The node's own refusals, with etcd's texts.
+// The node itself raises these errors, with etcd's texts.
 inline constexpr Problem kNoSpace{Code::kResourceExhausted, "etcdserver: mvcc: database space exceeded"};
-// Clients with credentials in their configuration take this for "go on without".
+// Clients that have credentials configured continue without them after this error.
 inline constexpr Problem kAuthNotEnabled{Code::kFailedPrecondition,
                                          "etcdserver: authentication is not enabled"};
 inline constexpr Problem kNotLeader{Code::kUnknown, "election: not leader"};
-inline constexpr Problem kNobodyLeads{Code::kUnknown, "election: no leader"};
+inline constexpr Problem kElectionNoLeader{Code::kUnknown, "election: no leader"};
 inline constexpr Problem kMemberNotFound{Code::kNotFound, "etcdserver: member not found"};
 inline constexpr Problem kMemberUrlsInvalid{Code::kInvalidArgument,
                                             "etcdserver: given member URLs are invalid"};
@@ -57,11 +58,11 @@ inline constexpr Problem kNoLeader{Code::kUnavailable, "etcdserver: no leader"};
 inline constexpr Problem kLeaderChanged{Code::kUnavailable, "etcdserver: leader changed"};
 inline constexpr Problem kTimeout{Code::kUnavailable, "etcdserver: request timed out"};
 inline constexpr Problem kTooManyRequests{Code::kResourceExhausted, "etcdserver: too many requests"};
-inline constexpr Problem kAnotherCall{
+inline constexpr Problem kSequenceReused{
     Code::kFailedPrecondition,
     "the session's command with this sequence was another call: this one took no effect now"};
 inline constexpr Problem kStopped{Code::kUnavailable, "etcdserver: server stopped"};
-inline Answer refuse(const Problem& problem) {
+inline HttpResponse refuse(const Problem& problem) {
     return refuse(problem.code, problem.text);
 }
 

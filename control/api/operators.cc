@@ -20,8 +20,8 @@ std::string service_of(const store::KeyRange& range, const std::string& folder) 
     const std::size_t slash = range.key.find('/', folder.size());
     if (!range.key.starts_with(folder) || slash == std::string::npos) return {};
     const std::string own = range.key.substr(0, slash);
-    const std::string first_key_behind = own + char{'/' + 1};
-    return range.contains(first_key_behind) ? "" : own.substr(folder.size());
+    const std::string range_end = own + char{'/' + 1};
+    return range.contains(range_end) ? "" : own.substr(folder.size());
 }
 
 struct NeedsOperator {
@@ -37,7 +37,8 @@ struct NeedsOperator {
             }
             for (const char* const folder : kServiceFolders) {
                 if (!belongs_to || !reaches_into(range, prefix + folder)) continue;
-                // Refuse another service's lease, too: with this key on it, its owner could not renew it.
+                // Another service's lease is refused too: with this key attached, its owner could not renew
+                // the lease.
                 if (!belongs_to(service_of(range, prefix + folder)) || (*this)(lease)) return true;
             }
         }
@@ -57,7 +58,7 @@ struct NeedsOperator {
     bool operator()(const LeaseKeepAlive& keep) const { return (*this)(keep.id); }
     // Until a lease has a key, only its unknown id protects it from other services.
     bool operator()(const LeaseLeases&) const { return belongs_to != nullptr; }
-    // A new kind of request is the operators' until it is listed.
+    // A new request type needs an operator until it is listed below.
     template <typename T>
     bool operator()(const T&) const {
         return !kAmong<T, std::monostate, store::RangeRequest, store::LeaseGrantRequest, LeaseTimeToLive,

@@ -1,7 +1,8 @@
-// What only the `operators` of a quorum may do: change the configuration of services, and the quorum's members; compact; take a backup. Pure.
-// If the quorum lists its `services`, another caller also writes only its own services' keys.
+// Decides which requests are reserved for the quorum's `operators`: changes to service configuration,
+// membership changes, compaction and backups. Pure. If the quorum lists its `services`, any other caller may
+// write only the keys of its own services.
 //
-// Members count because a member can write every key.
+// Membership changes are reserved because a member can write every key.
 #pragma once
 
 #include <functional>
@@ -15,11 +16,13 @@ namespace outrider::api {
 
 inline constexpr Problem kPermissionDenied{Code::kPermissionDenied, "etcdserver: permission denied"};
 
-// Says whether the caller belongs to the service or leadership group of this name. Null: the quorum lists no services.
+// Says whether the caller belongs to the named service or leadership group. The function is null when the
+// quorum lists no services.
 using BelongsTo = std::function<bool(const std::string& name)>;
 
-// Behind each of `prefixes`, the configuration is below "versions/" and "rollouts/". A service's keys are below "registry/NAME/",
-// "reports/NAME/" and "leadership/NAME/". Both branches of a transaction count. A lease counts by the keys that `leases` shows now.
+// Under each of `prefixes`, configuration lives in "versions/" and "rollouts/". A service's keys live in
+// "registry/NAME/", "reports/NAME/" and "leadership/NAME/". Both branches of a transaction are checked. A
+// lease is checked by the keys that are currently attached to it.
 bool needs_operator(const Request& request, std::span<const std::string> prefixes,
                     const store::LeaseTable& leases, const BelongsTo& belongs_to);
 

@@ -40,7 +40,7 @@ constexpr std::array<std::pair<std::string_view, Call>, 35> kCalls{{
     {"/v3/cluster/member/remove", Call::kMemberRemove},
     {"/v3/cluster/member/update", Call::kMemberUpdate},
     {"/v3/cluster/member/promote", Call::kMemberPromote},
-    {"/v3/kv/lease/grant", Call::kLeaseGrant},  // ours: etcd has the other three there
+    {"/v3/kv/lease/grant", Call::kLeaseGrant},  // outrider's own alias
     {"/v3/auth/authenticate", Call::kAuthenticate},
     {"/v3/lock/lock", Call::kLock},
     {"/v3/lock/unlock", Call::kUnlock},
@@ -85,7 +85,7 @@ struct Encoded {
     Encoding encoding;
 };
 
-// The size of the first gRPC message with its prefix. 0: the message is not whole yet.
+// Returns the size of the first gRPC message with its prefix, or 0 if the message is incomplete.
 Result<std::size_t> grpc_size(std::string_view bytes) {
     using Kind = grpc::Message::Kind;
     const grpc::Message message = grpc::take_message(bytes, kBodyBytesMax);
@@ -99,7 +99,7 @@ Result<void> read_grpc(std::string_view bytes, google::protobuf::Message& messag
     if (!size) return Error{size.error()};
     if (*size == 0 || *size != bytes.size()) return Error{"this call takes exactly one message"};
     bytes.remove_prefix(grpc::kPrefixSize);
-    // Otherwise protobuf logs each text of a client that is not UTF-8.
+    // Otherwise protobuf logs every client string that is not UTF-8.
     const google::protobuf::LogSilencer silence;
     google::protobuf::io::CodedInputStream in(reinterpret_cast<const std::uint8_t*>(bytes.data()),
                                               static_cast<int>(bytes.size()));
@@ -113,13 +113,13 @@ bool is_space(char c) {
     return c == ' ' || c == '\t' || c == '\n' || c == '\r';
 }
 
-// The first JSON value of a body, if it is an object; empty for null and for nothing at all.
+// Returns the body's first JSON value, which must be an object. Null and an empty body yield "".
 Result<std::string> first_object(std::string_view body) {
     if (body.size() > kBodyBytesMax) return Error{"the request is larger than this server reads"};
     while (!body.empty() && is_space(body.front()))
         body.remove_prefix(1);
     if (body.empty() || body.substr(0, 4) == "null") return std::string();
-    if (body.front() != '{') return Error{"the request is no JSON object"};
+    if (body.front() != '{') return Error{"the request is not a JSON object"};
     MessageSplitter splitter;
     splitter.add(body);
     auto object = splitter.next();
@@ -132,8 +132,8 @@ std::string_view view(google::protobuf::StringPiece text) {
     return {text.data(), text.size()};
 }
 
-// Strictly first: protobuf's option to pass over unknown fields also passes over names of enum values that do not exist,
-// and a misspelt comparison must not become another.
+// Parses strictly first. Protobuf's option to ignore unknown fields also ignores unknown enum names, and a
+// misspelt comparison must not turn into a different one.
 google::protobuf::util::Status read_json(const std::string& object, google::protobuf::Message& message) {
     google::protobuf::util::JsonParseOptions options;
     auto status = google::protobuf::util::JsonStringToMessage(object, &message, options);
@@ -145,7 +145,7 @@ google::protobuf::util::Status read_json(const std::string& object, google::prot
     return status;
 }
 
-// Returns the JSON without the line breaks that its strings hold.
+// Removes escaped line breaks from the JSON's strings.
 std::string without_line_breaks(std::string_view object) {
     constexpr std::array<std::string_view, 6> kBreaks{"\\n",     "\\r",     "\\u000a",
                                                       "\\u000A", "\\u000d", "\\u000D"};
@@ -155,8 +155,7 @@ std::string without_line_breaks(std::string_view object) {
         object.remove_prefix(escape);
         const auto found = std::find_if(kBreaks.begin(), kBreaks.end(),
                                         [&](std::string_view text) { return object.starts_with(text); });
-        const std::size_t size =
-            found == kBreaks.end() ? 2 : found->size();  // of the escape, or its beginning
+        const std::size_t size = found == kBreaks.end() ? 2 : found->size();
         if (found == kBreaks.end()) out.append(object.substr(0, size));
         object.remove_prefix(std::min(size, object.size()));
     }
@@ -174,7 +173,7 @@ Result<Message> parse(Encoded body) {
     if (!object) return Error{object.error()};
     if (object->empty()) return message;
     auto status = read_json(*object, message);
-    // Go's base64, and so etcd, passes over line breaks; protobuf's does not.
+    // Go's base64 decoder, and so etcd, skips line breaks. Protobuf's decoder does not.
     if (!status.ok()) {
         message.Clear();
         if (const std::string joined = without_line_breaks(*object); joined.size() < object->size())
@@ -184,7 +183,7 @@ Result<Message> parse(Encoded body) {
     return message;
 }
 
-using Parsed = std::variant<Request, Answer>;
+using Parsed = std::variant<Request, HttpResponse>;
 
 template <typename Message, typename Convert>
 Parsed parse_as(Encoded body, Convert&& convert) {
@@ -198,7 +197,7 @@ Parsed parse_kv(Encoded body) {
     return parse_as<Message>(body, [](const Message& in) { return from_proto(in); });
 }
 
-// Only that it is well-formed is of interest.
+// Checks only that the body is well-formed.
 template <typename Message, typename Out>
 Parsed parse_empty(Encoded body) {
     return parse_as<Message>(body, [](const Message&) { return Out{}; });
@@ -208,7 +207,7 @@ WatchCreate watch_create(const v3::WatchCreateRequest& in) {
     WatchCreate out;
     out.watch_id = in.watch_id();
     out.request.range = {in.key(), in.range_end()};
-    // etcd's: no key is the least key there can be.
+    // As in etcd, an empty key means the smallest possible key.
     if (in.key().empty()) out.request.range.key.assign(1, '\0');
     out.request.start = {in.start_revision()};
     out.request.prev_kv = in.prev_kv();
@@ -262,14 +261,14 @@ Parsed parse_lease_call(Call call, Encoded body) {
     }
 }
 
-// A change of the key that makes its owner the leader.
+// Parses a request that changes the leader's key.
 template <typename Message, typename Change>
 Parsed parse_leaders_change(Encoded body, Change&& change) {
     const Result<Message> message = parse<Message>(body);
     if (!message) return refuse(Code::kInvalidArgument, message.error());
     if (!message->has_leader()) return refuse(Code::kUnknown, "\"leader\" field must be provided");
     const v3::LeaderKey& leader = message->leader();
-    return Request(if_still(leader.key(), {leader.rev()}, {change(*message)}));
+    return Request(if_created_at(leader.key(), {leader.rev()}, {change(*message)}));
 }
 
 Parsed parse_election_call(Call call, Encoded body) {
@@ -326,7 +325,7 @@ Parsed parse_member_call(Call call, Encoded body) {
 
 }  // namespace
 
-std::variant<Call, Answer> find_call(std::string_view method, std::string_view target) {
+std::variant<Call, HttpResponse> find_call(std::string_view method, std::string_view target) {
     std::string path(target.substr(0, target.find('?')));
     constexpr std::string_view kOldPrefix = "/v3beta/";  // etcd 3.3's
     if (path.starts_with(kOldPrefix)) path.replace(0, kOldPrefix.size(), "/v3/");
@@ -334,13 +333,13 @@ std::variant<Call, Answer> find_call(std::string_view method, std::string_view t
         std::find_if(kCalls.begin(), kCalls.end(), [&path](const auto& row) { return row.first == path; });
     constexpr std::string_view kText = "text/plain; charset=utf-8";
     if (it == kCalls.end()) {
-        return Answer{404, kText, path.starts_with("/v3/") ? "Not Found\n" : "404 page not found\n"};
+        return HttpResponse{404, kText, path.starts_with("/v3/") ? "Not Found\n" : "404 page not found\n"};
     }
-    if (method != "POST") return Answer{405, kText, "Method Not Allowed\n"};
+    if (method != "POST") return HttpResponse{405, kText, "Method Not Allowed\n"};
     return it->second;
 }
 
-std::variant<Call, Answer> find_grpc_call(std::string_view method, std::string_view path) {
+std::variant<Call, HttpResponse> find_grpc_call(std::string_view method, std::string_view path) {
     for (const auto& [known, call] : kGrpcCalls) {
         if (method == "POST" && path == known) return call;
     }
@@ -348,7 +347,7 @@ std::variant<Call, Answer> find_grpc_call(std::string_view method, std::string_v
                   "outrider's quorum does not serve " + std::string(path.substr(0, 100)));
 }
 
-std::variant<Request, Answer> parse_request(Call call, std::string_view bytes, Encoding encoding) {
+std::variant<Request, HttpResponse> parse_request(Call call, std::string_view bytes, Encoding encoding) {
     const Encoded body{bytes, encoding};
     switch (call) {
         case Call::kRange:
@@ -414,21 +413,21 @@ std::variant<Request, Answer> parse_request(Call call, std::string_view bytes, E
 }
 
 Result<std::optional<std::string>> MessageSplitter::next(Encoding encoding) {
-    const std::string_view rest = std::string_view(pending_).substr(taken_);
+    const std::string_view rest = std::string_view(pending_).substr(consumed_);
     const Result<std::size_t> size = encoding == Encoding::kGrpc ? grpc_size(rest) : object_size(rest);
     if (!size) return Error{size.error()};
     if (*size == 0) return std::optional<std::string>();
-    taken_ += *size;
+    consumed_ += *size;
     return std::optional(std::string(rest.substr(0, *size)));
 }
 
-// The size of the first JSON object. 0: the object is not whole yet.
+// Returns the size of the first JSON object, or 0 if the object is incomplete.
 Result<std::size_t> MessageSplitter::object_size(std::string_view rest) {
-    for (; looked_at_ < rest.size(); ++looked_at_) {
-        const char c = rest[looked_at_];
+    for (; scanned_ < rest.size(); ++scanned_) {
+        const char c = rest[scanned_];
         if (depth_ == 0 && is_space(c)) continue;
         if (depth_ == 0 && c != '{') return Error{"a message of a stream is a JSON object"};
-        if (looked_at_ >= kBodyBytesMax) break;
+        if (scanned_ >= kBodyBytesMax) break;
         if (in_string_) {
             if (escaped_)
                 escaped_ = false;
@@ -440,7 +439,7 @@ Result<std::size_t> MessageSplitter::object_size(std::string_view rest) {
         }
         if (c == '"') in_string_ = true;
         if ((c == '{' || c == '[') && ++depth_ > kJsonDepthMax) return Error{"the JSON is nested too deep"};
-        if ((c == '}' || c == ']') && --depth_ == 0) return std::exchange(looked_at_, 0) + 1;
+        if ((c == '}' || c == ']') && --depth_ == 0) return std::exchange(scanned_, 0) + 1;
     }
     if (rest.size() > kBodyBytesMax) return Error{"a message is larger than this server reads"};
     return std::size_t{0};

@@ -1,16 +1,16 @@
-// Reads requests from HTTP: which call a path names, and what its body asks for, in JSON or in gRPC.
+// Maps an HTTP path to a call, and parses the call's body as JSON or gRPC.
 //
-// etcd's gateway decides what is accepted (tests/control/api/golden.json was recorded from it): field names as in the
-// schema or in camelCase; fields that it does not know are passed over; a unary call takes the first JSON value of
-// its body and ignores the rest; null and an empty body are an empty request. Texts about malformed JSON are ours: the
-// gateway's are those of Go's parser.
+// The parser accepts what etcd's gateway accepts (recorded in tests/control/api/golden.json):
+//   * Field names are as in the schema or in camelCase. Unknown fields are ignored.
+//   * A unary call takes the first JSON value of its body and ignores the rest.
+//   * Null and an empty body are an empty request.
+//   * Base64 may contain line breaks, as Go's decoder allows.
+//   * /v3beta/ (etcd 3.3) is an alias of /v3/.
 //
-// Base64 may hold line breaks, as Go's decoder and so etcd allows. /v3beta/ (etcd 3.3) is the same as /v3/.
+// Unlike etcd, the parser also accepts unpadded and URL-safe base64: readers of RFC 8259 differ on this, and
+// proto3's JSON mapping allows both. The error texts for malformed JSON are ours; etcd's come from Go.
 //
-// Deliberately other than etcd: base64 without padding or with the URL-safe alphabet is accepted (RFC 8259's readers differ
-// here, and proto3's JSON mapping allows both).
-//
-// Bounds, before anything is parsed: kBodyBytesMax, kJsonDepthMax.
+// kBodyBytesMax and kJsonDepthMax are enforced before parsing.
 #pragma once
 
 #include <cstdint>
@@ -29,7 +29,7 @@
 
 namespace outrider::api {
 
-// Bounds a body, or one message of a stream: etcd's 1.5 MiB of a request in base64, and room for the rest.
+// Bounds a body, or one message of a stream. It fits etcd's 1.5 MiB request in base64, with headroom.
 inline constexpr std::size_t kBodyBytesMax = std::size_t{4} << 20;
 inline constexpr std::size_t kJsonDepthMax = 64;
 
@@ -49,13 +49,13 @@ enum class Call : std::uint8_t {
     kHash,
     kDefragment,
     kAlarm,
-    kSnapshot,  // answers with a stream
+    kSnapshot,  // streaming response
     kMemberList,
     kMemberAdd,
     kMemberRemove,
     kMemberUpdate,
     kMemberPromote,
-    kSessionOpen,  // and close: ours, see session.h
+    kSessionOpen,  // outrider only, see session.h
     kSessionClose,
     kAuthenticate,
     kLock,
@@ -64,16 +64,16 @@ enum class Call : std::uint8_t {
     kProclaim,
     kResign,
     kLeader,
-    kObserve,     // answers with a stream
+    kObserve,     // streaming response
     kMoveLeader,  // only in gRPC
     kHealth,      // only in gRPC
 };
-// Its body is a sequence of messages, each with an answer of its own.
+// The body of a streaming call is a sequence of messages, each with its own response.
 constexpr bool is_stream(Call call) {
     return call == Call::kLeaseKeepAlive || call == Call::kWatch;
 }
 
-// etcd's services for these are clients of its others: they pass on a refusal's text, and its code gets lost.
+// etcd implements these calls as clients of its other services. They keep an error's text but lose its code.
 constexpr bool is_election(Call call) {
     return call >= Call::kLock && call <= Call::kObserve;
 }
@@ -94,7 +94,7 @@ struct WatchCancel {
     std::int64_t watch_id = 0;
 };
 struct WatchProgress {};
-struct WatchNothing {};  // a message with neither; etcd ignores it
+struct WatchNothing {};  // empty message; etcd ignores it
 struct StatusCall {};
 struct HashCall {};
 struct DefragmentCall {};
@@ -118,7 +118,7 @@ struct MemberPromote {
 struct MoveLeader {
     std::uint64_t id = 0;
 };
-struct Authenticate {};  // there are no users: name and password are not read
+struct Authenticate {};  // name and password are ignored
 struct SessionOpen {};
 struct SessionClose {
     std::uint64_t name = 0;  // session_name()
@@ -131,30 +131,30 @@ using Request = std::variant<store::RangeRequest, store::PutRequest, store::Dele
                              SnapshotCall, MemberList, MemberAdd, MemberRemove, MemberUpdate, MemberPromote,
                              SessionOpen, SessionClose, Authenticate, Candidate, MoveLeader>;
 
-// The call, or 404 or 405 as etcd words them. A query is passed over.
-std::variant<Call, Answer> find_call(std::string_view method, std::string_view target);
-// The call for a path such as "/etcdserverpb.KV/Range", or UNIMPLEMENTED.
-std::variant<Call, Answer> find_grpc_call(std::string_view method, std::string_view path);
+// Returns the call, or a 404 or 405 with etcd's text. The query string is ignored.
+std::variant<Call, HttpResponse> find_call(std::string_view method, std::string_view target);
+// Returns the call for a path such as "/etcdserverpb.KV/Range", or UNIMPLEMENTED.
+std::variant<Call, HttpResponse> find_grpc_call(std::string_view method, std::string_view path);
 
-// Reads a unary call's body, or one message of a stream. In gRPC that is exactly one message with its prefix.
-std::variant<Request, Answer> parse_request(Call call, std::string_view body,
-                                            Encoding encoding = Encoding::kJson);
+// Parses a unary call's body, or one message of a stream. For gRPC, `body` is exactly one prefixed message.
+std::variant<Request, HttpResponse> parse_request(Call call, std::string_view body,
+                                                  Encoding encoding = Encoding::kJson);
 
-// Cuts the body of a stream into its messages, from pieces of any size.
+// Splits the body of a stream into messages. Input may arrive in pieces of any size.
 class MessageSplitter {
   public:
-    // The next whole message, or nothing yet. After an error, the same again.
+    // Returns the next complete message, if any. After an error, every call returns that error.
     Result<std::optional<std::string>> next(Encoding encoding = Encoding::kJson);
-    void add(std::string_view bytes) { pending_.erase(0, std::exchange(taken_, 0)).append(bytes); }
-    // Bytes that have not come out yet.
-    std::size_t pending() const { return pending_.size() - taken_; }
+    void add(std::string_view bytes) { pending_.erase(0, std::exchange(consumed_, 0)).append(bytes); }
+    // Counts the buffered bytes that next() has not returned.
+    std::size_t pending() const { return pending_.size() - consumed_; }
 
   private:
     Result<std::size_t> object_size(std::string_view rest);
 
     std::string pending_;
-    std::size_t taken_ = 0;      // of pending_
-    std::size_t looked_at_ = 0;  // behind those
+    std::size_t consumed_ = 0;  // offset into pending_
+    std::size_t scanned_ = 0;   // counted from consumed_
     std::size_t depth_ = 0;
     bool in_string_ = false;
     bool escaped_ = false;

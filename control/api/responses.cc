@@ -17,7 +17,7 @@ std::string json(const google::protobuf::Message& message) {
     google::protobuf::util::JsonPrintOptions options;
     options.preserve_proto_field_names = true;
     const auto status = google::protobuf::util::MessageToJsonString(message, &text, options);
-    require(status.ok(), "a message of ours can be written as JSON: its texts are UTF-8");
+    require(status.ok(), "a response must serialize to JSON, since its strings are UTF-8");
     return text;
 }
 
@@ -62,8 +62,8 @@ void write_member(const Member& in, v3::Member& out) {
 
 }  // namespace
 
-Answer refuse(Call call, const Problem& problem) {
-    // But not of what the node refuses, which another node may serve.
+HttpResponse refuse(Call call, const Problem& problem) {
+    // kUnavailable is kept even for elections, because another node may be able to serve the call.
     const bool lost = is_election(call) && problem.code != Code::kUnavailable;
     return refuse(lost ? Code::kUnknown : problem.code, problem.text);
 }
@@ -75,31 +75,31 @@ std::string Responder::streamed(const google::protobuf::Message& message) const 
     return out;
 }
 
-Answer Responder::answer(const google::protobuf::Message& message) const {
+HttpResponse Responder::respond(const google::protobuf::Message& message) const {
     if (encoding_ == Encoding::kJson) return {200, "application/json", json(message)};
     return {200, grpc::kContentType, streamed(message)};
 }
 
 template <typename Message, typename Body>
-Answer Responder::body_answer(const store::Response& response) const {
+HttpResponse Responder::respond_with_body(const store::Response& response) const {
     auto message = with_header<Message>(identity_, response.revision);
     const auto* body = std::get_if<Body>(&response.body);
-    if (body == nullptr) return refuse(kAnotherCall);  // a session's remembered answer
+    if (body == nullptr) return refuse(kSequenceReused);  // a session's stored response
     to_proto(*body, message);
-    return answer(message);
+    return respond(message);
 }
 
-Answer Responder::empty() const {
-    return answer(v3::DefragmentResponse());
+HttpResponse Responder::empty() const {
+    return respond(v3::DefragmentResponse());
 }
 
-Answer Responder::health(bool serving) const {
+HttpResponse Responder::health(bool serving) const {
     v3::HealthCheckResponse message;
     message.set_status(serving ? v3::HealthCheckResponse::SERVING : v3::HealthCheckResponse::NOT_SERVING);
-    return answer(message);
+    return respond(message);
 }
 
-Answer Responder::command(Call call, const store::Response& response) const {
+HttpResponse Responder::command(Call call, const store::Response& response) const {
     if (response.status != store::Status::kOk) return refuse(call, problem_of(response.status));
     switch (call) {
         case Call::kProclaim:
@@ -107,59 +107,60 @@ Answer Responder::command(Call call, const store::Response& response) const {
             [[fallthrough]];
         case Call::kResign:
         case Call::kUnlock:
-            return answer(with_header<v3::CompactionResponse>(identity_, response.revision));
+            return respond(with_header<v3::CompactionResponse>(identity_, response.revision));
         case Call::kPut:
-            return body_answer<v3::PutResponse, store::PutResponse>(response);
+            return respond_with_body<v3::PutResponse, store::PutResponse>(response);
         case Call::kDeleteRange:
-            return body_answer<v3::DeleteRangeResponse, store::DeleteResponse>(response);
+            return respond_with_body<v3::DeleteRangeResponse, store::DeleteResponse>(response);
         case Call::kTxn:
-            return body_answer<v3::TxnResponse, store::TxnResponse>(response);
+            return respond_with_body<v3::TxnResponse, store::TxnResponse>(response);
         case Call::kLeaseGrant: {
             auto message = with_header<v3::LeaseGrantResponse>(identity_, response.revision);
             const auto* grant = std::get_if<store::LeaseGrantResponse>(&response.body);
-            if (grant == nullptr) return refuse(kAnotherCall);
+            if (grant == nullptr) return refuse(kSequenceReused);
             message.set_id(grant->id.value);
             message.set_ttl(grant->ttl_seconds);
-            return answer(message);
+            return respond(message);
         }
         case Call::kSessionOpen: {
             auto message = with_header<v3::SessionOpenResponse>(identity_, response.revision);
             message.set_session(session_name(response.session, identity_.cluster_id));
-            return answer(message);
+            return respond(message);
         }
-        // Compaction, revocation and a session's end answer a header.
+        // Compaction, revocation and closing a session respond with only a header.
         default:
-            if (!std::holds_alternative<std::monostate>(response.body)) return refuse(kAnotherCall);
-            return answer(with_header<v3::CompactionResponse>(identity_, response.revision));
+            if (!std::holds_alternative<std::monostate>(response.body)) return refuse(kSequenceReused);
+            return respond(with_header<v3::CompactionResponse>(identity_, response.revision));
     }
 }
 
-Answer Responder::range(store::Revision revision, const store::Store::RangeResult& result) const {
+HttpResponse Responder::range(store::Revision revision, const store::Store::RangeResult& result) const {
     if (result.status != store::Status::kOk) return refuse(result.status);
     auto message = with_header<v3::RangeResponse>(identity_, revision);
     to_proto(result.response, message);
-    return answer(message);
+    return respond(message);
 }
 
-Answer Responder::time_to_live(store::Revision revision, store::LeaseId id, std::int64_t ttl_seconds_left,
-                               std::int64_t granted_seconds, const std::vector<std::string>& keys) const {
+HttpResponse Responder::time_to_live(store::Revision revision, store::LeaseId id,
+                                     std::int64_t ttl_seconds_left, std::int64_t granted_seconds,
+                                     const std::vector<std::string>& keys) const {
     auto message = with_header<v3::LeaseTimeToLiveResponse>(identity_, revision);
     message.set_id(id.value);
     message.set_ttl(ttl_seconds_left);
     message.set_grantedttl(granted_seconds);
     for (const std::string& key : keys)
         message.add_keys(key);
-    return answer(message);
+    return respond(message);
 }
 
-Answer Responder::leases(store::Revision revision, const store::LeaseTable& leases) const {
+HttpResponse Responder::leases(store::Revision revision, const store::LeaseTable& leases) const {
     auto message = with_header<v3::LeaseLeasesResponse>(identity_, revision);
     for (const auto& [id, lease] : leases.all())
         message.add_leases()->set_id(id.value);
-    return answer(message);
+    return respond(message);
 }
 
-Answer Responder::status(store::Revision revision, const Status& status) const {
+HttpResponse Responder::status(store::Revision revision, const Status& status) const {
     auto message = with_header<v3::StatusResponse>(identity_, revision);
     message.set_version(status.version);
     message.set_dbsize(status.db_size);
@@ -172,15 +173,15 @@ Answer Responder::status(store::Revision revision, const Status& status) const {
         message.add_errors(error);
     message.set_islearner(status.learner);
     message.set_outriderversion(status.outrider_version);
-    return answer(message);
+    return respond(message);
 }
 
-Answer Responder::elected(Call call, store::Revision revision, const Candidate& candidate,
-                          store::Revision entered) const {
+HttpResponse Responder::elected(Call call, store::Revision revision, const Candidate& candidate,
+                                store::Revision entered) const {
     if (call == Call::kLock) {
         auto message = with_header<v3::LockResponse>(identity_, revision);
         message.set_key(candidate.key());
-        return answer(message);
+        return respond(message);
     }
     auto message = with_header<v3::CampaignResponse>(identity_, revision);
     v3::LeaderKey& leader = *message.mutable_leader();
@@ -188,28 +189,28 @@ Answer Responder::elected(Call call, store::Revision revision, const Candidate& 
     leader.set_key(candidate.key());
     leader.set_rev(entered.value);
     leader.set_lease(candidate.lease.value);
-    return answer(message);
+    return respond(message);
 }
 
-Answer Responder::leader(store::Revision revision, const store::KeyValue& leader) const {
-    return answer(leader_message(identity_, revision, leader));
+HttpResponse Responder::leader(store::Revision revision, const store::KeyValue& leader) const {
+    return respond(leader_message(identity_, revision, leader));
 }
 
 std::string Responder::observed(store::Revision revision, const store::KeyValue& leader) const {
     return streamed(leader_message(identity_, revision, leader));
 }
 
-Answer Responder::hash(store::Revision revision, std::uint32_t hash) const {
+HttpResponse Responder::hash(store::Revision revision, std::uint32_t hash) const {
     auto message = with_header<v3::HashResponse>(identity_, revision);
     message.set_hash(hash);
-    return answer(message);
+    return respond(message);
 }
 
-Answer Responder::members(const std::vector<Member>& members, const Member* added) const {
+HttpResponse Responder::members(const std::vector<Member>& members, const Member* added) const {
     const auto with_members = [&](auto message) {
         for (const Member& member : members)
             write_member(member, *message.add_members());
-        return answer(message);
+        return respond(message);
     };
     // Membership has no revision in its header.
     if (added == nullptr) return with_members(with_header<v3::MemberListResponse>(identity_, {}));
@@ -258,7 +259,7 @@ std::string Responder::watch_progress(store::Revision revision) const {
 std::string Responder::watch_batch(std::int64_t watch_id, const store::WatchBatch& batch) const {
     if (batch.kind == store::WatchBatch::Kind::kNothing) return {};
     const bool cancelled = batch.kind == store::WatchBatch::Kind::kCancelled;
-    // etcd leaves the revision out when compaction cancels.
+    // etcd omits the revision when a compaction cancels the watch.
     auto message = with_header<v3::WatchResponse>(identity_, cancelled ? store::Revision{} : batch.revision);
     message.set_watch_id(watch_id);
     message.set_canceled(cancelled);
@@ -273,7 +274,7 @@ std::string Responder::watch_batch(std::int64_t watch_id, const store::WatchBatc
     return streamed(message);
 }
 
-std::string Responder::snapshot_piece(std::string_view bytes, std::uint64_t remaining_bytes) const {
+std::string Responder::snapshot_chunk(std::string_view bytes, std::uint64_t remaining_bytes) const {
     v3::SnapshotResponse message;
     message.set_remaining_bytes(remaining_bytes);
     message.set_blob(bytes.data(), bytes.size());

@@ -1,4 +1,5 @@
-// Writes answers for gRPC, or as the JSON of etcd's gateway: 64-bit integers as strings, bytes in base64, zero values left out.
+// Serializes responses for gRPC, or as the JSON of etcd's gateway. In JSON, 64-bit integers are strings,
+// bytes are base64, and zero values are omitted.
 #pragma once
 
 #include <cstdint>
@@ -18,7 +19,7 @@ class Message;
 
 namespace outrider::api {
 
-// The parts of every response's header, beside its revision.
+// Every response header carries these fields and a revision.
 struct Identity {
     std::uint64_t cluster_id = 0;
     std::uint64_t member_id = 0;
@@ -26,8 +27,8 @@ struct Identity {
 };
 
 struct Status {
-    std::string version;           // of etcd's API
-    std::string outrider_version;  // of the program
+    std::string version;           // etcd API version
+    std::string outrider_version;  // program version
     std::int64_t db_size = 0;
     std::int64_t db_size_in_use = 0;
     std::uint64_t leader = 0;
@@ -46,51 +47,51 @@ struct Member {
     bool learner = false;
 };
 
-// With the code that etcd gives it in an answer to this call.
-Answer refuse(Call call, const Problem& problem);
+// Uses the code that etcd returns for this problem on this call.
+HttpResponse refuse(Call call, const Problem& problem);
 
-// Makes the answers of one member; `identity` is what it is now.
+// Builds the responses of one member. `identity` is the member's current identity.
 class Responder {
   public:
     explicit Responder(const Identity& identity, Encoding encoding = Encoding::kJson)
         : identity_(identity), encoding_(encoding) {}
 
-    // Answers the command that `call` made; a status that is not kOk is refused.
-    Answer command(Call call, const store::Response& response) const;
-    Answer range(store::Revision revision, const store::Store::RangeResult& result) const;
-    // ttl_seconds_left -1: unknown or expired; granted is 0 then.
-    Answer time_to_live(store::Revision revision, store::LeaseId id, std::int64_t ttl_seconds_left,
-                        std::int64_t granted_seconds, const std::vector<std::string>& keys) const;
-    Answer leases(store::Revision revision, const store::LeaseTable& leases) const;
-    Answer status(store::Revision revision, const Status& status) const;
-    // To a lock or a campaign whose candidate is the first now.
-    Answer elected(Call call, store::Revision revision, const Candidate& candidate,
-                   store::Revision entered) const;
-    Answer leader(store::Revision revision, const store::KeyValue& leader) const;
-    Answer hash(store::Revision revision, std::uint32_t hash) const;
-    Answer empty() const;
-    Answer health(bool serving) const;
-    // List, and what add, remove, update and promote answer; `added` is set for add.
-    Answer members(const std::vector<Member>& members, const Member* added = nullptr) const;
+    // Responds to the command that `call` proposed. A status other than kOk becomes an error response.
+    HttpResponse command(Call call, const store::Response& response) const;
+    HttpResponse range(store::Revision revision, const store::Store::RangeResult& result) const;
+    // For an unknown or expired lease, `ttl_seconds_left` is -1 and `granted_seconds` is 0.
+    HttpResponse time_to_live(store::Revision revision, store::LeaseId id, std::int64_t ttl_seconds_left,
+                              std::int64_t granted_seconds, const std::vector<std::string>& keys) const;
+    HttpResponse leases(store::Revision revision, const store::LeaseTable& leases) const;
+    HttpResponse status(store::Revision revision, const Status& status) const;
+    // Responds to a lock or campaign whose candidate has become the first.
+    HttpResponse elected(Call call, store::Revision revision, const Candidate& candidate,
+                         store::Revision entered) const;
+    HttpResponse leader(store::Revision revision, const store::KeyValue& leader) const;
+    HttpResponse hash(store::Revision revision, std::uint32_t hash) const;
+    HttpResponse empty() const;
+    HttpResponse health(bool serving) const;
+    // Responds to member list, add, remove, update and promote. `added` is set only for add.
+    HttpResponse members(const std::vector<Member>& members, const Member* added = nullptr) const;
 
-    // Messages of streams. In JSON each is {"result": …} and a line feed.
+    // The following functions build stream messages. In JSON each is {"result": …} and a line feed.
     std::string keep_alive(store::Revision revision, store::LeaseId id, std::int64_t ttl_seconds) const;
     std::string watch_created(store::Revision revision, std::int64_t watch_id) const;
-    // Created and cancelled at once, with etcd's reasons below.
+    // Reports a watch as both created and cancelled, with one of the reasons below.
     std::string watch_refused(store::Revision revision, std::string_view reason) const;
     std::string watch_cancelled(store::Revision revision, std::int64_t watch_id) const;
-    // Events, progress, or cancelled by a compaction; empty for a batch of nothing.
+    // Encodes events, progress, or a cancellation by compaction. An empty batch yields "".
     std::string watch_batch(std::int64_t watch_id, const store::WatchBatch& batch) const;
-    // The answer to a progress_request when all watches of the stream are synced.
+    // Responds to a progress_request once all watches of the stream are synced.
     std::string watch_progress(store::Revision revision) const;
     std::string observed(store::Revision revision, const store::KeyValue& leader) const;
-    std::string snapshot_piece(std::string_view bytes, std::uint64_t remaining_bytes) const;
+    std::string snapshot_chunk(std::string_view bytes, std::uint64_t remaining_bytes) const;
 
   private:
-    Answer answer(const google::protobuf::Message& message) const;
+    HttpResponse respond(const google::protobuf::Message& message) const;
     std::string streamed(const google::protobuf::Message& message) const;
     template <typename Message, typename Body>
-    Answer body_answer(const store::Response& response) const;
+    HttpResponse respond_with_body(const store::Response& response) const;
 
     const Identity identity_;
     const Encoding encoding_;

@@ -8,7 +8,7 @@ namespace {
 
 constexpr std::uint64_t kNameMask = ~std::uint64_t{0} >> 1;
 
-Answer wrong(std::string_view text) {
+HttpResponse invalid_argument(std::string_view text) {
     return refuse(Code::kInvalidArgument, text);
 }
 
@@ -28,22 +28,23 @@ bool takes_session(Call call) {
     }
 }
 
-std::variant<SessionUse, Answer> session_use(Call call, std::span<const std::string_view> sessions,
-                                             std::span<const std::string_view> sequences,
-                                             std::uint64_t cluster_id) {
+std::variant<SessionUse, HttpResponse> session_use(Call call, std::span<const std::string_view> sessions,
+                                                   std::span<const std::string_view> sequences,
+                                                   std::uint64_t cluster_id) {
     if (sessions.empty() && sequences.empty()) return SessionUse{};
     if (!takes_session(call))
-        return wrong(
+        return invalid_argument(
             "outrider-session and outrider-sequence are for put, deleterange, txn, compaction, and "
             "grant and revoke of leases");
     if (sessions.size() != 1 || sequences.size() != 1)
-        return wrong("outrider-session and outrider-sequence go together, each once");
+        return invalid_argument("outrider-session and outrider-sequence go together, each once");
     const auto name = parse_decimal(sessions.front());
-    if (!name) return wrong("outrider-session is no number as /v3/session/open answers it");
+    if (!name) return invalid_argument("outrider-session must be the number that /v3/session/open returned");
     const auto sequence = parse_decimal(sequences.front());
-    if (!sequence || *sequence == 0) return wrong("outrider-sequence is no number from 1 on");
-    const store::SessionId session = session_named(*name, cluster_id);
-    if (session.value == 0) return refuse(store::Status::kSessionUnknown);  // the store's word for none
+    if (!sequence || *sequence == 0)
+        return invalid_argument("outrider-sequence must be a number of at least 1");
+    const store::SessionId session = session_from_name(*name, cluster_id);
+    if (session.value == 0) return refuse(store::Status::kSessionUnknown);  // 0 means no session
     return SessionUse{session, *sequence};
 }
 
@@ -51,7 +52,7 @@ std::uint64_t session_name(store::SessionId session, std::uint64_t cluster_id) {
     return (session.value ^ mix64(cluster_id)) & kNameMask;
 }
 
-store::SessionId session_named(std::uint64_t name, std::uint64_t cluster_id) {
+store::SessionId session_from_name(std::uint64_t name, std::uint64_t cluster_id) {
     return {(name ^ mix64(cluster_id)) & kNameMask};
 }
 

@@ -1,7 +1,8 @@
-// The server's end of a WebSocket (RFC 6455), as bytes in and out: streams of the API for clients that cannot read a response while it
-// goes on. Each message of a stream is one text message, in both directions, as with etcd's gateway.
+// Implements the server side of a WebSocket (RFC 6455) on bytes. It carries API streams for clients that
+// cannot read a response incrementally. As with etcd's gateway, each stream message is one text message, in
+// both directions.
 //
-// Neither extensions nor subprotocols. Bounds: a message of kBodyBytesMax, joined from its fragments.
+// Extensions and subprotocols are not supported. A reassembled message has at most kBodyBytesMax bytes.
 #pragma once
 
 #include <cstdint>
@@ -15,7 +16,7 @@ namespace outrider::api {
 
 enum class WebSocketKind : std::uint8_t { kText = 1, kBinary = 2, kClose = 8, kPing = 9, kPong = 10 };
 
-// The payload of a close frame: a status code (section 7.4.1).
+// The payload of a close frame is a status code (section 7.4.1).
 inline constexpr std::string_view kWebSocketNormal{"\x03\xe8", 2};
 inline constexpr std::string_view kWebSocketProtocolError{"\x03\xea", 2};
 
@@ -24,12 +25,12 @@ struct WebSocketMessage {
     std::string payload;
 };
 
-// The value of Sec-WebSocket-Accept for a Sec-WebSocket-Key.
+// Computes Sec-WebSocket-Accept from Sec-WebSocket-Key.
 std::string websocket_accept(std::string_view key);
-// One frame, unmasked as a server's are. Payloads of kinds from kClose on have 125 bytes at most.
+// Encodes one unmasked server frame. A control frame (kClose and above) carries at most 125 bytes.
 std::string websocket_frame(WebSocketKind kind, std::string_view payload);
 
-// Cuts what a client sends into messages, from pieces of any size.
+// Splits a client's bytes into messages. Input may arrive in pieces of any size.
 class WebSocketReader {
   public:
     void add(std::string_view bytes) {
@@ -37,15 +38,15 @@ class WebSocketReader {
         read_ = 0;
         pending_.append(bytes);
     }
-    // The next whole message, or nothing yet. After an error the connection is of no more use.
+    // Returns the next complete message, if any. After an error the connection must be closed.
     Result<std::optional<WebSocketMessage>> next();
-    // Bytes that have not come out yet.
+    // Counts the buffered bytes that next() has not returned.
     std::size_t pending() const { return pending_.size() - read_ + message_.size(); }
 
   private:
     std::string pending_;
-    std::size_t read_ = 0;  // of them
-    std::string message_;   // of fragments
+    std::size_t read_ = 0;  // offset into pending_
+    std::string message_;   // fragments so far
     std::optional<WebSocketKind> fragmented_;
 };
 

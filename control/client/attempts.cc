@@ -16,9 +16,9 @@ bool is_text(const AttemptEnd& end, std::string_view text) {
     return end.text == text;
 }
 
-// Refused by a member that is not able to serve, before anything was proposed.
-bool refused_unserved(const AttemptEnd& end) {
-    // etcd raises them before it proposes; "unhealthy cluster" of a change of members.
+// Says whether a member refused the call because it cannot serve, before proposing anything.
+bool refused_before_proposal(const AttemptEnd& end) {
+    // etcd raises these errors before it proposes. "unhealthy cluster" comes from membership changes.
     static constexpr std::string_view kTexts[] = {
         api::kNoLeader.text,      api::kTooManyRequests.text,
         api::kUnhealthy.text,     "etcdserver: rpc not supported for learner",
@@ -32,22 +32,23 @@ bool is_refusal(const AttemptEnd& end, store::Status status) {
     return is_text(end, api::problem_of(status).text);
 }
 
-// A refusal that is no reason to go elsewhere.
-Verdict judge_refused_in_session(const AttemptEnd& end, bool unsettled) {
-    if (is_refusal(end, store::Status::kSessionAnswerGone)) return Verdict::kUnknown;
-    // The last two: somebody else uses the session.
+// Handles a refusal that does not justify a failover.
+AttemptDecision decide_session_refusal(const AttemptEnd& end, bool maybe_applied) {
+    if (is_refusal(end, store::Status::kSessionResponseGone)) return AttemptDecision::kUnknown;
+    // The last two errors mean that another client uses the session.
     const bool lost = is_refusal(end, store::Status::kSessionUnknown) ||
-                      is_refusal(end, store::Status::kSessionStale) || is_text(end, api::kAnotherCall.text);
-    if (lost) return unsettled ? Verdict::kUnknown : Verdict::kAnotherSession;
-    const bool by_the_way = is_refusal(end, store::Status::kNoSpace) || end.code == 0;
-    return unsettled && by_the_way ? Verdict::kUnknown : Verdict::kDeliver;
+                      is_refusal(end, store::Status::kSessionStale) ||
+                      is_text(end, api::kSequenceReused.text);
+    if (lost) return maybe_applied ? AttemptDecision::kUnknown : AttemptDecision::kNewSession;
+    const bool session_not_checked = is_refusal(end, store::Status::kNoSpace) || end.code == 0;
+    return maybe_applied && session_not_checked ? AttemptDecision::kUnknown : AttemptDecision::kDeliver;
 }
 
-// The member, or something in front of it, could not say.
+// Says whether the member, or a proxy in front of it, could not tell the outcome.
 bool uncertain(const AttemptEnd& end) {
     if (is_code(end, api::Code::kUnavailable) || is_code(end, api::Code::kDeadlineExceeded)) return true;
-    // Not the API's words: a proxy's, or another server's, of which 501 says that it does not know the method (RFC 9110
-    // section 15.6.2).
+    // A response without a gRPC code comes from a proxy or another server. Its 501 only means that the method
+    // is unknown (RFC 9110 section 15.6.2).
     return end.code == 0 && end.http_status >= 500 && end.http_status != 501;
 }
 
@@ -57,37 +58,39 @@ bool without_effect(const AttemptEnd& end) {
     switch (end.kind) {
         case AttemptEnd::Kind::kNotSent:
             return true;
-        case AttemptEnd::Kind::kAnswered:
-            return end.http_status != 200 && (refused_unserved(end) || !uncertain(end));
+        case AttemptEnd::Kind::kResponded:
+            return end.http_status != 200 && (refused_before_proposal(end) || !uncertain(end));
         case AttemptEnd::Kind::kLost:
-        case AttemptEnd::Kind::kGarbled:
-        case AttemptEnd::Kind::kSilent:
+        case AttemptEnd::Kind::kMalformed:
+        case AttemptEnd::Kind::kTimedOut:
             return false;
     }
     return false;
 }
 
-Verdict judge(const AttemptEnd& end, Effect effect, bool unsettled) {
-    const Verdict uncertain_verdict = effect == Effect::kOnce ? Verdict::kUnknown : Verdict::kElsewhere;
+AttemptDecision decide(const AttemptEnd& end, Effect effect, bool maybe_applied) {
+    const AttemptDecision if_uncertain =
+        effect == Effect::kOnce ? AttemptDecision::kUnknown : AttemptDecision::kFailover;
     switch (end.kind) {
         case AttemptEnd::Kind::kNotSent:
-            return Verdict::kElsewhere;
+            return AttemptDecision::kFailover;
         case AttemptEnd::Kind::kLost:
-        case AttemptEnd::Kind::kGarbled:
-        case AttemptEnd::Kind::kSilent:
-            return uncertain_verdict;
-        case AttemptEnd::Kind::kAnswered:
+        case AttemptEnd::Kind::kMalformed:
+        case AttemptEnd::Kind::kTimedOut:
+            return if_uncertain;
+        case AttemptEnd::Kind::kResponded:
             break;
     }
-    if (end.http_status == 200) return Verdict::kDeliver;
-    if (refused_unserved(end)) return Verdict::kElsewhere;
-    if (uncertain(end)) return uncertain_verdict;
-    return effect == Effect::kSession ? judge_refused_in_session(end, unsettled) : Verdict::kDeliver;
+    if (end.http_status == 200) return AttemptDecision::kDeliver;
+    if (refused_before_proposal(end)) return AttemptDecision::kFailover;
+    if (uncertain(end)) return if_uncertain;
+    return effect == Effect::kSession ? decide_session_refusal(end, maybe_applied)
+                                      : AttemptDecision::kDeliver;
 }
 
 bool endpoint_at_fault(const AttemptEnd& end) {
-    if (end.kind != AttemptEnd::Kind::kAnswered) return true;
-    return end.http_status != 200 && (refused_unserved(end) || uncertain(end));
+    if (end.kind != AttemptEnd::Kind::kResponded) return true;
+    return end.http_status != 200 && (refused_before_proposal(end) || uncertain(end));
 }
 
 }  // namespace outrider::client

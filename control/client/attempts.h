@@ -1,14 +1,19 @@
-// Decides how a call goes on when its attempt at one endpoint has ended: delivered, tried elsewhere, or of unknown outcome. Pure.
+// Decides what follows an attempt at one endpoint: deliver the response, fail over, or report an unknown
+// outcome. Pure.
 //
-// A write may not be sent again when the first copy may have taken effect, or may still: a delayed copy would undo what
-// others wrote since. So it goes elsewhere only when it is certain that nothing happened (never sent; refused before it was
-// proposed), and is reported as unknown otherwise. The caller knows more: it reads, or it made the write such that its repetition
-// is harmless (Effect::kRepeatable: a lease with an id of its own, a revocation), or the cluster knows a repetition when it
-// sees one (Effect::kSession). What is still open then is what the refusal of a repetition says of the copies before it: a refusal that
-// applied commands get is theirs too, one that was made without looking at the session is not.
+// A write must not be retried while its first copy may have taken effect, or still may. A delayed copy would
+// undo what others have written since. So a write fails over only if it was never sent, or was refused before
+// the proposal. Otherwise its outcome is unknown. Three kinds of call can always be retried:
+//   * Effect::kRead
+//   * Effect::kRepeatable: the write is idempotent, like a revocation or a grant with a client-chosen lease
+//     id
+//   * Effect::kSession: the cluster deduplicates the write
 //
-// Source of the texts: etcd's api/v3rpc/rpctypes/error.go; where a refusal is raised (before or after the proposal):
-// etcdserver/v3_server.go of release 3.4.
+// In a session, an error from applying the command also holds for its earlier copies. An error raised without
+// looking at the session says nothing about them.
+//
+// The error texts come from etcd's api/v3rpc/rpctypes/error.go. etcdserver/v3_server.go of release 3.4 shows
+// which errors are raised before the proposal.
 #pragma once
 
 #include <cstdint>
@@ -18,39 +23,41 @@ namespace outrider::client {
 
 enum class Effect : std::uint8_t {
     kRead,        // changes nothing
-    kRepeatable,  // twice is as good as once
+    kRepeatable,  // idempotent
     kOnce,
-    kSession,  // in a client session: takes effect once, however often it is sent
+    kSession,  // deduplicated by a client session
 };
 
 struct AttemptEnd {
     enum class Kind : std::uint8_t {
-        kAnswered,  // a status and a text
-        kNotSent,   // no byte left, or the endpoint is bound not to act on it (RFC 9112 section 9.6)
-        kLost,      // sent, and the connection ended without an answer
-        kGarbled,   // an answer that is none
-        kSilent,    // no answer for so long that another endpoint is tried
+        kResponded,  // status and text are set
+        // No byte was sent, or the endpoint must ignore the request (RFC 9112 section 9.6).
+        kNotSent,
+        kLost,       // connection closed before the response
+        kMalformed,  // invalid response
+        kTimedOut,   // the attempt timeout passed
     };
-    Kind kind = Kind::kAnswered;
+    Kind kind = Kind::kResponded;
     int http_status = 200;
-    int code = 0;  // gRPC's
-    std::string_view text =
-        {};  // of the refusal: what names it (`error`), not what else its message tells people
+    int code = 0;  // gRPC code
+    // Holds the refusal's `error` field, which identifies the error, and not its longer `message`.
+    std::string_view text = {};
 };
 
-enum class Verdict : std::uint8_t {
-    kDeliver,         // the caller gets the answer, be it a refusal
-    kElsewhere,       // tried again, at another endpoint first
-    kUnknown,         // the caller hears that it may have taken effect
-    kAnotherSession,  // nothing took effect, and nothing will in this session
+enum class AttemptDecision : std::uint8_t {
+    kDeliver,   // return the response or refusal
+    kFailover,  // retry, preferring another endpoint
+    kUnknown,   // may have taken effect
+    // The write took no effect, and never will in this session.
+    kNewSession,
 };
-// `unsettled`: an attempt before this one may have taken effect. It matters to kSession only.
-Verdict judge(const AttemptEnd& end, Effect effect, bool unsettled = false);
+// `maybe_applied` says that an earlier attempt may have taken effect. Only kSession uses it.
+AttemptDecision decide(const AttemptEnd& end, Effect effect, bool maybe_applied = false);
 
-// It says something about the endpoint, which rests for a while.
+// Says whether the endpoint is to blame and should be put into backoff.
 bool endpoint_at_fault(const AttemptEnd& end);
 
-// Nothing was changed by this attempt, for certain.
+// Says whether this attempt certainly changed nothing.
 bool without_effect(const AttemptEnd& end);
 
 }  // namespace outrider::client

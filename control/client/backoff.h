@@ -1,4 +1,4 @@
-// Counts failures in a row, and says how long to wait before the next try (base/backoff.h).
+// Counts consecutive failures, and computes the delay before the next attempt (base/backoff.h).
 #pragma once
 
 #include "base/backoff.h"

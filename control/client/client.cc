@@ -9,12 +9,12 @@ namespace outrider::client {
 namespace {
 
 struct HostPort {
-    std::string host;  // an IPv6 address without brackets
+    std::string host;  // IPv6 without brackets
     std::uint16_t port = 0;
 };
 
 Result<HostPort> split_endpoint(const std::string& text) {
-    const Error wrong{"\"" + text + "\" is no host:port"};
+    const Error wrong{"\"" + text + "\" is not host:port"};
     const std::size_t colon = text.rfind(':');
     if (colon == std::string::npos || colon == 0) return wrong;
     const auto port = parse_decimal(std::string_view(text).substr(colon + 1));
@@ -40,12 +40,12 @@ Result<void> check_endpoints(const std::vector<std::string>& endpoints) {
     return {};
 }
 
-// ---- the client -------------------------------------------------------------------------------------------------------
+// ---- the client ----
 
 Client::Client(uv::Loop& loop, ClientOptions options)
     : loop_(loop),
       options_(std::move(options)),
-      choice_(options_.endpoints.size(), options_.backoff,
+      picker_(options_.endpoints.size(), options_.backoff,
               options_.seed != 0 ? options_.seed : uv::random_seed()),
       resolver_(loop.raw()),
       sessions_(options_.sessions_max) {
@@ -62,8 +62,8 @@ Client::Client(uv::Loop& loop, ClientOptions options)
 Client::~Client() {
     calls_.clear();
     for (Endpoint& endpoint : endpoints_) {
-        for (Endpoint::Line& line : endpoint.lines) {
-            if (Channel* channel = std::exchange(line.channel, nullptr)) channel->orphan();
+        for (Endpoint::LaneState& state : endpoint.lanes) {
+            if (Pipeline* pipeline = std::exchange(state.pipeline, nullptr)) pipeline->detach_owner();
         }
     }
 }
@@ -86,13 +86,13 @@ CallId Client::start(std::string path, std::string body, Effect effect, const Ca
     if (calls_.size() > options_.calls_max || call_bytes_ > options_.call_bytes_max) {
         call.end_later({.outcome = Outcome::kUnavailable,
                         .code = 0,
-                        .reason = "too many calls are under way",
+                        .reason = "too many calls are in flight",
                         .endpoint = {},
                         .body = {}});
     } else if (call.in_session()) {
         sessions_.join(id);
-        call.stand_in_line();
-        serve_line();
+        call.wait_for_session();
+        start_queued_writes();
     } else {
         attempt(call);
     }
@@ -105,53 +105,53 @@ void Client::cancel(CallId id) {
     call_bytes_ -= found->second->bytes();
     calls_.erase(found);
     sessions_.leave(id);
-    serve_line();
+    start_queued_writes();
 }
 
 // Never ends the call.
 void Client::attempt(PendingCall& call) {
     const Instant now = loop_.now();
-    EndpointChoice::Pick pick;
+    EndpointPicker::Pick pick;
     if (call.options().endpoint != kAnyEndpoint) {
         pick.index = call.options().endpoint;
     } else {
-        pick = choice_.pick(now, call.tried());
+        pick = picker_.pick(now, call.tried());
     }
     if (pick.not_before > now) {
         call.wait_until(pick.not_before);
         return;
     }
-    call.go_to(pick.index);
+    call.begin_attempt(pick.index);
     const auto lane = static_cast<std::size_t>(call.options().lane);
-    Endpoint::Line& line = endpoints_[pick.index].lines[lane];
-    if (line.channel != nullptr && line.channel->connected()) {
-        call.ride(*line.channel);
+    Endpoint::LaneState& state = endpoints_[pick.index].lanes[lane];
+    if (state.pipeline != nullptr && state.pipeline->connected()) {
+        call.send_on(*state.pipeline);
         return;
     }
-    line.waiting.push_back(call.id());
-    if (line.channel == nullptr && !line.finding) open(pick.index, lane);
+    state.waiting.push_back(call.id());
+    if (state.pipeline == nullptr && !state.resolving) open(pick.index, lane);
 }
 
 void Client::open(std::size_t endpoint, std::size_t lane) {
-    endpoints_[endpoint].lines[lane].finding = true;
+    endpoints_[endpoint].lanes[lane].resolving = true;
     find_address(endpoint, [this, endpoint, lane](const Result<uv::SocketAddress>& found) {
         const uv::Loop::Event event(loop_);
-        Endpoint::Line& line = endpoints_[endpoint].lines[lane];
-        line.finding = false;
+        Endpoint::LaneState& state = endpoints_[endpoint].lanes[lane];
+        state.resolving = false;
         if (!found) {
-            not_opened(endpoint, lane);
+            on_connect_failed(endpoint, lane);
             return;
         }
-        auto* channel = new Channel(loop_, *this, limits_, scratch_);
-        channel->endpoint = endpoint;
-        channel->lane = lane;
-        line.channel = channel;
-        // A call that waits longer than this has a deadline of its own; what is silent for so long is not coming back.
-        channel->open(*found,
-                      {.connect = options_.connect_timeout,
-                       .read = 10 * options_.attempt_timeout,
-                       .idle = options_.idle_timeout},
-                      tls_for(endpoint));
+        auto* pipeline = new Pipeline(loop_, *this, limits_, scratch_);
+        pipeline->endpoint = endpoint;
+        pipeline->lane = lane;
+        state.pipeline = pipeline;
+        // Each call has its own deadline. The read timeout only closes a connection that will not recover.
+        pipeline->open(*found,
+                       {.connect = options_.connect_timeout,
+                        .read = 10 * options_.attempt_timeout,
+                        .idle = options_.idle_timeout},
+                       tls_for(endpoint));
     });
 }
 
@@ -179,25 +179,26 @@ void Client::find_address(std::size_t endpoint, std::function<void(Result<uv::So
         });
 }
 
-void Client::on_channel_open(Channel& channel) {
-    Endpoint::Line& line = endpoints_[channel.endpoint].lines[channel.lane];
-    for (const CallId id : std::exchange(line.waiting, {})) {
+void Client::on_pipeline_open(Pipeline& pipeline) {
+    Endpoint::LaneState& state = endpoints_[pipeline.endpoint].lanes[pipeline.lane];
+    for (const CallId id : std::exchange(state.waiting, {})) {
         const auto found = calls_.find(id);
-        if (found != calls_.end() && found->second->waits_for(channel.endpoint)) found->second->ride(channel);
+        if (found != calls_.end() && found->second->waits_for(pipeline.endpoint))
+            found->second->send_on(pipeline);
     }
 }
 
-void Client::on_channel_gone(Channel& channel, bool at_fault) {
-    const std::size_t endpoint = channel.endpoint;
-    const std::size_t lane = channel.lane;
-    endpoints_[endpoint].lines[lane].channel = nullptr;
-    if (at_fault) choice_.failed(endpoint, loop_.now());
-    if (!endpoints_[endpoint].lines[lane].waiting.empty()) not_opened(endpoint, lane);
+void Client::on_pipeline_gone(Pipeline& pipeline, bool at_fault) {
+    const std::size_t endpoint = pipeline.endpoint;
+    const std::size_t lane = pipeline.lane;
+    endpoints_[endpoint].lanes[lane].pipeline = nullptr;
+    if (at_fault) picker_.failed(endpoint, loop_.now());
+    if (!endpoints_[endpoint].lanes[lane].waiting.empty()) on_connect_failed(endpoint, lane);
 }
 
-void Client::not_opened(std::size_t endpoint, std::size_t lane) {
-    choice_.failed(endpoint, loop_.now());
-    for (const CallId id : std::exchange(endpoints_[endpoint].lines[lane].waiting, {})) {
+void Client::on_connect_failed(std::size_t endpoint, std::size_t lane) {
+    picker_.failed(endpoint, loop_.now());
+    for (const CallId id : std::exchange(endpoints_[endpoint].lanes[lane].waiting, {})) {
         const auto found = calls_.find(id);
         if (found != calls_.end() && found->second->waits_for(endpoint)) found->second->not_sent_later();
     }
@@ -205,12 +206,12 @@ void Client::not_opened(std::size_t endpoint, std::size_t lane) {
 
 void Client::finish(PendingCall& call, RawReply reply) {
     const auto found = calls_.find(call.id());
-    require(found != calls_.end(), "a call ends once");
+    require(found != calls_.end(), "a call must finish only once");
     const RawDone done = call.take_done();
     call_bytes_ -= call.bytes();
     sessions_.leave(call.id());
     calls_.erase(found);
-    serve_line();
+    start_queued_writes();
     done(std::move(reply));
 }
 

@@ -1,28 +1,32 @@
-// The coordination client: calls of etcd v3's API (outrider's quorum, or an etcd) over a list of endpoints.
+// Calls etcd's v3 API on a list of endpoints, which belong to outrider's quorum or to an etcd.
 //
-// One connection an endpoint and lane, opened when it is needed; calls are pipelined on it. What a call is may be read in
-// wire.h (Rpc), how it ends in Outcome. Pure parts decide: endpoints.h which endpoint is asked, attempts.h whether a
-// call goes on at another one. This file and client.cc are the shell: sockets, timers, callbacks. Watches and leases stand on
-// it: watch.h, lease.h.
+// The client opens one connection per endpoint and lane on demand, and pipelines calls on it. wire.h lists
+// the calls. Pure parts make the decisions: endpoints.h picks the endpoint, and attempts.h decides on
+// failover. This file and client.cc add sockets, timers and callbacks. watch.h and lease.h build on the
+// client.
 //
-// Writes that take effect exactly once: CallOptions::once. Such a write is sent in a client session (store/sessions.h), and again,
-// to any endpoint, until it is answered or its time is over; however many copies arrive, one takes effect, and each of them is
-// answered as that one. The client opens sessions when writes need them, keeps up to sessions_max (session_pool.h decides), and
-// as many such writes are under way; the others wait in line within their time. It is for outrider's quorum alone: where sessions
-// are not known, as by an etcd, such a write is refused (code 12, unimplemented) before it is sent, and nothing falls back silently.
-// All endpoints must know them: one that does not know them takes a write for one without. Sessions end after an hour without a
-// write; who goes away for good calls close_sessions(), or leaves them to that.
+// A write with CallOptions::once takes effect exactly once. It is sent in a client session
+// (store/sessions.h), and retried on any endpoint until a response arrives or its deadline passes. Only one
+// copy takes effect, and every copy gets the same response. The client opens up to sessions_max sessions on
+// demand (session_pool.h). Each carries one write at a time; further writes queue until their deadline.
+//
+// Only outrider's quorum has sessions. Against an etcd such a write is refused before it is sent (code 12,
+// unimplemented), with no silent fallback. All endpoints must support sessions, because one that does not
+// treats the write as a plain write. A session expires after an hour without a write; close_sessions() closes
+// it earlier.
 //
 // Invariants
-//   * each call ends with one callback, at its deadline at the latest; none comes from within call(), none after
-//     cancel() or the destructor
-//   * a call of Effect::kOnce reaches at most one endpoint that may have acted on it. Outcome::kUnknown says that it may
-//     have taken effect, also later; kUnavailable that it has not and will not
-//   * a call with `once` that ends with kOk or kRefused has been answered for good: no copy of it takes effect later. kUnknown
-//     remains when its time was over, its session ended meanwhile, or its answer was too large to be kept (code 9)
-//   * at most calls_max calls and call_bytes_max of their bodies wait or run; one more ends with kUnavailable at once
-//   * an answer larger than answer_bytes_max is not kept; the call ends with kRefused (code 8)
-//   * all on the loop's thread; callbacks run inside a Loop::Event and may call anything, also destroy the client
+//   * Each call ends with one callback, by its deadline. No callback comes from within call(), or after
+//     cancel() or the destructor.
+//   * A call of Effect::kOnce reaches at most one endpoint that may have acted on it. After Outcome::kUnknown
+//     it may have taken effect, or still may. After kUnavailable it has not and will not.
+//   * For a call with `once`, kOk and kRefused are final: no copy takes effect later. kUnknown means that the
+//     deadline passed, the session expired, or the response was too large to store (code 9).
+//   * At most calls_max calls with call_bytes_max of bodies are pending. A further call ends at once with
+//     kUnavailable.
+//   * A response above response_bytes_max is discarded, and the call ends with kRefused (code 8).
+//   * Everything runs on the loop's thread. Callbacks run inside a Loop::Event and may call anything,
+//     including the client's destructor.
 #pragma once
 
 #include <cstdint>
@@ -37,8 +41,8 @@
 #include "base/result.h"
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
-#include "control/client/channel.h"
-#include "control/client/endpoints.h"
+#include "control/client/endpoint_picker.h"
+#include "control/client/pipeline.h"
 #include "control/client/session_pool.h"
 #include "control/client/wire.h"
 
@@ -46,38 +50,41 @@ namespace outrider::client {
 
 enum class Outcome : std::uint8_t {
     kOk,
-    kRefused,      // the cluster's answer: no
-    kUnknown,      // a write was sent, and no answer came
-    kUnavailable,  // no endpoint served it in time; nothing took effect
+    kRefused,  // the cluster returned an error
+    kUnknown,  // write sent, no response
+    // No endpoint served the call in time, and nothing took effect.
+    kUnavailable,
 };
 
 template <typename Response>
 struct Reply {
     Outcome outcome = Outcome::kUnavailable;
     Response body;
-    int code = 0;        // gRPC's (api::Code): kRefused, or kUnavailable with an endpoint
-    std::string reason;  // a sentence, when it is not kOk
-    std::string
-        endpoint;  // who answered; kUnavailable: that it cannot serve, such as without a leader. Empty: nobody
+    // The gRPC code (api::Code) is set for kRefused, and for kUnavailable with an endpoint.
+    int code = 0;
+    std::string reason;  // a sentence, unless kOk
+    // Names the endpoint that responded, if any. With kUnavailable it could not serve, e.g. without a leader.
+    std::string endpoint;
     bool ok() const { return outcome == Outcome::kOk; }
 };
 
 struct ClientOptions {
     std::vector<std::string> endpoints;  // host:port, at most kEndpointsMax
     Duration connect_timeout = std::chrono::seconds(1);
-    // No answer for so long: reads are asked elsewhere, and new calls go elsewhere. Longer than an election takes.
+    // After this long without a response, reads and new calls fail over. It must exceed an election's
+    // duration.
     Duration attempt_timeout = std::chrono::seconds(2);
-    Duration idle_timeout = std::chrono::seconds(30);  // below what servers allow
-    Duration call_timeout = std::chrono::seconds(10);  // when a call names none
+    Duration idle_timeout = std::chrono::seconds(30);  // below the servers' limit
+    Duration call_timeout = std::chrono::seconds(10);  // default for CallOptions::timeout
     BackoffOptions backoff;
     std::size_t calls_max = 10'000;
     std::size_t call_bytes_max = std::size_t{64} << 20;
-    std::size_t answer_bytes_max = std::size_t{96} << 20;  // the servers' 64 MiB in base64, and room
-    std::size_t sessions_max = 16;                         // writes with `once` under way
-    std::uint64_t seed = 0;                                // 0: from the kernel
-    tls::Options tls{};                                    // an empty server_name means each endpoint's host
+    std::size_t response_bytes_max = std::size_t{96} << 20;  // 64 MiB base64, plus headroom
+    std::size_t sessions_max = 16;                           // bounds concurrent `once` writes
+    std::uint64_t seed = 0;                                  // 0: from the kernel
+    tls::Options tls{};                                      // server_name defaults to endpoint host
 };
-// Each "host:port" or "[ip6]:port".
+// Each endpoint must be "host:port" or "[ip6]:port".
 Result<void> check_endpoints(const std::vector<std::string>& endpoints);
 
 // Calls of different lanes do not wait for each other: each lane has its own connection to an endpoint.
@@ -88,14 +95,15 @@ inline constexpr std::size_t kAnyEndpoint = SIZE_MAX;
 struct CallOptions {
     Duration timeout{};  // 0: ClientOptions::call_timeout
     Lane lane = Lane::kMain;
-    std::size_t endpoint = kAnyEndpoint;  // this one alone: one attempt
-    bool repeatable = false;              // twice is as good as once, whatever the call is
-    bool once = false;  // for what kTakesSession names, see above; a read takes no notice of it
+    std::size_t endpoint = kAnyEndpoint;  // if set: one attempt only
+    bool repeatable = false;              // treat the call as idempotent
+    // Makes a write take effect exactly once (see above). Needs kTakesSession; reads ignore the flag.
+    bool once = false;
 };
 
-class Client final : private ChannelOwner {
+class Client final : private PipelineOwner {
   public:
-    // check_endpoints() accepted them.
+    // The endpoints must have passed check_endpoints().
     Client(uv::Loop& loop, ClientOptions options);
     ~Client();
     Client(const Client&) = delete;
@@ -107,7 +115,7 @@ class Client final : private ChannelOwner {
         constexpr Effect kEffect = Rpc<Request>::kEffect;
         const bool once = options.once && kEffect != Effect::kRead;
         require(!once || kTakesSession<Request>,
-                "a call that is to take effect once is one that sessions carry");
+                "CallOptions::once needs a request type that sessions support");
         return start(Rpc<Request>::kPath, to_json(request), once ? Effect::kSession : kEffect, options,
                      [done = std::move(done)](RawReply raw) mutable {
                          Reply<Response> reply = reply_from<Request>(std::move(raw));
@@ -116,9 +124,9 @@ class Client final : private ChannelOwner {
     }
     void cancel(CallId id);
 
-    // A session that the caller has opened, with nothing sent in it: it becomes one of the client's.
+    // Adopts an unused session that the caller has opened.
     void add_session(std::uint64_t session) { sessions_.opened(session); }
-    // Those that no write uses now, one try each; `done` when that is over. Later writes open others.
+    // Closes the idle sessions, with one try each, then calls `done`. Later writes open new sessions.
     void close_sessions(std::function<void()> done);
     std::size_t sessions() const { return sessions_.sessions(); }
 
@@ -126,9 +134,10 @@ class Client final : private ChannelOwner {
     const ClientOptions& options() const { return options_; }
     std::size_t outstanding() const { return calls_.size(); }
 
-    // For those that have connections of their own (watch.h).
-    EndpointChoice& choice() { return choice_; }
-    // One address of the endpoint; resolves names anew each time. Later, unless the client is destroyed.
+    // The next three functions serve users that open their own connections (watch.h).
+    EndpointPicker& picker() { return picker_; }
+    // Yields one address of the endpoint, resolving its name on every call. For a name, `found` runs later,
+    // unless the client is destroyed.
     void find_address(std::size_t endpoint, std::function<void(Result<uv::SocketAddress>)> found);
     tls::Options tls_for(std::size_t endpoint) const;
 
@@ -146,13 +155,14 @@ class Client final : private ChannelOwner {
         std::string text;
         std::string host;
         std::uint16_t port = 0;
-        unsigned resolved = 0;  // times; which of several addresses is next
-        struct Line {
-            Channel* channel = nullptr;
-            bool finding = false;
+        // Counts resolutions, to rotate through several addresses.
+        unsigned resolved = 0;
+        struct LaneState {
+            Pipeline* pipeline = nullptr;
+            bool resolving = false;
             std::vector<CallId> waiting;
         };
-        Line lines[kLanes];
+        LaneState lanes[kLanes];
     };
 
     template <typename Request>
@@ -162,25 +172,25 @@ class Client final : private ChannelOwner {
                      RawDone done);
     void attempt(PendingCall& call);
     void open(std::size_t endpoint, std::size_t lane);
-    void not_opened(std::size_t endpoint, std::size_t lane);
-    // Last in what calls it: the call is gone.
+    void on_connect_failed(std::size_t endpoint, std::size_t lane);
+    // Destroys the call, so the caller must return right afterwards.
     void finish(PendingCall& call, RawReply reply);
 
     // client_sessions.cc
-    void serve_line();
+    void start_queued_writes();
     void open_session();
     void on_session(RawReply raw);
     void change_session(PendingCall& call);
 
-    void on_channel_open(Channel& channel) override;
-    void on_channel_gone(Channel& channel, bool at_fault) override;
+    void on_pipeline_open(Pipeline& pipeline) override;
+    void on_pipeline_gone(Pipeline& pipeline, bool at_fault) override;
 
     uv::Loop& loop_;
     const ClientOptions options_;
     http::ParserLimits limits_;
     http::ParserScratch scratch_;
     std::vector<Endpoint> endpoints_;
-    EndpointChoice choice_;
+    EndpointPicker picker_;
     uv::Resolver resolver_;
     std::unordered_map<CallId, std::unique_ptr<PendingCall>> calls_;
     std::size_t call_bytes_ = 0;

@@ -14,7 +14,7 @@ bool knows_no_sessions(int code) {
 }  // namespace
 
 // Ends no call.
-void Client::serve_line() {
+void Client::start_queued_writes() {
     while (const auto boarding = sessions_.next()) {
         PendingCall& call = *calls_.at(boarding->write);
         call.set_ticket(boarding->ticket);
@@ -23,8 +23,8 @@ void Client::serve_line() {
     if (sessions_.wants_session(loop_.now())) open_session();
 }
 
-// Does not count against the bounds on calls, because the waiting calls already do. A lost answer may leave a second session; the one that nobody
-// uses ends by itself.
+// Does not count against the bounds on calls, because the waiting calls already do. A lost answer may leave a
+// second session; the one that nobody uses ends by itself.
 void Client::open_session() {
     sessions_.opening();
     attempt(add(Rpc<v3::SessionOpenRequest>::kPath, "{}", Effect::kRepeatable, {},
@@ -36,7 +36,7 @@ void Client::on_session(RawReply raw) {
         v3::SessionOpenResponse opened;
         if (from_json(raw.body, opened) && opened.session() != 0) {
             sessions_.opened(opened.session());
-            serve_line();
+            start_queued_writes();
             return;
         }
         raw.outcome = Outcome::kRefused;
@@ -45,7 +45,7 @@ void Client::on_session(RawReply raw) {
     }
     if (raw.outcome != Outcome::kRefused) {
         sessions_.not_opened();
-        serve_line();
+        start_queued_writes();
         return;
     }
     if (knows_no_sessions(raw.code)) {
@@ -59,8 +59,8 @@ void Client::on_session(RawReply raw) {
 
 void Client::change_session(PendingCall& call) {
     sessions_.lost(call.id());
-    call.stand_in_line();
-    serve_line();
+    call.wait_for_session();
+    start_queued_writes();
 }
 
 void Client::close_sessions(std::function<void()> done) {

@@ -45,7 +45,7 @@ void Lease::forget(CallId id) {
 }
 
 void Lease::choose_id() {
-    id_.value = static_cast<std::int64_t>(client_.choice().random().next() >> 1) | 1;
+    id_.value = static_cast<std::int64_t>(client_.picker().random().next() >> 1) | 1;
     exists_ = false;
 }
 
@@ -59,7 +59,7 @@ void Lease::release(std::function<void(bool)> done) {
                  });
 }
 
-// ---- granting ---------------------------------------------------------------------------------------------------------
+// ---- granting ----
 
 void Lease::grant() {
     v3::LeaseGrantRequest request;
@@ -88,30 +88,30 @@ void Lease::on_granted(Instant sent, const Reply<v3::LeaseGrantResponse>& reply)
     }
     const bool never =
         is_code(reply.code, api::Code::kInvalidArgument) || is_code(reply.code, api::Code::kOutOfRange);
-    never ? lose(reply.reason) : rest(reply.reason);
+    never ? lose(reply.reason) : retry_later(reply.reason);
 }
 
-// `sent`: of the first copy, when there were several.
+// If the grant was retried, `sent` is the time of the first copy.
 void Lease::begin(Instant sent, Duration ttl) {
     keeper_.emplace(sent, ttl);
     backoff_.reset();
     if (keeper_->observe(client_.loop().now()) != LeaseKeeper::State::kHeld) {
-        keeper_.reset();  // it took so long that the lease may be gone: another one
+        keeper_.reset();  // may have expired already
         choose_id();
-        rest("the lease ended before its grant was answered");
+        retry_later("the lease expired before its grant was acknowledged");
         return;
     }
     arm();
-    const OnHeld on_held = on_held_;  // it may destroy this
+    const OnHeld on_held = on_held_;  // the callback may destroy this
     on_held();
 }
 
-void Lease::rest(const std::string& reason) {
+void Lease::retry_later(const std::string& reason) {
     last_reason_ = reason;
-    client_.loop().schedule(*this, backoff_.next(client_.choice().random()));
+    client_.loop().schedule(*this, backoff_.next(client_.picker().random()));
 }
 
-// ---- keeping ----------------------------------------------------------------------------------------------------------
+// ---- renewing ----
 
 void Lease::renew() {
     v3::LeaseKeepAliveRequest request;
@@ -133,17 +133,17 @@ void Lease::renew() {
 void Lease::on_renewed(Instant sent, const Reply<v3::LeaseKeepAliveResponse>& reply) {
     const Instant now = client_.loop().now();
     const Duration ttl = seconds(reply.body.ttl());
-    if (!keeper_) {  // after a grant whose answer was lost
+    if (!keeper_) {  // the grant's response was lost
         if (reply.ok() && ttl > Duration(0)) {
             begin(sent, ttl);
             return;
         }
         if (reply.ok()) choose_id();  // expired meanwhile
-        rest(reply.reason);
+        retry_later(reply.reason);
         return;
     }
     if (reply.ok()) {
-        keeper_->renewal_answered(sent, ttl, now);
+        keeper_->renewal_acked(sent, ttl, now);
         ++renewals_;
     } else {
         last_reason_ = reply.reason;
@@ -167,8 +167,8 @@ void Lease::on_timeout(Instant now) {
         return;
     }
     if (keeper_->observe(now) != LeaseKeeper::State::kHeld) {
-        lose(last_reason_.empty() ? "no renewal was answered in time"
-                                  : "no renewal was answered: " + last_reason_);
+        lose(last_reason_.empty() ? "no renewal was acknowledged in time"
+                                  : "no renewal was acknowledged: " + last_reason_);
         return;
     }
     if (now >= keeper_->next_renewal()) renew();

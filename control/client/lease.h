@@ -1,15 +1,16 @@
-// A lease that is kept: granted, renewed at a third of its time to live, and given back. The shell of lease_keeper.h, which says
-// until when it may be believed.
+// Grants a lease, renews it at a third of its TTL, and revokes it. This is the I/O shell around
+// lease_keeper.h, which computes how long the lease can be trusted.
 //
-// The id is ours, 63 random bits, so that a grant may be sent twice: "already exists" means that an earlier copy of it took
-// effect.
+// The client chooses the id (63 random bits), so a grant can be retried: "already exists" means that an
+// earlier copy took effect.
 //
 // Invariants
-//   * on_held() comes at most once, on_lost() at most once and last: when the server says so, or when expires() is reached by the
-//     loop's clock, or when the server will never grant it. Then it is over, and whoever needs a lease makes another
-//   * between the two held() holds, and the cluster does not let the lease expire before expires()
-//   * callbacks come from the loop; they may destroy the lease; none after release() and the destructor
-//   * the client outlives it. Destroyed, it is left to expire; release() gives it back
+//   * on_held() comes at most once. on_lost() comes at most once, and last; the owner then needs a new Lease.
+//   * The lease is lost when the server says so, the loop's clock reaches expires(), or the server will never
+//     grant it.
+//   * Between the two callbacks held() is true, and the cluster does not expire the lease before expires().
+//   * Callbacks come from the loop and may destroy the Lease. None comes after release() or the destructor.
+//   * The client outlives the Lease. The destructor leaves the lease to expire; release() revokes it.
 #pragma once
 
 #include <functional>
@@ -24,7 +25,8 @@
 namespace outrider::client {
 
 struct LeaseOptions {
-    std::int64_t ttl_seconds = 10;  // etcd's least is about 1.5 election timeouts; the server's word counts
+    // The TTL that the server grants applies. etcd's minimum is about 1.5 election timeouts.
+    std::int64_t ttl_seconds = 10;
 };
 
 class Lease final : private Timer {
@@ -39,7 +41,8 @@ class Lease final : private Timer {
     bool held() const { return keeper_.has_value(); }
     Instant expires() const { return keeper_ ? keeper_->expires() : Instant::min(); }
     std::uint64_t renewals() const { return renewals_; }
-    // Gives it back: its keys go at once. `done` with whether the cluster said so; it outlives this object.
+    // Revokes the lease, which deletes its keys at once. `done` learns whether the cluster confirmed, and may
+    // run after this object is destroyed.
     void release(std::function<void(bool)> done = {});
 
   private:
@@ -49,7 +52,7 @@ class Lease final : private Timer {
     void renew();
     void on_renewed(Instant sent, const Reply<v3::LeaseKeepAliveResponse>& reply);
     void begin(Instant sent, Duration ttl);
-    void rest(const std::string& reason);
+    void retry_later(const std::string& reason);
     void forget(CallId id);
     void lose(const std::string& reason);
     void arm();
@@ -65,7 +68,8 @@ class Lease final : private Timer {
     Backoff backoff_;
     std::vector<CallId> calls_;
     std::string last_reason_;
-    bool exists_ = false;  // granted, but with an answer that was lost: a renewal tells its time
+    // The lease was granted, but the response was lost. A renewal will return its TTL.
+    bool exists_ = false;
     std::uint64_t renewals_ = 0;
 };
 

@@ -24,7 +24,7 @@ void LeaseKeeper::renewal_sent(Instant now) {
     renew_at_ = now + ttl_ / 3;
 }
 
-void LeaseKeeper::renewal_answered(Instant sent, Duration ttl, Instant now) {
+void LeaseKeeper::renewal_acked(Instant sent, Duration ttl, Instant now) {
     if (observe(now) != State::kHeld) return;
     if (ttl <= Duration(0)) {
         state_ = State::kGone;

@@ -1,14 +1,15 @@
-// Decides when to renew a lease, and how long to believe in it. Pure.
+// Decides when to renew a lease, and how long to trust it. Pure.
 //
-// The server counts from when it handled the request, which is after the request was sent: so what is believed counts from
-// before the sending, and ends no later than the server's, whatever the network did. Clock rates may differ: whoever guards
-// writes stops earlier by its own bound (leadership's clock_uncertainty).
+// The server counts the TTL from when it handles a request. The keeper counts from before sending, so its
+// expiry is never later than the server's, whatever the network delay. Clock rates may differ: code that
+// guards writes must stop earlier by its own margin (leadership's clock_uncertainty).
 //
 // Invariants
-//   * expires() is (sending of the newest grant or renewal that was answered) + its TTL; answers that overtook each other change nothing
-//   * renewals are due a third of the TTL after the sending of the last one that was answered; while one is out, the
-//     next is due a third after its sending; after a failure, a ninth later, at least kRetryMin
-//   * once observed as expired or gone it stays so: an answer that comes later does not bring it back
+//   * expires() is the send time of the newest acknowledged grant or renewal, plus its TTL. Reordered
+//     responses change nothing.
+//   * A renewal is due a third of the TTL after the last acknowledged or in-flight one was sent. After a
+//     failure it is due a ninth of the TTL later, but at least kRetryMin.
+//   * kExpired and kGone are final: a late response does not revive the lease.
 #pragma once
 
 #include "base/time.h"
@@ -19,7 +20,7 @@ class LeaseKeeper {
   public:
     enum class State : std::uint8_t {
         kHeld,
-        kExpired,  // no renewal was answered in time
+        kExpired,  // no renewal acknowledged in time
         kGone,     // the server says so
     };
     static constexpr Duration kRetryMin = std::chrono::milliseconds(100);
@@ -29,19 +30,19 @@ class LeaseKeeper {
     State observe(Instant now);
     Instant expires() const { return expires_; }
     Duration ttl() const { return ttl_; }
-    // When to send the next renewal; Instant::max() when it is no longer held.
+    // Returns when to send the next renewal, or Instant::max() once the lease is lost.
     Instant next_renewal() const;
-    // When to observe() or renew next, whichever is first.
+    // Returns when to call observe() or to renew, whichever comes first.
     Instant next_action() const;
 
     void renewal_sent(Instant now);
-    void renewal_answered(Instant sent, Duration ttl,
-                          Instant now);  // ttl 0: the server does not know the lease
+    void renewal_acked(Instant sent, Duration ttl,
+                       Instant now);  // ttl 0: unknown lease
     void renewal_failed(Instant now);
 
   private:
     Duration ttl_;
-    Instant newest_sent_;  // of those answered
+    Instant newest_sent_;  // newest acknowledged request
     Instant expires_;
     Instant renew_at_;
     State state_ = State::kHeld;

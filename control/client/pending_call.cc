@@ -17,7 +17,7 @@ Client::PendingCall::PendingCall(Client& client, CallId id, std::string path, st
       done_(std::move(done)) {}
 
 Client::PendingCall::~PendingCall() {
-    if (channel_ != nullptr) channel_->leave(ride_);
+    if (pipeline_ != nullptr) pipeline_->leave(request_id_);
 }
 
 void Client::PendingCall::end_later(RawReply reply) {
@@ -25,8 +25,8 @@ void Client::PendingCall::end_later(RawReply reply) {
     client_.loop_.schedule(*this, Duration(0));
 }
 
-void Client::PendingCall::stand_in_line() {
-    in_line_ = true;
+void Client::PendingCall::wait_for_session() {
+    awaiting_session_ = true;
     wait_until(deadline_);
 }
 
@@ -35,23 +35,23 @@ void Client::PendingCall::not_sent_later() {
     client_.loop_.schedule(*this, Duration(0));
 }
 
-// ---- an attempt -------------------------------------------------------------------------------------------------------
+// ---- an attempt ----
 
-void Client::PendingCall::go_to(std::size_t endpoint) {
+void Client::PendingCall::begin_attempt(std::size_t endpoint) {
     endpoint_ = endpoint;
     tried_.set(endpoint);
-    boarding_ = true;
+    connecting_ = true;
     begun_ = client_.loop_.now();
     wait_until(begun_ + client_.options_.attempt_timeout);
 }
 
-void Client::PendingCall::ride(Channel& channel) {
-    boarding_ = false;
+void Client::PendingCall::send_on(Pipeline& pipeline) {
+    connecting_ = false;
     status_ = 0;
-    answer_.clear();
-    channel_ = &channel;
-    ride_ = channel.join(*this);
-    std::string& out = channel.outgoing();
+    response_body_.clear();
+    pipeline_ = &pipeline;
+    request_id_ = pipeline.join(*this);
+    std::string& out = pipeline.outgoing();
     out += "POST " + path_ + " HTTP/1.1\r\nHost: " + client_.endpoints_[endpoint_].text +
            "\r\nContent-Type: application/json\r\nContent-Length: " + std::to_string(body_.size()) + "\r\n";
     if (ticket_) {
@@ -63,51 +63,51 @@ void Client::PendingCall::ride(Channel& channel) {
     }
     out += "\r\n";
     out += body_;
-    channel.request_written();
+    pipeline.request_written();
 }
 
 void Client::PendingCall::end_attempt(const AttemptEnd& end, std::string reason) {
     const Instant now = client_.loop_.now();
-    channel_ = nullptr;
-    if (endpoint_at_fault(end)) client_.choice_.failed(endpoint_, now);
-    if (end.kind == AttemptEnd::Kind::kAnswered && !endpoint_at_fault(end))
-        client_.choice_.succeeded(endpoint_);
-    const Verdict verdict = judge(end, effect_, unsettled_);
+    pipeline_ = nullptr;
+    if (endpoint_at_fault(end)) client_.picker_.failed(endpoint_, now);
+    if (end.kind == AttemptEnd::Kind::kResponded && !endpoint_at_fault(end))
+        client_.picker_.succeeded(endpoint_);
+    const AttemptDecision decision = decide(end, effect_, maybe_applied_);
     note_reason(end, reason, now);
-    if (verdict == Verdict::kAnotherSession && now < deadline_ && ++sessions_lost_ <= kSessionsLostMax) {
+    if (decision == AttemptDecision::kNewSession && now < deadline_ && ++sessions_lost_ <= kSessionsLostMax) {
         client_.change_session(*this);
         return;
     }
-    if (verdict == Verdict::kDeliver || verdict == Verdict::kAnotherSession) {
+    if (decision == AttemptDecision::kDeliver || decision == AttemptDecision::kNewSession) {
         deliver(end, std::move(reason));
         return;
     }
-    if (verdict == Verdict::kUnknown && effect_ == Effect::kSession) {
+    if (decision == AttemptDecision::kUnknown && effect_ == Effect::kSession) {
         end_unknown(end, std::move(reason));
         return;
     }
-    if (verdict == Verdict::kUnknown || options_.endpoint != kAnyEndpoint || now >= deadline_ ||
-        refusal_stands(now)) {
-        give_up();
+    if (decision == AttemptDecision::kUnknown || options_.endpoint != kAnyEndpoint || now >= deadline_ ||
+        refusal_is_final(now)) {
+        end_failed();
         return;
     }
     client_.attempt(*this);
 }
 
 void Client::PendingCall::leave() {
-    Channel* channel = std::exchange(channel_, nullptr);
-    channel->leave(ride_);
-    if (!channel->has_riders()) channel->give_up();  // nobody waits for what it owes
+    Pipeline* pipeline = std::exchange(pipeline_, nullptr);
+    pipeline->leave(request_id_);
+    if (!pipeline->has_waiting_requests()) pipeline->cancel();  // no call awaits its responses
 }
 
-// ---- what the caller hears --------------------------------------------------------------------------------------------
+// ---- results ----
 
 void Client::PendingCall::deliver(const AttemptEnd& end, std::string reason) {
     RawReply reply;
     reply.endpoint = client_.endpoints_[endpoint_].text;
     if (end.http_status == 200) {
         reply.outcome = Outcome::kOk;
-        reply.body = std::move(answer_);
+        reply.body = std::move(response_body_);
     } else {
         reply.outcome = Outcome::kRefused;
         reply.code = end.code;
@@ -116,7 +116,7 @@ void Client::PendingCall::deliver(const AttemptEnd& end, std::string reason) {
     client_.finish(*this, std::move(reply));
 }
 
-// A refusal that tells nothing of a copy before it, or that the answer is gone.
+// Handles a refusal that says nothing about earlier copies, or says that the response was not stored.
 void Client::PendingCall::end_unknown(const AttemptEnd& end, std::string reason) {
     RawReply reply;
     reply.outcome = Outcome::kUnknown;
@@ -126,43 +126,43 @@ void Client::PendingCall::end_unknown(const AttemptEnd& end, std::string reason)
     client_.finish(*this, std::move(reply));
 }
 
-// After several attempts the caller hears the most telling reason: a refusal, else a silence, else no connection. But of a call
-// whose outcome is unknown, why it is.
+// Keeps the most informative reason of all attempts: a refusal, then a timeout, then a failure to connect.
+// For a call with an unknown outcome, the reason says why it is unknown.
 void Client::PendingCall::note_reason(const AttemptEnd& end, const std::string& reason, Instant now) {
-    const bool settled = without_effect(end) || effect_ == Effect::kRead;
-    const Telling telling = end.kind == AttemptEnd::Kind::kAnswered  ? Telling::kRefusal
-                            : end.kind == AttemptEnd::Kind::kNotSent ? Telling::kUnreached
-                                                                     : Telling::kSilence;
-    if (settled && telling == Telling::kRefusal) {
+    const bool not_applied = without_effect(end) || effect_ == Effect::kRead;
+    const ReasonRank rank = end.kind == AttemptEnd::Kind::kResponded ? ReasonRank::kRefusal
+                            : end.kind == AttemptEnd::Kind::kNotSent ? ReasonRank::kUnreached
+                                                                     : ReasonRank::kTimeout;
+    if (not_applied && rank == ReasonRank::kRefusal) {
         refusal_time_ = now - begun_;
         refused_by_ = endpoint_;
         refusal_code_ = end.code;
     }
-    if (settled && (unsettled_ || telling < told_)) return;
-    unsettled_ |= !settled;
-    told_ = telling;
-    told_reason_ = client_.endpoints_[endpoint_].text + ": " + reason;
+    if (not_applied && (maybe_applied_ || rank < best_rank_)) return;
+    maybe_applied_ |= !not_applied;
+    best_rank_ = rank;
+    best_reason_ = client_.endpoints_[endpoint_].text + ": " + reason;
 }
 
-// Everyone was asked, and one more try would not be answered in time, going by how long the refusal took: of a write it
-// would make the outcome unknown, which is known now.
-bool Client::PendingCall::refusal_stands(Instant now) const {
+// Says whether all endpoints were tried and, judging by the last refusal's latency, a retry would miss the
+// deadline. Such a retry would turn a write's known outcome into an unknown one.
+bool Client::PendingCall::refusal_is_final(Instant now) const {
     return refusal_time_ && tried_.count() == client_.endpoints_.size() &&
            deadline_ - now < 2 * *refusal_time_;
 }
 
-void Client::PendingCall::give_up() {
+void Client::PendingCall::end_failed() {
     RawReply reply;
-    reply.outcome = unsettled_ ? Outcome::kUnknown : Outcome::kUnavailable;
-    reply.reason = told_reason_.empty() ? "no endpoint was reachable in time" : told_reason_;
-    if (!unsettled_ && refusal_time_) {
+    reply.outcome = maybe_applied_ ? Outcome::kUnknown : Outcome::kUnavailable;
+    reply.reason = best_reason_.empty() ? "no endpoint was reachable in time" : best_reason_;
+    if (!maybe_applied_ && refusal_time_) {
         reply.endpoint = client_.endpoints_[refused_by_].text;
         reply.code = refusal_code_;
     }
     client_.finish(*this, std::move(reply));
 }
 
-// ---- events -----------------------------------------------------------------------------------------------------------
+// ---- events ----
 
 void Client::PendingCall::on_response_head(http::ResponseHead& head) {
     if (head.status >= 200) status_ = head.status;
@@ -171,17 +171,18 @@ void Client::PendingCall::on_response_head(http::ResponseHead& head) {
 void Client::PendingCall::on_response_body(std::span<const std::string_view> slices) {
     for (const std::string_view s : slices) {
         if (too_large_) return;
-        too_large_ = answer_.size() + s.size() > client_.options_.answer_bytes_max;
-        if (!too_large_) answer_.append(s);
+        too_large_ = response_body_.size() + s.size() > client_.options_.response_bytes_max;
+        if (!too_large_) response_body_.append(s);
     }
     if (!too_large_) return;
-    std::string().swap(answer_);
-    Channel* channel = std::exchange(channel_, nullptr);
-    channel->leave(ride_);
-    end_attempt({.kind = AttemptEnd::Kind::kAnswered,
-                 .http_status = 413,
-                 .code = static_cast<int>(api::Code::kResourceExhausted)},
-                "the answer is larger than " + std::to_string(client_.options_.answer_bytes_max) + " bytes");
+    std::string().swap(response_body_);
+    Pipeline* pipeline = std::exchange(pipeline_, nullptr);
+    pipeline->leave(request_id_);
+    end_attempt(
+        {.kind = AttemptEnd::Kind::kResponded,
+         .http_status = 413,
+         .code = static_cast<int>(api::Code::kResourceExhausted)},
+        "the response is larger than " + std::to_string(client_.options_.response_bytes_max) + " bytes");
 }
 
 void Client::PendingCall::on_response_end(std::span<const http::Field>) {
@@ -189,15 +190,15 @@ void Client::PendingCall::on_response_end(std::span<const http::Field>) {
         end_attempt({.http_status = 200}, {});
         return;
     }
-    const v3::Refusal refusal = refusal_from(status_, answer_);
-    end_attempt(end_of_refused(status_, refusal), refusal.message());
+    const v3::Refusal refusal = refusal_from(status_, response_body_);
+    end_attempt(to_attempt_end(status_, refusal), refusal.message());
 }
 
 void Client::PendingCall::on_failed(const http::ClientFailure& failure) {
     const bool unsent = !failure.request_sent || failure.returned;
     const bool garbled = failure.error == http::ClientError::kProtocol;
     end_attempt({.kind = unsent    ? AttemptEnd::Kind::kNotSent
-                         : garbled ? AttemptEnd::Kind::kGarbled
+                         : garbled ? AttemptEnd::Kind::kMalformed
                                    : AttemptEnd::Kind::kLost},
                 failure.reason);
 }
@@ -207,13 +208,13 @@ void Client::PendingCall::on_timeout(Instant now) {
     if (ended_) {
         client_.finish(*this, std::move(*ended_));
     } else if (std::exchange(unsent_, false)) {
-        boarding_ = false;
+        connecting_ = false;
         end_attempt({.kind = AttemptEnd::Kind::kNotSent}, "cannot be reached");
     } else if (now >= deadline_) {
         on_deadline();
-    } else if (channel_ != nullptr) {
-        on_silence(now);
-    } else if (std::exchange(boarding_, false)) {
+    } else if (pipeline_ != nullptr) {
+        on_attempt_timeout(now);
+    } else if (std::exchange(connecting_, false)) {
         end_attempt({.kind = AttemptEnd::Kind::kNotSent}, "cannot be reached in time");
     } else {
         client_.attempt(*this);
@@ -221,36 +222,37 @@ void Client::PendingCall::on_timeout(Instant now) {
 }
 
 void Client::PendingCall::on_deadline() {
-    if (channel_ != nullptr) {
+    if (pipeline_ != nullptr) {
         const Instant now = client_.loop_.now();
-        client_.choice_.failed(endpoint_, now);
-        note_reason({.kind = AttemptEnd::Kind::kSilent}, "no response in time", now);
+        client_.picker_.failed(endpoint_, now);
+        note_reason({.kind = AttemptEnd::Kind::kTimedOut}, "no response in time", now);
         leave();
-    } else if (boarding_ && !unsettled_ && told_reason_.empty()) {
-        told_reason_ = client_.endpoints_[endpoint_].text + ": cannot be reached in time";
-    } else if (in_line_ && told_reason_.empty()) {
-        told_reason_ = "no session was opened or free in time";
+    } else if (connecting_ && !maybe_applied_ && best_reason_.empty()) {
+        best_reason_ = client_.endpoints_[endpoint_].text + ": cannot be reached in time";
+    } else if (awaiting_session_ && best_reason_.empty()) {
+        best_reason_ = "no session was opened or free in time";
     }
-    give_up();
+    end_failed();
 }
 
-// The endpoint does not answer: others are asked, and a write that may have taken effect waits on. When there is nobody else
-// to ask, it is given as long as a member without a leader needs to say so.
-void Client::PendingCall::on_silence(Instant now) {
-    const Instant last = begun_ + kLastAnswer * client_.options_.attempt_timeout;
-    const bool elsewhere = judge({.kind = AttemptEnd::Kind::kSilent}, effect_) == Verdict::kElsewhere &&
-                           options_.endpoint == kAnyEndpoint;
-    if (elsewhere && now < last && tried_.count() == client_.endpoints_.size()) {
-        client_.choice_.failed(endpoint_, now);
+// The call fails over, but a write that may have taken effect keeps waiting. The last untried endpoint gets
+// as long as a member without a leader needs to report that.
+void Client::PendingCall::on_attempt_timeout(Instant now) {
+    const Instant last = begun_ + kLastEndpointTimeouts * client_.options_.attempt_timeout;
+    const bool can_fail_over =
+        decide({.kind = AttemptEnd::Kind::kTimedOut}, effect_) == AttemptDecision::kFailover &&
+        options_.endpoint == kAnyEndpoint;
+    if (can_fail_over && now < last && tried_.count() == client_.endpoints_.size()) {
+        client_.picker_.failed(endpoint_, now);
         wait_until(last);
         return;
     }
-    if (elsewhere) {
+    if (can_fail_over) {
         leave();
-        end_attempt({.kind = AttemptEnd::Kind::kSilent}, "no response in time");
+        end_attempt({.kind = AttemptEnd::Kind::kTimedOut}, "no response in time");
         return;
     }
-    client_.choice_.failed(endpoint_, now);
+    client_.picker_.failed(endpoint_, now);
     wait_until(deadline_);
 }
 

@@ -1,7 +1,8 @@
-// One call of the client, from its begin to its callback: the attempts it makes, and which of their ends the caller hears.
+// Tracks one call from its start to its callback: makes the attempts, and chooses the result to report.
 //
-// Where it is: refused and told so later; in line for a session; resting until an endpoint may be asked; waiting for a connection
-// (boarding_); on one (channel_). Its one timer is the next thing that can happen to it without the others.
+// A call is in one of five states: finished but not yet reported, queued for a session, in backoff,
+// connecting (connecting_), or in flight (pipeline_). Its single timer is set to the next timeout of that
+// state.
 #pragma once
 
 #include <algorithm>
@@ -28,32 +29,33 @@ class Client::PendingCall final : public http::ClientHandler, public Timer {
     const EndpointSet& tried() const { return tried_; }
     RawDone take_done() { return std::move(done_); }
 
-    // Ends so, without another attempt. Told from the loop, so that callbacks come one by one.
+    // Ends the call with `reply`, without another attempt. The callback runs from the loop, so callbacks
+    // never nest.
     void end_later(RawReply reply);
-    void stand_in_line();
+    void wait_for_session();
     // Sets the session's ticket for every attempt from now on.
     void set_ticket(const SessionPool::Ticket& ticket) {
-        in_line_ = false;
+        awaiting_session_ = false;
         ticket_ = ticket;
     }
     void wait_until(Instant at) { client_.loop_.timers().schedule(*this, std::min(at, deadline_)); }
-    void go_to(std::size_t endpoint);
-    // It waits for a connection to this endpoint.
-    bool waits_for(std::size_t endpoint) const { return boarding_ && endpoint_ == endpoint; }
-    // The connection does not come; told from the loop likewise.
+    void begin_attempt(std::size_t endpoint);
+    // Says whether the call waits for a connection to this endpoint.
+    bool waits_for(std::size_t endpoint) const { return connecting_ && endpoint_ == endpoint; }
+    // Fails the attempt because connecting failed. This also runs from the loop.
     void not_sent_later();
-    void ride(Channel& channel);
+    void send_on(Pipeline& pipeline);
 
   private:
-    enum class Telling : std::uint8_t { kUnreached, kSilence, kRefusal };
+    enum class ReasonRank : std::uint8_t { kUnreached, kTimeout, kRefusal };
 
-    // The attempt has ended. The call may be gone afterwards.
+    // May destroy the call.
     void end_attempt(const AttemptEnd& end, std::string reason);
     void deliver(const AttemptEnd& end, std::string reason);
     void end_unknown(const AttemptEnd& end, std::string reason);
     void note_reason(const AttemptEnd& end, const std::string& reason, Instant now);
-    bool refusal_stands(Instant now) const;
-    void give_up();
+    bool refusal_is_final(Instant now) const;
+    void end_failed();
     void leave();
 
     void on_connected() override {}
@@ -63,10 +65,11 @@ class Client::PendingCall final : public http::ClientHandler, public Timer {
     void on_failed(const http::ClientFailure& failure) override;
     void on_timeout(Instant now) override;
     void on_deadline();
-    void on_silence(Instant now);
+    void on_attempt_timeout(Instant now);
 
-    static constexpr int kLastAnswer = 3;       // attempt timeouts
-    static constexpr int kSessionsLostMax = 3;  // a cluster that opens sessions and then does not know them
+    static constexpr int kLastEndpointTimeouts = 3;  // in attempt timeouts
+    // Bounds the retries against a cluster that opens sessions and then does not know them.
+    static constexpr int kSessionsLostMax = 3;
 
     Client& client_;
     const CallId id_;
@@ -80,22 +83,23 @@ class Client::PendingCall final : public http::ClientHandler, public Timer {
     int sessions_lost_ = 0;
     EndpointSet tried_;
     std::size_t endpoint_ = 0;
-    Channel* channel_ = nullptr;  // riding
-    Channel::Id ride_ = 0;
+    Pipeline* pipeline_ = nullptr;  // set while in flight
+    Pipeline::Id request_id_ = 0;
     std::optional<RawReply> ended_;
     int status_ = 0;
-    std::string answer_;
-    Instant begun_{};  // the attempt
-    std::string told_reason_;
-    Telling told_ = Telling::kUnreached;
-    std::optional<Duration> refusal_time_;  // the last refusal, after which the call went on, took so long
+    std::string response_body_;
+    Instant begun_{};  // start of the attempt
+    std::string best_reason_;
+    ReasonRank best_rank_ = ReasonRank::kUnreached;
+    // Holds the latency of the last refusal after which the call continued.
+    std::optional<Duration> refusal_time_;
     std::size_t refused_by_ = 0;
     int refusal_code_ = 0;
     bool too_large_ = false;
-    bool in_line_ = false;
-    bool boarding_ = false;
+    bool awaiting_session_ = false;
+    bool connecting_ = false;
     bool unsent_ = false;
-    bool unsettled_ = false;  // an attempt may have taken effect
+    bool maybe_applied_ = false;
 };
 
 }  // namespace outrider::client

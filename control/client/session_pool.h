@@ -1,15 +1,18 @@
-// Decides which client session (store/sessions.h) carries which write. Pure: the caller sends, and opens sessions when told to.
+// Decides which client session (store/sessions.h) carries which write. Pure: the caller sends, and opens
+// sessions when told to.
 //
-// A session carries one write at a time, so that writes beside each other need several; they are opened one after the other as
-// writes wait, up to sessions_max, and kept. The rest waits in line, in the order of the calls.
+// A session carries one write at a time, so that writes beside each other need several; they are opened one
+// after the other as writes wait, up to sessions_max, and kept. The rest waits in line, in the order of the
+// calls.
 //
-// A session is free again as soon as its write has ended, whatever its end was: the next one has a higher number, and once that
-// is applied no copy of the former that is still on its way can take effect.
+// A session is free again as soon as its write has ended, whatever its end was: the next one has a higher
+// number, and once that is applied no copy of the former that is still on its way can take effect.
 //
 // Invariants
 //   * a write is in line, or has a session that no other has, or is unknown here
 //   * numbers of a session begin at 1 and rise; a write that gets another session gets another ticket
-//   * while writes wait, a session is being opened, or is to be (wants_session()), or another write's end makes one free
+//   * while writes wait, a session is being opened, or is to be (wants_session()), or another write's end
+//   makes one free
 #pragma once
 
 #include <cstddef>
@@ -44,8 +47,9 @@ class SessionPool {
     std::optional<Boarding> next();
     // The write has ended, wherever it stood.
     void leave(CallId write);
-    // Its session is not open any more: it stands in line again, before those that came later. The free ones go as well, since
-    // what ended one session, an hour without writes or another cluster behind the endpoints, is likely to have ended them.
+    // Its session is not open any more: it stands in line again, before those that came later. The free ones
+    // go as well, since what ended one session, an hour without writes or another cluster behind the
+    // endpoints, is likely to have ended them.
     void lost(CallId write);
 
     // To be asked after each of these.
@@ -54,8 +58,8 @@ class SessionPool {
     void opened(std::uint64_t session);
     // Nobody could say: asked again.
     void not_opened() { opening_ = false; }
-    // None is to be had. Those in line, when there is no session that they could wait for; they are forgotten. While there is one,
-    // another is not asked for before kRefusedRest has passed.
+    // None is to be had. Those in line, when there is no session that they could wait for; they are
+    // forgotten. While there is one, another is not asked for before kRefusedRest has passed.
     std::vector<CallId> refused(Instant now);
 
     // The free ones, which are not ours any more: to be closed.

@@ -1,9 +1,9 @@
-// Cuts a stream of the API (one JSON object a line) into its lines, from pieces of any size. Pure.
+// Splits an API stream (one JSON object per line) into lines. Input may arrive in pieces of any size. Pure.
 //
 // Invariants
-//   * what is kept never exceeds line_bytes_max; a longer line is an error, and so is everything after it
-//   * a line is handed out once, whole, without its line feed (and carriage return); empty lines are passed over
-//   * what follows the last line feed is no line: a stream that is cut delivers no half of a message
+//   * The buffer never exceeds line_bytes_max. A longer line is an error, and so is everything after it.
+//   * Each line is returned once and whole, without its LF or CRLF. Empty lines are skipped.
+//   * Bytes after the last LF are not a line, so a truncated stream never yields half a message.
 #pragma once
 
 #include <cstddef>
@@ -20,16 +20,16 @@ class StreamReader {
     explicit StreamReader(std::size_t line_bytes_max) : line_bytes_max_(line_bytes_max) {}
 
     void add(std::string_view bytes);
-    // The next line, nothing yet, or an error. Valid until the next call of either.
+    // Returns the next line, if any. The view is valid until the next call of add() or next().
     Result<std::optional<std::string_view>> next();
 
-    std::size_t kept() const { return pending_.size() - taken_; }
+    std::size_t kept() const { return pending_.size() - consumed_; }
 
   private:
     const std::size_t line_bytes_max_;
     std::string pending_;
-    std::size_t taken_ = 0;      // of pending_: handed out
-    std::size_t looked_at_ = 0;  // of pending_: without a line feed
+    std::size_t consumed_ = 0;  // offset into pending_
+    std::size_t scanned_ = 0;   // no LF before this offset
     bool too_long_ = false;
 };
 

@@ -5,7 +5,7 @@
 namespace outrider::client {
 
 CallId transact(Client& client, const store::TxnRequest& txn, Duration timeout,
-                std::function<void(const Result<rollout::Answer>&)> done) {
+                std::function<void(const Result<rollout::TxnResult>&)> done) {
     v3::TxnRequest request;
     api::to_proto(txn, request);
     CallOptions options;
@@ -15,22 +15,22 @@ CallId transact(Client& client, const store::TxnRequest& txn, Duration timeout,
         if (!reply.ok()) {
             const bool refused = reply.outcome == Outcome::kRefused;
             return done(
-                Error{(refused ? "the quorum refuses: " : "the quorum does not answer: ") + reply.reason});
+                Error{(refused ? "the quorum refuses: " : "the quorum does not respond: ") + reply.reason});
         }
-        // An empty answer must not look like a service without keys.
+        // An empty response must not look like a service without keys.
         if (reply.body.header().revision() < 1)
             return done(Error{reply.endpoint + " sent a response without a revision"});
-        rollout::Answer answer{{reply.body.header().revision()}, {}};
+        rollout::TxnResult result{{reply.body.header().revision()}, {}};
         for (const auto& response : reply.body.responses()) {
             for (const v3::KeyValue& kv : response.response_range().kvs())
-                answer.keys.push_back({kv.key(),
+                result.keys.push_back({kv.key(),
                                        {kv.create_revision()},
                                        {kv.mod_revision()},
                                        kv.version(),
                                        kv.value(),
                                        {kv.lease()}});
         }
-        done(std::move(answer));
+        done(std::move(result));
     });
 }
 

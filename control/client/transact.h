@@ -8,9 +8,9 @@
 
 namespace outrider::client {
 
-// After an error the transaction may have taken effect, or may still do so. A transaction may be sent twice, so each write must
-// compare what it changes.
+// After an error the transaction may have taken effect, or may still do so. A transaction may be sent twice,
+// so each write must compare what it changes.
 CallId transact(Client& client, const store::TxnRequest& txn, Duration timeout,
-                std::function<void(const Result<rollout::Answer>&)> done);
+                std::function<void(const Result<rollout::TxnResult>&)> done);
 
 }  // namespace outrider::client

@@ -7,11 +7,12 @@ namespace outrider::client {
 namespace {
 
 constexpr std::size_t kRefusalBytesMax = 64 * 1024;
-constexpr Duration kConfirmedWithin = std::chrono::seconds(2);  // includes TCP's and TLS's handshakes
+constexpr Duration kCreateTimeout = std::chrono::seconds(2);  // includes TCP and TLS handshakes
 
 }  // namespace
 
-// One stream on a connection of its own. It belongs to the connection, which outlives the watch by a turn.
+// Runs one stream on its own connection. The connection owns the Stream, and outlives the watch by one loop
+// turn.
 class Watch::Stream final : public http::ClientOwner, public http::ClientHandler {
   public:
     explicit Stream(Watch& watch) : watch_(&watch), reader_(watch.options_.message_bytes_max) {}
@@ -22,7 +23,7 @@ class Watch::Stream final : public http::ClientOwner, public http::ClientHandler
         connection_->bind(*this, {});
         connection_->open(to, connect_timeout, watch_->client_.tls_for(watch_->endpoint_));
     }
-    // The watch is done with it.
+    // Detaches the stream from the watch.
     void abandon() {
         watch_ = nullptr;
         if (!gone_) connection_->abandon();
@@ -52,21 +53,21 @@ class Watch::Stream final : public http::ClientOwner, public http::ClientHandler
         while (watch_ != nullptr) {
             const auto line = reader_.next();
             if (!line) {
-                over(line.error());
+                fail(line.error());
                 return;
             }
             if (!*line) return;
-            watch_->on_stream_line(**line);  // may destroy the watch, which abandons this first
+            watch_->on_stream_line(**line);  // may reset watch_
         }
     }
     void on_response_end(std::span<const http::Field>) override {
         if (watch_ == nullptr) return;
-        over(status_ == 200 ? "the server ended the stream" : refusal_from(status_, refusal_).message());
+        fail(status_ == 200 ? "the server ended the stream" : refusal_from(status_, refusal_).message());
     }
     void on_failed(const http::ClientFailure& failure) override {
-        if (watch_ != nullptr) over(failure.reason);
+        if (watch_ != nullptr) fail(failure.reason);
     }
-    void over(const std::string& reason) { watch_->on_stream_over(reason); }
+    void fail(const std::string& reason) { watch_->on_stream_closed(reason); }
 
     void on_connection_idle(http::ClientConnection& connection) override { connection.abandon(); }
     void on_connection_gone(http::ClientConnection&) override { gone_ = true; }
@@ -86,11 +87,11 @@ class Watch::Stream final : public http::ClientOwner, public http::ClientHandler
     bool gone_ = false;
 };
 
-Watch::Watch(Client& client, WatchOptions options, OnUpdate on_update, OnTrouble on_trouble)
+Watch::Watch(Client& client, WatchOptions options, OnUpdate on_update, OnError on_error)
     : client_(client),
       options_(std::move(options)),
       on_update_(std::make_shared<const OnUpdate>(std::move(on_update))),
-      on_trouble_(std::move(on_trouble)),
+      on_error_(std::move(on_error)),
       cursor_(options_.cursor),
       backoff_(client.options().backoff) {
     client_.loop().schedule(*this, Duration(0));
@@ -112,39 +113,39 @@ void Watch::step() {
 
 void Watch::on_timeout(Instant) {
     const uv::Loop::Event event(client_.loop());
-    switch (doing_) {
-        case Doing::kResting:
+    switch (phase_) {
+        case Phase::kBackoff:
             step();
             break;
-        case Doing::kStreaming:
-            created_ ? check() : on_stream_over("the watch was not answered");
+        case Phase::kStreaming:
+            created_ ? check() : on_stream_closed("the watch was not confirmed in time");
             break;
-        case Doing::kReading:
-        case Doing::kFinding:
+        case Phase::kReading:
+        case Phase::kResolving:
             break;
     }
 }
 
-void Watch::went_well() {
+void Watch::reset_backoff() {
     first_try_ = true;
     backoff_.reset();
 }
 
-// The first failure after something went well is followed by a try at once: at another endpoint.
-void Watch::rest(const std::string& reason) {
+// The first failure after a success is retried at once, on another endpoint.
+void Watch::retry_later(const std::string& reason) {
     drop_stream();
     cursor_.on_disconnected();
-    doing_ = Doing::kResting;
-    const Duration wait = first_try_ ? Duration(0) : backoff_.next(client_.choice().random());
+    phase_ = Phase::kBackoff;
+    const Duration wait = first_try_ ? Duration(0) : backoff_.next(client_.picker().random());
     first_try_ = false;
     client_.loop().schedule(*this, wait);
-    if (on_trouble_) on_trouble_(reason);
+    if (on_error_) on_error_(reason);
 }
 
-// ---- reading ----------------------------------------------------------------------------------------------------------
+// ---- reading ----
 
 void Watch::read() {
-    doing_ = Doing::kReading;
+    phase_ = Phase::kReading;
     call_ = client_.call(cursor_.read_request(), {.timeout = options_.check_timeout},
                          [this](const Reply<v3::RangeResponse>& reply) {
                              call_ = 0;
@@ -155,12 +156,12 @@ void Watch::read() {
 void Watch::on_read(const Reply<v3::RangeResponse>& reply) {
     if (reply.outcome == Outcome::kRefused &&
         reply.reason == api::problem_of(store::Status::kCompacted).text) {
-        cursor_.on_read_compacted();  // a page came too late: from the beginning
-        rest(reply.reason);
+        cursor_.on_read_compacted();  // restart from the first page
+        retry_later(reply.reason);
         return;
     }
     if (!reply.ok()) {
-        rest(reply.reason);
+        retry_later(reply.reason);
         return;
     }
     const std::weak_ptr<bool> alive = alive_;
@@ -168,23 +169,23 @@ void Watch::on_read(const Reply<v3::RangeResponse>& reply) {
         cursor_.on_read(reply.body, [call = on_update_](const WatchUpdate& update) { (*call)(update); });
     if (alive.expired()) return;
     if (!taken) {
-        rest(reply.endpoint + ": " + taken.error());
+        retry_later(reply.endpoint + ": " + taken.error());
         return;
     }
     step();
 }
 
-// ---- the stream -------------------------------------------------------------------------------------------------------
+// ---- the stream ----
 
 void Watch::open_stream() {
     const Instant now = client_.loop().now();
-    const EndpointChoice::Pick pick = client_.choice().pick(now);
+    const EndpointPicker::Pick pick = client_.picker().pick(now);
     if (pick.not_before > now) {
-        doing_ = Doing::kResting;
+        phase_ = Phase::kBackoff;
         client_.loop().schedule(*this, pick.not_before - now);
         return;
     }
-    doing_ = Doing::kFinding;
+    phase_ = Phase::kResolving;
     endpoint_ = pick.index;
     client_.find_address(endpoint_,
                          [this, alive = std::weak_ptr<bool>(alive_)](const Result<uv::SocketAddress>& found) {
@@ -196,11 +197,11 @@ void Watch::open_stream() {
 
 void Watch::connect(const Result<uv::SocketAddress>& address) {
     if (!address) {
-        client_.choice().failed(endpoint_, client_.loop().now());
-        rest(address.error());
+        client_.picker().failed(endpoint_, client_.loop().now());
+        retry_later(address.error());
         return;
     }
-    doing_ = Doing::kStreaming;
+    phase_ = Phase::kStreaming;
     ++streams_;
     const std::string body = to_json(cursor_.watch_request());
     std::string request =
@@ -209,7 +210,7 @@ void Watch::connect(const Result<uv::SocketAddress>& address) {
         body;
     stream_ = new Stream(*this);
     stream_->open(*address, client_.options().connect_timeout, std::move(request));
-    client_.loop().schedule(*this, kConfirmedWithin);
+    client_.loop().schedule(*this, kCreateTimeout);
 }
 
 void Watch::drop_stream() {
@@ -219,41 +220,41 @@ void Watch::drop_stream() {
     client_.loop().cancel(*this);
 }
 
-void Watch::on_stream_over(const std::string& reason) {
-    client_.choice().failed(endpoint_, client_.loop().now());
-    rest(client_.options().endpoints[endpoint_] + ": " + reason);
+void Watch::on_stream_closed(const std::string& reason) {
+    client_.picker().failed(endpoint_, client_.loop().now());
+    retry_later(client_.options().endpoints[endpoint_] + ": " + reason);
 }
 
 void Watch::on_stream_line(std::string_view text) {
     v3::WatchLine line;
     if (!from_json(text, line) || (!line.has_result() && !line.has_error())) {
-        on_stream_over("the endpoint sent an invalid message on the stream");
+        on_stream_closed("the endpoint sent an invalid message on the stream");
         return;
     }
     if (line.has_error()) {
-        on_stream_over(line.error().message());
+        on_stream_closed(line.error().message());
         return;
     }
     if (call_ == 0) client_.loop().schedule(*this, options_.check_interval);
     const std::weak_ptr<bool> alive = alive_;
     const auto taken =
         cursor_.on_message(line.result(), [this, call = on_update_](const WatchUpdate& update) {
-            went_well();
+            reset_backoff();
             (*call)(update);
         });
     if (alive.expired()) return;
     if (!taken) {
-        on_stream_over(taken.error());
+        on_stream_closed(taken.error());
         return;
     }
     created_ |= line.result().created();
     ever_created_ |= created_;
     if (cursor_.want() == WatchCursor::Want::kWatch) return;
-    drop_stream();  // compacted: the range is read anew
+    drop_stream();  // compacted: reread the range
     step();
 }
 
-// ---- is it still there? -------------------------------------------------------------------------------------------------
+// ---- liveness check ----
 
 void Watch::check() {
     v3::RangeRequest request;
@@ -269,10 +270,10 @@ void Watch::check() {
 
 void Watch::on_checked(const Reply<v3::RangeResponse>& reply) {
     if (!reply.ok()) {
-        on_stream_over(reply.reason);
+        on_stream_closed(reply.reason);
         return;
     }
-    went_well();
+    reset_backoff();
     client_.loop().schedule(*this, options_.check_interval);
 }
 

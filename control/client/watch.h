@@ -1,14 +1,14 @@
-// A watch of a range that goes on: over disconnects, endpoints that stop, and compactions. What is delivered and what is
-// guaranteed stands in watch_cursor.h, which decides; this is the shell: a connection of its own, reads through the client.
+// Watches a range across disconnects, endpoint failures and compactions. watch_cursor.h makes the decisions
+// and states the guarantees. This I/O shell streams on its own connection, and reads through the client.
 //
-// A stream that is silent may be one whose server has stopped, or is cut off from the others. So after check_interval without a
-// message the same endpoint is asked for a linearizable read: no answer, and the watch moves to another endpoint.
-// It also moves if the endpoint does not confirm a new stream within 2 s.
+// The server of a silent stream may be stopped or partitioned. So after check_interval without a message, the
+// watch sends a linearizable read to the same endpoint, and fails over if that read fails. It also fails over
+// if the endpoint does not confirm a new stream within 2 s.
 //
 // Invariants
-//   * on_update() comes from the loop, never from within the constructor; none after the destructor
-//   * on_update() and on_trouble() may destroy the watch; the client outlives it
-//   * a message larger than message_bytes_max ends the stream, with trouble
+//   * on_update() comes from the loop, never from within the constructor or after the destructor.
+//   * on_update() and on_error() may destroy the watch. The client outlives the watch.
+//   * A message above message_bytes_max ends the stream and is reported to on_error().
 #pragma once
 
 #include <functional>
@@ -24,31 +24,31 @@ namespace outrider::client {
 struct WatchOptions {
     WatchCursor::Options cursor;
     Duration check_interval = std::chrono::seconds(10);
-    Duration check_timeout = std::chrono::seconds(5);  // of it, and of the reads
-    // One event of etcd's 1.5 MiB and its predecessor in base64; more comes in fragments.
+    Duration check_timeout = std::chrono::seconds(5);  // also applies to range reads
+    // Fits one of etcd's 1.5 MiB events and its previous value in base64. Larger responses come in fragments.
     std::size_t message_bytes_max = std::size_t{8} << 20;
 };
 
 class Watch final : private Timer {
   public:
     using OnUpdate = std::function<void(const WatchUpdate&)>;
-    // It was interrupted, and goes on by itself.
-    using OnTrouble = std::function<void(const std::string& reason)>;
+    // Reports an interruption. The watch resumes by itself.
+    using OnError = std::function<void(const std::string& reason)>;
 
-    Watch(Client& client, WatchOptions options, OnUpdate on_update, OnTrouble on_trouble = {});
+    Watch(Client& client, WatchOptions options, OnUpdate on_update, OnError on_error = {});
     ~Watch() override;
 
     store::Revision seen() const { return cursor_.seen(); }
     bool streaming() const { return created_; }
     std::size_t endpoint() const { return endpoint_; }  // while streaming()
     bool ever_streamed() const { return ever_created_; }
-    // Times a stream was opened.
+    // Counts the streams that were opened.
     std::uint64_t streams() const { return streams_; }
 
   private:
     class Stream;
     friend class Stream;
-    enum class Doing : std::uint8_t { kResting, kReading, kFinding, kStreaming };
+    enum class Phase : std::uint8_t { kBackoff, kReading, kResolving, kStreaming };
 
     void step();
     void read();
@@ -56,29 +56,30 @@ class Watch final : private Timer {
     void open_stream();
     void connect(const Result<uv::SocketAddress>& address);
     void on_stream_line(std::string_view line);
-    void on_stream_over(const std::string& reason);
+    void on_stream_closed(const std::string& reason);
     void check();
     void on_checked(const Reply<v3::RangeResponse>& reply);
     void drop_stream();
-    // Ends the current attempt, which failed; another one follows. May destroy this.
-    void rest(const std::string& reason);
-    void went_well();
+    // Ends the failed attempt and schedules the next one. May destroy this.
+    void retry_later(const std::string& reason);
+    void reset_backoff();
     void on_timeout(Instant now) override;
 
     Client& client_;
     const WatchOptions options_;
-    const std::shared_ptr<const OnUpdate> on_update_;  // held while it runs: it may destroy this
-    const OnTrouble on_trouble_;
+    // The callback is shared, because it may destroy the watch while it runs.
+    const std::shared_ptr<const OnUpdate> on_update_;
+    const OnError on_error_;
     WatchCursor cursor_;
     Backoff backoff_;
     std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
-    Doing doing_ = Doing::kResting;
+    Phase phase_ = Phase::kBackoff;
     std::size_t endpoint_ = 0;
     Stream* stream_ = nullptr;
     CallId call_ = 0;
     bool created_ = false;
     bool ever_created_ = false;
-    bool first_try_ = true;  // since something went well
+    bool first_try_ = true;  // no failure since last success
     std::uint64_t streams_ = 0;
 };
 

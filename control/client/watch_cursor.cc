@@ -6,7 +6,7 @@
 namespace outrider::client {
 namespace {
 
-constexpr std::size_t kEntryBytes = 96;  // of a node of the map, beside the key
+constexpr std::size_t kEntryBytes = 96;  // map node, without the key
 
 std::size_t bytes_of(const v3::KeyValue& kv) {
     return kv.key().size() + kv.value().size() + sizeof(v3::KeyValue);
@@ -86,12 +86,12 @@ v3::WatchRequest WatchCursor::watch_request() const {
     return request;
 }
 
-// ---- reading ----------------------------------------------------------------------------------------------------------
+// ---- reading ----
 
 Result<void> WatchCursor::on_read(const v3::RangeResponse& response, const Deliver& deliver) {
     if (response.header().revision() < 1) return Error{"the endpoint sent a response without a revision"};
     if (want_ == Want::kCheck) return on_check(response);
-    if (want_ != Want::kRead) return Error{"the endpoint answered a read that nobody sent"};
+    if (want_ != Want::kRead) return Error{"the endpoint sent an unexpected read response"};
     if (auto collected = collect(response); !collected) return collected;
     if (response.more()) return {};
     deliver(finish_read());
@@ -113,7 +113,7 @@ Result<void> WatchCursor::on_check(const v3::RangeResponse& response) {
     return {};
 }
 
-// One page; all pages are of one revision.
+// Adds one page. All pages are read at the same revision.
 Result<void> WatchCursor::collect(const v3::RangeResponse& response) {
     if (read_revision_.value != 0 && read_cluster_id_ != response.header().cluster_id()) {
         on_read_compacted();
@@ -177,7 +177,7 @@ WatchUpdate WatchCursor::finish_read() {
     return update;
 }
 
-// ---- watching ---------------------------------------------------------------------------------------------------------
+// ---- watching ----
 
 Result<void> WatchCursor::on_message(const v3::WatchResponse& message, const Deliver& deliver) {
     if (want_ != Want::kWatch) return Error{"the endpoint sent a message for an unknown watch"};
@@ -195,7 +195,7 @@ Result<void> WatchCursor::on_message(const v3::WatchResponse& message, const Del
                                                      : message.cancel_reason()};
     }
     if (message.created()) {
-        // Asked for from now on, with a server that knows what that is.
+        // The watch has no start revision, so it starts after the server's current revision.
         if (next_.value <= 0) {
             next_ = {message.header().revision() + 1};
             began_ = true;
@@ -224,7 +224,7 @@ Result<void> WatchCursor::check_event(const v3::Event& event) const {
 Result<void> WatchCursor::take_events(const v3::WatchResponse& message, const Deliver& deliver) {
     for (const v3::Event& event : message.events()) {
         if (auto checked = check_event(event); !checked) return checked;
-        if (event.kv().mod_revision() < next_.value) continue;  // delivered before (etcd has sent such)
+        if (event.kv().mod_revision() < next_.value) continue;  // etcd has sent duplicates
         pending_bytes_ += bytes_of(event.kv()) + bytes_of(event.prev_kv());
         if (pending_bytes_ + known_bytes_ > options_.state_bytes_max)
             return too_large(options_.state_bytes_max);
@@ -271,7 +271,7 @@ void WatchCursor::on_disconnected() {
     pending_.clear();
     pending_bytes_ = 0;
     if (want_ != Want::kWatch) return;
-    // Before anything was seen there is nothing to compare with.
+    // Until a revision has been seen, a check has nothing to compare with.
     if (began_) {
         want_ = Want::kCheck;
     } else {

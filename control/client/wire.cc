@@ -11,7 +11,7 @@ std::string to_json(const google::protobuf::Message& message) {
     options.preserve_proto_field_names = true;
     std::string text;
     const auto status = google::protobuf::util::MessageToJsonString(message, &text, options);
-    require(status.ok(), "a request can be written as JSON: its texts are UTF-8");
+    require(status.ok(), "a request must serialize to JSON, since its strings are UTF-8");
     return text;
 }
 
@@ -25,12 +25,11 @@ v3::Refusal refusal_from(int http_status, std::string_view body) {
     v3::Refusal refusal;
     if (from_json(body, refusal) && refusal.code() != 0) {
         if (refusal.message().empty()) refusal.set_message(refusal.error());
-        if (refusal.error().empty())
-            refusal.set_error(refusal.message());  // of a gateway that sends one text
+        if (refusal.error().empty()) refusal.set_error(refusal.message());  // some gateways omit `error`
         return refusal;
     }
     refusal.Clear();
-    refusal.set_message("the endpoint answered with HTTP status " + std::to_string(http_status));
+    refusal.set_message("the endpoint responded with HTTP status " + std::to_string(http_status));
     if (body.starts_with("this port speaks TLS"))
         refusal.mutable_message()->append(": the endpoint expects TLS");
     return refusal;
@@ -44,7 +43,7 @@ v3::Refusal refusal_from(const v3::StreamError& error) {
     return refusal;
 }
 
-AttemptEnd end_of_refused(int http_status, const v3::Refusal& refusal) {
+AttemptEnd to_attempt_end(int http_status, const v3::Refusal& refusal) {
     return {.http_status = http_status, .code = refusal.code(), .text = refusal.error()};
 }
 

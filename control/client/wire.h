@@ -1,7 +1,7 @@
-// Writes requests as bodies of HTTP and reads the answers: proto3's JSON mapping, as etcd's gateway speaks it. Pure.
+// Serializes requests and parses responses in proto3's JSON mapping, as etcd's gateway does. Pure.
 //
-// Messages from the other side are read within the bounds that the caller holds on their size; nesting is bounded by protobuf's
-// parser (100). Fields that we do not know are passed over: newer servers have more.
+// The caller bounds the size of a response, and protobuf's parser bounds its nesting (100). Unknown fields
+// are ignored, because newer servers add fields.
 #pragma once
 
 #include <string>
@@ -17,8 +17,8 @@ namespace outrider::client {
 
 namespace v3 = outrider::control::v3;
 
-// Says for each request its response, its path, and whether it may be sent twice. `Line`: its answer is the first line of
-// a stream.
+// Gives each request its response type, its path and its Effect. With `kLine`, the response is the first line
+// of a stream.
 template <typename Request>
 struct Rpc;
 
@@ -51,11 +51,11 @@ OUTRIDER_RPC(MemberAdd, "cluster/member/add", kOnce);
 OUTRIDER_RPC(MemberRemove, "cluster/member/remove", kOnce);
 OUTRIDER_RPC(MemberUpdate, "cluster/member/update", kOnce);
 OUTRIDER_RPC(MemberPromote, "cluster/member/promote", kOnce);
-OUTRIDER_RPC(SessionOpen, "session/open", kRead);  // an unused session ends by itself
+OUTRIDER_RPC(SessionOpen, "session/open", kRead);  // unused sessions expire
 OUTRIDER_RPC(SessionClose, "session/close", kRepeatable);
 #undef OUTRIDER_RPC
 
-// A call that a client session carries: api::takes_session().
+// Lists the requests that can be sent in a client session, as api::takes_session() does.
 template <typename Request>
 inline constexpr bool kTakesSession =
     std::is_same_v<Request, v3::PutRequest> || std::is_same_v<Request, v3::DeleteRangeRequest> ||
@@ -73,17 +73,17 @@ struct Rpc<v3::LeaseKeepAliveRequest> {
 inline constexpr const char* kWatchPath = "/v3/watch";
 
 std::string to_json(const google::protobuf::Message& message);
-// False when it is not the JSON of such a message.
+// Returns false if `text` is not the JSON of such a message.
 bool from_json(std::string_view text, google::protobuf::Message& message);
 
-// The API's refusal in an answer's body: `error` is the text that says which it is, `message` what people are told, and may go on
-// behind it. When it is none, code 0 and a sentence of ours.
+// Parses the API error in a response body. `error` identifies the error; `message` is for people and may
+// append details. Any other body yields code 0 and a generated message.
 v3::Refusal refusal_from(int http_status, std::string_view body);
 v3::Refusal refusal_from(const v3::StreamError& error);
-// How judge() sees it; `refusal` outlives what this returns.
-AttemptEnd end_of_refused(int http_status, const v3::Refusal& refusal);
+// Converts a refusal for decide(). `refusal` must outlive the result.
+AttemptEnd to_attempt_end(int http_status, const v3::Refusal& refusal);
 
-// The key behind the last one with this prefix: the end of its range. "\0" (every key from there on) when there is none.
+// Returns the end of the range of keys with this prefix, or "\0" (unbounded) if no key follows them.
 std::string prefix_end(std::string_view prefix);
 
 }  // namespace outrider::client

@@ -1,4 +1,4 @@
-// Deliberate errors, to prove that sim_paxos finds them, and sim_leader_keys those from 301 on; switched as those of
+// Deliberate bugs that prove the simulators find them: sim_paxos up to 207, sim_leader_keys from 301 on. See
 // control/raft/bugs.h.
 #pragma once
 
@@ -8,20 +8,32 @@ namespace outrider::leadership {
 
 enum class Bug : int {
     kNone = 0,
-    kTrustsWholeLease = 201,      // a leader does not subtract the 5 % by which clocks may differ
-    kLeaseOfName = 202,           // rule 1: a lease belongs to a name, and a restarted process takes it over
-    kReplacesRunningLease = 203,  // rule 2: a higher ballot replaces a running lease
-    kCountsFromAnswer = 204,      // rule 3: a lease counts from the arrival of the Accept
-    kVotesAtOnce = 205,           // rule 4: a restarted member votes without listening first
-    kReusesEndedLease = 206,      // rule 5: an Accept revives a lead that has ended
-    kLateReleaseEndsAll = 207,    // rule 6: a Release ends a newer lease, too
+    // A leader does not subtract the 5 % by which clocks may differ.
+    kTrustsWholeLease = 201,
+    // Breaks rule 1: a lease belongs to a name, so a restarted process inherits it.
+    kLeaseOfName = 202,
+    // Breaks rule 2: a higher ballot replaces a running lease.
+    kReplacesRunningLease = 203,
+    // Breaks rule 3: a lease counts from the arrival of the Accept.
+    kCountsFromResponse = 204,
+    // Breaks rule 4: a restarted member votes without listening first.
+    kVotesAtOnce = 205,
+    // Breaks rule 5: an Accept revives a leadership that has ended.
+    kReusesEndedLease = 206,
+    // Breaks rule 6: a Release also ends a newer lease.
+    kLateReleaseEndsAll = 207,
 
     kKeysTrustWholeLease = 301,  // as 201
-    kKeysCountFromAnswer = 302,  // a lease counts from the arrival of the quorum's answer
-    kKeysLeaseOfName = 303,      // a process leads if its name is in `leader`, whatever the lease
-    kKeysReuseEndedLease = 304,  // a lead that has ended is renewed
-    kRenewsWithoutRead = 305,    // a leader does not read `leader` after a renewal
-    kTakesAnyToken = 306,        // the transaction does not compare `token`
+    // A lease counts from the arrival of the quorum's response.
+    kKeysCountFromResponse = 302,
+    // A process leads if `leader` holds its name, whatever the lease.
+    kKeysLeaseOfName = 303,
+    // A leadership that has ended is renewed.
+    kKeysReuseEndedLease = 304,
+    // A leader does not read `leader` after a renewal.
+    kRenewsWithoutRead = 305,
+    // The transaction does not compare `token`.
+    kTakesAnyToken = 306,
 };
 
 }  // namespace outrider::leadership

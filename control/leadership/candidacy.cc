@@ -11,11 +11,11 @@ constexpr Duration kAsideAfterTransfer = 1s;
 
 }  // namespace
 
-void Candidacy::set_well(bool well, Instant now) {
+void Candidacy::set_healthy(bool healthy, Instant now) {
     now_ = now;
-    if (well == well_) return;
-    well_ = well;
-    if (!well) return step_down();
+    if (healthy == healthy_) return;
+    healthy_ = healthy;
+    if (!healthy) return step_down();
     if (!lead_) try_after(0ms, kTryWithin);
 }
 
@@ -35,7 +35,7 @@ bool Candidacy::transfer(Instant now) {
 
 void Candidacy::outdated(Token token, Instant now) {
     now_ = now;
-    seen_ = std::max(seen_, std::min(token, kToldTokenMost));
+    seen_ = std::max(seen_, std::min(token, kReportedTokenMax));
     if (lead_ && token > lead_->token) step_down();
 }
 
@@ -43,11 +43,11 @@ void Candidacy::step_down() {
     if (lead_) {
         releasing_ = true;
     } else {
-        give_up();
+        abort_round();
     }
 }
 
-void Candidacy::on_quiet(Instant now) {
+void Candidacy::on_quiesced(Instant now) {
     now_ = now;
     if (!releasing_) return;
     if (transferring_) aside_until_ = now + kAsideAfterTransfer;
@@ -57,7 +57,7 @@ void Candidacy::on_quiet(Instant now) {
 void Candidacy::on_stuck(Instant now) {
     now_ = now;
     renews_ = !releasing_;
-    if (!renews_) give_up();
+    if (!renews_) abort_round();
 }
 
 State Candidacy::state() const {

@@ -13,12 +13,12 @@ namespace {
 using namespace std::chrono_literals;
 using Kind = Message::Kind;
 
-constexpr Ballot kPlaces = 16;  // a ballot is a counter x 16 + the place of its sender
+constexpr Ballot kMemberSlots = 16;  // see Ballot
 constexpr Duration kHelloEvery = 500ms;
-constexpr Duration kRoundMost = 100ms;  // doubled with each failure, for slow networks
+constexpr Duration kRoundTimeout = 100ms;  // doubles after failures (slow networks)
 constexpr int kDoublings = 2;
 
-// To which process a lease belongs.
+// Returns the process that owns the message's lease.
 std::uint64_t process_of(const Message& message) {
     return bug(Bug::kLeaseOfName) ? std::hash<std::string>{}(message.from) : message.boot;
 }
@@ -37,9 +37,9 @@ Election::Election(Settings settings, std::uint64_t boot, Token known, std::uint
       accepted_(known) {
     const auto& members = settings_.members;
     const auto self = std::find(members.begin(), members.end(), settings_.self);
-    require(self != members.end() && members.size() < kPlaces,
+    require(self != members.end() && members.size() < kMemberSlots,
             "an election needs its own name among at most 15 members");
-    place_ = static_cast<std::uint32_t>(self - members.begin());
+    member_index_ = static_cast<std::uint32_t>(self - members.begin());
     votes_at_ = bug(Bug::kVotesAtOnce) ? now : now + settings_.lease + drift(settings_.lease);
     try_after(0ms, kTryWithin);
 }
@@ -47,13 +47,14 @@ Election::Election(Settings settings, std::uint64_t boot, Token known, std::uint
 void Election::on_message(const Message& message, Instant now, WallTime wall) {
     advance(now, wall);
     if (message.group != settings_.group) return;
-    if (message.members != settings_.members_text || message.lease != settings_.lease) return differ(message);
+    if (message.members != settings_.members_text || message.lease != settings_.lease)
+        return on_settings_mismatch(message);
     const auto& members = settings_.members;
     const auto from = std::find(members.begin(), members.end(), message.from);
     if (from == members.end()) return;
     switch (message.kind) {
         case Kind::kPropose:
-            hear(message);
+            note_proposal(message);
             [[fallthrough]];
         case Kind::kPrepare:
             return vote(message);
@@ -72,19 +73,19 @@ void Election::on_time(Instant now, WallTime wall) {
     advance(now, wall);
 }
 
-// Everything that was due before `now`.
+// Handles everything that was due by `now`.
 void Election::advance(Instant now, WallTime wall) {
     now_ = now;
     wall_ = wall;
     if (!votes(now)) {
         if (now < hello_at_) return;
-        tell_all(make(Kind::kHello, 0));
+        broadcast(make(Kind::kHello, 0));
         hello_at_ = now + kHelloEvery;
         return;
     }
     disagreement_.clear();
     if (lead_ && now >= lead_->until) end_lead(false);
-    if (round_ && now >= round_->ends) give_up();
+    if (round_ && now >= round_->ends) abort_round();
     if (!round_ && now >= try_at_ && wants_rounds()) begin_round();
 }
 
@@ -131,22 +132,22 @@ void Election::vote(const Message& message) {
         Message refusal = make(Kind::kRefuse, message.ballot);
         refusal.promised = promised_;
         refusal.token = seen_;
-        return answer(message, std::move(refusal));
+        return reply(message, std::move(refusal));
     }
     promised_ = message.ballot;
     if (prepare) {
         Message promise = make(Kind::kPromise, message.ballot);
         promise.token = seen_;
-        return answer(message, std::move(promise));
+        return reply(message, std::move(promise));
     }
     accepted_ = message.token;
     vote_ = {process_of(message), message.ballot, now_ + settings_.lease};
-    answer(message, make(Kind::kAccept, message.ballot));
+    reply(message, make(Kind::kAccept, message.ballot));
     effects_.send.back().durable = message.token;
 }
 
 // A majority has promised this sender its ballot, so it probably leads.
-void Election::hear(const Message& message) {
+void Election::note_proposal(const Message& message) {
     seen_ = std::max(seen_, message.token);
     if (message.boot == boot_ || message.ballot <= heard_.ballot) return;
     const bool same =
@@ -164,17 +165,18 @@ void Election::release(const Message& message) {
         lease.until = std::min(lease.until, now_);
         return true;
     };
-    promised_ = std::max(promised_, message.ballot + 1);  // so a Propose with this ballot comes too late
+    promised_ = std::max(promised_, message.ballot + 1);  // refuses this ballot's late Propose
     end(vote_);
     if (end(heard_) && !lead_ && !round_) try_after(0ms, kTryWithin);
 }
 
-// The sender has other members or another lease. Whoever runs goes on, and whoever starts waits until nobody runs with other ones.
-void Election::differ(const Message& message) {
+// The sender has different members or a different lease. A running process continues; a starting one waits
+// until no process runs with different settings.
+void Election::on_settings_mismatch(const Message& message) {
     if (votes(now_)) {
-        const bool question =
+        const bool request =
             message.kind == Kind::kHello || message.kind == Kind::kPrepare || message.kind == Kind::kPropose;
-        if (question) answer(message, make(Kind::kRefuse, message.ballot));
+        if (request) reply(message, make(Kind::kRefuse, message.ballot));
     } else if (message.kind != Kind::kHello) {
         const Duration lease = std::max(settings_.lease, message.lease);
         votes_at_ = now_ + lease + drift(lease);
@@ -188,23 +190,23 @@ void Election::differ(const Message& message) {
 // ---- the candidate: rounds that take the lead, or renew it ----
 
 void Election::begin_round() {
-    ballot_ = ++counter_ * kPlaces + place_;
+    ballot_ = ++counter_ * kMemberSlots + member_index_;
     round_.emplace();
-    round_->ends = now_ + kRoundMost * (1 << failures_);
-    tell_all(make(Kind::kPrepare, ballot_));
+    round_->ends = now_ + kRoundTimeout * (1 << failures_);
+    broadcast(make(Kind::kPrepare, ballot_));
 }
 
 void Election::count(const Message& message, std::uint32_t member) {
     if (message.asked != boot_ && !bug(Bug::kLeaseOfName)) return;
     seen_ = std::max(seen_, message.token);
-    counter_ = std::max(counter_, message.promised / kPlaces);
+    counter_ = std::max(counter_, message.promised / kMemberSlots);
     if (!round_ || message.ballot != ballot_) return;
     const auto members = static_cast<int>(settings_.members.size());
     const int majority = members / 2 + 1;
     if (message.kind == Kind::kRefuse) {
         round_->no |= 1u << member;
-        // A doubled Prepare is refused after its promise, which still counts.
-        if (std::popcount(round_->no & ~round_->yes) > members - majority) give_up();
+        // A duplicated Prepare is refused after its promise, which still counts.
+        if (std::popcount(round_->no & ~round_->yes) > members - majority) abort_round();
     } else if (message.kind == (round_->proposed ? Kind::kAccept : Kind::kPromise)) {
         round_->yes |= 1u << member;
         if (std::popcount(round_->yes) < majority) return;
@@ -218,13 +220,13 @@ void Election::propose() {
     Message message = make(Kind::kPropose, ballot_);
     message.token = token;
     message.port = settings_.port;
-    tell_all(message);
+    broadcast(message);
 }
 
 void Election::win() {
     const Duration trust =
         settings_.lease - (bug(Bug::kTrustsWholeLease) ? Duration{} : drift(settings_.lease));
-    const Instant until = (bug(Bug::kCountsFromAnswer) ? now_ : round_->sent) + trust;
+    const Instant until = (bug(Bug::kCountsFromResponse) ? now_ : round_->sent) + trust;
     if (!lead_) lead_ = Leader{settings_.self, {}, settings_.port, round_->token, now_, until};
     lead_->until = until;
     try_at_ = round_->sent + settings_.lease / 3;
@@ -233,24 +235,24 @@ void Election::win() {
     round_.reset();
 }
 
-void Election::give_up() {
+void Election::abort_round() {
     if (!round_) return;
-    // Some may have accepted: they need not wait for this lease to end.
-    if (round_->proposed && !lead_) tell_all(make(Kind::kRelease, ballot_));
+    // Some members may have accepted. A Release saves them from waiting for the lease to end.
+    if (round_->proposed && !lead_) broadcast(make(Kind::kRelease, ballot_));
     round_.reset();
     try_after(10ms * (1 << failures_), 50ms * (1 << failures_));
     failures_ = std::min(failures_ + 1, kDoublings);
 }
 
 void Election::lead_ended(bool released) {
-    if (released) tell_all(make(Kind::kRelease, ballot_));
+    if (released) broadcast(make(Kind::kRelease, ballot_));
     if (!bug(Bug::kReusesEndedLease)) round_.reset();
 }
 
-// The next round begins at random within these times. A process that does not lead first waits for the lease of which it knows.
-void Election::try_after(Duration least, Duration most) {
+// A process that does not lead first waits for the known lease to end.
+void Election::try_after(Duration delay_min, Duration delay_max) {
     const Instant from = lead_ ? now_ : std::max({now_, votes_at_, aside_until_, heard_.until});
-    try_at_ = from + uniform(least, most, random_);
+    try_at_ = from + uniform(delay_min, delay_max, random_);
 }
 
 // ---- messages ----
@@ -267,12 +269,12 @@ Message Election::make(Kind kind, Ballot ballot) const {
     return out;
 }
 
-void Election::answer(const Message& question, Message message) {
-    message.asked = question.boot;
-    effects_.send.push_back({question.from, std::move(message), std::nullopt});
+void Election::reply(const Message& request, Message message) {
+    message.asked = request.boot;
+    effects_.send.push_back({request.from, std::move(message), std::nullopt});
 }
 
-void Election::tell_all(const Message& message) {
+void Election::broadcast(const Message& message) {
     for (const std::string& member : settings_.members)
         effects_.send.push_back({member, message, std::nullopt});
 }

@@ -1,4 +1,5 @@
-// A candidacy in a group without a quorum: this sidecar votes, and leads when a majority of the members has voted for it. Pure.
+// Elects a leader in a group without a quorum. This sidecar votes, and leads when a majority has voted for
+// it. Pure.
 //
 // The caller carries out Effects after each input, and calls on_time() at wake_at().
 #pragma once
@@ -22,12 +23,13 @@ struct Settings {
 
 struct Effects {
     struct Outgoing {
-        // A member, or this one itself: the caller gives such a message back to on_message(), not from within a call of Election.
-        // An answer to a process with other members may name a stranger: it goes to the address from which the question came.
+        // Names a member, possibly this one. The caller feeds such a message to on_message(), but not
+        // reentrantly. A reply to a process with a different member list may name a non-member; it goes to
+        // the request's source address.
         std::string to;
         Message message;
-        // This token must be durable in `state` before the message leaves. If it cannot be written, the message is dropped.
-        // Each Accept has one: the caller writes it only if `state` has a lower one.
+        // This token must be durable in `state` before the message is sent; if the write fails, the message
+        // is dropped. Each Accept has one. The caller writes it only if `state` holds a lower token.
         std::optional<Token> durable;
     };
     std::vector<Outgoing> send;
@@ -45,7 +47,7 @@ struct Round {
     Token token = 0;
     Instant sent{};  // the Propose
     Instant ends{};
-    std::uint32_t yes = 0, no = 0;  // one bit for each member, by its place
+    std::uint32_t yes = 0, no = 0;  // one bit per member index
 };
 
 class Election final : public Candidacy {
@@ -59,49 +61,51 @@ class Election final : public Candidacy {
     Effects take_effects();
 
     std::optional<Leader> leader(Instant now) const override;
-    // It has listened for long enough after its start (rule 4), and no running member has other settings.
+    // True once this member has listened long enough after its start (rule 4), and no running member has
+    // different settings.
     bool votes(Instant now) const;
-    // What another member has that differs: a sentence with both values, for the log. Empty: nothing, or not lately.
+    // Describes how another member's settings differ, for the log. Empty if no mismatch was seen recently.
     const std::string& disagreement() const;
 
   private:
-    bool wants_rounds() const { return lead_ ? renews_ : well_ && !draining_; }
+    bool wants_rounds() const { return lead_ ? renews_ : healthy_ && !draining_; }
     void advance(Instant now, WallTime wall);
-    // The member's part.
+    // The acceptor's role.
     void vote(const Message& message);
-    void hear(const Message& message);
+    void note_proposal(const Message& message);
     void release(const Message& message);
-    void differ(const Message& message);
-    // The candidate's part.
+    void on_settings_mismatch(const Message& message);
+    // The proposer's role.
     void begin_round();
     void count(const Message& message, std::uint32_t member);
     void propose();
     void win();
-    void give_up() override;
+    void abort_round() override;
     void lead_ended(bool released) override;
-    void try_after(Duration least, Duration most) override;
+    void try_after(Duration delay_min, Duration delay_max) override;
 
     Message make(Message::Kind kind, Ballot ballot) const;
-    void answer(const Message& question, Message message);
-    void tell_all(const Message& message);
+    void reply(const Message& request, Message message);
+    void broadcast(const Message& message);
 
     const Settings settings_;
     const std::uint64_t boot_;
-    std::uint32_t place_ = 0;  // in `members`
+    std::uint32_t member_index_ = 0;  // in `members`
     Effects effects_;
 
     Instant votes_at_{};
     Instant hello_at_{};
     std::string disagreement_;
     Ballot promised_ = 0;  // a lower ballot is refused
-    Token accepted_ = 0;   // so is a lower token
+    Token accepted_ = 0;   // a lower token is refused
     Lease vote_;
-    Lease heard_;  // the latest Propose of another process, whether this member voted for it or not
+    // The latest Propose of another process, whether or not this member voted for it.
+    Lease heard_;
     Leader heard_leader_;
 
     Ballot ballot_ = 0;          // the latest of this process
-    std::uint64_t counter_ = 0;  // the highest in any ballot that this process has heard of
-    int failures_ = 0;           // of rounds since the last success
+    std::uint64_t counter_ = 0;  // highest ballot counter seen
+    int failures_ = 0;           // since the last success
     Instant try_at_{};           // the next round
     std::optional<Round> round_;
 };

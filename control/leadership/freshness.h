@@ -1,9 +1,10 @@
-// Whether an application that does not lead may answer a read: reads = "followers". Pure.
+// Decides whether a follower's application may serve a read (reads = "followers"). Pure.
 //
-// A follower's sidecar asks the leader's for its last position, again and again. An application that has this position has all that was
-// acknowledged before the question left. So its age is counted from the question, on one clock.
+// A follower's sidecar polls the leader's sidecar for its last position. An application at that position has
+// every write acknowledged before the poll was sent. So staleness counts from the poll, on one clock.
 //
-// Invariant: a response at needed(now) or after it has every write that was acknowledged max_staleness before `now`.
+// Invariant: a response at or after min_position(now) reflects every write acknowledged max_staleness before
+// `now`.
 #pragma once
 
 #include <deque>
@@ -16,31 +17,31 @@ namespace outrider::leadership {
 
 class Freshness {
   public:
-    // 0: followers answer no reads.
+    // With 0, followers serve no reads.
     void configure(Duration max_staleness) { max_staleness_ = max_staleness; }
 
-    // The leader answered a question that was sent at `asked`. Answers come in the order of their questions.
+    // Records the leader's response to a poll sent at `asked`. Responses arrive in the order of their polls.
     void on_leader(Position last, Instant asked);
-    // This sidecar's own application says how far it has come. After a restart that may be less than before.
+    // Records the local application's position, which may decrease after a restart.
     void on_applied(Position applied, Instant now);
     // The group has at least this position, as another member says.
     void on_heard(Position position);
 
-    // The lowest position that the response to a new read must report. Nothing: no answer of the leader is recent enough, or the application has lately
-    // reported less and need not be asked.
-    std::optional<Position> needed(Instant now) const;
-    // The application has all that this sidecar has heard of.
+    // Returns the lowest position that the response to a new read must report. Returns nothing if no sample
+    // from the leader is recent enough, or the application recently reported a lower position.
+    std::optional<Position> min_position(Instant now) const;
+    // True if the application has reached the highest position that this sidecar knows.
     bool caught_up() const { return applied_ >= newest_; }
     // The highest position of which this sidecar knows.
     Position newest() const { return newest_; }
 
   private:
-    struct Answer {
+    struct Sample {
         Instant asked{};
         Position last;
     };
     Duration max_staleness_{};
-    std::deque<Answer> answers_;  // of the last max_staleness
+    std::deque<Sample> samples_;  // of the last max_staleness
     Position newest_;
     Position applied_;
     Instant applied_at_{};

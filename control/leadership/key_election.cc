@@ -10,15 +10,18 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr Duration kChangeWithin = 20ms;  // all members hear of a change at once
-constexpr int kFailuresMost = 4;
+constexpr Duration kChangeWithin = 20ms;  // jitter: members see changes simultaneously
+constexpr int kFailuresMax = 4;
 
 }  // namespace
 
 KeyElection::KeyElection(Settings settings, std::uint64_t seed, Instant now)
-    : Candidacy(0, seed, now), settings_(std::move(settings)), patience_(settings_.patience), try_at_(now) {
-    // With patience the first thing that a process hears comes from the watch.
-    if (patience_ != 0s) try_after(0s, settings_.poll);
+    : Candidacy(0, seed, now),
+      settings_(std::move(settings)),
+      takeover_delay_(settings_.takeover_delay),
+      try_at_(now) {
+    // With a takeover delay, the process waits for the watch instead of reading at once.
+    if (takeover_delay_ != 0s) try_after(0s, settings_.poll);
 }
 
 void KeyElection::on_time(Instant now, WallTime wall) {
@@ -28,7 +31,7 @@ void KeyElection::on_time(Instant now, WallTime wall) {
     if (step_ != Step::kNone || now < try_at_ || !renews_) return;
     ++round_;
     changed_ = false;
-    ask(lease_ != 0 ? Kind::kRenew : Kind::kRead);
+    send_request(lease_ != 0 ? Kind::kRenew : Kind::kRead);
 }
 
 Instant KeyElection::wake_at() const {
@@ -48,14 +51,14 @@ std::optional<Leader> KeyElection::leader(Instant now) const {
 
 // ---- a round ----
 
-// Whether this answer belongs to the round that is under way. A lead that has ended takes its round with it.
+// Returns whether a response belongs to the round in progress. An expired leadership also ends its round.
 bool KeyElection::expects(std::uint64_t round, Instant now) {
     now_ = now;
     if (lead_ && now >= lead_->until) end_lead(false);
     return round == round_ && step_ != Step::kNone;
 }
 
-void KeyElection::ask(Kind kind) {
+void KeyElection::send_request(Kind kind) {
     Request request{kind, round_, lease_, {}, 0};
     switch (kind) {
         case Kind::kRead:
@@ -82,18 +85,18 @@ void KeyElection::on_leased(std::uint64_t round, bool held, Instant now) {
     if (!held) {
         drop_lease();
         if (lead_) return end_lead(false);
-        return rest(0ms, kChangeWithin);
+        return end_round(0ms, kChangeWithin);
     }
-    if (bug(Bug::kKeysCountFromAnswer)) leased_ = now;
+    if (bug(Bug::kKeysCountFromResponse)) leased_ = now;
     if (lead_ && bug(Bug::kRenewsWithoutRead)) return win(lead_->token);
-    ask(step_ == Step::kGranting ? Kind::kTake : Kind::kRead);
+    send_request(step_ == Step::kGranting ? Kind::kTake : Kind::kRead);
 }
 
 void KeyElection::on_keys(std::uint64_t round, const Keys& keys, Instant now, WallTime wall) {
     if (!expects(round, now)) return;
     wall_ = wall;
     informed_ = true;
-    // A quorum may answer reads and refuse writes, so the back-off grows until somebody leads.
+    // A quorum may serve reads but refuse writes, so the backoff grows until a leader exists.
     if (keys.leader) failures_ = 0;
     seen_ = std::max(seen_, keys.token);
     if (keys.leader) seen_ = std::max(seen_, keys.leader->token);
@@ -107,12 +110,13 @@ void KeyElection::on_keys(std::uint64_t round, const Keys& keys, Instant now, Wa
         drop_lease();
         // A change wakes this process earlier, unless the watch is silent.
         const bool aside = !keys.leader && aside_until_ > now;
-        return aside ? rest(aside_until_ - now, aside_until_ - now) : rest(settings_.poll, settings_.poll);
+        return aside ? end_round(aside_until_ - now, aside_until_ - now)
+                     : end_round(settings_.poll, settings_.poll);
     }
-    if (const Instant at = *free_since_ + patience_; now < at) {
+    if (const Instant at = *free_since_ + takeover_delay_; now < at) {
         drop_lease();
         const Duration wait = std::min(at - now, settings_.poll);
-        return rest(wait, wait);
+        return end_round(wait, wait);
     }
     token_ = next_token();
     token_revision_ = keys.token_revision;
@@ -136,14 +140,14 @@ void KeyElection::follow(const std::optional<Leader>& leader, bool own) {
 }
 
 void KeyElection::take() {
-    if (lease_ != 0) return ask(Kind::kTake);
+    if (lease_ != 0) return send_request(Kind::kTake);
     lease_ = static_cast<LeaseId>(random_.next() >> 1) | 1;
-    ask(Kind::kGrant);
+    send_request(Kind::kGrant);
 }
 
 void KeyElection::on_taken(std::uint64_t round, bool written, Instant now) {
     if (!expects(round, now)) return;
-    written ? win(token_) : rest(0ms, kChangeWithin);
+    written ? win(token_) : end_round(0ms, kChangeWithin);
 }
 
 void KeyElection::win(Token token) {
@@ -161,8 +165,8 @@ void KeyElection::win(Token token) {
 void KeyElection::on_failed(std::uint64_t round, Instant now) {
     if (!expects(round, now)) return;
     if (step_ == Step::kGranting) drop_lease();
-    rest(10ms * (1 << failures_), 50ms * (1 << failures_));
-    failures_ = std::min(failures_ + 1, kFailuresMost);
+    end_round(10ms * (1 << failures_), 50ms * (1 << failures_));
+    failures_ = std::min(failures_ + 1, kFailuresMax);
 }
 
 void KeyElection::on_refused(std::uint64_t round, Instant now) {
@@ -170,14 +174,14 @@ void KeyElection::on_refused(std::uint64_t round, Instant now) {
     on_failed(round, now);
 }
 
-void KeyElection::set_patience(Duration patience, Instant now) {
+void KeyElection::set_takeover_delay(Duration takeover_delay, Instant now) {
     now_ = now;
-    const bool sooner = patience < patience_;
-    patience_ = patience;
+    const bool sooner = takeover_delay < takeover_delay_;
+    takeover_delay_ = takeover_delay;
     if (sooner && free_since_ && !lead_ && step_ == Step::kNone) try_at_ = now;
 }
 
-void KeyElection::on_told(const std::optional<Leader>& leader, LeaseId lease, Instant now) {
+void KeyElection::on_watch_event(const std::optional<Leader>& leader, LeaseId lease, Instant now) {
     now_ = now;
     if (lead_) {
         // The event may be old, or a person has deleted the key. A renewal finds out.
@@ -185,7 +189,7 @@ void KeyElection::on_told(const std::optional<Leader>& leader, LeaseId lease, In
         return;
     }
     if (step_ != Step::kNone) {
-        changed_ = true;  // this round may have read the keys before
+        changed_ = true;  // this round's read may predate
         return;
     }
     informed_ = true;
@@ -194,15 +198,14 @@ void KeyElection::on_told(const std::optional<Leader>& leader, LeaseId lease, In
     if (leader && !own) {
         try_after(settings_.poll, settings_.poll);
     } else {
-        const Duration wait = own ? Duration(0) : std::min(patience_, settings_.poll);
+        const Duration wait = own ? Duration(0) : std::min(takeover_delay_, settings_.poll);
         try_after(wait, wait + kChangeWithin);
     }
 }
 
-// The round is over.
-void KeyElection::rest(Duration least, Duration most) {
+void KeyElection::end_round(Duration delay_min, Duration delay_max) {
     step_ = Step::kNone;
-    changed_ ? try_after(0ms, kChangeWithin) : try_after(least, most);
+    changed_ ? try_after(0ms, kChangeWithin) : try_after(delay_min, delay_max);
 }
 
 void KeyElection::drop_lease() {
@@ -211,9 +214,9 @@ void KeyElection::drop_lease() {
     lease_ = 0;
 }
 
-// ---- what Candidacy asks ----
+// ---- Candidacy's hooks ----
 
-void KeyElection::give_up() {
+void KeyElection::abort_round() {
     step_ = Step::kNone;
     if (!lead_) drop_lease();
 }
@@ -223,8 +226,8 @@ void KeyElection::lead_ended(bool) {
     if (!bug(Bug::kKeysReuseEndedLease)) drop_lease();
 }
 
-void KeyElection::try_after(Duration least, Duration most) {
-    try_at_ = now_ + uniform(least, most, random_);
+void KeyElection::try_after(Duration delay_min, Duration delay_max) {
+    try_at_ = now_ + uniform(delay_min, delay_max, random_);
 }
 
 }  // namespace outrider::leadership

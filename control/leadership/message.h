@@ -1,4 +1,4 @@
-// The messages with which the sidecars of a group agree on a leader (PaxosLease: Trencseni, Gazso, Reinhardt, 2012).
+// The messages with which a group's sidecars elect a leader (PaxosLease: Trencseni, Gazso, Reinhardt, 2012).
 #pragma once
 
 #include <cstdint>
@@ -8,14 +8,14 @@
 
 namespace outrider::leadership {
 
-// A counter x 16 + the sender's place in `members`: no two members use the same ballot. 0 is none.
+// A counter x 16 + the sender's index in `members`, so no two members use the same ballot. 0 is none.
 using Ballot = std::uint64_t;
-inline constexpr Ballot kBallotMost = (Ballot{1} << 60) - 1;
+inline constexpr Ballot kBallotMax = (Ballot{1} << 60) - 1;
 // Rises with each new leader and stays below 2^53. 0 is none.
 using Token = std::uint64_t;
-inline constexpr Token kTokenMost = (Token{1} << 53) - 1;
-// The highest token that an application may tell. It leaves room for tokens to rise.
-inline constexpr Token kToldTokenMost = Token{1} << 52;
+inline constexpr Token kTokenMax = (Token{1} << 53) - 1;
+// The highest token that an application may report. It leaves room for tokens to rise.
+inline constexpr Token kReportedTokenMax = Token{1} << 52;
 
 struct Message {
     enum class Kind : std::uint8_t { kPrepare, kPromise, kPropose, kAccept, kRelease, kRefuse, kHello };
@@ -25,14 +25,17 @@ struct Message {
     std::string from;
     std::uint64_t boot = 0;
     // All members must have the same values.
-    std::string members;  // sorted names and addresses, "ledger-0=ledger-0.ledger:7946 ledger-1=..."
+    // Lists sorted names and addresses: "ledger-0=ledger-0.ledger:7946 ledger-1=...".
+    std::string members;
     Duration lease{};
 
-    Ballot ballot = 0;        // of the question, also in an answer
-    Token token = 0;          // Promise, Refuse: the highest one known. Propose: the leader's
-    std::uint16_t port = 0;   // Propose: the leader's guarded listener
-    std::uint64_t asked = 0;  // Promise, Accept, Refuse: the `boot` of the process that is answered
-    Ballot promised = 0;      // Refuse: the highest ballot known
+    Ballot ballot = 0;  // a reply echoes the request's
+    // Promise and Refuse carry the highest known token. Propose carries the leader's.
+    Token token = 0;
+    std::uint16_t port = 0;  // Propose: the leader's guarded listener
+    // Promise, Accept and Refuse echo the `boot` of the requesting process.
+    std::uint64_t asked = 0;
+    Ballot promised = 0;  // Refuse: the highest ballot known
 };
 
 }  // namespace outrider::leadership

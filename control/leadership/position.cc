@@ -5,7 +5,7 @@
 namespace outrider::leadership {
 namespace {
 
-// Digits alone: from_chars() would stop at whatever follows them.
+// Accepts only digits. from_chars() alone would ignore trailing characters.
 bool read_digits(std::string_view text, std::uint64_t& out) {
     const char* const end = text.data() + text.size();
     const auto [stop, error] = std::from_chars(text.data(), end, out);
@@ -20,7 +20,7 @@ std::optional<Position> parse_position(std::string_view text) {
     Position out;
     if (!read_digits(text.substr(0, dot), out.token) || !read_digits(text.substr(dot + 1), out.number))
         return {};
-    if (out.token == 0 || out.token > kTokenMost) return {};
+    if (out.token == 0 || out.token > kTokenMax) return {};
     return out;
 }
 

@@ -1,4 +1,4 @@
-// How far an application has come: the last write that it has applied, and the token of the leader that made this write. Pure.
+// An application's position: its last applied write, and the token of the leader that made the write. Pure.
 #pragma once
 
 #include <compare>
@@ -18,7 +18,7 @@ struct Position {
     friend auto operator<=>(const Position&, const Position&) = default;
 };
 
-// "1766019600123.42", as in Outrider-Applied and Outrider-Session. Nothing when it is anything else.
+// Parses "1766019600123.42", as in Outrider-Applied and Outrider-Session. Returns nothing for any other form.
 std::optional<Position> parse_position(std::string_view text);
 std::string to_text(const Position& position);
 

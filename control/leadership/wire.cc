@@ -8,10 +8,10 @@ namespace {
 using namespace std::chrono_literals;
 
 bool in_bounds(const Message& message) {
-    const auto named = [](const std::string& name) { return !name.empty() && name.size() <= kNameBytesMost; };
-    return named(message.group) && named(message.from) && message.members.size() <= kMembersBytesMost &&
-           message.lease >= 2s && message.lease <= 60s && message.token <= kTokenMost &&
-           message.ballot <= kBallotMost && message.promised <= kBallotMost;
+    const auto named = [](const std::string& name) { return !name.empty() && name.size() <= kNameBytesMax; };
+    return named(message.group) && named(message.from) && message.members.size() <= kMembersBytesMax &&
+           message.lease >= 2s && message.lease <= 60s && message.token <= kTokenMax &&
+           message.ballot <= kBallotMax && message.promised <= kBallotMax;
 }
 
 }  // namespace
@@ -34,7 +34,7 @@ std::string encode(const Message& message) {
 
 std::optional<Message> decode(std::string_view bytes) {
     control::leadership::Message in;
-    if (bytes.size() > kMessageBytesMost || !in.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())))
+    if (bytes.size() > kMessageBytesMax || !in.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())))
         return std::nullopt;
     if (in.kind() > static_cast<std::uint32_t>(Message::Kind::kHello) || in.port() > 65535)
         return std::nullopt;

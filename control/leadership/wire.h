@@ -9,12 +9,12 @@
 
 namespace outrider::leadership {
 
-inline constexpr std::size_t kMessageBytesMost = 1024;
-inline constexpr std::size_t kNameBytesMost = 64;      // of a group or a member
-inline constexpr std::size_t kMembersBytesMost = 768;  // Message::members; the configuration must keep to it
+inline constexpr std::size_t kMessageBytesMax = 1024;
+inline constexpr std::size_t kNameBytesMax = 64;      // group or member name
+inline constexpr std::size_t kMembersBytesMax = 768;  // bounds Message::members, and the configuration
 
 std::string encode(const Message& message);
-// Nothing: the bytes are no message, or one of its fields is out of bounds.
+// Returns nothing if the bytes are malformed or a field is out of bounds.
 std::optional<Message> decode(std::string_view bytes);
 
 }  // namespace outrider::leadership

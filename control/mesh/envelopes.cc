@@ -9,7 +9,7 @@ std::string Envelopes::wrap(std::string_view receiver, Kind kind, std::string_vi
                 std::string(receiver) + static_cast<char>(kind) + std::string(body));
 }
 
-Envelopes::Letter Envelopes::unwrap(std::string_view datagram) {
+Envelopes::Packet Envelopes::unwrap(std::string_view datagram) {
     if (datagram.size() > kDatagramMax) return {.dropped = "oversize"};
     std::optional<Opened> opened;
     for (auto key = keys_.begin(); key != keys_.end() && !opened; ++key)
@@ -19,7 +19,7 @@ Envelopes::Letter Envelopes::unwrap(std::string_view datagram) {
     const std::string& content = opened->content;
     if (content.size() <= kIdSize) return {.dropped = "malformed"};
     const bool named = content.starts_with(id_);
-    if (!named && !content.starts_with(kNobody)) return {.dropped = "other_receiver"};
+    if (!named && !content.starts_with(kAnyReceiver)) return {.dropped = "other_receiver"};
     if (!window_of(opened->sender).take(opened->counter)) return {.dropped = "repeated"};
     return {{},
             opened->sender,
@@ -41,16 +41,16 @@ std::string Conversation::frame(Kind kind, std::string_view body) {
            datagram;
 }
 
-std::string Conversation::greet(std::string_view process) {
-    greeted_ = true;
+std::string Conversation::encode_hello(std::string_view process) {
+    hello_sent_ = true;
     return frame(Kind::kHello, process);
 }
 
-std::string Conversation::say(std::string_view message) {
+std::string Conversation::encode_message(std::string_view message) {
     std::string out;
     for (; message.size() > Envelopes::kBodyMax; message.remove_prefix(Envelopes::kBodyMax))
-        out += frame(Kind::kPiece, message.substr(0, Envelopes::kBodyMax));
-    return out + frame(Kind::kLastPiece, message);
+        out += frame(Kind::kChunk, message.substr(0, Envelopes::kBodyMax));
+    return out + frame(Kind::kLastChunk, message);
 }
 
 std::string_view Conversation::read(std::string_view bytes) {
@@ -68,22 +68,22 @@ std::string_view Conversation::read(std::string_view bytes) {
     return {};
 }
 
-std::string_view Conversation::take(const Envelopes::Letter& letter) {
-    if (!letter.dropped.empty()) return letter.dropped;
+std::string_view Conversation::take(const Envelopes::Packet& packet) {
+    if (!packet.dropped.empty()) return packet.dropped;
     // Only the caller's Hello cannot name its receiver.
-    if (letter.counter != ++taken_ || whole_ || letter.named != greeted_) return "malformed";
+    if (packet.counter != ++taken_ || whole_ || packet.named != hello_sent_) return "malformed";
     if (!process_) {
-        if (letter.kind != Kind::kHello || letter.body.size() != kIdSize) return "malformed";
-        other_ = letter.sender;
-        process_ = letter.body;
+        if (packet.kind != Kind::kHello || packet.body.size() != kIdSize) return "malformed";
+        other_ = packet.sender;
+        process_ = packet.body;
         return {};
     }
-    if (!letter.named || letter.sender != other_ ||
-        (letter.kind != Kind::kPiece && letter.kind != Kind::kLastPiece))
+    if (!packet.named || packet.sender != other_ ||
+        (packet.kind != Kind::kChunk && packet.kind != Kind::kLastChunk))
         return "malformed";
-    if (message_.size() + letter.body.size() > kMessageMax) return "oversize";
-    message_ += letter.body;
-    whole_ = letter.kind == Kind::kLastPiece;
+    if (message_.size() + packet.body.size() > kMessageMax) return "oversize";
+    message_ += packet.body;
+    whole_ = packet.kind == Kind::kLastChunk;
     return {};
 }
 

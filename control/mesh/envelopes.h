@@ -1,6 +1,7 @@
-// Seals and opens what gossip sends, by UDP and by TCP. Pure. Unlike Sessions it needs no list of members: any holder of a key is heard.
+// Encrypts and decrypts gossip traffic, for UDP and TCP. Pure. Unlike Sessions it needs no member list: any
+// holder of a key is accepted.
 //
-// The first key encrypts, and all keys decrypt. Objects cannot be copied: a copy would use the same nonces again.
+// The first key encrypts, and all keys decrypt. Objects cannot be copied, because a copy would reuse nonces.
 #pragma once
 
 #include <map>
@@ -25,19 +26,20 @@ class Envelopes {
     const std::string& id() const { return id_; }
     const std::vector<std::string>& keys() const { return keys_; }
 
-    // `receiver`: an id, or kNobody.
+    // `receiver` is an id, or kAnyReceiver.
     std::string wrap(std::string_view receiver, Kind kind, std::string_view body);
 
-    struct Letter {
+    struct Packet {
         std::string_view dropped{};  // the reason; empty: none
         std::string sender{};
         std::uint64_t counter = 0;
-        // It names this process. Otherwise it names nobody, and may be a recording from before this process started.
+        // True if the packet names this process as its receiver. Any other packet may be a replay from before
+        // this process started.
         bool named = false;
         Kind kind{};
         std::string body{};
     };
-    Letter unwrap(std::string_view datagram);
+    Packet unwrap(std::string_view datagram);
 
   private:
     Window& window_of(const std::string& sender);
@@ -48,13 +50,14 @@ class Envelopes {
     std::map<std::string, Window> recent_, earlier_;  // by sender
 };
 
-// One end of a TCP connection. The bytes are datagrams, each behind two bytes with its length:
+// Implements one end of a TCP connection. The stream is a sequence of datagrams, each with a two-byte length
+// prefix:
 //
 //     caller: Hello                     callee: Hello with its process's id
-//     caller: Piece ... LastPiece       callee: Piece ... LastPiece
+//     caller: Chunk ... LastChunk       callee: Chunk ... LastChunk
 //
-// Each end draws an id for this one connection, and counts from 1. So nothing can be replayed, left out or reordered, and a
-// stranger can make this end hold one datagram at most.
+// Each end draws a fresh id for the connection, and counts from 1. So nothing can be replayed, dropped or
+// reordered. A peer without a key can make this end buffer at most one datagram.
 class Conversation {
   public:
     static constexpr std::size_t kMessageMax = 12 << 20;
@@ -62,25 +65,25 @@ class Conversation {
     Conversation(std::vector<std::string> keys, std::string fresh_id)
         : envelopes_(std::move(keys), std::move(fresh_id)) {}
 
-    // Both return the bytes to write. say() needs the other end's greeting.
-    std::string greet(std::string_view process);
-    std::string say(std::string_view message);
+    // Both functions return the bytes to write. encode_message() needs the peer's Hello first.
+    std::string encode_hello(std::string_view process);
+    std::string encode_message(std::string_view message);
     // Returns why the connection must end, or nothing.
     std::string_view read(std::string_view bytes);
 
-    // The id of the process at the other end, once its greeting is there.
+    // Returns the id of the peer's process, once its Hello has arrived.
     const std::optional<std::string>& process() const { return process_; }
-    // Null until the other end's message is whole.
+    // Returns null until the peer's message is complete.
     const std::string* message() const { return whole_ ? &message_ : nullptr; }
 
   private:
     std::string frame(Kind kind, std::string_view body);
-    std::string_view take(const Envelopes::Letter& letter);
+    std::string_view take(const Envelopes::Packet& packet);
 
     Envelopes envelopes_;
-    std::string other_{kNobody};
+    std::string other_{kAnyReceiver};
     std::uint64_t taken_ = 0;
-    bool greeted_ = false;
+    bool hello_sent_ = false;
     bool whole_ = false;
     std::optional<std::string> process_;
     std::string unread_, message_;

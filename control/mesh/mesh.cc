@@ -8,10 +8,10 @@
 namespace outrider::mesh {
 
 namespace {
-constexpr Duration kResolvedAgain = std::chrono::seconds(5);
-constexpr Duration kDoubledFor = 2 * kResolvedAgain;
-constexpr Duration kWarnedAgain = std::chrono::minutes(1);
-constexpr std::size_t kAddressesMax = 8;  // of one member
+constexpr Duration kResolveInterval = std::chrono::seconds(5);
+constexpr Duration kDuplicateTimeout = 2 * kResolveInterval;
+constexpr Duration kWarningInterval = std::chrono::minutes(1);
+constexpr std::size_t kAddressesMax = 8;  // per member
 static_assert(kIdSize + 1 + kPayloadMax <= kContentMax);
 }  // namespace
 
@@ -51,7 +51,7 @@ void Mesh::close() {
 void Mesh::on_timeout(Instant) {
     for (auto& [name, member] : members_)
         find(name, member);
-    loop_.schedule(*this, kResolvedAgain);
+    loop_.schedule(*this, kResolveInterval);
 }
 
 void Mesh::find(const std::string& name, Member& member) {
@@ -70,7 +70,7 @@ void Mesh::on_found(const std::string& name, Member& member,
                     const uv::Resolution<uv::ResolvedAddresses>& result) {
     member.resolving = false;
     if (const auto* error = std::get_if<uv::ResolveError>(&result)) {
-        // The former addresses may still be right.
+        // The previous addresses are kept, because they may still work.
         if (!member.warned_of_name)
             log_warning("cannot find member {}, will keep trying: {}", name, error->message);
         member.warned_of_name = true;
@@ -94,11 +94,11 @@ void Mesh::send(const std::string& to, std::string_view payload) {
     if (socket_ == nullptr) return;
     const std::string datagram = sessions_.send(to, payload);
     dropped_["replaced"] = sessions_.replaced();
-    if (member->second.proven) {
-        send_to(*member->second.proven, datagram);
+    if (member->second.confirmed) {
+        send_to(*member->second.confirmed, datagram);
         return;
     }
-    // It is a Ping.
+    // The member's id is still unknown, so the datagram is a Ping.
     for (const uv::SocketAddress& address : member->second.found)
         send_to(address, datagram);
 }
@@ -110,33 +110,33 @@ void Mesh::send_to(const uv::SocketAddress& to, std::string_view datagram) {
 void Mesh::on_datagram(const uv::SocketAddress& from, std::string_view datagram) {
     const Sessions::Received received = sessions_.receive(datagram);
     if (!received.dropped.empty()) ++dropped_[received.dropped];
-    if (received.dropped == "not_decrypted") warn_of_secret(from);
+    if (received.dropped == "not_decrypted") warn_secret_mismatch(from);
     for (const std::string& reply : received.replies)
         send_to(from, reply);
     if (received.from.empty()) return;
     Member& member = members_.find(received.from)->second;
-    if (received.returned) on_doubled(received.from, member, from);
-    if (received.answered) member.proven = from;
+    if (received.previous_alive) on_duplicate(received.from, member, from);
+    if (received.acked) member.confirmed = from;
     if (!received.payload) return;
-    if (loop_.now() < member.doubled_until) return void(++dropped_["doubled"]);
+    if (loop_.now() < member.duplicate_until) return void(++dropped_["doubled"]);
     on_payload_(received.from, from.ip(), *received.payload);
 }
 
-void Mesh::on_doubled(std::string_view name, Member& member, const uv::SocketAddress& from) {
-    member.doubled_until = loop_.now() + kDoubledFor;
-    if (loop_.now() < member.doubled_silent_until) return;
-    member.doubled_silent_until = loop_.now() + kWarnedAgain;
+void Mesh::on_duplicate(std::string_view name, Member& member, const uv::SocketAddress& from) {
+    member.duplicate_until = loop_.now() + kDuplicateTimeout;
+    if (loop_.now() < member.duplicate_log_at) return;
+    member.duplicate_log_at = loop_.now() + kWarningInterval;
     log_error("two processes run as member {}, at {} and at {}; both are ignored until you stop one", name,
-              from.text(), member.proven->text());
+              from.text(), member.confirmed->text());
 }
 
-// Anybody can send such datagrams from a member's address, so the warnings are limited.
-void Mesh::warn_of_secret(const uv::SocketAddress& from) {
+// Such datagrams can be spoofed from a member's address, so the warning is rate-limited.
+void Mesh::warn_secret_mismatch(const uv::SocketAddress& from) {
     for (auto& [name, member] : members_) {
         for (const uv::SocketAddress& address : member.found) {
-            if (address.text() != from.text() || loop_.now() < member.silent_until) continue;
-            member.silent_until = loop_.now() + kWarnedAgain;
-            met_another_secret_ = true;
+            if (address.text() != from.text() || loop_.now() < member.secret_warning_at) continue;
+            member.secret_warning_at = loop_.now() + kWarningInterval;
+            saw_secret_mismatch_ = true;
             log_warning("cannot decrypt datagrams from member {} at {}: another secret, or another version?",
                         name, from.text());
         }

@@ -1,9 +1,11 @@
-// Encrypted datagrams between sidecars that share a secret. A payload of at most kPayloadMax bytes arrives once,
-// late, or never, and only at the process that it was sent to.
+// Sends encrypted datagrams between sidecars that share a secret. A payload of up to kPayloadMax bytes
+// arrives at most once, possibly late, and only at the process that it was sent to.
 //
-// Every 5 s each member's name is resolved again, and a Ping goes to all its addresses. The answer says which address works.
+// Every 5 s each member's name is resolved again, and a Ping goes to all its addresses. The Ack shows which
+// address works.
 //
-// Two processes of one name could each vote for another leader. While two are seen, the payloads of both are dropped.
+// Two processes with the same name could vote for different leaders. While two are seen, the payloads of both
+// are dropped.
 #pragma once
 
 #include <functional>
@@ -28,16 +30,16 @@ inline constexpr std::size_t kPayloadMax = 1024;
 class Mesh : private Timer {
   public:
     struct Address {
-        std::string host;  // a name or an IP address, without brackets
+        std::string host;  // name or IP, without brackets
         std::uint16_t port = 0;
     };
     struct Settings {
-        std::string name;                        // of this member
-        std::map<std::string, Address> members;  // this one, too: where it listens
+        std::string name;                        // this member's name
+        std::map<std::string, Address> members;  // includes this member
         std::string secret;
     };
-    // `from`: the member's name, proved by the secret; `host`: the address that the datagram came from. It may call close(), but must not
-    // destroy the Mesh.
+    // `from` is the member's name, authenticated by the secret. `host` is the datagram's source address. The
+    // callback may call close(), but must not destroy the Mesh.
     using OnPayload =
         std::function<void(std::string_view from, std::string_view host, std::string_view payload)>;
 
@@ -47,24 +49,24 @@ class Mesh : private Timer {
     Result<void> open();
     // `to` is another member. Does nothing before open() and after close().
     void send(const std::string& to, std::string_view payload);
-    // Nothing is heard any more; the loop has to turn once more.
+    // Stops receiving. The loop must run one more turn afterwards.
     void close();
 
-    // Datagrams that were lost in this process, by reason.
+    // Counts the datagrams that this process dropped, by reason.
     const std::map<std::string_view, std::uint64_t>& dropped() const { return dropped_; }
-    // Something came from a member's address that this process cannot decrypt.
-    bool met_another_secret() const { return met_another_secret_; }
+    // Says whether an undecryptable datagram came from a member's address.
+    bool saw_secret_mismatch() const { return saw_secret_mismatch_; }
 
   private:
     struct Member {
         Address address;
-        std::vector<uv::SocketAddress> found;     // what `address` stands for
-        std::optional<uv::SocketAddress> proven;  // where the last answer came from
+        std::vector<uv::SocketAddress> found;        // resolved from `address`
+        std::optional<uv::SocketAddress> confirmed;  // source of the last Ack
         bool resolving = false;
         bool warned_of_name = false;
-        Instant silent_until{};   // no warning of its secret before
-        Instant doubled_until{};  // two processes have its name
-        Instant doubled_silent_until{};
+        Instant secret_warning_at{};  // rate-limits the warning
+        Instant duplicate_until{};    // two processes share its name
+        Instant duplicate_log_at{};
     };
 
     void on_timeout(Instant now) override;
@@ -72,8 +74,8 @@ class Mesh : private Timer {
     void on_found(const std::string& name, Member& member,
                   const uv::Resolution<uv::ResolvedAddresses>& result);
     void on_datagram(const uv::SocketAddress& from, std::string_view datagram);
-    void on_doubled(std::string_view name, Member& member, const uv::SocketAddress& from);
-    void warn_of_secret(const uv::SocketAddress& from);
+    void on_duplicate(std::string_view name, Member& member, const uv::SocketAddress& from);
+    void warn_secret_mismatch(const uv::SocketAddress& from);
     void send_to(const uv::SocketAddress& to, std::string_view datagram);
 
     uv::Loop& loop_;
@@ -82,8 +84,8 @@ class Mesh : private Timer {
     std::map<std::string, Member, std::less<>> members_;  // the others
     Sessions sessions_;
     std::map<std::string_view, std::uint64_t> dropped_;
-    bool met_another_secret_ = false;
-    std::unique_ptr<uv::Resolver> resolver_;  // null: closed, as the socket
+    bool saw_secret_mismatch_ = false;
+    std::unique_ptr<uv::Resolver> resolver_;  // null while closed, like socket_
     std::unique_ptr<uv::UdpSocket> socket_;
 };
 

@@ -16,11 +16,11 @@ class Port::Connection final : public uv::TcpStream, private Timer {
           done_(std::move(done)) {
         loop().schedule(*this, timeout);
     }
-    bool calls() const { return done_ != nullptr; }
-    bool greeted() const { return conversation_.process().has_value(); }
+    bool is_outbound() const { return done_ != nullptr; }
+    bool hello_received() const { return conversation_.process().has_value(); }
     void accept(int fd) { adopt(fd) ? start_reading() : close(); }
-    void call(const uv::SocketAddress& to, std::optional<std::string> question) {
-        question_ = std::move(question);
+    void call(const uv::SocketAddress& to, std::optional<std::string> request) {
+        request_ = std::move(request);
         if (const int error = connect(to); error != 0) on_error(error);
     }
     void abandon() {
@@ -31,22 +31,25 @@ class Port::Connection final : public uv::TcpStream, private Timer {
   private:
     void on_connected() override {
         start_reading();
-        write_copy(conversation_.greet(port_->id()));
+        write_copy(conversation_.encode_hello(port_->id()));
     }
     void on_read(std::string_view data) override {
-        const bool was_greeted = greeted();
+        const bool had_hello = hello_received();
         const bool was_whole = conversation_.message() != nullptr;
         if (const std::string_view why = conversation_.read(data); !why.empty()) {
             port_->drop(why);
             return close();
         }
-        if (!was_greeted && conversation_.process()) {
-            if (calls() && !question_) return close();
-            write_copy(calls() ? conversation_.say(*question_) : conversation_.greet(port_->id()));
+        if (!had_hello && conversation_.process()) {
+            if (is_outbound() && !request_) return close();
+            write_copy(is_outbound() ? conversation_.encode_message(*request_)
+                                     : conversation_.encode_hello(port_->id()));
         }
         if (was_whole || conversation_.message() == nullptr) return;
-        // The caller closes, so the whole answer has time to leave.
-        calls() ? close() : write_copy(conversation_.say(port_->handlers_.answer(*conversation_.message())));
+        // The caller closes the connection, so the whole response has time to leave.
+        is_outbound()
+            ? close()
+            : write_copy(conversation_.encode_message(port_->handlers_.respond(*conversation_.message())));
     }
     void on_eof() override { close(); }
     void on_timeout(Instant) override { close(); }
@@ -58,8 +61,9 @@ class Port::Connection final : public uv::TcpStream, private Timer {
         if (port_ != nullptr) {
             std::erase(port_->connections_, this);
             Outcome outcome{refused_, conversation_.process()};
-            if (calls() && conversation_.message() != nullptr) outcome.answer = *conversation_.message();
-            if (calls()) done_(outcome);
+            if (is_outbound() && conversation_.message() != nullptr)
+                outcome.response = *conversation_.message();
+            if (is_outbound()) done_(outcome);
         }
         delete this;
     }
@@ -67,7 +71,7 @@ class Port::Connection final : public uv::TcpStream, private Timer {
     Port* port_;  // null: the port is gone
     Conversation conversation_;
     const Done done_;
-    std::optional<std::string> question_;
+    std::optional<std::string> request_;
     bool refused_ = false;
 };
 
@@ -79,7 +83,7 @@ Port::Port(uv::Loop& loop, std::vector<std::string> keys, Handlers handlers)
 }
 
 Port::~Port() {
-    // The acceptor hands over what still waits, so it closes first.
+    // Closing the acceptor hands over its pending connections, so it closes first.
     if (acceptor_ != nullptr) uv::Acceptor::close(acceptor_);
     for (Connection* connection : connections_)
         connection->abandon();
@@ -89,7 +93,7 @@ Result<std::uint16_t> Port::open(const uv::SocketAddress& address) {
     const Result<int> fd = uv::open_listening_socket(address, false);
     if (!fd) return Error{fd.error()};
     acceptor_ = new uv::Acceptor(
-        loop_, *fd, [this](int accepted) { add_connection(nullptr, kAnswerWithin).accept(accepted); });
+        loop_, *fd, [this](int accepted) { add_connection(nullptr, kCallTimeout).accept(accepted); });
     auto socket = uv::UdpSocket::open(
         loop_, acceptor_->address().port(),
         [this](const uv::SocketAddress& from, std::string_view datagram) { on_datagram(from, datagram); },
@@ -103,19 +107,19 @@ void Port::send(const uv::SocketAddress& to, std::string_view receiver, std::str
     if (!socket_->send(to, envelopes_.wrap(receiver, Kind::kGossip, body))) drop("not_sent");
 }
 
-void Port::call(const uv::SocketAddress& to, std::optional<std::string> question, Duration timeout,
+void Port::call(const uv::SocketAddress& to, std::optional<std::string> request, Duration timeout,
                 Done done) {
-    add_connection(std::move(done), timeout).call(to, std::move(question));
+    add_connection(std::move(done), timeout).call(to, std::move(request));
 }
 
 Port::Connection& Port::add_connection(Done done, Duration timeout) {
     auto* const added = new Connection(*this, std::move(done), timeout);
     const auto alike = [&](const Connection* other) {
-        return !other->closing() && other->calls() == added->calls();
+        return !other->closing() && other->is_outbound() == added->is_outbound();
     };
     if (std::count_if(connections_.begin(), connections_.end(), alike) >= std::ptrdiff_t{kConnectionsMax}) {
         const auto goes_first = [&](const Connection* a, const Connection* b) {
-            return std::pair(!alike(a), a->greeted()) < std::pair(!alike(b), b->greeted());
+            return std::pair(!alike(a), a->hello_received()) < std::pair(!alike(b), b->hello_received());
         };
         (*std::min_element(connections_.begin(), connections_.end(), goes_first))->close();
         drop("busy");
@@ -124,16 +128,16 @@ Port::Connection& Port::add_connection(Done done, Duration timeout) {
 }
 
 void Port::on_datagram(const uv::SocketAddress& from, std::string_view datagram) {
-    const Envelopes::Letter letter = envelopes_.unwrap(datagram);
-    // Anybody can send such datagrams, so the warnings are limited.
-    if (letter.dropped == "not_decrypted" && loop_.now() >= silent_until_) {
-        silent_until_ = loop_.now() + std::chrono::minutes(1);
+    const Envelopes::Packet packet = envelopes_.unwrap(datagram);
+    // Any host can send such datagrams, so the warning is rate-limited.
+    if (packet.dropped == "not_decrypted" && loop_.now() >= key_warning_at_) {
+        key_warning_at_ = loop_.now() + std::chrono::minutes(1);
         log_warning("gossip: cannot decrypt a datagram from {}; compare gossip.keys of both sidecars",
                     from.text());
     }
-    if (!letter.dropped.empty()) return drop(letter.dropped);
-    if (letter.kind != Kind::kGossip) return drop("malformed");
-    handlers_.on_letter(from, letter);
+    if (!packet.dropped.empty()) return drop(packet.dropped);
+    if (packet.kind != Kind::kGossip) return drop("malformed");
+    handlers_.on_packet(from, packet);
 }
 
 }  // namespace outrider::mesh

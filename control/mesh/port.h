@@ -1,6 +1,7 @@
-// The port of gossip: encrypted datagrams by UDP, and on the same number one question and its answer for each TCP connection.
+// Serves the gossip port: encrypted UDP datagrams, and one request and response per TCP connection.
 //
-// No callback comes from within a call of Port, or after its end. No callback may destroy it. After its end the loop has to turn once more.
+// No callback runs from within a call to Port, or after its destruction. No callback may destroy the Port.
+// After its destruction the loop must run one more turn.
 #pragma once
 
 #include <functional>
@@ -18,18 +19,19 @@ namespace outrider::mesh {
 
 class Port {
   public:
-    // A further connection ends the oldest one of its direction, strangers first. So they cannot keep members out.
+    // At this limit, a new connection evicts the oldest one of the same direction. Unauthenticated
+    // connections go first, so they cannot lock members out.
     static constexpr std::size_t kConnectionsMax = 128;
-    static constexpr Duration kAnswerWithin = std::chrono::seconds(10);
+    static constexpr Duration kCallTimeout = std::chrono::seconds(10);
 
     struct Handlers {
-        std::function<void(const uv::SocketAddress& from, const Envelopes::Letter& letter)> on_letter;
-        std::function<std::string(std::string_view question)> answer;
+        std::function<void(const uv::SocketAddress& from, const Envelopes::Packet& packet)> on_packet;
+        std::function<std::string(std::string_view request)> respond;
     };
     struct Outcome {
-        bool refused = false;                  // nobody listens
-        std::optional<std::string> process{};  // the id of who greeted
-        std::optional<std::string> answer{};
+        bool refused = false;                  // connection refused
+        std::optional<std::string> process{};  // id from the peer's Hello
+        std::optional<std::string> response{};
     };
     using Done = std::function<void(const Outcome&)>;
 
@@ -41,10 +43,10 @@ class Port {
 
     // `body` has at most Envelopes::kBodyMax bytes.
     void send(const uv::SocketAddress& to, std::string_view receiver, std::string_view body);
-    // Without a question the call ends after the greeting. `done` is called once.
-    void call(const uv::SocketAddress& to, std::optional<std::string> question, Duration timeout, Done done);
+    // Without a request the call ends after the Hello exchange. `done` is called once.
+    void call(const uv::SocketAddress& to, std::optional<std::string> request, Duration timeout, Done done);
 
-    // Counts a datagram or a connection that was of no use. `reason` is a literal.
+    // Counts a dropped datagram or connection. `reason` must be a string literal.
     void drop(std::string_view reason) { ++dropped_[reason]; }
     const std::map<std::string_view, std::uint64_t>& dropped() const { return dropped_; }
 
@@ -60,7 +62,7 @@ class Port {
     uv::Acceptor* acceptor_ = nullptr;
     std::vector<Connection*> connections_;  // oldest first; each deletes itself
     std::map<std::string_view, std::uint64_t> dropped_;
-    Instant silent_until_{};  // no warning of keys before
+    Instant key_warning_at_{};  // rate-limits the warning
 };
 
 }  // namespace outrider::mesh

@@ -29,7 +29,7 @@ Key key_of(std::string_view secret, std::string_view sender) {
                        "outrider datagrams\x01");
 }
 
-// AES-256-GCM over `text`, in place. Sealing writes the tag; opening compares it, and is false when it differs.
+// Runs AES-256-GCM over `text`, in place. Sealing writes the tag. Opening returns false on a tag mismatch.
 bool crypt(bool sealing, const Key& key, std::uint64_t counter, std::string& text, std::string& tag) {
     std::string nonce(4, '\0');
     append_number(nonce, counter);
@@ -43,7 +43,7 @@ bool crypt(bool sealing, const Key& key, std::uint64_t counter, std::string& tex
     require(EVP_CipherUpdate(c, bytes_of(text), &size, bytes_of(text), static_cast<int>(text.size())) == 1,
             "AES-256-GCM must take the text");
     if (!sealing) EVP_CIPHER_CTX_ctrl(c, EVP_CTRL_AEAD_SET_TAG, kTagSize, tag.data());
-    std::array<unsigned char, 16> nothing{};  // GCM's last step writes no text
+    std::array<unsigned char, 16> nothing{};  // GCM's final step outputs nothing
     if (EVP_CipherFinal_ex(c, nothing.data(), &size) != 1) return false;
     if (sealing) EVP_CIPHER_CTX_ctrl(c, EVP_CTRL_AEAD_GET_TAG, kTagSize, tag.data());
     return true;

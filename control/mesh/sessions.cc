@@ -13,7 +13,7 @@ std::string Sessions::seal_next(std::string_view receiver, Kind kind, std::strin
 }
 
 std::string Sessions::ping() {
-    return seal_next(kNobody, Kind::kPing, {});
+    return seal_next(kAnyReceiver, Kind::kPing, {});
 }
 
 std::string Sessions::ack(const Opened& datagram) {
@@ -49,7 +49,7 @@ Sessions::Received Sessions::receive(std::string_view datagram) {
     const std::string_view receiver = content.substr(0, kIdSize);
     const auto kind = static_cast<Kind>(content[kIdSize]);
     const std::string_view body = content.substr(kIdSize + 1);
-    if (kind == Kind::kPing && receiver == kNobody) return {.replies = {ack(*opened)}};
+    if (kind == Kind::kPing && receiver == kAnyReceiver) return {.replies = {ack(*opened)}};
     if (receiver != id_) return {.dropped = "other_receiver", .replies = {ack(*opened)}};
     if (kind == Kind::kAck) return on_ack(*opened, body);
     if (kind != Kind::kPayload) return {.dropped = "malformed"};
@@ -59,23 +59,23 @@ Sessions::Received Sessions::receive(std::string_view datagram) {
 
 Sessions::Received Sessions::on_ack(const Opened& datagram, std::string_view body) {
     if (body.size() < 8) return {.dropped = "malformed"};
-    const std::uint64_t answers = read_number(body.substr(0, 8));
-    if (answers > counter_) return {.dropped = "malformed"};
+    const std::uint64_t acked_counter = read_number(body.substr(0, 8));
+    if (acked_counter > counter_) return {.dropped = "malformed"};
     const auto found = sessions_.find(body.substr(8));
     if (found == sessions_.end()) return {.dropped = "not_a_member"};
     Session& session = found->second;
-    if (answers <= session.answered) {
-        // A member with two addresses answers the same Ping twice: the quicker address stays.
+    if (acked_counter <= session.acked) {
+        // A member with two addresses acknowledges the same Ping twice. The faster address wins.
         return {.dropped = datagram.sender == session.id ? "" : "outdated"};
     }
-    session.answered = answers;
+    session.acked = acked_counter;
 
-    Received out{.from = found->first, .answered = true};
+    Received out{.from = found->first, .acked = true};
     if (session.id == datagram.sender) return out;
-    out.returned = session.former == datagram.sender;
-    session.former = std::exchange(session.id, datagram.sender);
+    out.previous_alive = session.previous_id == datagram.sender;
+    session.previous_id = std::exchange(session.id, datagram.sender);
     session.window = Window(datagram.counter);
-    // The other end may not know this process yet, and has to before the payloads arrive.
+    // The peer must learn this process's id before the payloads arrive.
     out.replies.push_back(ack(datagram));
     for (const std::string& payload : std::exchange(session.waiting, {}))
         out.replies.push_back(seal_next(session.id, Kind::kPayload, payload));

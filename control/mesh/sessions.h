@@ -1,18 +1,21 @@
-// Keeps track of which process each member is now, and reads its datagrams. Pure: the caller has the socket, the names and the time.
+// Tracks the current process of each member, and reads its datagrams. Pure: the caller owns the socket, name
+// resolution and time.
 //
-// A payload is sealed for one process, by its id. This is how members learn ids:
+// A payload is sealed for one process id. Members learn ids through these messages:
+//   * Ping names no receiver, and is acknowledged with an Ack.
+//   * Ack{counter, name} names its receiver and the counter that it acknowledges. It announces its sender's
+//     id.
+//   * Payload names its receiver. It is accepted only from the process that sent the last Ack.
 //
-//     Ping                   names no receiver. It is answered by an Ack
-//     Ack{answers, name}     names its receiver, and the counter of the datagram that it answers. It brings its sender's id
-//     Payload                names its receiver. It counts only from the process that the last Ack came from
-//
-// A member restarts: its peers still seal for the process before. The new process answers such a datagram with an Ack, too. Whoever learns
-// a new id answers with an Ack of its own, so that both ends know each other. A payload from an unknown process is answered by a Ping.
+// After a member restarts, its peers still seal for the previous process. The new process responds to such a
+// datagram with an Ack, too. A member that learns a new id sends its own Ack, so both ends know each other. A
+// payload from an unknown process triggers a Ping.
 //
 // Invariants:
-//   * A payload is taken once, and only by the process that it was sealed for
-//   * Only an Ack that answers a newer datagram than the Ack before brings an id. So a recorded Ack never brings back an older process
-//   * There is one session for each member, with at most kWaitingMax payloads: nothing grows with what arrives
+//   * A payload is accepted once, and only by the process that it was sealed for.
+//   * An Ack changes the id only if it acknowledges a newer datagram than the previous Ack. So a replayed Ack
+//     never brings back an older process.
+//   * Each member has one session with at most kWaitingMax payloads, so incoming traffic cannot grow memory.
 #pragma once
 
 #include <cstdint>
@@ -30,42 +33,43 @@ namespace outrider::mesh {
 
 class Sessions {
   public:
-    // For a member whose id is not known. A further payload takes the place of the oldest.
+    // Bounds the payloads queued for a member whose id is unknown. A further payload evicts the oldest.
     static constexpr std::size_t kWaitingMax = 4;
 
-    // `id`: kIdSize random bytes that no other process has or will have.
+    // `id` is kIdSize random bytes that no other process has or will have.
     Sessions(std::string name, std::string secret, std::string id)
         : name_(std::move(name)), secret_(std::move(secret)), id_(std::move(id)) {}
-    // Moved only: a copy would use the same nonces again.
+    // The class is move-only, because a copy would reuse nonces.
     Sessions(Sessions&&) = default;
     Sessions& operator=(Sessions&&) = default;
 
-    // Another member. Datagrams from others do nothing.
+    // Registers another member. Only registered members get a session.
     void add(const std::string& member) { sessions_[member]; }
-    // For any member.
+    // Returns a Ping that can go to any member.
     std::string ping();
-    // The datagram to send now. While the id of `to` is not known, this is a Ping, and the payload waits for the Ack.
+    // Returns the datagram to send now. While the id of `to` is unknown, that is a Ping, and the payload
+    // waits for the Ack.
     std::string send(const std::string& to, std::string_view payload);
 
     struct Received {
         std::string_view dropped{};            // the reason; empty: none
-        std::string_view from{};               // the member, for an answer or a payload
-        bool answered = false;                 // `from` can be reached where this datagram came from
-        bool returned = false;                 // a replaced process still runs
-        std::optional<std::string> payload{};  // from `from`
-        std::vector<std::string> replies{};    // to where this datagram came from, in this order
+        std::string_view from{};               // set for Ack and Payload
+        bool acked = false;                    // source address reaches `from`
+        bool previous_alive = false;           // a replaced process still runs
+        std::optional<std::string> payload{};  // sent by `from`
+        std::vector<std::string> replies{};    // for the source, in order
     };
     Received receive(std::string_view datagram);
 
-    // Payloads that gave way to newer ones before their receiver's id was known.
+    // Counts the payloads that were evicted before their receiver's id was known.
     std::uint64_t replaced() const { return replaced_; }
 
   private:
     struct Session {
-        std::string id;              // empty: not known
-        std::string former;          // the id before
-        Window window;               // of `id`
-        std::uint64_t answered = 0;  // our newest counter that an Ack answered
+        std::string id;  // empty: not known
+        std::string previous_id;
+        Window window;            // replay window of `id`
+        std::uint64_t acked = 0;  // our newest acknowledged counter
         std::deque<std::string> waiting;
     };
 

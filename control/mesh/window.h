@@ -1,4 +1,4 @@
-// Remembers the newest counters of one process, so that a repeated datagram is dropped (RFC 4303 section 3.4.3). Pure.
+// Remembers the newest counters of one process, to drop replayed datagrams (RFC 4303 section 3.4.3). Pure.
 #pragma once
 
 #include <algorithm>
@@ -10,10 +10,10 @@ namespace outrider::mesh {
 class Window {
   public:
     Window() = default;
-    // Everything up to `counter` counts as taken.
+    // Marks every counter up to `counter` as seen.
     explicit Window(std::uint64_t counter) : highest_(counter) { taken_.set(); }
 
-    // False: taken before, or too old to tell.
+    // Returns false for a counter that was seen before, or is too old to tell.
     bool take(std::uint64_t counter) {
         if (counter > highest_) {
             taken_ <<= std::min<std::uint64_t>(counter - highest_, taken_.size());
@@ -27,7 +27,7 @@ class Window {
 
   private:
     std::uint64_t highest_ = 0;
-    std::bitset<1024> taken_;  // by their distance from the highest one
+    std::bitset<1024> taken_;  // indexed by distance from highest_
 };
 
 }  // namespace outrider::mesh

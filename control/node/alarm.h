@@ -1,4 +1,4 @@
-// A deadline with a function, for objects that have several.
+// A timer with a callback, for objects that need several timers.
 #pragma once
 
 #include <functional>

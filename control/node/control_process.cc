@@ -32,12 +32,12 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr int kEndedForGood = 3;     // RestartPreventExitStatus of deploy/outrider-control.service
-constexpr Duration kDrainTime = 5s;  // for answers that are under way at the end
+constexpr int kExitPermanent = 3;    // RestartPreventExitStatus of deploy/outrider-control.service
+constexpr Duration kDrainTime = 5s;  // for requests in flight
 
 enum Shard : unsigned { kLoop, kLog, kShards };
 
-// How clients reach this node, as it tells the others.
+// Returns the client address that this node advertises to its peers.
 std::string api_address(const config::ControlSettings& settings) {
     if (settings.api_address) return config::to_string(*settings.api_address);
     config::HostPort address = settings.api_listen;
@@ -99,9 +99,9 @@ Result<std::unique_ptr<Storage>> Process::open_storage() {
     if (!storage) return storage;
     Storage::Found& found = (*storage)->found();
     if (!found.state.identity) {
-        // Before anything is founded: the next try may have other addresses.
+        // Check before the identity is written, because the next attempt may use other addresses.
         if (auto free = addresses_are_free(settings_); !free) return Error{free.error()};
-        Identity identity = found_identity(control);
+        Identity identity = bootstrap_identity(control);
         if (control.join) {
             auto joined = ask_to_join(control, settings_.tls);
             if (!joined) return Error{joined.error()};
@@ -110,8 +110,9 @@ Result<std::unique_ptr<Storage>> Process::open_storage() {
         if (auto begun = (*storage)->begin(identity); !begun) return Error{begun.error()};
         log_info("created a new data directory for node {} ({:016x}) of the cluster {:016x}, {}",
                  identity.name, identity.node.value, identity.cluster_id,
-                 control.join ? "which the node joins"
-                              : fmt::format("founded by {}", identity.founders->members.size()));
+                 control.join
+                     ? "which the node joins"
+                     : fmt::format("which has {} initial members", identity.founders->members.size()));
         return storage;
     }
     raft::ConfigurationRef known = found.state.snapshot.configuration;
@@ -132,29 +133,30 @@ Result<std::unique_ptr<Storage>> Process::open_storage() {
 }
 
 Result<void> Process::start() {
-    std::signal(SIGPIPE, SIG_IGN);  // a hang-up is an error of that connection
+    std::signal(SIGPIPE, SIG_IGN);  // hang-ups become write errors
     uv::raise_open_files();
     auto storage = open_storage();
     if (!storage) return Error{storage.error()};
     certificates_.follow(settings_.tls);
-    NodeMetrics cells;
-    cells.apply_seconds =
+    NodeMetrics node_metrics;
+    node_metrics.apply_seconds =
         &metrics_.histogram("control_apply_seconds", "How long the entries of one turn took to apply")
              .at({}, kLoop);
-    cells.proposals =
+    node_metrics.proposals =
         &metrics_.counter("control_proposals_total", "Commands that this node appended as the leader")
              .at({}, kLoop);
-    cells.applied = &metrics_.counter("control_applied_total", "Entries that were applied").at({}, kLoop);
-    cells.leader_changes =
+    node_metrics.applied =
+        &metrics_.counter("control_applied_total", "Entries that were applied").at({}, kLoop);
+    node_metrics.leader_changes =
         &metrics_.counter("control_role_changes_total", "Changes of role, term or leader at this node")
              .at({}, kLoop);
     node_ = make_node(
-        node_loop_, settings_.control, api_address(settings_.control), std::move(*storage), cells,
+        node_loop_, settings_.control, api_address(settings_.control), std::move(*storage), node_metrics,
         [](Node::End end, const std::string& reason) {
             log_error("the node stops: {}", reason);
             flush_log();
-            // Nothing that is not durable by now may leave any more, not even in good order.
-            std::_Exit(end == Node::End::kForGood ? kEndedForGood : 1);
+            // Exit without cleanup: no message about non-durable state may be sent any more.
+            std::_Exit(end == Node::End::kPermanent ? kExitPermanent : 1);
         },
         certificates_.identity());
     api_ = std::make_unique<ApiServer>(loop_, *node_, metrics_, settings_.control, certificates_);
@@ -232,7 +234,7 @@ void Process::on_signal(int signum) {
     stop();
 }
 
-// Another leads first, so that nobody waits for an election; then what is being answered is, then the peers are told.
+// Hands over leadership first, which avoids an election. Then drains the API and closes the peer connections.
 void Process::stop() {
     stopping_ = true;
     log_info("SIGTERM: the node is stopping");
@@ -249,7 +251,7 @@ void Process::stop_node() {
     if (std::exchange(node_stopping_, true)) return;
     node_->close([this] {
         signals_.reset();
-        // The loop lets go of what has just been closed in its next turn.
+        // The loop releases closed handles in its next turn.
         loop_.after(1ms, [this] { loop_.stop(); });
     });
 }
@@ -262,7 +264,7 @@ int run_control(const config::ControlNodeSettings& settings) {
         std::fprintf(stderr, "outrider: %s\n", started.error().c_str());
         std::fflush(nullptr);
         flush_log();
-        std::_Exit(1);  // threads may be running already; there is nothing to serve
+        std::_Exit(1);  // threads may already be running
     }
     return process->run();
 }

@@ -1,4 +1,4 @@
-// `outrider control`: one node of the quorum as a process. Opens the data, listens, runs until a signal, ends in order.
+// `outrider control` runs one quorum node. It opens the data, listens, and shuts down gracefully on a signal.
 #pragma once
 
 #include <string>
@@ -7,7 +7,7 @@
 
 namespace outrider::node {
 
-// Returns the process's exit code, or ends it with one (docs/control.md, "Exit codes"). Problems of the start go to stderr.
+// Returns the exit code, or exits with one (docs/control.md, "Exit codes"). Startup errors go to stderr.
 int run_control(const config::ControlNodeSettings& settings);
 
 }  // namespace outrider::node

@@ -23,7 +23,7 @@ std::uint64_t digest(std::string_view text, std::uint64_t seed) {
 
 raft::ConfigurationRef configuration_of(const config::ControlSettings& settings, std::uint64_t cluster_id) {
     raft::Configuration out;
-    for (const auto& [name, address] : settings.founders())
+    for (const auto& [name, address] : settings.initial_members())
         out.members.push_back(
             {node_id_of(cluster_id, name), true, to_string(MemberAddress{name, config::to_string(address)})});
     std::sort(out.members.begin(), out.members.end(),
@@ -31,7 +31,7 @@ raft::ConfigurationRef configuration_of(const config::ControlSettings& settings,
     return std::make_shared<const raft::Configuration>(std::move(out));
 }
 
-// The member of that name, if there is one.
+// Returns the member with this name, if there is one.
 std::optional<MemberAddress> find_member(const raft::Configuration& members, std::string_view name) {
     for (const raft::Member& member : members.members) {
         MemberAddress address = parse_member_address(member.address);
@@ -68,7 +68,7 @@ MemberAddress parse_member_address(std::string_view text) {
 
 std::uint64_t cluster_id_of(const config::ControlSettings& settings, std::uint64_t origin) {
     std::string text = "outrider\n" + settings.cluster + "\n";
-    for (const auto& [name, address] : settings.founders())
+    for (const auto& [name, address] : settings.initial_members())
         text += name + "=" + config::to_string(address) + "\n";
     return digest(text, origin);
 }
@@ -81,7 +81,7 @@ raft::NodeId added_node_id(std::uint64_t cluster_id, std::string_view peer, std:
     return {digest(peer, cluster_id ^ nonzero(salt))};
 }
 
-Identity found_identity(const config::ControlSettings& settings, std::uint64_t origin) {
+Identity bootstrap_identity(const config::ControlSettings& settings, std::uint64_t origin) {
     const std::uint64_t cluster = cluster_id_of(settings, origin);
     return {cluster, node_id_of(cluster, settings.name), settings.name, settings.cluster,
             configuration_of(settings, cluster)};
@@ -100,14 +100,13 @@ Result<void> check_identity(const config::ControlSettings& settings, const Ident
                         "control.cluster, or use another directory in control.data",
                         settings.data, identity.cluster, settings.cluster)};
     const raft::ConfigurationRef founders = configuration_of(settings, identity.cluster_id);
-    if (*founders == *identity.founders)
-        return {};  // as it was founded; what has changed since, the log knows
-    // The list of a node that joined, as a learner, may be older than the cluster's: others have moved since. That is no reason
-    // not to start as long as somebody is where the list says. A founder's is either that of the founding, or today's.
+    if (*founders == *identity.founders) return {};  // the log has later changes
+    // A joined node's list may be outdated, because other members may have moved. It may start as long as one
+    // member is at its listed address. A founder's list must be either the initial one or the current one.
     const bool joined = !identity.founders->voter(identity.node);
     bool known_any = false;
     std::string moved;
-    for (const auto& [name, address] : settings.founders()) {
+    for (const auto& [name, address] : settings.initial_members()) {
         const std::string peer = config::to_string(address);
         const auto member = find_member(known, name);
         if (member ? member->peer == peer : has_address(known, peer)) {

@@ -1,11 +1,11 @@
 // Decides the identity of a node and which data it may open. Pure.
 //
-// Ids are drawn from names: the founders of a cluster know each other's without having talked, because all were given the same
-// list of peers, and two clusters founded from different lists have different ids and refuse each other. A node that is added
-// later gets its id from the cluster.
+// Ids are derived from names. All founders have the same list of peers, so they know each other's ids without
+// talking. Clusters bootstrapped from different lists have different ids and reject each other. A node that
+// joins later gets its id from the cluster.
 //
-// A member's address in consensus' configuration, where it is opaque, is "NAME=HOST:PORT", with a '+' in front while a
-// learner is to become a voter as soon as it has caught up. NAME is empty for a node that was added and has not told it.
+// A member's address in the Raft configuration is "NAME=HOST:PORT". A leading '+' marks a learner that is
+// promoted as soon as it has caught up. NAME is empty for an added node that has not reported its name.
 #pragma once
 
 #include <cstdint>
@@ -29,17 +29,18 @@ struct MemberAddress {
 std::string to_string(const MemberAddress& address);
 MemberAddress parse_member_address(std::string_view text);
 
-// `origin` tells clusters apart that were founded from the same list: 0, or the digest of the backup it was made from.
+// `origin` distinguishes clusters bootstrapped from the same list. It is 0, or the digest of the restored
+// backup.
 std::uint64_t cluster_id_of(const config::ControlSettings& settings, std::uint64_t origin = 0);
 raft::NodeId node_id_of(std::uint64_t cluster_id, std::string_view name);
-// For a member that is added: not one that `taken` has, now or, by chance, ever before.
+// Returns an id for an added member. The random `salt` makes a collision with a present or past id unlikely.
 raft::NodeId added_node_id(std::uint64_t cluster_id, std::string_view peer, std::uint64_t salt);
 
 // The identity of a node that begins with an empty disk.
-Identity found_identity(const config::ControlSettings& settings, std::uint64_t origin = 0);
+Identity bootstrap_identity(const config::ControlSettings& settings, std::uint64_t origin = 0);
 
-// May a node with these settings open data of this identity, whose log ends with this configuration? The error is a sentence that
-// says what to do. `known`: the configuration in force by the log.
+// Checks that a node with these settings may open data with this identity. `known` is the log's latest
+// configuration. The error tells the operator what to do.
 Result<void> check_identity(const config::ControlSettings& settings, const Identity& identity,
                             const raft::Configuration& known);
 

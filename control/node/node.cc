@@ -15,7 +15,7 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr unsigned kRoundsATurn = 16;  // of what one turn's end brings about by itself
+constexpr unsigned kRoundsATurn = 16;  // bounds cascading end-of-turn work
 
 store::Limits limits_of(const config::ControlSettings& settings) {
     store::Limits limits;
@@ -54,7 +54,7 @@ Node::Node(NodeLoop& loop, std::unique_ptr<NodePeers> peers, std::unique_ptr<Nod
           fail(
               "this node was removed from the cluster, so its data directory is useless. To use the node "
               "again, empty the directory and add the node as a new member (outrider ctl member add)",
-              End::kForGood);
+              End::kPermanent);
       }),
       storage_(std::move(storage)) {
     LogReplay::State& state = storage_->found().state;
@@ -65,8 +65,8 @@ Node::Node(NodeLoop& loop, std::unique_ptr<NodePeers> peers, std::unique_ptr<Nod
         return raft::ConfigurationRef(state.snapshot.configuration);
     }();
     member_ = state.snapshot.configuration->find(identity_.node) != nullptr;
-    if (begins_founding(identity_, state)) founding_.emplace(*identity_.founders, identity_.node);
-    // Alone there is nobody to wait for: the first tick finds the election due.
+    if (needs_bootstrap(identity_, state)) bootstrap_.emplace(*identity_.founders, identity_.node);
+    // A sole voter need not wait, so its first tick finds the election due.
     const bool alone = known->voters() == 1 && known->voter(identity_.node);
     const Instant begin = alone ? loop_.now() - 4 * settings_.election_timeout : loop_.now();
     core_ =
@@ -78,7 +78,7 @@ Node::Node(NodeLoop& loop, std::unique_ptr<NodePeers> peers, std::unique_ptr<Nod
 Node::~Node() = default;
 
 Result<void> Node::start() {
-    if (!founding_) peers_->set_taking_part();
+    if (!bootstrap_) peers_->set_participating();
     if (auto listening = peers_->listen(*this); !listening) return listening;
     storage_->start(*this, [this](std::function<void()> task) { loop_.post(std::move(task)); });
     peers_->follow(members());
@@ -105,7 +105,7 @@ void Node::fail(const std::string& reason, End end) {
     fatal_(end, reason);
 }
 
-// ---- steps ----------------------------------------------------------------------------------------------------------
+// ---- steps ------------------------------------------------------------------------------------------------
 
 void Node::step(raft::Event event) {
     if (failed_ || closed_) return;
@@ -157,8 +157,8 @@ void Node::on_role(const raft::RoleChange& change) {
         loop_.cancel(lease_alarm_);
         if (handed_over_) loop_.post(std::exchange(handed_over_, nullptr));
     }
-    // Reads that another leader was asked for may never be answered.
-    ask_reads_anew(Duration(0));
+    // ReadIndex requests to the previous leader may never get a response.
+    retry_reads(Duration(0));
     if (change.leader != raft::kNoNode) unpark();
 }
 
@@ -174,7 +174,7 @@ void Node::on_durable(raft::WriteId last) {
 
 void Node::arm() {
     if (closed_) return;
-    if (const auto deadline = core_->next_deadline(); deadline && !founding_) {
+    if (const auto deadline = core_->next_deadline(); deadline && !bootstrap_) {
         loop_.schedule(raft_alarm_, std::max(*deadline - loop_.now(), Duration(0)));
     } else {
         loop_.cancel(raft_alarm_);
@@ -194,7 +194,7 @@ void Node::schedule_turn() {
     }
 }
 
-// Everything that came in during the turn leaves together: one proposal, one round of reads, one write to each peer.
+// Batches the turn's work: one proposal, one round of reads, and one write to each peer.
 void Node::on_turn_end() {
     in_turn_end_ = true;
     for (unsigned round = 0; round < kRoundsATurn; ++round) {
@@ -214,13 +214,13 @@ void Node::on_turn_end() {
     if (again_) loop_.post([this] { schedule_turn(); });
 }
 
-// ---- peers ----------------------------------------------------------------------------------------------------------
+// ---- peers ------------------------------------------------------------------------------------------------
 
 void Node::on_frame(raft::NodeId from, proto::Frame& frame) {
     if (failed_ || closed_) return;
     switch (frame.body_case()) {
         case proto::Frame::kRaft: {
-            if (founding_) return;  // as if it were lost on the way
+            if (bootstrap_) return;  // dropped like a lost message
             auto message = from_proto(*frame.mutable_raft(), from, identity_.node);
             if (!message) {
                 log_warning("ignored a message from {}: {}", peers_->status(from).name, message.error());
@@ -249,7 +249,7 @@ void Node::on_frame(raft::NodeId from, proto::Frame& frame) {
             on_member_tell(frame.member_tell());
             break;
         default:
-            break;  // of a newer program
+            break;  // sent by a newer version
     }
 }
 
@@ -257,59 +257,59 @@ void Node::on_peer_connected(raft::NodeId) {
     unpark();
 }
 
-// Requests that were sent to this peer may be lost. Reads and questions of leases are asked again; whether a command takes effect is seen when it is
-// applied, or another leader begins.
+// Requests to this peer may be lost, so reads and lease requests are retried. A command's outcome is known
+// once it is applied or another leader starts.
 void Node::on_peer_lost(raft::NodeId peer, bool replaced) {
     if (closed_ || peer != core_->leader()) return;
     if (!replaced) step(raft::LeaderGone{peer});
-    ask_reads_anew(Duration(0));
+    retry_reads(Duration(0));
     for (const std::uint64_t sequence : requests_.of_kind(RequestTable::Kind::kLease)) {
         RequestTable::Entry* entry = requests_.find(sequence);
-        if (entry->sent && !lease_answers_.contains(sequence)) park(sequence, *entry);
+        if (entry->sent && !lease_results_.contains(sequence)) park(sequence, *entry);
     }
 }
 
-// ---- a node that begins (founding.h) --------------------------------------------------------------------------------
+// ---- bootstrap (bootstrap.h) ----
 
-void Node::on_peer_taken(raft::NodeId peer) {
-    if (!founding_) return;
-    founding_->taken_by(peer);
-    consider_founded();
+void Node::on_peer_accepted(raft::NodeId peer) {
+    if (!bootstrap_) return;
+    bootstrap_->accepted_by(peer);
+    maybe_finish_bootstrap();
 }
 
-void Node::on_peer_not_reached(raft::NodeId peer) {
-    if (!founding_) return;
-    founding_->not_reached(peer);
-    consider_founded();
+void Node::on_peer_unreachable(raft::NodeId peer) {
+    if (!bootstrap_) return;
+    bootstrap_->not_reached(peer);
+    maybe_finish_bootstrap();
 }
 
-void Node::consider_founded() {
-    if (failed_ || closed_ || !founding_->done()) return;
-    founding_.reset();
-    peers_->set_taking_part();
+void Node::maybe_finish_bootstrap() {
+    if (failed_ || closed_ || !bootstrap_->done()) return;
+    bootstrap_.reset();
+    peers_->set_participating();
     log_info("no reachable peer remembers this node with a different log; joining consensus");
     schedule_turn();
 }
 
-// Most likely the cluster was restored from a backup, or its list has changed, since this node was made; then it got its data in
-// another way than by its file, and has lost it.
+// Most likely the cluster was restored from a backup, or its member list has changed, since this node was
+// configured. The node then did not get its data from its configuration file, and has lost that data.
 void Node::on_other_cluster(raft::NodeId peer, const std::string& reason) {
-    if (!founding_) return;
+    if (!bootstrap_) return;
     const std::string address = parse_member_address(members().find(peer)->address).peer;
     fail(fmt::format("this node has no data, and the node at {} belongs to another cluster: {} If this node "
                      "was a member and lost its data, remove the member, delete {}, and add the member again "
                      "(outrider ctl member remove, member add, control.join)",
                      address, reason, settings_.data),
-         End::kForGood);
+         End::kPermanent);
 }
 
-void Node::keep_known_logs(const KnownLogs& logs, std::function<void()> done) {
-    storage_->keep_known_logs(logs, std::move(done));
+void Node::save_known_logs(const KnownLogs& logs, std::function<void()> done) {
+    storage_->save_known_logs(logs, std::move(done));
 }
 
-// The node that asks has no data yet. An id is only given to a learner that a majority knows of: a voter without its data would vote a second
-// time, and take back what it has acknowledged. Nor to a learner that was met with its data: what it acknowledged may be counted when
-// it is promoted.
+// The joining node has no data, so only a committed learner gets its id. A voter without its data would vote
+// twice and retract acknowledgements. A learner that was seen with data is refused too, because its
+// acknowledgements may count after a promotion.
 void Node::on_join_ask(const proto::JoinAsk& ask, proto::JoinTell& tell) {
     const raft::ConfigurationRef settled = core_->log().configuration_at(core_->commit_index());
     tell.set_cluster_id(identity_.cluster_id);
@@ -317,7 +317,7 @@ void Node::on_join_ask(const proto::JoinAsk& ask, proto::JoinTell& tell) {
     to_proto(*settled, *tell.mutable_members());
     for (const raft::Member& member : settled->members) {
         if (parse_member_address(member.address).peer != ask.address()) continue;
-        const bool met = peers_->has_met(member.id);
+        const bool met = peers_->knows_log_of(member.id);
         if (!member.voter && !met) {
             tell.set_node_id(member.id.value);
             continue;

@@ -1,23 +1,27 @@
-// One node of the quorum: the shell around the consensus core (control/raft) and the key space (control/store). It persists, sends,
-// applies and answers, on one loop; the log and the snapshots have threads of their own (storage.h).
+// One quorum node: the shell around the Raft core (control/raft) and the key space (control/store). It
+// persists, sends, applies and responds on one loop. The log and the snapshots have their own threads
+// (storage.h).
 //
-// All that it stands on comes from outside (surroundings.h), time and chance too: so the simulator runs this class as production does.
+// All dependencies are injected (environment.h), including time and randomness. So the simulator runs the
+// same class as production.
 //
-//   a client's command -> queue of this turn -> one Propose for all of them (or a frame to the leader)
-//     -> Effects: write to the log's thread, appends to the peers -> Persisted, answers of peers -> apply -> the client's answer
+//   client command -> this turn's queue -> one batched Propose (or a frame to the leader)
+//     -> Effects: a write to the log's thread, appends to the peers
+//     -> Persisted, the peers' responses -> apply -> the client's response
 //
-// The contract of control/raft/effects.h is kept in carry_out(), and nowhere else: a message leaves when every hard state of its
-// step and of earlier ones is durable; entries are promised by the core itself, after Persisted.
+// Only carry_out() implements the contract of control/raft/effects.h. A message leaves once every hard state
+// of its own and earlier steps is durable. The core itself acknowledges entries after Persisted.
 //
-// A follower hands commands to the leader and answers its client when it has applied them itself: each carries the number under
-// which it waits there (RequestTable) and who waits (client_id_, another at each start). So an answer never depends on the
-// leader's being alive after the commit, and what is answered here can be read here.
+// A follower forwards commands to the leader, and responds once it has applied them itself. Each command
+// carries its RequestTable sequence and the node's client_id_, which changes at each start. So a response
+// does not need the leader after the commit, and a client reads its own writes at the same node.
 //
-// Every request ends: with its answer, with a refusal, or after kRequestTime. What was sent to a leader whose successor has
-// begun is refused at once ("leader changed": the outcome is not known). Requests without a leader wait for one.
+// Every request ends with a response, a refusal or a timeout after kRequestTimeout. A request sent to a
+// deposed leader is refused as soon as the successor starts ("leader changed": the outcome is unknown).
+// Without a leader, requests wait for one.
 //
-// Leases: only a leader that has applied an entry of its own term has a clock (LeaseClock). A renewal is answered after a round
-// of heartbeats that confirms the leadership, like a read, also after the process was paused.
+// Only a leader that has applied an entry of its own term runs the LeaseClock. Like a read, a renewal waits
+// for a heartbeat round that confirms the leadership, even after a process pause.
 #pragma once
 
 #include <cstdint>
@@ -34,11 +38,11 @@
 #include "base/metrics.h"
 #include "config/control_settings.h"
 #include "control/node/alarm.h"
-#include "control/node/peers/founding.h"
+#include "control/node/environment.h"
+#include "control/node/peers/bootstrap.h"
 #include "control/node/read_rounds.h"
 #include "control/node/request.h"
 #include "control/node/request_table.h"
-#include "control/node/surroundings.h"
 #include "control/raft/core.h"
 #include "control/store/history_clock.h"
 #include "control/store/lease_clock.h"
@@ -48,18 +52,18 @@
 
 namespace outrider::node {
 
-inline constexpr Duration kRequestTime = std::chrono::seconds(5);
+inline constexpr Duration kRequestTimeout = std::chrono::seconds(5);
 inline constexpr Duration kProgressInterval = std::chrono::minutes(10);
-// A share of snapshot_entries stays in the log behind a snapshot, for followers that lag a little; and a bound on their bytes.
+// A snapshot leaves 1/kTailShare of snapshot_entries in the log for lagging followers, up to kTailBytes.
 inline constexpr std::uint64_t kTailShare = 20;
 inline constexpr std::uint64_t kTailBytes = std::uint64_t{32} << 20;
-// A snapshot is made after so many bytes of log, too, or as many as the store has.
+// A snapshot is also taken after this many bytes of log, or the store's size if that is larger.
 inline constexpr std::uint64_t kSnapshotBytes = std::uint64_t{64} << 20;
 
-// Receives what the watches find, for the API.
+// The API implements this to learn which watches are ready.
 class WatchSink {
   public:
-    // False: the client of this watch cannot take more now; WatchHub::wake() comes later.
+    // Returns false if the watch's client is blocked. The sink then calls WatchHub::wake() later.
     virtual bool on_watch(store::WatchId id) = 0;
 
   protected:
@@ -76,16 +80,16 @@ struct NodeMetrics {
 
 class Node final : private PeersHandler, private StorageHandler, private TurnHandler {
   public:
-    // kForGood: started again with the same data directory it would only end again.
-    enum class End { kFailed, kForGood };
-    // The node cannot go on; called once.
+    // With kPermanent, a restart on the same data directory would fail again.
+    enum class End { kFailed, kPermanent };
+    // Called once, when the node cannot continue.
     using Fatal = std::function<void(End end, const std::string& reason)>;
 
     struct Options {
         config::ControlSettings settings;
         raft::Options consensus;
         store::WatchHub::Options watches;
-        std::uint64_t seed = 0;  // another for each node, and at each start
+        std::uint64_t seed = 0;  // unique per node and start
         NodeMetrics metrics;
     };
 
@@ -93,9 +97,9 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
          Options options, Fatal fatal);
     ~Node();
 
-    // Listens to peers and begins to take part.
+    // Listens for peers and starts taking part in consensus.
     Result<void> start();
-    // No more requests are answered; `done` comes when the loop has let go of every connection to a peer.
+    // Stops serving requests. Calls `done` once the loop has released every peer connection.
     void close(std::function<void()> done);
 
     // ---- for the API ----
@@ -103,17 +107,17 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void read(Request& request);
     void ask_lease(Request& request, store::LeaseId lease, bool renew);
     void change_members(Request& request, raft::ChangeMembership change);
-    // Its client has gone.
+    // Drops a request whose client has gone.
     void forget(Request& request) { requests_.forget(request); }
-    // When leadership has moved to another, or could not, within an election timeout.
+    // Transfers leadership. Calls `done` on success, or after an election timeout.
     void hand_over(std::function<void()> done);
     // Asks this voter to lead. core().leader() shows later whether it does.
     void transfer_to(raft::NodeId voter) { step(raft::TransferLeadership{voter}); }
 
-    // The state as it is, once it is collected, in a file without a name (Storage::save_backup). False: another snapshot is
-    // being made.
+    // Writes the current state, once collected, to an unlinked file (Storage::save_backup). Returns false
+    // while another snapshot is being written.
     bool backup(NodeStorage::OnBackup done);
-    // The hash of the state at the time when the question's turn comes; empty when the node ends.
+    // Holds the hash of the state when the walk started. The callback gets nothing if the node stops.
     struct Hashed {
         store::Revision revision;
         std::uint32_t digest = 0;
@@ -125,13 +129,14 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     store::Store& store() { return *store_; }
     store::WatchHub& watches() { return hub_; }
     void set_watch_sink(WatchSink* sink) { sink_ = sink; }
-    // Watches may have something to deliver.
+    // Schedules end-of-turn work, such as delivering watch events.
     void schedule_turn();
 
     const Identity& identity() const { return identity_; }
     const raft::Core& core() const { return *core_; }
     const raft::Configuration& members() const { return *core_->log().configuration(); }
-    // It was removed: members() may still name it, as it hears of no later configuration.
+    // True once this node was removed. members() may still list it, because it receives no later
+    // configuration.
     bool retired() const { return retired_; }
     const store::Limits& limits() const { return limits_; }
     const NodePeers& peers() const { return *peers_; }
@@ -164,12 +169,12 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void on_frame(raft::NodeId from, proto::Frame& frame) override;
     void on_peer_connected(raft::NodeId peer) override;
     void on_peer_lost(raft::NodeId peer, bool replaced) override;
-    void on_peer_taken(raft::NodeId peer) override;
-    void on_peer_not_reached(raft::NodeId peer) override;
-    void on_log_lost(const std::string& reason) override { fail(reason, End::kForGood); }
+    void on_peer_accepted(raft::NodeId peer) override;
+    void on_peer_unreachable(raft::NodeId peer) override;
+    void on_log_lost(const std::string& reason) override { fail(reason, End::kPermanent); }
     void on_other_cluster(raft::NodeId peer, const std::string& reason) override;
-    void keep_known_logs(const KnownLogs& logs, std::function<void()> done) override;
-    void consider_founded();
+    void save_known_logs(const KnownLogs& logs, std::function<void()> done) override;
+    void maybe_finish_bootstrap();
     void on_join_ask(const proto::JoinAsk& ask, proto::JoinTell& tell) override;
     void on_durable(raft::WriteId last) override;
     void on_storage_failed(const std::string& reason) override { fail(reason); }
@@ -193,17 +198,17 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     template <typename Request>
     void propose_own(const Request& request);
 
-    // node_walks.cc: what goes over all of the state
+    // node_walks.cc: scans of the whole state
     bool walk_on();
     void restart_walks();
     void end_walks();
 
-    // node_requests.cc: what waits
+    // node_requests.cc: waiting requests
     std::uint64_t add(RequestTable::Entry entry);
     void dispatch_all();
     void dispatch(std::uint64_t sequence, RequestTable::Entry& entry);
-    // Worth another try: nothing was appended, and what is in the way passes.
-    static bool passes(raft::Refusal refusal);
+    // True if nothing was appended and the cause is temporary, so a retry is worthwhile.
+    static bool is_transient(raft::Refusal refusal);
     void park(std::uint64_t sequence, RequestTable::Entry& entry);
     void unpark();
     const raft::Member* without_sessions() const;
@@ -212,11 +217,11 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void begin_proposals();
     void refuse_proposal(const Proposal& proposal, raft::Refusal refusal);
     void begin_reads();
-    void ask_reads_anew(Duration age);
+    void retry_reads(Duration age);
     void on_readable(std::uint64_t context, raft::LogIndex index);
     void on_read_refused(std::uint64_t context);
-    void answer_reads();
-    void answer(const ReadItem& item);
+    void complete_reads();
+    void complete_read(const ReadItem& item);
     void tell_lease(const ReadItem& item, std::optional<std::int64_t> seconds);
     void on_forward(raft::NodeId from, proto::Forward& forward);
     void on_forward_refused(const proto::ForwardRefused& refused);
@@ -231,7 +236,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void on_change_outcome(std::uint64_t sequence, const raft::Outcome& outcome);
     void on_member_ask(raft::NodeId from, const proto::MemberAsk& ask);
     void on_member_tell(const proto::MemberTell& tell);
-    void answer_members();
+    void complete_member_changes();
     void tell_if_removed(raft::NodeId from);
     void leave();
     void promote_ready();
@@ -242,7 +247,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     const Fatal fatal_;
     const store::Limits limits_;
     Identity identity_;
-    const std::uint64_t client_id_;  // who waits for what this node proposes
+    const std::uint64_t client_id_;  // tags this node's proposals
     std::unique_ptr<store::Store> store_;
     std::unique_ptr<store::HashWalk> hash_walk_;
     std::vector<OnHash> hashing_;
@@ -255,31 +260,31 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     WatchSink* sink_ = nullptr;
     std::unique_ptr<raft::Core> core_;
     std::unique_ptr<NodePeers> peers_;
-    std::optional<Founding> founding_;  // until it may take part in consensus
+    std::optional<Bootstrap> bootstrap_;  // until it may join consensus
     proto::Frame outgoing_;
 
-    raft::WriteId hard_state_write_;  // the last that has one
+    raft::WriteId hard_state_write_;  // latest write with hard state
     raft::WriteId durable_;
     std::deque<Held> held_;
     std::uint64_t bytes_since_snapshot_ = 0;
-    Instant no_snapshot_before_{};  // the last one could not be made
-    bool leader_known_ = false;     // there has been one since the start
+    Instant no_snapshot_before_{};  // backoff after a failed snapshot
+    bool leader_known_ = false;     // at least once since startup
     bool lease_leading_ = false;
-    bool member_ = false;   // by the last configuration that was applied
-    bool retired_ = false;  // it was removed, and ends
+    bool member_ = false;   // in the last applied configuration
+    bool retired_ = false;  // removed, and about to stop
     bool failed_ = false;
     bool closed_ = false;
     bool in_turn_end_ = false;
     bool again_ = false;
 
     RequestTable requests_;
-    std::vector<std::uint64_t> queue_;   // to be dispatched at the end of this turn
-    std::vector<std::uint64_t> parked_;  // no leader to turn to
+    std::vector<std::uint64_t> queue_;   // dispatched when this turn ends
+    std::vector<std::uint64_t> parked_;  // waiting for a leader
     std::vector<Proposal> proposals_;
     ReadRounds reads_;
     std::uint64_t next_context_;
-    std::map<raft::LogIndex, std::vector<ReadItem>> readable_;  // when so much is applied
-    std::map<std::uint64_t, std::int64_t> lease_answers_;       // by sequence, that wait to be readable
+    std::map<raft::LogIndex, std::vector<ReadItem>> readable_;  // by awaited applied index
+    std::map<std::uint64_t, std::int64_t> lease_results_;       // by sequence, until readable
     std::function<void()> handed_over_;
 
     Alarm raft_alarm_;
@@ -288,7 +293,8 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     Alarm progress_alarm_;
     Alarm hand_over_alarm_;
     Alarm leave_alarm_;
-    std::unique_ptr<NodeStorage> storage_;  // last: its threads end before what they report to
+    // Declared last, so that its threads stop before the members that they report to are destroyed.
+    std::unique_ptr<NodeStorage> storage_;
 };
 
 }  // namespace outrider::node

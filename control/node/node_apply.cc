@@ -1,4 +1,4 @@
-// Committed entries into the key space, and what follows from them: answers, watches, leases, snapshots.
+// Applies committed entries to the key space, and drives responses, watches, leases and snapshots.
 #include <algorithm>
 #include <utility>
 
@@ -43,8 +43,8 @@ void Node::apply(std::vector<raft::Entry>& entries) {
     }
     if (metrics_.apply_seconds != nullptr) metrics_.apply_seconds->observe(loop_.read_clock() - begun);
     if (metrics_.applied != nullptr) metrics_.applied->add(entries.size());
-    answer_reads();
-    answer_members();
+    complete_reads();
+    complete_member_changes();
     compact_history();
     consider_snapshot();
 }
@@ -64,12 +64,12 @@ void Node::apply_command(raft::Entry& entry) {
         decoded = std::move(*command);
     }
     const store::Command& command = waiting ? waiting->command : decoded;
-    // Watchers that are only a moment behind have theirs before history goes.
+    // Serve slightly lagging watchers before their history is compacted.
     if (std::holds_alternative<store::CompactRequest>(command.request)) pump_watches();
     const store::Store::Applied applied = store_->apply(entry.index.value, command);
     hub_.applied(applied.events);
-    // A repeated answer speaks of another time: the lease that it grants may be gone, the one that it revokes granted anew.
-    if (lease_leading_ && !applied.repeated) follow_leases(command, applied.response);
+    // A replayed response is stale: its granted lease may be gone, or its revoked lease granted again.
+    if (lease_leading_ && !applied.replayed) follow_leases(command, applied.response);
     if (waiting) waiting->request->on_applied(applied.response);
 }
 
@@ -82,14 +82,14 @@ void Node::follow_leases(const store::Command& command, const store::Response& r
     }
 }
 
-// A later leader has begun: what was sent to one before it and is not in the log by now was lost, or comes too late to be
-// waited for.
+// A new leader has started. A request sent to an earlier leader and not applied by now was lost, or is too
+// late to wait for.
 void Node::refuse_sent_before(raft::Term term) {
     for (const std::uint64_t sequence : requests_.sent_before(term)) {
         RequestTable::Entry* entry = requests_.find(sequence);
         if (entry == nullptr) continue;
         if (entry->kind == Kind::kLease) {
-            if (lease_answers_.contains(sequence)) continue;
+            if (lease_results_.contains(sequence)) continue;
             park(sequence, *entry);  // asking again is harmless
         } else {
             refuse(sequence, api::kLeaderChanged);
@@ -98,18 +98,18 @@ void Node::refuse_sent_before(raft::Term term) {
 }
 
 void Node::apply_configuration(const raft::Entry& entry) {
-    answer_members();  // before a later leader's no-op refuses those that wait
+    complete_member_changes();  // before a no-op refuses them
     const bool member = entry.configuration->find(identity_.node) != nullptr;
     if (member_ && !member) leave();
     member_ = member;
     if (entry.index >= core_->log().configuration_index()) peers_->forget_others(*entry.configuration);
 }
 
-// ---- watches and leases ---------------------------------------------------------------------------------------------
+// ---- watches and leases -----------------------------------------------------------------------------------
 
 void Node::pump_watches() {
     if (sink_ == nullptr) return;
-    // A watcher that is far behind puts itself on the list again: the others and the loop get their turns in between.
+    // A lagging watcher requeues itself, so the bound lets other watchers and the loop run in between.
     for (std::size_t left = hub_.size() + 1; left > 0; --left) {
         const auto id = hub_.next_ready();
         if (!id) return;
@@ -118,10 +118,10 @@ void Node::pump_watches() {
     schedule_turn();
 }
 
-// Returns the time for the lease clock, which first learns whether this process stood still. Otherwise a frozen machine would end
-// every registration and every leadership at once.
+// Returns the time for the lease clock, after compensating for any stall of this process. Otherwise a frozen
+// machine would end every registration and every leadership at once.
 Instant Node::lease_time() {
-    const Duration given = lease_clock_.awake(loop_.now(), kStandstill + settings_.heartbeat);
+    const Duration given = lease_clock_.compensate_stall(loop_.now(), kStandstill + settings_.heartbeat);
     if (given > Duration(0))
         log_warning("this node stood still for {:.1f} s; all leases get that time back", seconds_of(given));
     return loop_.now();
@@ -133,7 +133,7 @@ void Node::expire_leases() {
         propose_own(store_->expiry(id));
 }
 
-// Not while a member may not be able to read it: sessions may be older than that member, or than its version.
+// Waits until every member can decode the command, because sessions may predate a member or its version.
 void Node::age_sessions() {
     if (!leads() || without_sessions() != nullptr) return;
     const auto millis = session_clock_.tick(loop_.now());
@@ -148,7 +148,7 @@ void Node::compact_history() {
     if (revision) propose_own(store::CompactRequest{*revision});
 }
 
-// A command that nobody waits for.
+// Proposes a command for which no client waits.
 template <typename Request>
 void Node::propose_own(const Request& request) {
     store::Command command;
@@ -158,7 +158,7 @@ void Node::propose_own(const Request& request) {
     schedule_turn();
 }
 
-// ---- snapshots ------------------------------------------------------------------------------------------------------
+// ---- snapshots --------------------------------------------------------------------------------------------
 
 void Node::consider_snapshot() {
     const raft::LogIndex applied{store_->applied_index()};
@@ -178,7 +178,7 @@ raft::SnapshotMeta Node::applied_meta() const {
 }
 
 void Node::on_saved(const std::optional<raft::SnapshotMeta>& meta) {
-    schedule_turn();  // what has waited for it
+    schedule_turn();  // resumes waiting walks
     if (!meta) no_snapshot_before_ = loop_.now() + kSnapshotAgainAfter;
     if (!meta || failed_ || closed_) return;
     if (meta->index <= core_->log().snapshot().index) return;
@@ -188,7 +188,7 @@ void Node::on_saved(const std::optional<raft::SnapshotMeta>& meta) {
     step(raft::Compact{meta->index, kept});
 }
 
-// The slowest follower's next entry, within a limit: a follower that needs more gets the snapshot.
+// Returns the slowest follower's next entry, within a limit. A follower that needs more gets the snapshot.
 raft::LogIndex Node::first_kept(raft::LogIndex snapshot) const {
     const raft::Log& log = core_->log();
     const raft::LogIndex wanted = std::min(core_->low_water_mark(), snapshot) + 1;
@@ -218,9 +218,10 @@ void Node::on_installed(const raft::SnapshotMeta& meta, std::unique_ptr<store::S
     hub_.restored(seen, *store_);
     member_ = meta.configuration->find(identity_.node) != nullptr;
     if (meta.index >= core_->log().configuration_index()) peers_->forget_others(*meta.configuration);
-    // Whether what was sent to a leader is in there cannot be told; an entry's index does not tell, it may be another leader's.
+    // The snapshot may or may not contain the requests in flight. An index proves nothing, because its entry
+    // may be another leader's.
     refuse_sent_before(raft::Term{core_->term().value + 1});
-    answer_reads();
+    complete_reads();
     schedule_turn();
 }
 

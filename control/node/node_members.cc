@@ -15,8 +15,8 @@ void Node::change_members(Request& request, raft::ChangeMembership change) {
     add(std::move(entry));
 }
 
-// Only by the leader, which knows who is there. A voter is not removed when those that are left and connected would be no
-// majority: the quorum would be lost with it.
+// Runs only on the leader, which knows which members are connected. A voter is not removed if the remaining
+// connected voters would lack a majority.
 raft::Outcome Node::make_change(raft::ChangeMembership change) {
     if (!leads()) return {.refusal = raft::Refusal::kNotLeader};
     if (change.kind == raft::ChangeMembership::Kind::kRemove && members().voter(change.node)) {
@@ -56,8 +56,8 @@ void Node::on_change_outcome(std::uint64_t sequence, const raft::Outcome& outcom
     if (outcome.refusal == raft::Refusal::kNone) {
         entry->index = outcome.first_index;
         entry->term = outcome.term;
-        answer_members();
-    } else if (passes(outcome.refusal)) {
+        complete_member_changes();
+    } else if (is_transient(outcome.refusal)) {
         park(sequence, *entry);
     } else {
         requests_.take(sequence)->request->on_members(outcome.refusal);
@@ -82,8 +82,8 @@ void Node::on_member_ask(raft::NodeId from, const proto::MemberAsk& ask) {
     schedule_turn();
 }
 
-// A node that was removed hears nothing of the cluster any more, not even that: whoever leads it tells it when it asks for votes. The
-// term keeps a leader of the past from sending away a node that was added later.
+// A removed node receives no more entries, not even its removal. So the leader notifies it when it requests
+// votes. The term keeps a stale leader from evicting a node that was added later.
 void Node::tell_if_removed(raft::NodeId from) {
     const bool settled = core_->log().configuration_index() <= core_->commit_index();
     if (!leads() || !settled || members().find(from) != nullptr) return;
@@ -106,7 +106,7 @@ void Node::leave() {
         if (entry->change.node != identity_.node) continue;
         requests_.take(sequence)->request->on_members(raft::Refusal::kNone);
     }
-    // A leader that removed itself still has to say so to the others, and answers to give.
+    // A leader that removed itself must still notify its peers and respond to its clients.
     loop_.schedule(leave_alarm_, settings_.election_timeout);
 }
 
@@ -128,9 +128,9 @@ void Node::on_member_tell(const proto::MemberTell& tell) {
     on_change_outcome(tell.sequence(), outcome);
 }
 
-// Those whose change has been applied here. A change that another leader's entry has replaced is refused by the no-op that
-// leader began with (refuse_sent_before).
-void Node::answer_members() {
+// Completes the requests whose change this node has applied. If another leader overwrote a change, that
+// leader's no-op has refused the request (refuse_sent_before).
+void Node::complete_member_changes() {
     for (const std::uint64_t sequence : requests_.of_kind(Kind::kMembers)) {
         const RequestTable::Entry* entry = requests_.find(sequence);
         if (entry == nullptr || entry->index == raft::LogIndex{}) continue;
@@ -139,7 +139,7 @@ void Node::answer_members() {
     }
 }
 
-// Learners that were added as voters to be, and have caught up.
+// Promotes learners that were added as voters and have caught up.
 void Node::promote_ready() {
     if (!leads()) return;
     for (const raft::Member& member : members().members) {

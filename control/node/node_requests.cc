@@ -1,4 +1,4 @@
-// Requests that wait at the node: commands, reads, questions about leases.
+// Handles the requests that wait at the node: commands, reads and lease requests.
 #include <utility>
 
 #include "base/log.h"
@@ -13,7 +13,7 @@ api::Problem problem_of(raft::Refusal refusal) {
     switch (refusal) {
         case raft::Refusal::kTooLarge:
             return api::problem_of(store::Status::kRequestTooLarge);
-        case raft::Refusal::kTooMuch:
+        case raft::Refusal::kUncommittedFull:
             return api::kTooManyRequests;
         default:
             return api::kNoLeader;
@@ -37,7 +37,7 @@ std::uint64_t Node::add(RequestTable::Entry entry) {
         request.on_refused(api::kTooManyRequests);
         return 0;
     }
-    const std::uint64_t sequence = requests_.add(std::move(entry), loop_.now() + kRequestTime);
+    const std::uint64_t sequence = requests_.add(std::move(entry), loop_.now() + kRequestTimeout);
     queue_.push_back(sequence);
     schedule_turn();
     return sequence;
@@ -68,13 +68,13 @@ void Node::ask_lease(Request& request, store::LeaseId lease, bool renew) {
     add(std::move(entry));
 }
 
-// ---- sessions of clients --------------------------------------------------------------------------------------------
+// ---- sessions of clients ----------------------------------------------------------------------------------
 
-// A member that may not be able to read what sessions bring to the log: rather one that has said so.
+// Returns a member that may not support sessions, preferably a connected one, whose version is certain.
 const raft::Member* Node::without_sessions() const {
     const raft::Member* found = nullptr;
     for (const raft::Member& member : members().members) {
-        if (member.id == identity_.node || peers_->knows(member.id, kKnowsSessions)) continue;
+        if (member.id == identity_.node || peers_->supports(member.id, kFeatureSessions)) continue;
         if (found == nullptr || peers_->connected(member.id)) found = &member;
     }
     return found;
@@ -89,7 +89,7 @@ std::string Node::why_no_sessions(const raft::Member& member) const {
            " is not connected, and its version may not support sessions: upgrade and start all nodes first";
 }
 
-// True: refused, or parked for a member that may be about to connect.
+// Returns true if the request was refused, or parked for a member that may be about to connect.
 bool Node::wait_for_sessions(std::uint64_t sequence) {
     const raft::Member* member = without_sessions();
     if (member == nullptr) return false;
@@ -100,7 +100,7 @@ bool Node::wait_for_sessions(std::uint64_t sequence) {
     return true;
 }
 
-// ---- on their way ---------------------------------------------------------------------------------------------------
+// ---- dispatch ----
 
 void Node::dispatch_all() {
     std::vector<std::uint64_t> now;
@@ -130,7 +130,7 @@ void Node::dispatch(std::uint64_t sequence, RequestTable::Entry& entry) {
         if (entry.kind == Kind::kCommand) {
             proposals_.push_back({{client_id_, sequence, entry.data}, raft::kNoNode});
         } else if (bug(store::Bug::kKeepAliveUnconfirmed)) {
-            answer({sequence, raft::kNoNode, entry.lease, entry.renew});
+            complete_read({sequence, raft::kNoNode, entry.lease, entry.renew});
         } else {
             reads_.add({sequence, raft::kNoNode, entry.lease, entry.renew});
         }
@@ -151,12 +151,12 @@ void Node::dispatch(std::uint64_t sequence, RequestTable::Entry& entry) {
     peers_->send(core_->leader(), outgoing_);
 }
 
-bool Node::passes(raft::Refusal refusal) {
+bool Node::is_transient(raft::Refusal refusal) {
     return refusal == raft::Refusal::kNotLeader || refusal == raft::Refusal::kTransferring ||
            refusal == raft::Refusal::kNotReady || refusal == raft::Refusal::kChangeInProgress;
 }
 
-// Not at once: it is asked again when there is a leader to turn to, and at each housekeeping.
+// Defers the request until a leader is reachable, or until the next housekeeping.
 void Node::park(std::uint64_t sequence, RequestTable::Entry& entry) {
     entry.sent = false;
     parked_.push_back(sequence);
@@ -207,7 +207,7 @@ void Node::refuse_proposal(const Proposal& proposal, raft::Refusal refusal) {
     }
     RequestTable::Entry* entry = requests_.find(proposal.command.sequence);
     if (proposal.command.client != client_id_ || entry == nullptr) return;
-    if (passes(refusal)) {
+    if (is_transient(refusal)) {
         park(proposal.command.sequence, *entry);
     } else {
         refuse(proposal.command.sequence, problem_of(refusal));
@@ -232,7 +232,7 @@ void Node::on_forward_refused(const proto::ForwardRefused& refused) {
     RequestTable::Entry* entry = requests_.find(refused.sequence());
     if (entry == nullptr) return;
     const auto refusal = static_cast<raft::Refusal>(refused.refusal());
-    if (passes(refusal)) {
+    if (is_transient(refusal)) {
         park(refused.sequence(), *entry);
     } else {
         refuse(refused.sequence(), problem_of(refusal));
@@ -243,7 +243,7 @@ void Node::refuse(std::uint64_t sequence, const api::Problem& problem) {
     if (auto entry = requests_.take(sequence)) entry->request->on_refused(problem);
 }
 
-// ---- reads ----------------------------------------------------------------------------------------------------------
+// ---- reads ------------------------------------------------------------------------------------------------
 
 void Node::begin_reads() {
     if (!reads_.waiting() || !has_leader()) return;
@@ -253,16 +253,16 @@ void Node::begin_reads() {
     step(raft::BeginRead{context});
 }
 
-// Those that were last asked about so long ago: at the end of a turn in which there is a leader.
-void Node::ask_reads_anew(Duration age) {
+// Retries the reads whose last request is at least `age` old, at the end of a turn that has a leader.
+void Node::retry_reads(Duration age) {
     const auto good = [this](const ReadItem& item) {
         const RequestTable::Entry* entry =
             item.from == raft::kNoNode ? requests_.find(item.sequence) : nullptr;
         return entry != nullptr && entry->kind == Kind::kRead;
     };
-    for (const ReadItem& item : reads_.ask_anew(loop_.now(), age, good)) {
+    for (const ReadItem& item : reads_.retry_overdue(loop_.now(), age, good)) {
         if (item.from == raft::kNoNode) {
-            queue_.push_back(item.sequence);  // a lease's question may have to go elsewhere now
+            queue_.push_back(item.sequence);  // the leader may have changed
         } else {
             reads_.add(item);
         }
@@ -271,47 +271,47 @@ void Node::ask_reads_anew(Duration age) {
 }
 
 void Node::on_readable(std::uint64_t context, raft::LogIndex index) {
-    const ReadRounds::Items items = reads_.answered(context);
-    if (items.empty()) return;  // another answer came first
+    const ReadRounds::Items items = reads_.confirmed(context);
+    if (items.empty()) return;  // another response came first
     auto& waiting = readable_[index];
     waiting.insert(waiting.end(), items.begin(), items.end());
-    answer_reads();
+    complete_reads();
 }
 
 void Node::on_read_refused(std::uint64_t context) {
-    // Not at once: the leader that refuses may not know yet that it is none.
+    // The retry is deferred, because the refusing leader may not know yet that it is deposed.
     for (const ReadItem& item : reads_.refused(context)) {
         if (item.from == raft::kNoNode) {
             parked_.push_back(item.sequence);
         } else {
-            // Though this node may lead: no round has confirmed it, and its clock may not speak without one.
+            // This node may lead, but its lease clock is only valid after a round has confirmed that.
             tell_lease(item, std::nullopt);
         }
     }
 }
 
-void Node::answer_reads() {
+void Node::complete_reads() {
     while (!readable_.empty() && readable_.begin()->first.value <= store_->applied_index()) {
         const std::vector<ReadItem> items = std::move(readable_.begin()->second);
         readable_.erase(readable_.begin());
         for (const ReadItem& item : items)
-            answer(item);
+            complete_read(item);
     }
 }
 
-void Node::answer(const ReadItem& item) {
-    const bool knows = leads() && lease_leading_;
+void Node::complete_read(const ReadItem& item) {
+    const bool has_clock = leads() && lease_leading_;
     const auto ask_clock = [&](store::LeaseId lease, bool renew) {
         return renew ? lease_clock_.keep_alive(lease_time(), lease).value_or(-1)
                      : lease_clock_.seconds_left(lease_time(), lease);
     };
     if (item.from != raft::kNoNode) {
-        tell_lease(item, knows ? std::optional(ask_clock(item.lease, item.renew)) : std::nullopt);
+        tell_lease(item, has_clock ? std::optional(ask_clock(item.lease, item.renew)) : std::nullopt);
         return;
     }
     RequestTable::Entry* entry = requests_.find(item.sequence);
     if (entry == nullptr) {
-        lease_answers_.erase(item.sequence);
+        lease_results_.erase(item.sequence);
         return;
     }
     if (entry->kind == Kind::kRead) {
@@ -319,10 +319,10 @@ void Node::answer(const ReadItem& item) {
         return;
     }
     std::int64_t seconds = 0;
-    if (const auto told = lease_answers_.find(item.sequence); told != lease_answers_.end()) {
+    if (const auto told = lease_results_.find(item.sequence); told != lease_results_.end()) {
         seconds = told->second;
-        lease_answers_.erase(told);
-    } else if (knows) {
+        lease_results_.erase(told);
+    } else if (has_clock) {
         seconds = ask_clock(entry->lease, entry->renew);
     } else {
         parked_.push_back(item.sequence);
@@ -331,7 +331,7 @@ void Node::answer(const ReadItem& item) {
     requests_.take(item.sequence)->request->on_lease(seconds);
 }
 
-// To the follower that asks; nothing: it is to ask again.
+// Responds to a follower's lease request. Without `seconds` the follower must retry.
 void Node::tell_lease(const ReadItem& item, std::optional<std::int64_t> seconds) {
     outgoing_.Clear();
     proto::LeaseTell& tell = *outgoing_.mutable_lease_tell();
@@ -346,7 +346,7 @@ void Node::tell_lease(const ReadItem& item, std::optional<std::int64_t> seconds)
 void Node::on_lease_ask(raft::NodeId from, const proto::LeaseAsk& ask) {
     const ReadItem item{ask.sequence(), from, {ask.id()}, ask.renew()};
     if (!leads() || bug(store::Bug::kKeepAliveUnconfirmed)) {
-        answer(item);
+        complete_read(item);
         return;
     }
     reads_.add(item);
@@ -360,12 +360,12 @@ void Node::on_lease_tell(const proto::LeaseTell& tell) {
         park(tell.sequence(), *entry);
         return;
     }
-    lease_answers_[tell.sequence()] = tell.seconds();
+    lease_results_[tell.sequence()] = tell.seconds();
     readable_[raft::LogIndex{tell.read_index()}].push_back({.sequence = tell.sequence()});
-    answer_reads();
+    complete_reads();
 }
 
-// ---- time -----------------------------------------------------------------------------------------------------------
+// ---- time -------------------------------------------------------------------------------------------------
 
 void Node::on_housekeeping() {
     lease_time();
@@ -373,7 +373,7 @@ void Node::on_housekeeping() {
     for (const std::uint64_t sequence : requests_.overdue(now)) {
         const RequestTable::Entry* entry = requests_.find(sequence);
         const bool never_began = entry != nullptr && !entry->sent && !has_leader();
-        lease_answers_.erase(sequence);
+        lease_results_.erase(sequence);
         const raft::Member* unmet =
             entry != nullptr && !entry->sent && opens_session(*entry) ? without_sessions() : nullptr;
         if (unmet != nullptr && has_leader()) {
@@ -382,9 +382,9 @@ void Node::on_housekeeping() {
         }
         refuse(sequence, never_began ? api::kNoLeader : api::kTimeout);
     }
-    requests_.next_deadline();  // drops what is over
+    requests_.next_deadline();  // drops finished requests' deadlines
     // A message to or from the leader may have been lost.
-    if (!leads()) ask_reads_anew(settings_.election_timeout);
+    if (!leads()) retry_reads(settings_.election_timeout);
     promote_ready();
     age_sessions();
     compact_history();

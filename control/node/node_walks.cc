@@ -1,7 +1,7 @@
-// Walks over the whole state, in pieces, one a turn, so that no request and no heartbeat waits for them.
+// Scans the whole state incrementally, one piece per turn, so that no request or heartbeat waits for a scan.
 //
-// Walks keep history from being collected, and a snapshot needs a state that is collected: while there is something to collect, only
-// what has begun goes on.
+// A walk pauses garbage collection, and a snapshot needs a collected state. So no new walk starts while there
+// is garbage to collect.
 #include <utility>
 
 #include "control/node/node.h"
@@ -9,7 +9,7 @@
 namespace outrider::node {
 namespace {
 
-// About a millisecond each.
+// Each takes about a millisecond.
 constexpr std::size_t kHashedATurn = 2000;
 constexpr std::size_t kCollectedATurn = 2000;
 
@@ -25,7 +25,8 @@ void Node::hash(OnHash done) {
 }
 
 bool Node::backup(NodeStorage::OnBackup done) {
-    // A node that has just started does not know which entries of its log are committed: it may have applied none yet.
+    // A node that has just started does not know which entries of its log are committed: it may have applied
+    // none yet.
     if (!leader_known_ && core_->log().last_index() > core_->applied_index()) {
         done(nullptr, 0,
              "this node has not heard from a leader since its start, so it cannot know how much of its log "
@@ -38,11 +39,11 @@ bool Node::backup(NodeStorage::OnBackup done) {
     return true;
 }
 
-// True: there is more to do at once.
+// Returns whether more work is ready now.
 bool Node::walk_on() {
     if (store_->collecting()) store_->collect(kCollectedATurn);
     if (!store_->collecting()) {
-        // The backup first: a snapshot of the node's own is always due again when there is much to write.
+        // A backup goes first, because under heavy writes the node's own snapshot is always due.
         if (backup_waiting_ && !storage_->saving())
             storage_->save_backup(*store_, applied_meta(), std::exchange(backup_waiting_, nullptr));
         consider_snapshot();
@@ -58,10 +59,10 @@ bool Node::walk_on() {
             done(hashed);
     }
     // Walks that wait for a snapshot go on when the snapshot is saved.
-    return hash_walk_ != nullptr || (!store_->held() && (store_->collecting() || !hash_waiting_.empty()));
+    return hash_walk_ != nullptr || (!store_->pinned() && (store_->collecting() || !hash_waiting_.empty()));
 }
 
-// The state is about to be another.
+// Call this before the store is replaced.
 void Node::restart_walks() {
     storage_->cancel_save();
     hash_walk_.reset();

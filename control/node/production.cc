@@ -14,16 +14,18 @@ std::unique_ptr<Node> make_node(UvLoop& loop, const config::ControlSettings& set
                                 const NodeMetrics& metrics, Node::Fatal fatal,
                                 std::shared_ptr<const tls::Identity> certificates) {
     const Identity& identity = *storage->found().state.identity;
-    // The longest silence of a peer: long enough for a slow disk, short enough to notice that a partition has healed.
-    const Duration patience = std::max<Duration>(3 * settings.election_timeout, 1s);
-    auto peers = std::make_unique<Peers>(loop.uv(), settings.peer_listen,
-                                         Peers::Self{identity.cluster_id,
-                                                     identity.node,
-                                                     identity.name,
-                                                     api_address,
-                                                     storage->log_id(),
-                                                     {settings.tls, std::move(certificates), settings.peers}},
-                                         std::move(storage->found().known_logs), patience, uv::random_seed());
+    // The longest silence of a peer: long enough for a slow disk, short enough to notice that a partition has
+    // healed.
+    const Duration silence_timeout = std::max<Duration>(3 * settings.election_timeout, 1s);
+    auto peers =
+        std::make_unique<Peers>(loop.uv(), settings.peer_listen,
+                                Peers::Self{identity.cluster_id,
+                                            identity.node,
+                                            identity.name,
+                                            api_address,
+                                            storage->log_id(),
+                                            {settings.tls, std::move(certificates), settings.peers}},
+                                std::move(storage->found().known_logs), silence_timeout, uv::random_seed());
     Node::Options options;
     options.settings = settings;
     options.consensus.election_timeout = settings.election_timeout;

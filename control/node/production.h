@@ -1,4 +1,4 @@
-// A node as `outrider control` runs it: on libuv, TCP and a data directory, with chance from the system.
+// Builds a node as `outrider control` runs it: on libuv, TCP and a data directory, with system randomness.
 #pragma once
 
 #include <functional>
@@ -35,7 +35,7 @@ class UvLoop final : public NodeLoop, private uv::TurnEnd {
     TurnHandler* handler_ = nullptr;
 };
 
-// `api_address`: how clients reach this node. The storage has an identity.
+// Clients reach this node at `api_address`. The storage must have an identity.
 std::unique_ptr<Node> make_node(UvLoop& loop, const config::ControlSettings& settings,
                                 const std::string& api_address, std::unique_ptr<Storage> storage,
                                 const NodeMetrics& metrics, Node::Fatal fatal,

@@ -19,40 +19,40 @@ void ReadRounds::ask(std::uint64_t context, Instant now) {
     for (const auto& batch : again_) {
         batch->asked = now;
         batch->waits = false;
-        ++batch->questions;
+        ++batch->in_flight;
     }
-    questions_.emplace(context, std::exchange(again_, {}));
+    requests_.emplace(context, std::exchange(again_, {}));
 }
 
-ReadRounds::Items ReadRounds::answered(std::uint64_t context) {
+ReadRounds::Items ReadRounds::confirmed(std::uint64_t context) {
     Items out;
-    const auto at = questions_.find(context);
-    if (at == questions_.end()) return out;
+    const auto at = requests_.find(context);
+    if (at == requests_.end()) return out;
     for (const auto& batch : at->second) {
         out.insert(out.end(), batch->items.begin(), batch->items.end());
         batch->items.clear();
     }
-    questions_.erase(at);
+    requests_.erase(at);
     return out;
 }
 
 ReadRounds::Items ReadRounds::refused(std::uint64_t context) {
     Items out;
-    const auto at = questions_.find(context);
-    if (at == questions_.end()) return out;
+    const auto at = requests_.find(context);
+    if (at == requests_.end()) return out;
     for (const auto& batch : at->second) {
-        if (--batch->questions > 0 || batch->waits) continue;
+        if (--batch->in_flight > 0 || batch->waits) continue;
         out.insert(out.end(), batch->items.begin(), batch->items.end());
         batch->items.clear();
     }
-    questions_.erase(at);
+    requests_.erase(at);
     return out;
 }
 
-ReadRounds::Items ReadRounds::ask_anew(Instant now, Duration age,
-                                       const std::function<bool(const Item&)>& good) {
+ReadRounds::Items ReadRounds::retry_overdue(Instant now, Duration age,
+                                            const std::function<bool(const Item&)>& good) {
     Items out;
-    for (auto at = questions_.begin(); at != questions_.end();) {
+    for (auto at = requests_.begin(); at != requests_.end();) {
         bool open = false;
         for (const auto& batch : at->second) {
             const bool due = !batch->items.empty() && !batch->waits && now - batch->asked >= age;
@@ -65,7 +65,7 @@ ReadRounds::Items ReadRounds::ask_anew(Instant now, Duration age,
             }
             open = open || !batch->items.empty();
         }
-        at = open ? std::next(at) : questions_.erase(at);
+        at = open ? std::next(at) : requests_.erase(at);
     }
     return out;
 }

@@ -1,12 +1,14 @@
-// Follows linearizable reads from their arrival to the answer of the leader. Pure.
+// Tracks linearizable reads from their arrival to the leader's ReadIndex response. Pure.
 //
-// A question or its answer may be lost, so reads are asked about anew. The earlier question stays good all the same: the index in
-// its answer was committed, in whatever term, by a leader that was one after the reads had come. So the first answer counts,
-// however late it is; else nobody could read at a follower whose leader takes longer to answer than the follower waits.
+// A request or its response may be lost, so reads are retried. The earlier request stays valid: its index was
+// committed, in whatever term, by a node that led after the reads arrived. So the first response counts,
+// however late it is. Otherwise reads would starve at a follower whose leader responds more slowly than the
+// follower retries.
 //
 // Invariants
-//   * Each item is handed back once: by answered(), by refused(), or by ask_anew().
-//   * A question is kept until it is answered or refused, or until all its items have been handed back (seen at ask_anew()).
+//   * Each item is returned once: by confirmed(), refused() or retry_overdue().
+//   * A request is kept until it is confirmed or refused, or until retry_overdue() finds all its items
+//     returned.
 #pragma once
 
 #include <cstdint>
@@ -32,32 +34,32 @@ class ReadRounds {
     };
     using Items = std::vector<Item>;
 
-    // It waits for the next question.
+    // Queues the item for the next ReadIndex request.
     void add(Item item) { fresh_.push_back(item); }
-    // Whether something waits for the next question.
+    // Returns whether any item waits for the next request.
     bool waiting();
-    // All that waits is asked about under this number, which is never used twice.
+    // Covers all waiting items with one request. `context` is never reused.
     void ask(std::uint64_t context, Instant now);
 
-    // Those that may be read now; none when they have been handed back before.
-    Items answered(std::uint64_t context);
-    // Those that no other question covers.
+    // Returns the items that the response confirms, except those already returned.
+    Items confirmed(std::uint64_t context);
+    // Returns the items that no other request covers.
     Items refused(std::uint64_t context);
-    // Those whose last question is at least so old wait for another one, and come back when they are not `good` for it.
-    Items ask_anew(Instant now, Duration age, const std::function<bool(const Item&)>& good);
+    // Requeues items whose last request is at least `age` old. Returns those among them that are not `good`.
+    Items retry_overdue(Instant now, Duration age, const std::function<bool(const Item&)>& good);
 
   private:
-    struct Batch {    // came in one turn
-        Items items;  // empty: handed back
+    struct Batch {    // items of one turn
+        Items items;  // empty once returned
         Instant asked;
-        std::uint32_t questions = 0;  // that are open
-        bool waits = false;           // for another
+        std::uint32_t in_flight = 0;  // requests in flight
+        bool waits = false;           // queued for another request
     };
     using Batches = std::vector<std::shared_ptr<Batch>>;
 
     Items fresh_;
-    Batches again_;  // they wait
-    std::unordered_map<std::uint64_t, Batches> questions_;
+    Batches again_;  // queued for another request
+    std::unordered_map<std::uint64_t, Batches> requests_;
 };
 
 }  // namespace outrider::node

@@ -1,4 +1,5 @@
-// A client's request while the node works on it. The node calls exactly one of the answers, once, unless it was told to forget it.
+// A client's request while the node works on it. The node calls exactly one callback, once, unless
+// Node::forget() comes first.
 #pragma once
 
 #include <cstdint>
@@ -16,22 +17,23 @@ class Request {
     Request(const Request&) = delete;
     Request& operator=(const Request&) = delete;
 
-    // Node::propose(): the command has been applied here.
+    // Completes Node::propose(): this node has applied the command.
     virtual void on_applied(const store::Response& response) = 0;
-    // Node::read(): the store shows everything that was answered before the request began.
+    // Completes Node::read(): the store shows every write acknowledged before the request began.
     virtual void on_readable() = 0;
-    // Node::ask_lease(): as LeaseClock answers; -1: unknown or expired. The store is as readable as above.
+    // Completes Node::ask_lease() with LeaseClock's result; -1 means unknown or expired. The store is
+    // readable too.
     virtual void on_lease(std::int64_t seconds) = 0;
-    // Node::change_members(): committed and applied here, or refused by consensus.
+    // Completes Node::change_members(): the change is applied on this node, or consensus refused it.
     virtual void on_members(raft::Refusal refusal) = 0;
-    // Any of them: no answer can be had. A command may take effect nevertheless.
+    // Fails any of the above. A command may still take effect.
     virtual void on_refused(const api::Problem& problem) = 0;
 
     bool waiting() const { return sequence_ != 0; }
 
   private:
     friend class RequestTable;
-    std::uint64_t sequence_ = 0;  // in the node's table, 0: not there
+    std::uint64_t sequence_ = 0;  // RequestTable key; 0: not waiting
 };
 
 }  // namespace outrider::node

@@ -1,9 +1,9 @@
-// The requests that wait at a node, by number. Pure.
+// Holds the requests that wait at a node, by sequence number. Pure.
 //
 // Invariants
-//   * Numbers rise and are never used again.
-//   * What waits is bounded in number and in bytes of commands: full() says when no more is taken.
-//   * Deadlines are in the order of the numbers, since every request has the same time.
+//   * Sequence numbers increase and are never reused.
+//   * The number of requests and the bytes of their commands are bounded; see full().
+//   * Deadlines are in sequence order, because every request has the same timeout.
 #pragma once
 
 #include <array>
@@ -33,10 +33,10 @@ class RequestTable {
     struct Entry {
         Request* request = nullptr;
         Kind kind = Kind::kRead;
-        bool sent = false;                        // it may be in a log, or on its way there
+        bool sent = false;                        // may have reached a log
         raft::Term term;                          // in which it was sent
-        raft::LogIndex index;                     // kMembers: of the change, once known
-        store::Command command;                   // kCommand, kept so that it need not be decoded at apply
+        raft::LogIndex index;                     // kMembers: log index, once known
+        store::Command command;                   // kCommand: saves decoding at apply
         std::shared_ptr<const std::string> data;  // kCommand, encoded
         store::LeaseId lease;                     // kLease
         bool renew = false;
@@ -63,7 +63,7 @@ class RequestTable {
         const auto it = entries_.find(sequence);
         return it == entries_.end() ? nullptr : &it->second;
     }
-    // The request does not wait any more.
+    // Removes the request from the table.
     std::optional<Entry> take(std::uint64_t sequence) {
         const auto it = entries_.find(sequence);
         if (it == entries_.end()) return std::nullopt;
@@ -78,14 +78,14 @@ class RequestTable {
         if (request.sequence_ != 0) take(request.sequence_);
     }
 
-    // The next deadline; those of requests that are gone are passed over.
+    // Returns the next deadline, and drops those of finished requests.
     std::optional<Instant> next_deadline() {
         while (!deadlines_.empty() && !entries_.contains(deadlines_.front().second))
             deadlines_.pop_front();
         if (deadlines_.empty()) return std::nullopt;
         return deadlines_.front().first;
     }
-    // Those whose time is over, in order; they still wait.
+    // Returns the overdue requests in order, without removing them.
     std::vector<std::uint64_t> overdue(Instant now) const {
         std::vector<std::uint64_t> out;
         for (const auto& [deadline, sequence] : deadlines_) {
@@ -94,7 +94,7 @@ class RequestTable {
         }
         return out;
     }
-    // Sent to a leader of a term before this one.
+    // Returns the requests that were sent to a leader of an earlier term.
     std::vector<std::uint64_t> sent_before(raft::Term term) const {
         std::vector<std::uint64_t> out;
         for (const auto& [sequence, entry] : entries_) {

@@ -1,5 +1,5 @@
-// Deliberate errors, to prove that the simulator finds them. OUTRIDER_BUGS is defined only where tests/sim builds the cores
-// with all of them inside (sim_raft_bugs, sim_store_bugs), each behind a switch; in every other build bug() is constant and false.
+// Deliberate bugs that prove the simulator finds them. Only the builds sim_raft_bugs and sim_store_bugs
+// define OUTRIDER_BUGS, which puts each bug behind a switch. In every other build bug() is constantly false.
 #pragma once
 
 #include "base/deliberate_bug.h"
@@ -8,25 +8,43 @@ namespace outrider::raft {
 
 enum class Bug : int {
     kNone = 0,
-    kCommitOldTerm = 1,             // an entry of an earlier term is committed by counting (thesis 3.6.2)
-    kVoteNotPersisted = 2,          // a vote is answered and not written
-    kAckBeforePersist = 3,          // a follower answers before its disk
-    kTwoVotes = 4,                  // a vote does not exclude another in the same term
-    kReadWithoutRound = 5,          // ReadIndex without heartbeats
-    kLeaseIgnoresClock = 6,         // the lease lasts a whole election timeout by the leader's clock
-    kAppendWithoutPrevTerm = 7,     // the entry before is looked for by index only
-    kTruncateOnStaleAppend = 8,     // what lies behind an append's entries is cut, also committed entries
-    kChangeCountsOldMajority = 9,   // the new members are counted against the old majority
-    kLeaderCountsUnpersisted = 10,  // a leader counts itself before its disk
-    kSnapshotKeepsLog = 11,         // a conflicting log survives the snapshot
-    kLearnerCounted = 12,           // learners count for commit and election
+    // An entry of an earlier term is committed by counting replicas (thesis 3.6.2).
+    kCommitOldTerm = 1,
+    // A vote is granted but not persisted.
+    kVoteNotPersisted = 2,
+    // A follower acknowledges entries before they are durable.
+    kAckBeforePersist = 3,
+    // A node votes twice in one term.
+    kTwoVotes = 4,
+    // ReadIndex skips its round of heartbeats.
+    kReadWithoutRound = 5,
+    // The lease lasts a whole election timeout by the leader's clock.
+    kLeaseIgnoresClock = 6,
+    // The previous entry is matched by index only.
+    kAppendWithoutPrevTerm = 7,
+    // An append truncates all entries after its own, even committed ones.
+    kTruncateOnStaleAppend = 8,
+    // The new members are counted against the old majority.
+    kChangeCountsOldMajority = 9,
+    // A leader counts its own entries before they are durable.
+    kLeaderCountsUnpersisted = 10,
+    // A conflicting log survives the installation of a snapshot.
+    kSnapshotKeepsLog = 11,
+    // Learners count for commits and elections.
+    kLearnerCounted = 12,
     kPreVoteRaisesTerm = 13,
-    kChangeBeforeCommit = 14,    // a change before the leader has committed in its term (the published bug)
-    kVoteAfterRestart = 15,      // a node forgets at a restart that it has heard a leader
-    kLeaseAfterTransfer = 16,    // lease reads go on after TimeoutNow
-    kReadBeforeTermCommit = 17,  // ReadIndex before the leader has committed in its term
-    kVoteOfAnyTerm = 18,         // a late vote counts in whatever term its candidate is now
-    kGoneMeansFree = 19,         // who is told that its leader is gone votes at once
+    // A leader changes membership before it has committed in its term (the published bug).
+    kChangeBeforeCommit = 14,
+    // A restarted node forgets that it has heard a leader.
+    kVoteAfterRestart = 15,
+    // Lease reads continue after TimeoutNow.
+    kLeaseAfterTransfer = 16,
+    // ReadIndex is served before the leader has committed in its term.
+    kReadBeforeTermCommit = 17,
+    // A late vote counts in the candidate's current term.
+    kVoteOfAnyTerm = 18,
+    // A follower grants votes immediately after LeaderGone.
+    kGoneMeansFree = 19,
 };
 
 }  // namespace outrider::raft

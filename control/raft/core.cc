@@ -1,4 +1,5 @@
-// The step itself, terms, commit and apply. Elections, following, leading and requests have files of their own.
+// Implements step(), terms, commit and apply. Elections, followers, leaders and requests have their own
+// files.
 #include "control/raft/core.h"
 
 #include <algorithm>
@@ -13,9 +14,9 @@ namespace outrider::raft {
 namespace {
 
 constexpr std::uint64_t kSpreadMax = 16;  // election timeouts
-// The part of the election timeout that a node still waits when it knows that the leader is gone.
-constexpr int kHeardLaterShare = 16;  // by which one voter may have heard it later than another
-constexpr int kGoneShare = 4;         // over which campaigns are spread
+// These divide the election timeout into the delays that apply after LeaderGone.
+constexpr int kContactSkewShare = 16;  // skew between voters' last contacts
+constexpr int kGoneShare = 4;          // spread of the campaigns
 
 }  // namespace
 
@@ -26,7 +27,7 @@ Core::Core(Start start, Instant now)
       now_(now),
       hard_state_(start.hard_state),
       hard_state_written_(start.hard_state),
-      led_(start.hard_state.term),
+      last_term_with_leader_(start.hard_state.term),
       log_(std::move(start.snapshot), std::move(start.entries)),
       configuration_(log_.configuration()),
       commit_(log_.snapshot().index),
@@ -82,7 +83,8 @@ WriteId Core::write() {
 
 std::optional<Instant> Core::next_deadline() const {
     if (role_ == Role::kLearner) return std::nullopt;
-    if (role_ != Role::kLeader) return mute() ? std::nullopt : std::optional(election_deadline_);
+    if (role_ != Role::kLeader)
+        return hard_state_pending() ? std::nullopt : std::optional(election_deadline_);
     Instant next = heartbeat_due_;
     if (const auto contact = quorum_contact()) next = std::min(next, *contact + options_.election_timeout);
     if (transfer_) next = std::min(next, transfer_->until);
@@ -91,8 +93,8 @@ std::optional<Instant> Core::next_deadline() const {
 
 void Core::on(const Tick& tick) {
     if (role_ == Role::kLeader) {
-        lead(tick);
-    } else if (role_ != Role::kLearner && !mute() && now_ >= election_deadline_) {
+        tick_leader(tick);
+    } else if (role_ != Role::kLearner && !hard_state_pending() && now_ >= election_deadline_) {
         campaign(false);
     }
 }
@@ -103,13 +105,13 @@ void Core::on(Message& message) {
     std::visit([&](auto& body) { on_body(message, body); }, message.body);
 }
 
-// Judges the term (thesis 3.3). False: the message goes no further.
+// Checks the message's term (thesis 3.3). Returns false if the message must be dropped.
 bool Core::admit(const Message& message) {
     const auto* vote = std::get_if<VoteRequest>(&message.body);
     if (vote != nullptr) {
-        // Not even the term is taken over, else a cut-off node would depose the leader (4.2.3).
-        if (!vote->transfer && hears_leader()) return false;
-        if (vote->pre) return true;  // compares terms itself, and changes none
+        // The term is not adopted either, or a partitioned node would depose the leader (4.2.3).
+        if (!vote->transfer && has_recent_leader()) return false;
+        if (vote->pre) return true;  // its handler compares the terms
     }
     const bool of_leader = std::holds_alternative<AppendRequest>(message.body) ||
                            std::holds_alternative<Heartbeat>(message.body) ||
@@ -119,13 +121,13 @@ bool Core::admit(const Message& message) {
         return true;
     }
     if (message.term == hard_state_.term) return true;
-    // An answer is owed: this node may have a higher term and no way to an election, and the leader must learn of it.
+    // The leader must learn of the higher term, because this node may be unable to start an election.
     if (of_leader) send(message.from, StaleTerm{});
     if (vote != nullptr)
         send(message.from, VoteResponse{.pre = false, .granted = false, .asked = message.term});
-    // A read index stays true in later terms, and a node that lags behind in terms may say yes to a pre-vote.
-    const auto* answer = std::get_if<VoteResponse>(&message.body);
-    const bool counts = answer != nullptr && (answer->pre || bug(Bug::kVoteOfAnyTerm));
+    // A read index stays valid in later terms, and a node in an older term may grant a pre-vote.
+    const auto* response = std::get_if<VoteResponse>(&message.body);
+    const bool counts = response != nullptr && (response->pre || bug(Bug::kVoteOfAnyTerm));
     return std::holds_alternative<ReadResponse>(message.body) || counts;
 }
 
@@ -137,8 +139,8 @@ void Core::become_follower(Term term, NodeId leader) {
     leader_ = leader;
     pre_granted_.clear();
     granted_.clear();
-    agreed_ = {};
-    answer_owed_ = false;
+    matched_ = {};
+    response_owed_ = false;
     receiving_.reset();
     peers_.clear();
     transfer_.reset();
@@ -146,13 +148,13 @@ void Core::become_follower(Term term, NodeId leader) {
     reset_election_deadline();
 }
 
-// A voter; also one whose removal is not known to be committed: without its log there may be no majority (thesis 4.2.2,
-// figure 4.6). It does not count itself.
+// A voter may campaign until its removal is known to be committed, because a majority may need its log
+// (thesis 4.2.2, figure 4.6). A removed voter does not count its own vote.
 bool Core::may_campaign() const {
     return voter() || (log_.configuration_index() > commit_ && log_.previous_configuration()->voter(id_));
 }
 
-void Core::follow_role() {
+void Core::update_role() {
     if (role_ == Role::kLearner && may_campaign()) {
         role_ = Role::kFollower;
         reset_election_deadline();
@@ -161,14 +163,14 @@ void Core::follow_role() {
     }
 }
 
-// The more terms went by without a leader, the more time for one of the candidates: some voters' disks may be slow.
+// The spread grows with each leaderless term, because some voters may have slow disks.
 void Core::reset_election_deadline() {
-    const std::uint64_t in_vain = hard_state_.term.value - led_.value;
-    const auto spread = static_cast<std::int64_t>(std::clamp<std::uint64_t>(in_vain, 1, kSpreadMax));
-    election_deadline_ = now_ + options_.election_timeout + up_to(spread * options_.election_timeout);
+    const std::uint64_t leaderless_terms = hard_state_.term.value - last_term_with_leader_.value;
+    const auto spread = static_cast<std::int64_t>(std::clamp<std::uint64_t>(leaderless_terms, 1, kSpreadMax));
+    election_deadline_ = now_ + options_.election_timeout + jitter(spread * options_.election_timeout);
 }
 
-Duration Core::up_to(Duration bound) {
+Duration Core::jitter(Duration bound) {
     return Duration(static_cast<std::int64_t>(random_.below(static_cast<std::uint64_t>(bound.count()))));
 }
 
@@ -180,19 +182,19 @@ void Core::append(Entry entry) {
     effects_.append.push_back(entry);
     const bool changes = entry.type == EntryType::kConfiguration;
     log_.append(std::move(entry));
-    if (changes) follow_configuration(log_.last_index());  // a new peer is sent this very entry
+    if (changes) refresh_configuration(log_.last_index());  // new peers get this entry
 }
 
 void Core::advance_commit(LogIndex commit) {
     if (commit <= commit_) return;
-    require(commit <= log_.last_index(), "only what is in the log is committed");
+    require(commit <= log_.last_index(), "the commit index must not exceed the last index");
     if (role_ == Role::kLeader) {
         for (LogIndex index = commit_ + 1; index <= commit; index = index + 1) {
             uncommitted_bytes_ -= log_.at(index).bytes();
         }
     }
     commit_ = commit;
-    follow_role();
+    update_role();
 }
 
 std::size_t Core::majority() const {
@@ -208,37 +210,39 @@ void Core::on(const Persisted& persisted) {
     log_.persisted(persisted.write);
     if (hard_state_write_ && *hard_state_write_ <= persisted.write) {
         hard_state_write_.reset();
-        // A candidate's questions leave only now, and a voter's answer: the election begins with that.
+        // Vote requests and responses are only sent now, so the election starts now.
         if (leader_ == kNoNode) reset_election_deadline();
         if (role_ == Role::kCandidate) {
-            // Others' votes may take as long as its own did. Bounded: what hung once, or was stopped, need not do so there.
-            const auto most = static_cast<std::int64_t>(kSpreadMax) * options_.election_timeout;
-            election_deadline_ += std::min<Duration>(now_ - hard_state_begun_, most);
+            // Other votes may take as long to persist as this one. The wait is bounded, because a local stall
+            // says little about the peers.
+            const auto wait_max = static_cast<std::int64_t>(kSpreadMax) * options_.election_timeout;
+            election_deadline_ += std::min<Duration>(now_ - hard_state_begun_, wait_max);
             granted_.push_back(id_);
             count_votes();
         }
     }
     if (role_ == Role::kLeader) {
         count_commits();
-    } else if (answer_owed_) {
-        answer_append(true);
+    } else if (response_owed_) {
+        send_append_response(true);
     }
 }
 
 void Core::on(const Compact& compact) {
     require(compact.snapshot <= applied_, "a snapshot covers applied entries only");
-    if (compact.snapshot < log_.snapshot().index) return;  // one that came from the leader has overtaken it
+    // A snapshot from the leader may have overtaken this one.
+    if (compact.snapshot < log_.snapshot().index) return;
     log_.compact(compact.snapshot, compact.first_kept);
 }
 
-// Not at once: who has heard the leader a little later refuses until its own election timeout is over. The rest is chance, so
-// that two do not campaign together.
+// The campaign waits a little, because a voter that heard the leader later refuses until its own timeout
+// ends. Jitter keeps two followers from campaigning together.
 void Core::on(const LeaderGone& gone) {
     if (role_ != Role::kFollower || gone.leader == kNoNode || gone.leader != leader_) return;
     leader_gone_ = true;
     if (bug(Bug::kGoneMeansFree)) leader_heard_ = now_ - options_.election_timeout;
     const Duration t = options_.election_timeout;
-    const Instant soon = std::max(leader_heard_ + t, now_) + t / kHeardLaterShare + up_to(t / kGoneShare);
+    const Instant soon = std::max(leader_heard_ + t, now_) + t / kContactSkewShare + jitter(t / kGoneShare);
     election_deadline_ = std::min(election_deadline_, soon);
 }
 
@@ -276,7 +280,7 @@ const char* to_string(Refusal refusal) {
             return "leadership is being transferred";
         case Refusal::kTooLarge:
             return "the command is larger than command_bytes_max";
-        case Refusal::kTooMuch:
+        case Refusal::kUncommittedFull:
             return "too many bytes are waiting to be committed";
         case Refusal::kChangeInProgress:
             return "the last change of members is not committed yet";

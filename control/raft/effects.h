@@ -1,15 +1,17 @@
 // The core's inputs and outputs.
 //
 // The shell's contract
-//   * Effects are carried out in the order of the members of Effects, those of one step before those of the next.
-//   * hard_state, chunk, install, truncate_after and append are one write, named by `write`. Writes become durable in the
-//     order of their names. When one is, the shell says Persisted{write}; it may say so once for many (group commit).
-//   * A message leaves when every hard_state of this and of earlier steps is durable. It need NOT wait for entries:
-//     the core holds back whatever promises that an entry is durable until Persisted has come. So a leader's disk
-//     works while its messages travel (thesis 10.2.1), and a follower answers after its disk.
-//   * After a crash the core is built from what is durable: the newest hard state, the snapshot, the entries behind it.
-//     A write of which a part survived counts as far as it goes: a prefix of the writes, and of the entries in the last.
-//   * A write that fails ends the node. It is not tried again (base/wal/wal.h says why).
+//   * The shell executes effects in the order of the members of Effects, and one step after the other.
+//   * hard_state, chunk, install, truncate_after and append form one write, identified by `write`. Writes
+//     become durable in the order of their ids. The shell then reports Persisted{write}, possibly once for
+//     many writes (group commit).
+//   * A message leaves once every hard_state of this and earlier steps is durable. It need NOT wait for
+//     entries: the core withholds their acknowledgement until Persisted arrives. So a leader writes in
+//     parallel with replication (thesis 10.2.1), and a follower responds after its write.
+//   * After a crash the core is rebuilt from the durable state: the newest hard state, the snapshot and the
+//     entries after it. A partial write counts as far as it got: a prefix of the writes survives, and a
+//     prefix of the entries in the last one.
+//   * A failed write stops the node and is never retried (base/wal/wal.h says why).
 #pragma once
 
 #include <cstdint>
@@ -22,7 +24,7 @@
 
 namespace outrider::raft {
 
-// Names one write; rises from 1 for each core.
+// Identifies one write. Each core counts from 1.
 struct WriteId {
     std::uint64_t value = 0;
     friend constexpr auto operator<=>(const WriteId&, const WriteId&) = default;
@@ -32,20 +34,21 @@ enum class Role : std::uint8_t { kFollower, kPreCandidate, kCandidate, kLeader, 
 
 // ---- in ----
 
-struct Tick {};  // at or after next_deadline(); earlier it does nothing
+// Due at next_deadline(). An earlier Tick does nothing.
+struct Tick {};
 
-// Commands in the order in which they shall stand in the log. One event for all that have come in makes one message
-// for each peer and one write.
+// Holds commands in log order. Batching all pending commands into one event costs one message per peer and
+// one write.
 struct Propose {
     std::vector<Command> commands;
 };
 
 struct ChangeMembership {
     enum class Kind : std::uint8_t {
-        kAddLearner,  // a node that is not a member
-        kPromote,     // a learner that has caught up
-        kRemove,      // a voter or learner, also the leader itself
-        kUpdate,      // of a member's address; who votes stays as it is
+        kAddLearner,  // a non-member
+        kPromote,     // a caught-up learner
+        kRemove,      // any member, even the leader
+        kUpdate,      // changes only the address
     };
     Kind kind = Kind::kAddLearner;
     NodeId node{};
@@ -56,8 +59,9 @@ struct TransferLeadership {
     NodeId to{};
 };
 
-// A linearizable read. `context` comes back in Effects::reads or Effects::reads_refused. It is never used twice, not even after
-// a restart, since a leader may answer late. On a follower the answer may never come (a lost message): the shell bounds the wait.
+// Starts a linearizable read. `context` comes back in Effects::reads or Effects::reads_refused. A context is
+// never reused, even after a restart, because a leader may respond late. On a follower the response may be
+// lost, so the shell bounds the wait.
 struct BeginRead {
     std::uint64_t context = 0;
 };
@@ -67,17 +71,17 @@ struct Persisted {
     WriteId write{};
 };
 
-// A snapshot of the state at `snapshot` is durable; entries before `first_kept` are needed no more. snapshot is applied
-// and not before an earlier one; first_kept is at most snapshot + 1. Keeping some lets a slow follower catch up
-// without the snapshot (Core::low_water_mark).
+// Reports that a snapshot at index `snapshot` is durable, so entries before `first_kept` can be dropped.
+// `snapshot` is applied and not older than an earlier snapshot; `first_kept` is at most snapshot + 1. Keeping
+// some entries lets a slow follower catch up without the snapshot (Core::low_water_mark).
 struct Compact {
     LogIndex snapshot{};
     LogIndex first_kept{};
 };
 
-// The connection to the leader is lost: its process is most likely dead. Its followers then campaign soon after
-// the election timeout instead of up to twice that. A hint: it moves a deadline, and votes and leases count from when the
-// leader was heard as ever. When it was none, the leader's next word takes it back.
+// Reports a lost connection to the leader, whose process has most likely died. Followers then campaign soon
+// after one election timeout instead of up to two. This hint only moves a deadline: votes and leases still
+// count from the last contact with the leader. The leader's next message cancels the hint.
 struct LeaderGone {
     NodeId leader{};
 };
@@ -92,34 +96,36 @@ enum class Refusal : std::uint8_t {
     kNotLeader,         // Core::leader() may know better
     kTransferring,      // leadership is about to move
     kTooLarge,          // command_bytes_max
-    kTooMuch,           // uncommitted_bytes_max
-    kChangeInProgress,  // the last change of members is not committed
-    kNotReady,          // this leader has not committed an entry of its term yet
-    kNotCaughtUp,       // the learner lacks more than promotion_lag_max entries
+    kUncommittedFull,   // uncommitted_bytes_max
+    kChangeInProgress,  // the previous change is uncommitted
+    // This leader has not committed an entry of its term yet.
+    kNotReady,
+    kNotCaughtUp,  // the learner exceeds promotion_lag_max
     kAlreadyMember,
-    kNotMember,  // or not of the kind that this takes
+    kNotMember,  // or the wrong member kind
     kLastVoter,
     kTooManyMembers,  // kMembersMax
 };
 const char* to_string(Refusal refusal);
 const char* to_string(Role role);
 
-// The answer to Propose, ChangeMembership or TransferLeadership.
+// The result of Propose, ChangeMembership or TransferLeadership.
 struct Outcome {
-    Refusal refusal = Refusal::kNone;  // of the first that was not accepted
+    Refusal refusal = Refusal::kNone;  // for the first refused command
     std::size_t accepted = 0;          // how many commands were appended
-    LogIndex first_index{};            // of the first accepted; the others follow
-    Term term{};                       // an entry of another term at that index is not this proposal
+    LogIndex first_index{};            // of the first accepted command
+    // An entry of another term at that index is not this proposal.
+    Term term{};
 };
 
-// To be written to the file of the snapshot that is coming in. Offset 0 begins anew.
+// The shell writes this chunk to the file of the incoming snapshot. Offset 0 restarts the file.
 struct StoreChunk {
     SnapshotMeta meta{};
     std::uint64_t offset = 0;
     std::shared_ptr<const std::string> data{};
 };
 
-// May be answered when the state machine has applied `index`.
+// The read may be served once the state machine has applied `index`.
 struct Read {
     std::uint64_t context = 0;
     LogIndex index{};
@@ -132,21 +138,24 @@ struct RoleChange {
 };
 
 struct Effects {
-    std::optional<WriteId> write;  // has a value exactly when one of the next five is there
+    // Has a value exactly when one of the next five members is set.
+    std::optional<WriteId> write;
     std::optional<HardState> hard_state;
     std::optional<StoreChunk> chunk;
-    // The chunks are complete: the snapshot and this index replace the whole log, and the state machine's state.
+    // The chunks are complete: the snapshot replaces the whole log and the state machine's state.
     std::optional<SnapshotMeta> install;
-    std::optional<LogIndex> truncate_after;  // entries behind it go
+    std::optional<LogIndex> truncate_after;  // later entries are dropped
     std::vector<Entry> append;
 
     std::vector<Message> send;
 
-    std::vector<Entry> apply;  // committed, and durable here; without a gap
+    // These entries are committed, locally durable and contiguous.
+    std::vector<Entry> apply;
     std::vector<Read> reads;
-    std::vector<std::uint64_t> reads_refused;  // by context: no leader, no longer leader, or too many
-    std::optional<RoleChange> role;            // role, term or leader is another than after the last step
-    std::optional<ConfigurationRef> configuration;  // now in force; not yet committed
+    // Lists the contexts of refused reads: there is no leader, leadership was lost, or too many reads wait.
+    std::vector<std::uint64_t> reads_refused;
+    std::optional<RoleChange> role;                 // role, term or leader changed
+    std::optional<ConfigurationRef> configuration;  // in force, not yet committed
     std::optional<Outcome> outcome;
 };
 

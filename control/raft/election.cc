@@ -1,11 +1,12 @@
 // Elections: thesis 3.4, pre-vote 9.6, stickiness 4.2.3, TimeoutNow 3.10.
 //
-// Where a sync takes longer than an election timeout every vote comes late. Somebody is elected all the same, since
-//   * nobody campaigns while its vote or term is being written (mute): its questions would wait for the disk as well;
-//   * a candidate waits for the others as long again as its own vote took;
-//   * votes of its term count also while it asks for pre-votes of the next one (stands);
-//   * with each term that had no leader campaigns are spread more widely, so that the candidates whose disks are fast do not
-//     draw each other from term to term before the slow voters have answered.
+// If a sync takes longer than an election timeout, every vote arrives late. A leader is still elected:
+//   * A node does not campaign while its term or vote is being persisted (hard_state_pending), because its
+//     requests would wait for the disk too.
+//   * A candidate extends its deadline by the time that its own vote took to persist.
+//   * Votes of the current term still count during the pre-vote for the next term (has_open_candidacy).
+//   * Each leaderless term spreads campaigns more widely. So candidates with fast disks do not keep raising
+//     the term before slow voters have responded.
 #include <algorithm>
 
 #include "control/raft/bugs.h"
@@ -14,36 +15,36 @@
 
 namespace outrider::raft {
 
-bool Core::hears_leader() const {
+bool Core::has_recent_leader() const {
     return role_ == Role::kLeader || now_ < leader_heard_ + options_.election_timeout;
 }
 
 void Core::campaign(bool transfer) {
     if (!may_campaign()) return;
     std::vector<NodeId> granted = std::move(granted_);
-    become_follower(hard_state_.term, kNoNode);  // ends whatever it was
+    become_follower(hard_state_.term, kNoNode);  // resets the previous role
     if (transfer) {
-        ask_for_votes(false, true);
+        request_votes(false, true);
         return;
     }
     pre_granted_.assign(1, id_);
     granted_ = std::move(granted);
     if (bug(Bug::kPreVoteRaisesTerm)) hard_state_ = {{hard_state_.term.value + 1}, kNoNode};
-    ask_for_votes(true, false);
+    request_votes(true, false);
 }
 
-void Core::ask_for_votes(bool pre, bool transfer) {
+void Core::request_votes(bool pre, bool transfer) {
     role_ = pre ? Role::kPreCandidate : Role::kCandidate;
     if (!pre) {
-        // A term may be led only when it can no longer be forgotten; alone, nobody else remembers it.
+        // A node may lead a term only once the term is durable: in a one-node cluster no peer remembers it.
         pre_granted_.clear();
         granted_.clear();
         hard_state_ = {{hard_state_.term.value + 1}, id_};
     }
     reset_election_deadline();
-    // Refused by a voter that heard the leader later, perhaps: a pre-vote may be asked for again at any time.
-    const Duration again = options_.election_timeout / 4;
-    if (pre && leader_gone_) election_deadline_ = now_ + again + up_to(again);
+    // A voter that heard the leader later may refuse. Retrying a pre-vote is always safe.
+    const Duration retry_delay = options_.election_timeout / 4;
+    if (pre && leader_gone_) election_deadline_ = now_ + retry_delay + jitter(retry_delay);
     for (const Member& member : configuration().members) {
         const bool votes = member.voter || bug(Bug::kLearnerCounted);
         if (!votes || member.id == id_) continue;
@@ -59,17 +60,17 @@ void Core::count_votes() {
         });
         return static_cast<std::size_t>(votes) >= majority();
     };
-    if (stands() && elects(granted_)) {
+    if (has_open_candidacy() && elects(granted_)) {
         become_leader();
     } else if (role_ == Role::kPreCandidate && elects(pre_granted_)) {
-        ask_for_votes(false, false);
+        request_votes(false, false);
     }
 }
 
-// Whether votes of this term make it the leader. As a pre-candidate too: its voters have voted in this term for nobody else, and
-// neither its term nor its log has changed since it asked them, for that takes a higher term or a leader of this one, and
-// both end its campaign (become_follower).
-bool Core::stands() const {
+// Returns whether votes of this term can still elect this node. That holds for a pre-candidate too: its
+// voters cannot vote twice in this term, and its term and log are unchanged. Changing either takes a higher
+// term or a leader of this term, and both end the campaign (become_follower).
+bool Core::has_open_candidacy() const {
     return role_ == Role::kCandidate || (role_ == Role::kPreCandidate && !granted_.empty());
 }
 
@@ -98,7 +99,7 @@ void Core::on_body(const Message& message, const VoteResponse& response) {
     const bool of_term = response.asked == term() || bug(Bug::kVoteOfAnyTerm);
     const bool awaited = response.pre
                              ? role_ == Role::kPreCandidate && response.asked.value == term().value + 1
-                             : stands() && of_term;
+                             : has_open_candidacy() && of_term;
     if (!awaited || !response.granted) return;
     std::vector<NodeId>& granted = response.pre ? pre_granted_ : granted_;
     if (std::find(granted.begin(), granted.end(), message.from) != granted.end()) return;
@@ -107,24 +108,24 @@ void Core::on_body(const Message& message, const VoteResponse& response) {
 }
 
 void Core::on_body(const Message& message, const TimeoutNow&) {
-    if (message.from != leader_) return;  // of this term: admit() has seen to it
+    if (message.from != leader_) return;  // admit() has checked the term
     campaign(true);
 }
 
 void Core::become_leader() {
     role_ = Role::kLeader;
     leader_ = id_;
-    led_ = term();
+    last_term_with_leader_ = term();
     leader_gone_ = false;
     pre_granted_.clear();
     granted_.clear();
-    lease_given_up_ = false;
+    lease_forfeited_ = false;
     round_ = 0;
     uncommitted_bytes_ = 0;
     for (LogIndex index = commit_ + 1; index <= log_.last_index(); index = index + 1) {
         uncommitted_bytes_ += log_.at(index).bytes();
     }
-    follow_configuration(log_.last_index() + 1);
+    refresh_configuration(log_.last_index() + 1);
     term_start_ = log_.last_index() + 1;
     append_own(next_entry(EntryType::kNoop));
     heartbeat_due_ = now_ + options_.heartbeat;

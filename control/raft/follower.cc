@@ -1,4 +1,4 @@
-// The follower's part: it takes appends, heartbeats and snapshots from the leader.
+// The follower handles appends, heartbeats and snapshots from the leader.
 #include <algorithm>
 #include <utility>
 
@@ -9,12 +9,12 @@
 namespace outrider::raft {
 
 // The sender leads this term: admit() has compared terms, and there is one leader in a term.
-void Core::hear(NodeId leader) {
+void Core::note_leader_contact(NodeId leader) {
     if (role_ == Role::kPreCandidate || role_ == Role::kCandidate || leader_ != leader) {
         become_follower(hard_state_.term, leader);
     }
     leader_heard_ = now_;
-    led_ = term();
+    last_term_with_leader_ = term();
     leader_gone_ = false;
     reset_election_deadline();
 }
@@ -34,8 +34,8 @@ bool Core::well_formed(const Message& message, const AppendRequest& request) con
 
 void Core::on_body(const Message& message, AppendRequest& request) {
     if (role_ == Role::kLeader || !well_formed(message, request)) return;
-    hear(message.from);
-    // Committed entries agree already (leader completeness); the window may no longer hold them.
+    note_leader_contact(message.from);
+    // Committed entries already match (leader completeness), and the window may no longer hold them.
     std::size_t skip = 0;
     if (request.prev_index < commit_) {
         skip = std::min<std::uint64_t>(request.entries.size(), commit_.value - request.prev_index.value);
@@ -52,15 +52,15 @@ void Core::on_body(const Message& message, AppendRequest& request) {
             return;
         }
     }
-    take_entries(request, skip);
+    append_entries(request, skip);
     const LogIndex last = prev + (request.entries.size() - skip);
-    agreed_ = std::max({agreed_, last, commit_});
+    matched_ = std::max({matched_, last, commit_});
     advance_commit(std::min(request.commit, last));
-    answer_append(false);
+    send_append_response(false);
 }
 
-// Those behind `skip`; what the log has already is left alone, since an append may be old (3.5).
-void Core::take_entries(AppendRequest& request, std::size_t skip) {
+// Appends the entries after `skip`. Matching entries are kept, because the request may be stale (3.5).
+void Core::append_entries(AppendRequest& request, std::size_t skip) {
     std::size_t i = skip;
     if (bug(Bug::kTruncateOnStaleAppend)) {
         const LogIndex end = request.prev_index + i;
@@ -79,26 +79,26 @@ void Core::take_entries(AppendRequest& request, std::size_t skip) {
         require(bug(Bug::kAppendWithoutPrevTerm) || after >= commit_, "a committed entry is never replaced");
         log_.truncate_after(after);
         effects_.truncate_after = after;
-        agreed_ = std::min(agreed_, after);
-        follow_configuration(log_.last_index());
+        matched_ = std::min(matched_, after);
+        refresh_configuration(log_.last_index());
     }
     for (; i < request.entries.size(); ++i) {
         append(std::move(request.entries[i]));
     }
 }
 
-// Promises no more than what is durable; the rest when Persisted comes.
-void Core::answer_append(bool partly_too) {
+// Acknowledges only durable entries. The rest is acknowledged when Persisted arrives.
+void Core::send_append_response(bool allow_partial) {
     const LogIndex durable = bug(Bug::kAckBeforePersist) ? log_.last_index() : log_.durable_index();
     if (leader_ == kNoNode || leader_ == id_) return;
-    const LogIndex index = std::min(agreed_, durable);
-    answer_owed_ = index < agreed_;
-    if (!answer_owed_ || (partly_too && index >= commit_)) send(leader_, AppendResponse{.index = index});
+    const LogIndex index = std::min(matched_, durable);
+    response_owed_ = index < matched_;
+    if (!response_owed_ || (allow_partial && index >= commit_)) send(leader_, AppendResponse{.index = index});
 }
 
 void Core::on_body(const Message& message, const Heartbeat& heartbeat) {
     if (role_ == Role::kLeader) return;
-    hear(message.from);
+    note_leader_contact(message.from);
     // This node has acknowledged that much in this term, perhaps before a restart.
     advance_commit(std::min(heartbeat.commit, log_.last_index()));
     send(message.from, HeartbeatResponse{heartbeat.round, heartbeat.sent_at});
@@ -106,16 +106,16 @@ void Core::on_body(const Message& message, const Heartbeat& heartbeat) {
 
 void Core::on_body(const Message& message, const SnapshotChunk& chunk) {
     if (role_ == Role::kLeader || chunk.meta.configuration == nullptr || chunk.data == nullptr) return;
-    hear(message.from);
+    note_leader_contact(message.from);
     const LogIndex index = chunk.meta.index;
     if (index <= commit_ || log_.matches(index, chunk.meta.term)) {
-        // It has all of that. The log and what lies behind it stays (thesis 5.1, figure 5.3 step 6).
+        // The log already covers the snapshot, so the log is kept (thesis 5.1, figure 5.3 step 6).
         receiving_.reset();
-        agreed_ = std::max(agreed_, std::max(index, commit_));
+        matched_ = std::max(matched_, std::max(index, commit_));
         advance_commit(index);
-        answer_append(false);
-        // While the disk works: so that the leader does not take its snapshot for gone.
-        if (answer_owed_) send(message.from, SnapshotResponse{index, chunk.offset});
+        send_append_response(false);
+        // The write is still pending. Respond now, so that the leader does not assume its snapshot is gone.
+        if (response_owed_) send(message.from, SnapshotResponse{index, chunk.offset});
         return;
     }
     if (chunk.offset == 0) receiving_ = Receiving{chunk.meta, 0};
@@ -142,9 +142,9 @@ void Core::install(const SnapshotMeta& meta) {
     log_.reset(meta);
     commit_ = meta.index;
     applied_ = meta.index;
-    agreed_ = meta.index;
-    answer_owed_ = true;  // when it is durable
-    follow_configuration(log_.last_index());
+    matched_ = meta.index;
+    response_owed_ = true;  // when it is durable
+    refresh_configuration(log_.last_index());
 }
 
 void Core::on_body(const Message&, const ReadResponse& response) {

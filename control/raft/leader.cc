@@ -1,4 +1,4 @@
-// The leader's part: it sends appends, heartbeats and snapshots to its peers, and counts their answers.
+// The leader sends appends, heartbeats and snapshots to its peers, and counts their responses.
 #include <algorithm>
 #include <utility>
 
@@ -8,7 +8,7 @@
 
 namespace outrider::raft {
 
-void Core::lead(const Tick&) {
+void Core::tick_leader(const Tick&) {
     const auto contact = quorum_contact();
     if (contact && now_ >= *contact + options_.election_timeout) {
         become_follower(hard_state_.term, kNoNode);  // thesis 6.2
@@ -18,10 +18,10 @@ void Core::lead(const Tick&) {
     if (now_ >= heartbeat_due_) broadcast_heartbeat();
 }
 
-// After the log's configuration may have changed.
-void Core::follow_configuration(LogIndex next_of_new_peers) {
+// Call this whenever the log's configuration may have changed.
+void Core::refresh_configuration(LogIndex next_of_new_peers) {
     configuration_ = log_.configuration();
-    follow_role();
+    update_role();
     if (role_ != Role::kLeader) return;
     std::vector<Progress> peers;
     for (const Member& member : configuration_->members) {
@@ -67,17 +67,17 @@ void Core::broadcast_append() {
     }
 }
 
-// As much as may be in flight; `empty_too`: at least one append, if any may be sent at all.
-void Core::send_appends(Progress& peer, bool empty_too) {
-    while (send_append(peer, empty_too)) {
-        empty_too = false;
+// Sends appends up to the in-flight limits. With `send_if_empty`, sends one even without new entries.
+void Core::send_appends(Progress& peer, bool send_if_empty) {
+    while (send_append(peer, send_if_empty)) {
+        send_if_empty = false;
     }
 }
 
-// True when another may follow.
-bool Core::send_append(Progress& peer, bool empty_too) {
+// Returns whether another append may follow.
+bool Core::send_append(Progress& peer, bool send_if_empty) {
     if (!peer.ready(options_)) return false;
-    if (!empty_too && peer.next() > log_.last_index()) return false;
+    if (!send_if_empty && peer.next() > log_.last_index()) return false;
     const LogIndex prev = peer.next() - 1;
     const auto prev_term = log_.term(prev);
     if (!prev_term) {
@@ -103,14 +103,14 @@ void Core::send_chunk(Progress& peer) {
     send(peer.id(), SnapshotChunk{.meta = peer.snapshot()->meta, .offset = peer.snapshot()->offset});
 }
 
-// The chunk, or the answer to it, was lost. A newer snapshot would begin at 0, and a transfer that takes longer than it takes
-// to make one would never end: it is turned to only when the shell seems to have the old one no more.
+// The chunk or its response was lost. Switching to a newer snapshot restarts at offset 0, so a slow transfer
+// might never finish. The leader therefore switches only when the shell seems to have deleted the old one.
 void Core::resend_chunk(Progress& peer) {
     Progress::Transfer& transfer = *peer.snapshot();
-    if (transfer.again && transfer.meta.index < log_.snapshot().index) {
+    if (transfer.resent && transfer.meta.index < log_.snapshot().index) {
         peer.send_snapshot(log_.snapshot());
     } else {
-        transfer.again = true;
+        transfer.resent = true;
     }
     send_chunk(peer);
 }
@@ -133,7 +133,7 @@ void Core::broadcast_heartbeat() {
     release_reads();
 }
 
-// An entry is committed when a majority has it durably and it is of this term; those before it follow (3.6.2).
+// An entry of this term is committed once a majority has persisted it. Earlier entries follow (3.6.2).
 void Core::count_commits() {
     Quorum quorum(majority());
     const LogIndex own = bug(Bug::kLeaderCountsUnpersisted) ? log_.last_index() : log_.durable_index();
@@ -156,7 +156,7 @@ void Core::count_commits() {
     confirm_reads();
 }
 
-// When a majority, this leader included, was last heard. Nothing when it needs nobody else.
+// Returns when a majority, including this leader, was last heard. Returns nothing for a sole voter.
 std::optional<Instant> Core::quorum_contact() const {
     const auto number = [](Instant at) { return static_cast<std::uint64_t>(at.time_since_epoch().count()); };
     if (voter() && majority() == 1) return std::nullopt;
@@ -171,16 +171,16 @@ std::optional<Instant> Core::quorum_contact() const {
 void Core::on_body(const Message& message, const AppendResponse& response) {
     Progress* from = peer(message.from);
     if (from == nullptr || response.index > log_.last_index()) return;
-    from->heard(now_);
+    from->note_contact(now_);
     if (response.rejected) {
-        // The peer's log cannot hold entries of this log that lie behind the hint and have a later term.
+        // The peer cannot hold entries of this log that lie after the hint or have a later term.
         const LogIndex guess = log_.last_with_term_at_most(response.hint_index, response.hint_term);
         if (from->rejected(response.index, guess)) send_appends(*from, true);
         return;
     }
     if (from->accepted(response.index, log_.base_index())) {
         count_commits();
-        from = peer(message.from);  // count_commits() may have ended the leadership
+        from = peer(message.from);  // count_commits() may end the leadership
         if (from == nullptr) return;
         try_transfer();
     }
@@ -190,13 +190,13 @@ void Core::on_body(const Message& message, const AppendResponse& response) {
 void Core::on_body(const Message& message, const HeartbeatResponse& response) {
     Progress* from = peer(message.from);
     if (from == nullptr || response.round > round_) return;
-    from->heard(now_);
+    from->note_contact(now_);
     from->acknowledged(response.round, response.sent_at);
     from->resume(response.round, options_);
     if (auto& transfer = from->snapshot()) {
         if (response.round > transfer->round) resend_chunk(*from);
     } else {
-        // Nothing says that an append was lost; an empty one behind it gets it refused.
+        // A lost append is not reported. An empty append after it provokes a rejection.
         const bool behind = from->state() == Progress::State::kProbe || from->match() < log_.last_index();
         send_appends(*from, behind);
     }
@@ -206,10 +206,10 @@ void Core::on_body(const Message& message, const HeartbeatResponse& response) {
 void Core::on_body(const Message& message, const SnapshotResponse& response) {
     Progress* from = peer(message.from);
     if (from == nullptr) return;
-    from->heard(now_);
+    from->note_contact(now_);
     auto& transfer = from->snapshot();
     if (!transfer || transfer->meta.index != response.index) return;
-    transfer->again = false;
+    transfer->resent = false;
     if (transfer->offset == response.offset) return;
     transfer->offset = response.offset;
     send_chunk(*from);

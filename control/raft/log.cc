@@ -73,7 +73,7 @@ void Log::reset(SnapshotMeta snapshot) {
 void Log::compact(LogIndex snapshot, LogIndex first_kept) {
     require(snapshot >= snapshot_.index, "snapshots never go back");
     require(snapshot <= durable_index_, "a snapshot covers durable entries only");
-    require(first_kept <= snapshot + 1, "what the snapshot lacks is kept");
+    require(first_kept <= snapshot + 1, "compaction must keep all entries after the snapshot");
     snapshot_ = {snapshot, *term(snapshot), configuration_at(snapshot)};
     if (first_kept <= first_index()) return;
     const LogIndex base = first_kept - 1;
@@ -97,9 +97,9 @@ void Log::persisted(WriteId write) {
     }
 }
 
-LogIndex Log::last_with_term_at_most(LogIndex from, Term most) const {
+LogIndex Log::last_with_term_at_most(LogIndex from, Term term_max) const {
     LogIndex index = std::min(from, last_index());
-    while (index > base_index_ && *term(index) > most) {
+    while (index > base_index_ && *term(index) > term_max) {
         index = index - 1;
     }
     return index;

@@ -1,8 +1,8 @@
-// The messages between nodes. Plain values: the shell encodes them and checks what it decodes; the core ignores a
-// message that contradicts itself.
+// The messages between nodes. Plain values: the shell encodes them and checks what it decodes; the core
+// ignores a message that contradicts itself.
 //
-// The network may lose, delay, repeat and reorder messages. In order delivery (one connection per pair of nodes) is what
-// makes the pipeline fast, never what makes it right.
+// The network may lose, delay, duplicate and reorder messages. In-order delivery (one connection per pair of
+// nodes) makes the pipeline fast, but correctness never depends on it.
 #pragma once
 
 #include <cstdint>
@@ -17,9 +17,10 @@
 namespace outrider::raft {
 
 struct VoteRequest {
-    // Asks whether it would get votes in the term after its own (thesis 9.6). Changes nothing at the receiver.
+    // A pre-vote asks whether the sender would win the next term (thesis 9.6). It changes nothing at the
+    // receiver.
     bool pre = false;
-    // On behalf of the leader (thesis 3.10): granted even while the receiver hears that leader.
+    // The leader requested this election (thesis 3.10), so leader stickiness does not apply.
     bool transfer = false;
     LogIndex last_index{};
     Term last_term{};
@@ -27,36 +28,39 @@ struct VoteRequest {
 struct VoteResponse {
     bool pre = false;
     bool granted = false;
-    Term asked{};  // the term that the request was for
+    Term asked{};  // the requested term
 };
 
 struct AppendRequest {
     LogIndex prev_index{};
     Term prev_term{};
-    std::vector<Entry> entries{};  // without a gap from prev_index + 1
-    LogIndex commit{};             // may lie behind the entries
+    std::vector<Entry> entries{};  // contiguous from prev_index + 1
+    LogIndex commit{};             // may exceed the last entry
 };
 struct AppendResponse {
     bool rejected = false;
-    // Accepted: the follower's log is durable, and equal to the leader's, up to here. Rejected: the prev_index.
+    // If accepted, the follower's log is durable and matches the leader's up to this index. If rejected, this
+    // is the request's prev_index.
     LogIndex index{};
-    // Rejected: the last entry that may still agree, and its term (thesis 5.3's "optimized", as etcd does it).
+    // If rejected, these name the last entry that may still match (the optimization of thesis 5.3, as in
+    // etcd).
     LogIndex hint_index{};
     Term hint_term{};
 };
 
 struct Heartbeat {
-    LogIndex commit{};        // never beyond what the receiver is known to have
-    std::uint64_t round = 0;  // of this leader in this term, rising
-    Instant sent_at{};        // by the leader's clock; echoed, and looked at by nobody else
+    LogIndex commit{};        // at most the receiver's match
+    std::uint64_t round = 0;  // increases within the term
+    // The receiver only echoes this reading of the leader's clock.
+    Instant sent_at{};
 };
 struct HeartbeatResponse {
     std::uint64_t round = 0;
     Instant sent_at;
 };
 
-// The core leaves `data` and `last` for the shell to fill from the snapshot of meta.index, beginning at `offset`. When the
-// shell has that snapshot no more it drops the message; the core, left without an answer, begins again with the newest one.
+// The shell fills `data` and `last` from the snapshot of meta.index, starting at `offset`. If that snapshot
+// is gone, the shell drops the message. The core then gets no response and restarts with the newest snapshot.
 struct SnapshotChunk {
     SnapshotMeta meta{};
     std::uint64_t offset = 0;
@@ -80,7 +84,7 @@ struct ReadResponse {
     LogIndex index{};
 };
 
-// The answer to a leader of an earlier term: the header's term deposes it.
+// Responds to a leader of an earlier term. The term in the header deposes that leader.
 struct StaleTerm {};
 
 using Body =

@@ -34,7 +34,7 @@ bool Progress::accepted(LogIndex match, LogIndex base) {
     match_ = std::max(match_, match);
     next_ = std::max(next_, match_ + 1);
     free_inflight(match);
-    // From `base` on it needs entries only, though the snapshot that is under way be newer than the one that brought it there.
+    // From `base` on the peer needs only entries, even if a newer snapshot is in flight.
     const bool past_snapshot =
         state_ == State::kSnapshot && (match_ >= snapshot_->meta.index || match_ >= base);
     const bool caught_up = state_ == State::kProbe || past_snapshot;
@@ -47,18 +47,18 @@ bool Progress::accepted(LogIndex match, LogIndex base) {
     return news || caught_up;
 }
 
-bool Progress::rejected(LogIndex rejected, LogIndex agrees_at_most) {
+bool Progress::rejected(LogIndex rejected, LogIndex match_hint) {
     if (state_ == State::kSnapshot) return false;
-    // An old answer; or the peer has lost what it had promised. Then nothing helps it, and what is tried again waits for a
-    // heartbeat (resume): at once it would be refused at once, as fast as the network is.
+    // The response is stale, or the peer has lost acknowledged entries, which cannot be repaired. The retry
+    // waits for a heartbeat (resume), because immediate retries would spin at network speed.
     if (rejected <= match_) return false;
     if (state_ == State::kReplicate) {
         become_probe();
-        next_ = std::max(std::min(rejected, agrees_at_most + 1), match_ + 1);
+        next_ = std::max(std::min(rejected, match_hint + 1), match_ + 1);
         return true;
     }
     if (next_ != rejected + 1) return false;
-    next_ = std::max(std::min(rejected, agrees_at_most + 1), match_ + 1);
+    next_ = std::max(std::min(rejected, match_hint + 1), match_ + 1);
     probe_sent_ = false;
     return true;
 }

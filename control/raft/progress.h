@@ -1,13 +1,14 @@
-// The leader's knowledge of one peer, which decides what may be sent. The three states are those of etcd's tracker.
+// The leader's knowledge of one peer, which decides what may be sent. The three states are those of etcd's
+// tracker.
 //
-//   probe      one append at a time, until one is accepted: next_index is a guess
-//   replicate  pipelined: next_index runs ahead of the answers, as far as the limits of what is in flight allow
-//   snapshot   the entries that it lacks are gone; chunks are sent, one at a time
+//   probe      sends one append at a time until one is accepted; next() is a guess
+//   replicate  pipelines appends; next() runs ahead of the responses, up to the in-flight limits
+//   snapshot   sends chunks one at a time, because the entries that the peer lacks are compacted
 //
-// Invariants: match < next; in replicate what is in flight lies behind match.
+// Invariants: match < next; in replicate, all in-flight entries lie after match.
 //
-// A message counts as lost only when a heartbeat that left after it is answered: the link may be so slow that answers to
-// earlier ones still come in, and whatever was sent again for those would make it slower yet.
+// A message counts as lost only when a later heartbeat is acknowledged. On a slow link responses to earlier
+// heartbeats still arrive, and resending for those would slow the link further.
 #pragma once
 
 #include <cstdint>
@@ -25,9 +26,10 @@ class Progress {
     enum class State : std::uint8_t { kProbe, kReplicate, kSnapshot };
     struct Transfer {
         SnapshotMeta meta{};
-        std::uint64_t offset = 0;  // the chunk that is under way
-        std::uint64_t round = 0;   // of heartbeats, when that chunk was sent
-        bool again = false;        // it was sent again, and nothing was heard of this snapshot since
+        std::uint64_t offset = 0;  // the chunk in flight
+        std::uint64_t round = 0;   // heartbeat round when sent
+        // The chunk was resent, and the peer has not responded about this snapshot since.
+        bool resent = false;
     };
 
     Progress(NodeId id, LogIndex next, Instant now) : id_(id), next_(next), last_contact_(now) {}
@@ -38,27 +40,28 @@ class Progress {
     LogIndex next() const { return next_; }
     std::optional<Transfer>& snapshot() { return snapshot_; }
 
-    // May an append be sent now?
+    // Returns whether an append may be sent now.
     bool ready(const Options& options) const;
-    // An append with entries up to `last` goes out (last < next(): none), after the heartbeats of `round`.
+    // Records an append with entries up to `last` (none if last < next()), sent after heartbeat `round`.
     void sent(LogIndex last, std::uint64_t bytes, std::uint64_t round);
-    // The peer's log agrees up to `match`; this log has terms from `base` on. True when that is news.
+    // The peer's log matches up to `match`; the local log has terms from `base` on. Returns true on progress.
     bool accepted(LogIndex match, LogIndex base);
-    // It refused the append behind `rejected`; `agrees_at_most` is the guess. False when nothing is to be sent for it.
-    bool rejected(LogIndex rejected, LogIndex agrees_at_most);
-    // It has answered the heartbeat of `round`: what was sent before that may have been lost.
+    // The peer rejected the append after `rejected`; `match_hint` is the new guess. Returns whether to
+    // resend.
+    bool rejected(LogIndex rejected, LogIndex match_hint);
+    // The peer acknowledged heartbeat `round`, so messages sent before that round may have been lost.
     void resume(std::uint64_t round, const Options& options);
     void send_snapshot(const SnapshotMeta& meta);
 
-    // Any answer in this term.
-    void heard(Instant now) { last_contact_ = now; }
+    // Records any response in this term.
+    void note_contact(Instant now) { last_contact_ = now; }
     Instant last_contact() const { return last_contact_; }
     void acknowledged(std::uint64_t round, Instant sent_at);
     std::uint64_t acknowledged_round() const { return acknowledged_round_; }
-    // When the last acknowledged round left this leader; nothing before the first.
+    // Returns when the last acknowledged round was sent, or nothing before the first.
     std::optional<Instant> acknowledged_at() const { return acknowledged_at_; }
 
-    LogIndex commit_sent;  // so that a commit is told once
+    LogIndex commit_sent;  // avoids resending a commit index
 
   private:
     struct Sent {

@@ -1,4 +1,5 @@
-// Majorities. Any two of one configuration share a node, and so do those of two that differ by one voter (thesis 4.1).
+// Computes majorities. Any two majorities intersect if their configurations differ by at most one voter
+// (thesis 4.1).
 #pragma once
 
 #include <array>
@@ -8,10 +9,11 @@
 
 namespace outrider::raft {
 
-// Collects one number per voter and tells which is reached by a majority. On the stack: it runs for every answer.
+// Collects one number per voter and finds the highest that a majority has reached. It does not allocate,
+// because it runs for every response.
 class Quorum {
   public:
-    // `majority` of the configuration's voters.
+    // `majority` is counted among the configuration's voters.
     explicit Quorum(std::size_t majority) : majority_(majority) {}
 
     void add(std::uint64_t value);

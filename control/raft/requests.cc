@@ -13,7 +13,7 @@ Refusal Core::refusal(const Command& command) const {
     if (transfer_) return Refusal::kTransferring;
     if (command.data->size() > options_.command_bytes_max.value) return Refusal::kTooLarge;
     if (uncommitted_bytes_ + command.data->size() > options_.uncommitted_bytes_max.value)
-        return Refusal::kTooMuch;
+        return Refusal::kUncommittedFull;
     return Refusal::kNone;
 }
 
@@ -38,7 +38,7 @@ Refusal Core::refusal(const ChangeMembership& change) const {
     if (role_ != Role::kLeader) return Refusal::kNotLeader;
     if (transfer_) return Refusal::kTransferring;
     if (log_.configuration_index() > commit_) return Refusal::kChangeInProgress;
-    // Else a change that another leader has appended and not committed may still be alive somewhere.
+    // Otherwise an earlier leader's uncommitted change may still survive on some node.
     if (!committed_in_term() && !bug(Bug::kChangeBeforeCommit)) return Refusal::kNotReady;
     const Member* member = configuration().find(change.node);
     if (change.kind == Kind::kAddLearner) {
@@ -100,21 +100,22 @@ Refusal Core::refusal(const TransferLeadership& transfer) const {
 void Core::on(const TransferLeadership& transfer) {
     effects_.outcome = Outcome{.refusal = refusal(transfer), .term = term()};
     if (effects_.outcome->refusal != Refusal::kNone || transfer.to == id_) return;
-    // When it has not worked by then, this leader goes on (3.10).
+    // If the transfer has not succeeded by then, this node resumes leading (3.10).
     transfer_ = LeaderTransfer{.to = transfer.to, .until = now_ + options_.election_timeout};
     try_transfer();
 }
 
 void Core::try_transfer() {
-    if (!transfer_ || transfer_->told) return;
+    if (!transfer_ || transfer_->timeout_now_sent) return;
     const Progress* to = peer(transfer_->to);
     if (to == nullptr || to->match() != log_.last_index()) return;
-    transfer_->told = true;
-    lease_given_up_ = !bug(Bug::kLeaseAfterTransfer);
+    transfer_->timeout_now_sent = true;
+    lease_forfeited_ = !bug(Bug::kLeaseAfterTransfer);
     send(transfer_->to, TimeoutNow{});
 }
 
-// Its own removal is committed (4.2.2). The voter that has most takes over, so that nobody waits for a timeout.
+// The leader's own removal is committed (4.2.2). The most up-to-date voter takes over, which saves an
+// election timeout.
 void Core::leave() {
     const Progress* best = nullptr;
     for (const Progress& peer : peers_) {
@@ -132,7 +133,7 @@ bool Core::committed_in_term() const {
 }
 
 bool Core::lease_holds(Instant now) const {
-    if (!options_.lease_reads || lease_given_up_) return false;
+    if (!options_.lease_reads || lease_forfeited_) return false;
     // One is added so that 0 can mean "never".
     const auto number = [](Instant at) {
         return static_cast<std::uint64_t>(at.time_since_epoch().count()) + 1;
@@ -157,14 +158,14 @@ void Core::on(const BeginRead& read) {
         send(leader_, ReadRequest{read.context});
         return;
     }
-    take_read(read.context, id_);
+    start_read(read.context, id_);
 }
 
 void Core::on_body(const Message& message, const ReadRequest& request) {
-    take_read(request.context, message.from);
+    start_read(request.context, message.from);
 }
 
-void Core::take_read(std::uint64_t context, NodeId from) {
+void Core::start_read(std::uint64_t context, NodeId from) {
     const bool full = reads_waiting_.size() + reads_confirming_.size() >= options_.reads_max;
     if (role_ != Role::kLeader || full) {
         refuse_read(context, from);
@@ -172,14 +173,14 @@ void Core::take_read(std::uint64_t context, NodeId from) {
     }
     const bool at_once = bug(Bug::kReadWithoutRound) || lease_holds(now_);
     if (committed_in_term() && at_once) {
-        answer_read({context, from, commit_, 0});
+        complete_read({context, from, commit_, 0});
         return;
     }
     reads_waiting_.push_back({.context = context, .from = from});
     confirm_reads();
 }
 
-// Begins a round for those that wait, unless one for others is under way: they all ride on the next.
+// Starts a round for the waiting reads. While a round is in flight, new reads are batched into the next one.
 void Core::confirm_reads() {
     const bool may = committed_in_term() || bug(Bug::kReadBeforeTermCommit);
     if (reads_waiting_.empty() || !reads_confirming_.empty() || !may) return;
@@ -195,13 +196,13 @@ void Core::release_reads() {
     }
     const std::uint64_t confirmed = quorum.reached();
     while (!reads_confirming_.empty() && reads_confirming_.front().round <= confirmed) {
-        answer_read(reads_confirming_.front());
+        complete_read(reads_confirming_.front());
         reads_confirming_.pop_front();
     }
     confirm_reads();
 }
 
-void Core::answer_read(const PendingRead& read) {
+void Core::complete_read(const PendingRead& read) {
     if (read.from == id_) {
         effects_.reads.push_back({read.context, read.index});
     } else {

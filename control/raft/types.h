@@ -16,7 +16,7 @@ struct Term {
     friend constexpr auto operator<=>(const Term&, const Term&) = default;
 };
 
-// The place of an entry in the log, from 1 on. 0: before the first.
+// The position of an entry in the log, from 1 on. 0: before the first.
 struct LogIndex {
     std::uint64_t value = 0;
     friend constexpr auto operator<=>(const LogIndex&, const LogIndex&) = default;
@@ -24,7 +24,8 @@ struct LogIndex {
     friend constexpr LogIndex operator-(LogIndex index, std::uint64_t n) { return {index.value - n}; }
 };
 
-// Names a node for ever: a node that lost its disk joins under a new one, since its votes are forgotten. 0: none.
+// Identifies a node permanently; 0 is none. A node that lost its disk has forgotten its votes, so it rejoins
+// under a new id.
 struct NodeId {
     std::uint64_t value = 0;
     friend constexpr auto operator<=>(const NodeId&, const NodeId&) = default;
@@ -33,12 +34,12 @@ inline constexpr NodeId kNoNode{};
 
 struct Member {
     NodeId id{};
-    bool voter = false;     // else a learner: it receives the log and counts nowhere
+    bool voter = false;     // false: a non-voting learner
     std::string address{};  // opaque to consensus
     friend bool operator==(const Member&, const Member&) = default;
 };
 
-// In one configuration.
+// Bounds the members of one configuration.
 inline constexpr std::size_t kMembersMax = 32;
 
 // The members of a cluster. Sorted by id, no id twice, at most kMembersMax.
@@ -53,13 +54,14 @@ struct Configuration {
 using ConfigurationRef = std::shared_ptr<const Configuration>;  // never null
 
 enum class EntryType : std::uint8_t {
-    kNoop = 0,           // a leader's first: commits what earlier terms have left (thesis 6.4 step 1)
+    // A leader's first entry, which commits the entries of earlier terms (thesis 6.4 step 1).
+    kNoop = 0,
     kCommand = 1,        // for the state machine
     kConfiguration = 2,  // takes effect when appended (thesis 4.1)
 };
 
-// Handed in by a client and given back at apply; opaque to consensus. The state machine uses client and sequence to let
-// a command that arrives twice take effect once (thesis 6.3).
+// A client's command, opaque to consensus. The state machine uses `client` and `sequence` to deduplicate
+// retries (thesis 6.3).
 struct Command {
     std::uint64_t client = 0;
     std::uint64_t sequence = 0;
@@ -70,7 +72,7 @@ struct Entry {
     Term term{};
     LogIndex index{};
     EntryType type = EntryType::kNoop;
-    Command command{};                                     // kCommand; its data is null otherwise
+    Command command{};                                     // kCommand; else null data
     std::shared_ptr<const Configuration> configuration{};  // kConfiguration; else null
 
     // The entry's size for the limits in bytes: its data, or an estimate, and 64 for the frame.
@@ -84,8 +86,8 @@ struct HardState {
     friend bool operator==(const HardState&, const HardState&) = default;
 };
 
-// The description of a snapshot, which replaces every entry up to `index`. Index 0 is the empty state with which a cluster is founded; its
-// configuration is that of the founders, equal on all of them, and empty on a node that will be added.
+// Describes a snapshot, which replaces every entry up to `index`. Index 0 is the empty state at bootstrap.
+// Its configuration lists the founders, and is empty on a node that joins later.
 struct SnapshotMeta {
     LogIndex index{};
     Term term{};

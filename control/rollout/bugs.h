@@ -8,9 +8,9 @@ namespace outrider::rollout {
 enum class Bug : int {
     kNone = 0,
     kYesBeforeSync = 401,       // the text is not durable
-    kCommitUncompared = 402,    // a newcomer has no vote
+    kCommitUncompared = 402,    // a newcomer cannot vote
     kTrialWithoutLease = 403,   // `next` outlives ctl
-    kCanaryWithoutLease = 404,  // a lonely canary goes on
+    kCanaryWithoutLease = 404,  // a disconnected canary continues
     kServesBeforeTrying = 405,  // a crash leaves no trace
 };
 

@@ -14,7 +14,7 @@ constexpr Duration kReadPause = 30ms;
 constexpr Duration kTrialPause = 200ms;
 constexpr Duration kPausePerSidecar = 300us;  // a read returns every report
 constexpr Duration kFailurePause = 300ms;
-constexpr Duration kReturnPatience = 2s;
+constexpr Duration kRollbackTimeout = 2s;
 constexpr unsigned kFailedWritesMax = 5;
 constexpr std::size_t kDropsMax = 100;  // etcd allows 128 operations
 
@@ -31,11 +31,11 @@ Coordinator::Coordinator(Plan plan, store::LeaseId lease, std::uint64_t seed, In
       random_(seed),
       now_(now),
       stage_began_(now),
-      answered_at_(now) {}
+      last_response_at_(now) {}
 
 std::optional<store::TxnRequest> Coordinator::poll(Instant now) {
     if (now < wake_at()) return std::nullopt;
-    asking_ = true;
+    in_flight_ = true;
     writing_ = write_.has_value();
     if (writing_) return std::exchange(write_, std::nullopt);
     const Keys& keys = plan_.keys;
@@ -48,12 +48,12 @@ std::optional<store::TxnRequest> Coordinator::poll(Instant now) {
     return txn;
 }
 
-void Coordinator::on_answer(Instant now, const Answer& answer) {
-    now_ = answered_at_ = ask_at_ = now;
-    asking_ = false;
+void Coordinator::on_response(Instant now, const TxnResult& reply) {
+    now_ = last_response_at_ = ask_at_ = now;
+    in_flight_ = false;
     if (writing_) failed_writes_ = 0;
-    if (writing_ || ending_) return;
-    view_ = plan_.keys.view_of(answer);
+    if (writing_ || outcome_) return;
+    view_ = plan_.keys.view_of(reply);
     std::erase_if(view_.sidecars, [](const auto& sidecar) { return !sidecar.second.registration; });
     decide();
     if (write_) return;
@@ -61,34 +61,35 @@ void Coordinator::on_answer(Instant now, const Answer& answer) {
         (stage_ == Stage::kTry ? kTrialPause : kReadPause) + kPausePerSidecar * std::ssize(view_.sidecars);
 }
 
-void Coordinator::on_no_answer(Instant now, const std::string& reason) {
+void Coordinator::on_failure(Instant now, const std::string& reason) {
     now_ = now;
-    asking_ = false;
+    in_flight_ = false;
     ask_at_ = now + kFailurePause;
     if (writing_) ++failed_writes_;
-    if (!ending_ && (now - answered_at_ >= kSilence || failed_writes_ >= kFailedWritesMax)) give_up(reason);
+    if (!outcome_ && (now - last_response_at_ >= kSilence || failed_writes_ >= kFailedWritesMax))
+        stop_waiting(reason);
 }
 
-void Coordinator::give_up(const std::string& reason) {
+void Coordinator::stop_waiting(const std::string& reason) {
     if (stage_ == Stage::kSpread) {
-        finish(Ending::kDone, "done",
+        finish(Outcome::kDone, "done",
                fmt::format("version {} is in use; `rollout status` shows who serves it", next_.id.number));
     } else if (stage_ == Stage::kReturn) {
-        finish(next_.id.number == 0 ? Ending::kDone : Ending::kFailed, result_.step, result_.text);
+        finish(next_.id.number == 0 ? Outcome::kDone : Outcome::kFailed, result_.step, result_.text);
     } else if (commit_sent_) {
-        finish(Ending::kUnknown, "unknown",
+        finish(Outcome::kUnknown, "unknown",
                fmt::format("version {} may be in use; ask `rollout status` ({})", next_.id.number, reason));
     } else if (canaries_.empty()) {
-        finish(Ending::kFailed, "stopped", reason);
+        finish(Outcome::kFailed, "stopped", reason);
     } else {
-        finish(Ending::kFailed, "undone", fmt::format("the canaries go back by themselves ({})", reason));
+        finish(Outcome::kFailed, "undone", fmt::format("the canaries go back by themselves ({})", reason));
     }
 }
 
 void Coordinator::abort(Instant now, const std::string& reason) {
     now_ = ask_at_ = now;
-    if (ending_ || stage_ == Stage::kWithdraw) return;
-    if (stage_ == Stage::kLook || stage_ > Stage::kWithdraw) return give_up(reason);
+    if (outcome_ || stage_ == Stage::kWithdraw) return;
+    if (stage_ == Stage::kLook || stage_ > Stage::kWithdraw) return stop_waiting(reason);
     stop("undone", reason);
 }
 
@@ -102,9 +103,9 @@ void Coordinator::say(std::string step, std::string text, bool timed) {
     if (timed) lines_.back().took = now_ - stage_began_;
 }
 
-void Coordinator::finish(Ending ending, std::string step, std::string text) {
+void Coordinator::finish(Outcome outcome, std::string step, std::string text) {
     say(std::move(step), std::move(text));
-    ending_ = ending;
+    outcome_ = outcome;
 }
 
 void Coordinator::stop(std::string step, const std::string& reason) {
@@ -138,17 +139,17 @@ store::Op Coordinator::record(std::string_view result) const {
                encode(Record{plan_.by, plan_.at, plan_.text, std::string(result)}));
 }
 
-// ---- proposing --------------------------------------------------------------------------------------------------------
+// ---- proposing --------------------------------------------------------------------------------------------
 
 void Coordinator::look() {
     if (plan_.undo && !prepare_undo()) return;
     if (view_.next) {
-        finish(Ending::kFailed, "refused",
+        finish(Outcome::kFailed, "refused",
                fmt::format(
                    "{} was first and rolls out version {}; wait for its end, or end it with `rollout undo`",
                    view_.next->by, view_.next->id.number));
     } else if (view_.sidecars.empty()) {
-        finish(Ending::kFailed, "refused",
+        finish(Outcome::kFailed, "refused",
                fmt::format("no sidecar is registered below {}; check --service and --prefix",
                            plan_.keys.registry()));
     } else {
@@ -156,17 +157,18 @@ void Coordinator::look() {
     }
 }
 
-// Ends a rollout that is under way, or finds the text to restore. Returns whether a proposal is to follow now.
+// Ends a rollout in progress, or finds the text to restore. Returns whether a proposal follows now.
 bool Coordinator::prepare_undo() {
     if (view_.next && (!foreign_ || foreign_->id == view_.next->id)) {
         foreign_ = view_.next.value;
         write_ = {{unchanged(plan_.keys.next(), view_.next.modified)}, {drop(plan_.keys.next())}, {}};
         return false;
     }
-    // A trial that was committed meanwhile must still go. Another undo that was ended has left its work to this one.
+    // A trial that was committed meanwhile must still be undone. An interrupted undo leaves its work to this
+    // one.
     if (foreign_ && !plan_.to && foreign_->undo == (view_.current->id == foreign_->id)) {
         if (foreign_->undo) {
-            finish(Ending::kDone, "done",
+            finish(Outcome::kDone, "done",
                    fmt::format("{} was first: version {} undoes it", foreign_->by, foreign_->id.number));
             return false;
         }
@@ -176,18 +178,18 @@ bool Coordinator::prepare_undo() {
         return false;
     }
     if (!plan_.to && view_.current->id.number == 0) {
-        finish(Ending::kFailed, "refused", "nothing to undo: the service has no trial and no version");
+        finish(Outcome::kFailed, "refused", "nothing to undo: the service has no trial and no version");
         return false;
     }
     const std::uint64_t number = plan_.to.value_or(view_.current->previous);
     if (number != 0 && !view_.versions.contains(number)) {
-        finish(Ending::kFailed, "refused",
+        finish(Outcome::kFailed, "refused",
                fmt::format("the quorum has no version {}; see `rollout history`", number));
         return false;
     }
     if (number != 0 && std::exchange(wanted_text_, number) != number) return false;
     if (number != 0 && view_.versions[number]->result != kInUse) {
-        finish(Ending::kFailed, "refused",
+        finish(Outcome::kFailed, "refused",
                fmt::format(
                    "version {} was never in use; `rollout history {}` prints its text for `rollout apply`",
                    number, number));
@@ -208,7 +210,7 @@ void Coordinator::propose() {
     for (const auto& [name, sidecar] : view_.sidecars)
         highest = std::max({highest, sidecar.report->serves, sidecar.report->checked.number});
     if (highest >= kNumberMax)
-        return finish(Ending::kFailed, "refused",
+        return finish(Outcome::kFailed, "refused",
                       "a key of the service holds an impossible version number; delete that key");
     next_ = {{highest + 1, sha256_of(plan_.text)}, plan_.by, plan_.file, plan_.trial, {}, {}, plan_.undo};
     current_before_ = view_.current.modified;
@@ -234,7 +236,7 @@ void Coordinator::confirm_proposal() {
     }
     const Stored<Record>& taken = view_.versions[next_.id.number];
     if (view_.next || taken) {
-        return finish(Ending::kFailed, "refused",
+        return finish(Outcome::kFailed, "refused",
                       fmt::format("{} was first, with version {}; see `rollout status`",
                                   view_.next ? view_.next->by : taken->by,
                                   view_.next ? view_.next->id.number : next_.id.number));
@@ -248,7 +250,7 @@ void Coordinator::confirm_proposal() {
     enter(Stage::kLook);
 }
 
-// ---- deciding ---------------------------------------------------------------------------------------------------------
+// ---- deciding ---------------------------------------------------------------------------------------------
 
 void Coordinator::lead() {
     if (!owns_next()) {
@@ -316,14 +318,14 @@ void Coordinator::await_sidecars() {
         expected |= !listed(plan_.without, name) && (report.checked.number != number || report.why.empty());
     }
     if (stage_ == Stage::kReturn) {
-        if (serving == 0 || now_ - stage_began_ >= kReturnPatience) give_up("");
+        if (serving == 0 || now_ - stage_began_ >= kRollbackTimeout) stop_waiting("");
         return;
     }
     if (expected && now_ - stage_began_ < kSilence) return;
     if (!behind.empty())
         say("warning",
             fmt::format("{}: not on version {}; see `rollout status`", some_names(behind), number));
-    finish(Ending::kDone, "done",
+    finish(Outcome::kDone, "done",
            fmt::format("{} {} version {}", with_commas(serving),
                        serving == 1 ? "sidecar serves" : "sidecars serve", number));
 }

@@ -1,14 +1,15 @@
-// Leads one `rollout apply` or `rollout undo`: propose, check, try, commit. This is a two-phase commit (Gray, 1978) whose decision
-// is a key of the quorum and whose proposal hangs on a lease, so a coordinator that dies blocks nobody. Pure.
+// Coordinates one `rollout apply` or `rollout undo`: propose, check, try, commit. This is a two-phase commit
+// (Gray, 1978). The decision is a key in the quorum and the proposal is attached to a lease, so a dead
+// coordinator blocks nothing. Pure.
 //
-// The coordinator reads the service's keys, decides on at most one write, and reads again. It never trusts the answer to a write,
-// so a lost answer needs no path of its own.
+// The coordinator reads the service's keys, decides on at most one write, and reads again. It never trusts
+// the response to a write, so a lost response needs no special handling.
 //
 // Invariants (tests/sim/sim_rollout.cc):
-//   * A trial begins, and a commit takes effect, only if each registered sidecar said yes. Excepted are those that Plan::without
-//     names, and those that drain without a vote.
-//   * Each write compares what it was decided on, so a late copy does no harm.
-//   * Ending::kDone of a proposal means that it was committed. kFailed means that it never will be.
+//   * A trial begins, and a commit takes effect, only if each registered sidecar voted yes. Sidecars in
+//     Plan::without, and those that drain without voting, are exempt.
+//   * Each write compares the revisions it was based on, so a late duplicate does no harm.
+//   * Outcome::kDone means that the proposal was committed. kFailed means that it never will be.
 #pragma once
 
 #include <set>
@@ -38,7 +39,7 @@ class Coordinator {
   public:
     static constexpr Duration kSilence = 10s;
 
-    enum class Ending : std::uint8_t { kDone, kFailed, kUnknown };
+    enum class Outcome : std::uint8_t { kDone, kFailed, kUnknown };
     // One line for the operator.
     struct Line {
         std::string step;
@@ -46,19 +47,20 @@ class Coordinator {
         std::optional<Duration> took;
     };
 
-    // The shell holds `lease`, and revokes it after the ending.
+    // The shell holds `lease`, and revokes it once there is an outcome.
     Coordinator(Plan plan, store::LeaseId lease, std::uint64_t seed, Instant now);
 
-    // Returns the transaction to send now, if any. One call of on_answer() or on_no_answer() must follow each.
+    // Returns the transaction to send now, if any. One call of on_response() or on_failure() must follow
+    // each.
     std::optional<store::TxnRequest> poll(Instant now);
-    Instant wake_at() const { return asking_ || ending_ ? Instant::max() : ask_at_; }
-    void on_answer(Instant now, const Answer& answer);
-    void on_no_answer(Instant now, const std::string& reason);
-    // Takes the rollout back unless it is committed: for Ctrl-C, and for a lost lease.
+    Instant wake_at() const { return in_flight_ || outcome_ ? Instant::max() : ask_at_; }
+    void on_response(Instant now, const TxnResult& reply);
+    void on_failure(Instant now, const std::string& reason);
+    // Rolls back unless the rollout is committed. Ctrl-C and a lost lease call this.
     void abort(Instant now, const std::string& reason);
 
     std::vector<Line> take_lines() { return std::exchange(lines_, {}); }
-    std::optional<Ending> ending() const { return ending_; }
+    std::optional<Outcome> outcome() const { return outcome_; }
     const VersionId& version() const { return next_.id; }
 
   private:
@@ -81,9 +83,9 @@ class Coordinator {
 
     void enter(Stage stage);
     void say(std::string step, std::string text, bool timed = false);
-    void finish(Ending ending, std::string step, std::string text);
+    void finish(Outcome outcome, std::string step, std::string text);
     void stop(std::string step, const std::string& reason);
-    void give_up(const std::string& reason);
+    void stop_waiting(const std::string& reason);
     void decide();
     bool owns_next() const { return view_.next && view_.next->id == next_.id && view_.next.lease == lease_; }
     store::Op record(std::string_view result) const;
@@ -112,11 +114,12 @@ class Coordinator {
     Stage stage_ = Stage::kLook;
     View view_;
     Next next_;
-    std::optional<store::TxnRequest> write_;  // leaves before the next read
+    std::optional<store::TxnRequest> write_;  // sent before the next read
     std::optional<std::uint64_t> wanted_text_;
     std::optional<Next> foreign_;  // the rollout that `undo` ends
     store::TxnRequest proposal_;
-    store::Revision current_before_;  // the proposal holds only while `current` has this revision
+    // The proposal is valid only while `current` has this revision.
+    store::Revision current_before_;
     store::Revision proposed_at_;
     std::map<std::string, Instant> awaited_;  // votes, and since when
     std::vector<std::string> accepting_;
@@ -126,14 +129,14 @@ class Coordinator {
     Judge judge_;
     Line result_;  // why the proposal is withdrawn
     std::vector<Line> lines_;
-    std::optional<Ending> ending_;
-    Instant now_, stage_began_, answered_at_, ask_at_{};
+    std::optional<Outcome> outcome_;
+    Instant now_, stage_began_, last_response_at_, ask_at_{};
     unsigned failed_writes_ = 0;
-    bool asking_ = false;
+    bool in_flight_ = false;
     bool writing_ = false;
-    bool read_record_ = false;  // the view has the proposal's record
+    bool read_record_ = false;  // view_ has the proposal's record
     bool commit_sent_ = false;
-    std::set<Judge::Verdict> said_waiting_;
+    std::set<Judge::CanaryResult> said_waiting_;
 };
 
 // Returns "a, b, c", or "a, b, c, d, e and 25 more".

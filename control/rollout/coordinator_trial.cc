@@ -31,7 +31,7 @@ bool has_voted(const View::Sidecar& sidecar, const VersionId& id) {
 
 }  // namespace
 
-// Returns whether all have said yes. Sidecars come and go, so this runs until the commit.
+// Returns whether all sidecars have voted yes. Sidecars come and go, so this runs until the commit.
 bool Coordinator::count_votes() {
     Remarks reasons;
     accepting_.clear();
@@ -90,7 +90,8 @@ void Coordinator::end_check() {
     enter(Stage::kTry);
 }
 
-// Lists in random order those that were no canary yet. Ready sidecars come first, since only they get requests.
+// Returns the sidecars that have not been canaries, in random order. Ready ones come first, because only they
+// get requests.
 std::vector<std::string> Coordinator::eligible() {
     std::vector<std::string> names;
     for (const std::string& name : accepting_) {
@@ -104,7 +105,7 @@ std::vector<std::string> Coordinator::eligible() {
     return names;
 }
 
-// Fills the places that are free, at the beginning and after sidecars have drained.
+// Fills the free canary slots, at the start and after sidecars have drained.
 void Coordinator::draw() {
     const std::vector<std::string> names = eligible();
     const std::size_t others_before = next_.others.size();
@@ -139,21 +140,21 @@ bool Coordinator::watch_canaries() {
     });
     for (auto& [name, canary] : canaries_) {
         const auto it = view_.sidecars.find(name);
-        const char* fate = nullptr;
+        const char* problem = nullptr;
         if (it == view_.sidecars.end()) {
-            fate = "vanished: it crashed, or lost the quorum";
+            problem = "vanished: it crashed, or lost the quorum";
         } else if (it->second.registration->process != canary.process) {
-            fate = "crashed or was restarted";
+            problem = "crashed or was restarted";
         } else if (const Report& report = it->second.report.value; report.serves == next_.id.number) {
             canary.served = true;
             if (std::exchange(canary.millis, report.counts.millis) != report.counts.millis)
                 canary.heard = now_;
         } else if (canary.served) {
-            fate = "went back: it had lost the quorum";
+            problem = "went back: it had lost the quorum";
         }
-        if (fate == nullptr && now_ - canary.heard >= kReportEvery + kSilence) fate = "is silent";
-        if (fate == nullptr) continue;
-        stop("undone", fmt::format("the canary {} {}", name, fate));
+        if (problem == nullptr && now_ - canary.heard >= kReportEvery + kSilence) problem = "is silent";
+        if (problem == nullptr) continue;
+        stop("undone", fmt::format("the canary {} {}", name, problem));
         return false;
     }
     return true;
@@ -170,28 +171,29 @@ void Coordinator::try_version(bool agreed) {
         const Counts& counts = sidecar.report->counts;
         reports[name] = counts.version == next_.id.number && counts.canary == is_canary ? counts : Counts{};
     }
-    const Judge::Verdict verdict = judge_.weigh(now_, reports);
-    const std::string figures = some_names(next_.canaries) + ": " + judge_.figures();
-    // A canary that was killed keeps its keys for a lease, so each must report once more when the time is nearly over.
+    const Judge::CanaryResult canary_result = judge_.evaluate(now_, reports);
+    const std::string summary = some_names(next_.canaries) + ": " + judge_.summary();
+    // A canary that was killed keeps its keys for a lease, so each must report once more when the time is
+    // nearly over.
     const Instant end = stage_began_ + plan_.watch;
     const bool all_heard = std::all_of(canaries_.begin(), canaries_.end(), [&](const auto& canary) {
         return canary.second.millis != 0 && canary.second.heard >= end - 2s;
     });
-    if (verdict == Judge::Verdict::kBad) {
-        say("try", figures, true);
+    if (canary_result == Judge::CanaryResult::kBad) {
+        say("try", summary, true);
         stop("undone", judge_.reason());
     } else if (view_.next->canaries != next_.canaries || view_.next->others != next_.others) {
         if (!agreed) return;
         write_ = if_votes_hold();
         write_->success = {put(plan_.keys.next(), encode(next_), lease_)};
-    } else if (now_ < end || !all_heard || judge_.deliberating()) {
+    } else if (now_ < end || !all_heard || judge_.round_open()) {
         return;
-    } else if (verdict == Judge::Verdict::kGood) {
-        say("try", figures, true);
+    } else if (canary_result == Judge::CanaryResult::kGood) {
+        say("try", summary, true);
         enter(Stage::kCommit);
-    } else if (said_waiting_.insert(verdict).second) {
+    } else if (said_waiting_.insert(canary_result).second) {
         say("try",
-            verdict == Judge::Verdict::kSuspect
+            canary_result == Judge::CanaryResult::kSuspect
                 ? "the canaries look worse than the others; waiting for further reports"
                 : "the canaries had fewer than 50 requests; waiting for more. A quiet service can use --now");
     }

@@ -175,10 +175,10 @@ void decode(std::string_view text, Record& out) {
            as_text(field(in, "result"))};
 }
 
-View Keys::view_of(const Answer& answer) const {
+View Keys::view_of(const TxnResult& reply) const {
     View out;
-    out.revision = answer.revision;
-    for (const store::KeyValue& entry : answer.keys) {
+    out.revision = reply.revision;
+    for (const store::KeyValue& entry : reply.keys) {
         const std::string folder = entry.key.substr(0, entry.key.rfind('/') + 1);
         const std::string name = entry.key.substr(folder.size());
         if (folder == registry()) {

@@ -1,7 +1,7 @@
 // The keys of one service in the quorum, and their JSON values (docs/rollouts.md, "The keys"). Pure.
 //
-// Anybody with access to the quorum may have written a value. So decoding never fails: a field that is missing or has another type
-// keeps its default, and lists, lines and numbers are cut to the bounds below.
+// Any client of the quorum may have written a value, so decoding never fails. A missing or mistyped field
+// keeps its default. Lists, lines and numbers are truncated to the bounds below.
 #pragma once
 
 #include <cstdint>
@@ -32,7 +32,8 @@ using Lines = std::vector<std::string>;
 // Returns 64 hexadecimal digits.
 std::string sha256_of(std::string_view text);
 
-// After a restore from a backup, a number may be used twice. So the text's hash is a part of a version's identity.
+// After a restore from a backup, a number may be used twice. So the text's hash is a part of a version's
+// identity.
 struct VersionId {
     std::uint64_t number = 0;
     std::string sha256;
@@ -119,12 +120,12 @@ struct Stored {
 };
 
 // Holds all keys that the ranges of one transaction returned.
-struct Answer {
+struct TxnResult {
     store::Revision revision;
     std::vector<store::KeyValue> keys;
 };
 
-// Shows the keys of an Answer as values.
+// Holds the decoded keys of a TxnResult.
 struct View {
     struct Sidecar {
         Stored<Registration> registration;
@@ -149,7 +150,7 @@ struct Keys {
     std::string current() const { return rollouts() + "current"; }
     std::string version(std::uint64_t number) const { return versions() + std::to_string(number); }
 
-    View view_of(const Answer& answer) const;
+    View view_of(const TxnResult& reply) const;
 };
 
 // These build transactions. A `key` that ends with '/' stands for all keys below it.

@@ -17,12 +17,14 @@ struct Totals {
 
 class Meter {
   public:
-    // The first report comes a second early, so that a version that fails everything is undone within kReportEvery.
+    // The first report comes a second early, so a version that fails everything is undone within
+    // kReportEvery.
     static constexpr Duration kFirstReport = 4s;
 
-    // Call this about once a second, and at due(). Counting begins anew when `trial` (0: none) or `canary` changes.
+    // Call this about once a second, and at due(). Counting restarts when `trial` (0: none) or `canary`
+    // changes.
     void observe(Instant now, const Totals& totals, std::uint64_t trial, bool canary);
-    // These change only at due(), and when counting begins anew. Their `millis` is 0 until the first report.
+    // The counts change only at due() and when counting restarts. Their `millis` is 0 until the first report.
     const Counts& counts() const { return counts_; }
     Instant due() const { return due_; }
 

@@ -25,14 +25,14 @@ Participant::Participant(Settings settings, Saved found, Instant now)
       presence_(settings_.keys, settings_.name, settings_.process),
       saved_(found),
       disk_(std::move(found)),
-      start_by_(now + kStartPatience) {
+      start_by_(now + kStartTimeout) {
     const VersionId culprit = std::exchange(saved_.trying, {});
     if (culprit.number == 0) return;
     if (!crashed(culprit)) saved_.crashed.push_back(culprit);
     if (saved_.crashed.size() > kCrashesKept) saved_.crashed.erase(saved_.crashed.begin());
     if (saved_.served.id == culprit) saved_.served = std::exchange(saved_.before, {});
-    verdict_.version.id = culprit;
-    verdict_.refuse(crash_text(culprit));
+    vote_.version.id = culprit;
+    vote_.refuse(crash_text(culprit));
 }
 
 std::optional<Participant::Effect> Participant::poll(Instant now, const Condition& condition) {
@@ -48,11 +48,11 @@ std::optional<Participant::Effect> Participant::poll(Instant now, const Conditio
         if (!saving_ && saved_ != disk_) return Save{saving_.emplace(saved_)};
     }
     const Next& trial = presence_.view().next.value;
-    const bool witness = canary() || listed(trial.others, settings_.name);
-    meter_.observe(now, condition.totals, witness ? trial.id.number : 0, canary());
+    const bool reporter = canary() || listed(trial.others, settings_.name);
+    meter_.observe(now, condition.totals, reporter ? trial.id.number : 0, canary());
     auto txn =
         presence_.poll(now, {settings_.process, condition.address, condition.ready && !draining_}, report());
-    if (txn) return Ask{std::move(*txn)};
+    if (txn) return SendTxn{std::move(*txn)};
     return std::nullopt;
 }
 
@@ -69,7 +69,7 @@ Instant Participant::wake_at(Instant now) const {
     return first;
 }
 
-// ---- checking ---------------------------------------------------------------------------------------------------------
+// ---- checking ---------------------------------------------------------------------------------------------
 
 void Participant::Candidate::refuse(std::string reason) {
     stage = Stage::kChecked;
@@ -83,8 +83,8 @@ bool Participant::crashed(const VersionId& id) const {
 void Participant::list_candidates(Instant now) {
     const View& view = presence_.view();
     if (presence_.informed() && !std::exchange(informed_, true)) {
-        start_by_ = now + kStartPatience;
-        // That trial drew an earlier process of this name.
+        start_by_ = now + kStartTimeout;
+        // That trial chose an earlier process with this name.
         if (listed(view.next->canaries, settings_.name)) quit_ = view.next->id;
     }
     std::vector<VersionId> needed;
@@ -96,7 +96,7 @@ void Participant::list_candidates(Instant now) {
     });
     for (const VersionId& id : needed) {
         Candidate& candidate = candidates_[id];
-        // The disk and the rules of a trial can cost a yes, and neither counts against a committed version.
+        // A disk error or a trial's rules can cause a no, but neither counts against a committed version.
         if (candidate.proposed && id == view.current->id && id != view.next->id && !candidate.good())
             candidate = {};
         candidate.version.id = id;
@@ -161,10 +161,10 @@ void Participant::on_checked(std::uint64_t round, Lines why, Lines warnings) {
 
 void Participant::on_reloaded() {
     candidates_.clear();
-    verdict_ = {};
+    vote_ = {};
 }
 
-// Null also when `current` is older than this sidecar's version, which follows a restore.
+// Also returns null if `current` is older than this sidecar's version, which happens after a restore.
 const Participant::Candidate* Participant::current() const {
     const auto it = candidates_.find(presence_.view().current->id);
     if (!informed_ || it == candidates_.end()) return nullptr;
@@ -180,18 +180,17 @@ void Participant::vote() {
     const Candidate* const proposed = next();
     if (proposed == nullptr) {
         const Candidate* const committed = current();
-        if (committed != nullptr && !committed->why.empty()) verdict_ = *committed;
-        if (committed != nullptr && committed->good() && committed->version == verdict_.version &&
-            !verdict_.good())
-            verdict_ = {};
+        if (committed != nullptr && !committed->why.empty()) vote_ = *committed;
+        if (committed != nullptr && committed->good() && committed->version == vote_.version && !vote_.good())
+            vote_ = {};
         return;
     }
     if (proposed->good()) saved_.accepted = proposed->version;
     const bool durable = (!saving_ && disk_.accepted == proposed->version) || bug(Bug::kYesBeforeSync);
-    if (!proposed->why.empty() || (proposed->good() && durable)) verdict_ = *proposed;
+    if (!proposed->why.empty() || (proposed->good() && durable)) vote_ = *proposed;
 }
 
-// A broken disk costs a yes. It does not keep a sidecar from a version that is committed already.
+// A disk error turns a yes into a no. It does not keep a sidecar from serving a committed version.
 void Participant::on_saved(const std::string& error) {
     const bool for_vote = saving_->accepted != disk_.accepted;
     disk_ = std::move(*saving_);
@@ -202,7 +201,7 @@ void Participant::on_saved(const std::string& error) {
     saved_.accepted = disk_.accepted = {};
 }
 
-// ---- serving ----------------------------------------------------------------------------------------------------------
+// ---- serving ----------------------------------------------------------------------------------------------
 
 bool Participant::may_try(Instant now) {
     const Candidate* const proposed = next();
@@ -214,7 +213,7 @@ bool Participant::may_try(Instant now) {
     return may;
 }
 
-// Returns the committed version to serve, or nothing while the start waits for an answer.
+// Returns the committed version to serve, or nothing while startup waits for the quorum.
 std::optional<Version> Participant::wanted(Instant now) {
     const Candidate* const committed = current();
     if (committed != nullptr && committed->good()) return committed->version;
@@ -270,7 +269,7 @@ const Saved& Participant::leave() {
     return saved_;
 }
 
-// ---- what others see --------------------------------------------------------------------------------------------------
+// ---- what others see --------------------------------------------------------------------------------------
 
 bool Participant::busy() const {
     const Candidate* const committed = current();
@@ -286,8 +285,8 @@ std::string Participant::not_ready() const {
 }
 
 Report Participant::report() const {
-    return {settings_.process, settings_.outrider, serving_.id.number, verdict_.version.id,
-            verdict_.why,      verdict_.warnings,  draining_,          meter_.counts()};
+    return {settings_.process, settings_.outrider, serving_.id.number, vote_.version.id,
+            vote_.why,         vote_.warnings,     draining_,          meter_.counts()};
 }
 
 std::shared_ptr<const std::string> Participant::text_of(const std::string& sha256) const {

@@ -1,12 +1,14 @@
-// Decides which version a sidecar serves, and how it votes: the participant of the two-phase commit that coordinator.h leads. Pure.
+// Decides which version a sidecar serves, and how it votes. This is the participant in the two-phase commit
+// of coordinator.h. Pure.
 //
-// Inputs only change the state. After each of them, and at wake_at(), the shell calls poll() until it returns nothing.
+// Inputs only change the state. After each of them, and at wake_at(), the shell calls poll() until it returns
+// nothing.
 //
 // Invariants (tests/sim/sim_rollout.cc):
 //   * A yes is reported only after the text is durable.
-//   * `next` is served only while it names this sidecar, the lease holds, and a read of the last kLease showed it.
-//     A canary that went back stays back.
-//   * `trying` is durable before a new text is served. Going back from a trial waits for no disk.
+//   * `next` is served only while it names this sidecar, the lease holds, and a read within the last kLease
+//     showed it. A canary that rolled back does not rejoin the trial.
+//   * `trying` is durable before a new text is served. Rolling back a trial does not wait for the disk.
 //   * A version that is in `trying` at the start is not served again.
 //   * The number of the committed version that a process serves never falls.
 #pragma once
@@ -37,7 +39,7 @@ struct Saved {
 
 class Participant {
   public:
-    static constexpr Duration kStartPatience = 2s;
+    static constexpr Duration kStartTimeout = 2s;
     static constexpr Duration kProbation = 60s;
 
     struct Settings {
@@ -55,7 +57,7 @@ class Participant {
     };
 
     // Each effect names the input that must follow it, at once or later.
-    struct Ask {  // presence().on_answer(), on_no_answer()
+    struct SendTxn {  // presence().on_response(), on_failure()
         store::TxnRequest txn;
     };
     struct Fetch {  // on_text()
@@ -66,7 +68,7 @@ class Participant {
         Version version;
         std::string file;
         bool trial = false;    // two versions run together
-        bool look_up = false;  // new names need answers first
+        bool look_up = false;  // resolve new DNS names first
     };
     struct Save {  // on_saved()
         Saved saved;
@@ -74,7 +76,7 @@ class Participant {
     struct Serve {  // on_served(), at once
         Version version;
     };
-    using Effect = std::variant<Ask, Fetch, Check, Save, Serve>;
+    using Effect = std::variant<SendTxn, Fetch, Check, Save, Serve>;
 
     Participant(Settings settings, Saved found, Instant now);
 
@@ -83,15 +85,15 @@ class Participant {
 
     Presence& presence() { return presence_; }
     const Presence& presence() const { return presence_; }
-    // Nothing: nobody answered. An empty text: the quorum does not have the version.
+    // `text` has no value if the request failed, and is empty if the quorum does not have the version.
     void on_text(Instant now, const VersionId& id, std::optional<std::string> text);
     void on_checked(std::uint64_t round, Lines why, Lines warnings);
     // An empty `error` or `why` means success.
     void on_saved(const std::string& error);
     void on_served(Instant now, const Version& version, Lines why);
-    // The own file has changed, so all checks are void.
+    // The sidecar's own file has changed, so all checks are void.
     void on_reloaded();
-    // The process ends in order: only Ask follows. Returns what must be saved last.
+    // Starts a graceful shutdown, after which only SendTxn effects follow. Returns the final state to save.
     const Saved& leave();
 
     // False until the first Serve.
@@ -109,7 +111,7 @@ class Participant {
     std::shared_ptr<const std::string> text_of(const std::string& sha256) const;
 
   private:
-    // A version on its way to a verdict.
+    // A version that is being fetched and checked.
     struct Candidate {
         enum class Stage : std::uint8_t { kNew, kFetching, kFetched, kChecking, kChecked };
         Stage stage = Stage::kNew;
@@ -137,8 +139,8 @@ class Participant {
     Presence presence_;
     Meter meter_;
     std::map<VersionId, Candidate> candidates_;
-    Candidate verdict_;  // the one in the report
-    Saved saved_;        // what the disk should have
+    Candidate vote_;  // the vote in the report
+    Saved saved_;     // desired state on disk
     Saved disk_;
     std::optional<Saved> saving_;
     Version serving_;

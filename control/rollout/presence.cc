@@ -24,12 +24,12 @@ Stored<Registration> Presence::take_predecessor() {
 
 std::optional<store::TxnRequest> Presence::poll(Instant now, const Registration& registration,
                                                 const Report& report) {
-    if (asking_ || now < not_before_) return std::nullopt;
+    if (in_flight_ || now < not_before_) return std::nullopt;
     const std::string registry_key = keys_.registry() + name_;
     const std::string report_key = keys_.reports() + name_;
     store::TxnRequest txn;
     // A plain read follows each failure, so that a sidecar whose writes are refused still learns of versions.
-    if (leased() && successor() == nullptr && !unanswered_) {
+    if (leased() && successor() == nullptr && !last_failed_) {
         if (std::string text = encode(registration); !registered() || text != registration_text_)
             txn.success.push_back(put(registry_key, std::move(text), lease_));
         if (std::string text = encode(report);
@@ -45,18 +45,18 @@ std::optional<store::TxnRequest> Presence::poll(Instant now, const Registration&
                        unchanged(report_key, own_.report.modified)};
         txn.failure = reads;
     }
-    asking_ = true;
+    in_flight_ = true;
     sent_ = now;
     read_at_ = Instant::max();
     return txn;
 }
 
-void Presence::on_answer(Instant now, const Answer& answer) {
-    asking_ = unanswered_ = false;
-    view_ = keys_.view_of(answer);
+void Presence::on_response(Instant now, const TxnResult& reply) {
+    in_flight_ = last_failed_ = false;
+    view_ = keys_.view_of(reply);
     view_of_ = sent_;
     own_ = view_.sidecars[name_];
-    for (const store::KeyValue& entry : answer.keys) {
+    for (const store::KeyValue& entry : reply.keys) {
         if (entry.key.starts_with(keys_.registry())) registration_text_ = entry.value;
         if (entry.key.starts_with(keys_.reports())) report_text_ = entry.value;
     }
@@ -64,14 +64,14 @@ void Presence::on_answer(Instant now, const Answer& answer) {
     if (writing_ || successor() != nullptr) in_doubt_ = false;
     if (!was_registered_) predecessor_ = own_.registration;
     if (successor() != nullptr) read_at_ = std::min(read_at_, now + kLookForFreeName);
-    // A watch on a node that stands still is silent, and a rollout must not depend on it once begun.
+    // A watch on a stalled node is silent, so a rollout in progress must not depend on the watch.
     if (view_.next) read_at_ = std::min(read_at_, now + kReportEvery);
 }
 
-void Presence::on_no_answer(Instant now) {
-    asking_ = false;
+void Presence::on_failure(Instant now) {
+    in_flight_ = false;
     in_doubt_ |= writing_;
-    unanswered_ = true;
+    last_failed_ = true;
     read_at_ = not_before_ = now + kAskAgain;
 }
 

@@ -1,7 +1,9 @@
-// Keeps a sidecar's registration and report in the quorum, and reads `current` and `next` in the same transactions. Pure.
+// Keeps a sidecar's registration and report in the quorum. The same transactions read `current` and `next`.
+// Pure.
 //
 // Invariants:
-//   * One transaction is in flight at a time, so views never go back. A watch only says that it is time to read.
+//   * One transaction is in flight at a time, so views never go back. A watch only says that it is time to
+//     read.
 //   * A write compares both keys with what was read last, so a late copy never replaces a newer value.
 //   * The registration is written only when it changes: each write of it makes a commit start over.
 //   * A process takes its name from another one only before its own first registration.
@@ -21,12 +23,13 @@ class Presence {
     // An id of 0 says that the lease is lost.
     void on_lease(store::LeaseId lease);
     void on_changed() { read_at_ = {}; }
-    // Returns the transaction to send now, if any. One call of on_answer() or on_no_answer() must follow each.
+    // Returns the transaction to send now, if any. One call of on_response() or on_failure() must follow
+    // each.
     std::optional<store::TxnRequest> poll(Instant now, const Registration& registration,
                                           const Report& report);
-    void on_answer(Instant now, const Answer& answer);
-    void on_no_answer(Instant now);
-    Instant wake_at() const { return asking_ ? Instant::max() : std::max(read_at_, not_before_); }
+    void on_response(Instant now, const TxnResult& reply);
+    void on_failure(Instant now);
+    Instant wake_at() const { return in_flight_ ? Instant::max() : std::max(read_at_, not_before_); }
 
     bool informed() const { return view_.revision.value != 0; }
     const View& view() const { return view_; }
@@ -34,10 +37,10 @@ class Presence {
     Instant view_of() const { return view_of_; }
     bool leased() const { return lease_.value != 0; }
     bool registered() const { return leased() && own_.registration.lease == lease_; }
-    // The last write got no answer.
+    // True if the last write got no response.
     bool in_doubt() const { return in_doubt_; }
     bool was_registered() const { return was_registered_; }
-    bool asking() const { return asking_; }
+    bool in_flight() const { return in_flight_; }
     // Returns the newer process that has this name, or null.
     const Registration* successor() const;
     // Returns, once, the registration that this process has replaced.
@@ -53,10 +56,10 @@ class Presence {
     std::string registration_text_, report_text_;  // as the quorum has them
     Stored<Registration> predecessor_;
     Instant sent_{}, view_of_{}, read_at_{}, not_before_{};
-    bool asking_ = false;
+    bool in_flight_ = false;
     bool writing_ = false;
     bool in_doubt_ = false;  // a write may still arrive
-    bool unanswered_ = false;
+    bool last_failed_ = false;
     bool was_registered_ = false;
 };
 

@@ -1,4 +1,4 @@
-// Deliberate errors of the key space, to prove that the simulator finds them; as control/raft/bugs.h.
+// Deliberate bugs in the key space that prove the simulator finds them (see control/raft/bugs.h).
 #pragma once
 
 #include "base/deliberate_bug.h"
@@ -7,26 +7,45 @@ namespace outrider::store {
 
 enum class Bug : int {
     kNone = 0,
-    kCompactionTakesBoundary = 101,  // history loses the compacted revision, where a watch may still begin
-    kWatchRepeatsRevision = 102,     // a watcher that has caught up goes on at the revision, not behind it
-    kWatchJumpsCompaction = 103,     // a watcher that compaction has overtaken goes on behind the gap
-    kWatchForgetsFragment = 104,     // a revision in fragments begins anew with each
-    kProgressWhileBehind = 105,      // progress is told to a watcher that has not got everything yet
-    kRestoreUnnoticed = 106,         // a snapshot replaces the store, and watchers do not hear what it holds
+    // History loses the compacted revision, at which a watch may still start.
+    kCompactionTakesBoundary = 101,
+    // A synced watcher resumes at the current revision instead of after it.
+    kWatchRepeatsRevision = 102,
+    // A watcher that compaction has overtaken skips the gap.
+    kWatchJumpsCompaction = 103,
+    // Each fragment of a revision restarts at the revision's first change.
+    kWatchForgetsFragment = 104,
+    // An unsynced watcher gets a progress notification.
+    kProgressWhileBehind = 105,
+    // Watchers miss the changes in an installed snapshot.
+    kRestoreUnnoticed = 106,
     kSnapshotWithoutSessions = 107,
-    kRetryTakesEffect = 108,        // a command that comes again is carried out again
-    kSnapshotLosesLeaseKeys = 109,  // a restored lease does not know its keys
-    kCompactionDropsVisible = 110,  // also the version that a reader at the compacted revision sees
-    kLeaderKeepsDeadlines = 111,    // a leader that was one before goes on with the deadlines of then
-    kExpiredIsRenewed = 112,        // a keepalive renews a lease whose revocation is on its way
-    kRestoredHistoryByKey = 113,    // history from a snapshot stands in the order of the keys
-    kFutureWatchStartsNow = 114,    // a watch from a revision to come gets what lies before it
-    kExpiryTakesNextGrant = 115,    // the end of one grant revokes the next of the same id
-    // Bugs of the node around the store, and of clients.
-    kKeepAliveUnconfirmed = 151,    // whoever believes to lead answers a keepalive, without asking a majority
-    kReadWithoutIndex = 152,        // a linearizable read is answered from what happens to be applied
-    kHolderCountsFromAnswer = 153,  // a holder counts its lease from the answer instead of the question
-    kResumesAtRevision = 154,       // a watch that reconnects asks from its last revision, not behind it
+    // A retried command is applied twice.
+    kRetryTakesEffect = 108,
+    // A restored lease does not know its keys.
+    kSnapshotLosesLeaseKeys = 109,
+    // Compaction drops the version that is visible at the compacted revision.
+    kCompactionDropsVisible = 110,
+    // A re-elected leader keeps its old lease deadlines.
+    kLeaderKeepsDeadlines = 111,
+    // A keepalive renews a lease whose revocation is in flight.
+    kExpiredIsRenewed = 112,
+    // History from a snapshot is ordered by key.
+    kRestoredHistoryByKey = 113,
+    // A watch from a future revision gets earlier events.
+    kFutureWatchStartsNow = 114,
+    // The expiry of one grant revokes the next grant of the same id.
+    kExpiryTakesNextGrant = 115,
+    // The following bugs are in the node around the store, or in clients.
+    //
+    // A leader serves a keepalive without confirming its leadership.
+    kKeepAliveUnconfirmed = 151,
+    // A linearizable read skips ReadIndex.
+    kReadWithoutIndex = 152,
+    // A holder counts its lease from the response instead of the request.
+    kHolderCountsFromResponse = 153,
+    // A reconnecting watch resumes at its last revision instead of after it.
+    kResumesAtRevision = 154,
 };
 
 }  // namespace outrider::store

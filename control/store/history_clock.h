@@ -1,14 +1,16 @@
-// Decides when the cluster compacts its history by itself, and up to which revision: without it a few keys that are written again and again
-// fill the store.
+// Decides when the cluster compacts its history automatically, and up to which revision. Without compaction a
+// few frequently written keys fill the store.
 //
-// Every member remembers which revision was the newest at which time, so that a new leader knows it too. The leader alone asks due()
-// and proposes the compaction. A member that has just been started knows no past: it keeps more than it has to.
+// Every member samples the newest revision over time, so that a new leader has the samples too. Only the
+// leader calls due() and proposes the compaction. A restarted member has no samples, so it keeps more history
+// than necessary.
 //
 // Invariants
-//   * History that fits into its bound is kept for `keep`, and for a tenth more at most.
-//   * The bound is 64 MiB, since history is kept in memory, or half of what the newest values leave free of the store's maximum if
-//     that is less. So history alone never fills the store, as long as compaction keeps up with the writers.
-//   * History above its bound is cut to half of the bound, not to nothing: a watcher that is a moment behind reads on.
+//   * History within its bound is kept for `keep`, plus at most a tenth.
+//   * The bound is 64 MiB, because history is in memory, or half of the space that the newest values leave
+//     free, if that is less. So history alone never fills the store while compaction keeps up with the
+//     writers.
+//   * History above its bound is cut to half the bound, so that a slightly lagging watcher can continue.
 #pragma once
 
 #include <algorithm>
@@ -24,7 +26,7 @@ namespace outrider::store {
 class HistoryClock {
   public:
     static constexpr std::uint64_t kHistoryBytesMax = std::uint64_t{64} << 20;
-    static constexpr int kSamples = 10;  // in the time of `keep`
+    static constexpr int kSamples = 10;  // per `keep`
     // The command may be lost with its leader.
     static constexpr Duration kRetryAfter = std::chrono::seconds(1);
 
@@ -45,8 +47,8 @@ class HistoryClock {
             samples_.pop_front();
     }
 
-    // The revision at which to compact now, if that changes anything. Not to be asked while the store is still collecting what the last
-    // compaction has made invisible: its bytes would count as history again.
+    // Returns the revision to compact at, if a compaction is due. Do not call this while the store is
+    // collecting, because the uncollected bytes would count as history again.
     std::optional<Revision> due(Instant now, const Usage& usage) {
         if (usage.compacted < asked_ && now < ask_again_at_) return std::nullopt;
         const Revision target = std::max(by_age(now), by_size(usage));
@@ -66,7 +68,7 @@ class HistoryClock {
         const bool old = !samples_.empty() && now - samples_.front().at >= keep_;
         return old ? samples_.front().newest : Revision{};
     }
-    // Takes revisions for equally large. Where they are not, the next compaction corrects it.
+    // Assumes that all revisions have the same size. The next compaction corrects any error.
     Revision by_size(const Usage& usage) const {
         const std::uint64_t newest_bytes = usage.bytes - usage.history_bytes;
         const std::uint64_t free = store_bytes_max_ - std::min(newest_bytes, store_bytes_max_);

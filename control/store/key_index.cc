@@ -5,7 +5,8 @@
 namespace outrider::store {
 
 KeyIndex::Cursor KeyIndex::lower_bound(std::string_view key) const {
-    // The reading of a cursor is const, its replace() is not: the store, which owns both, hands out neither.
+    // Cursor::replace() is not const. The cast is safe because the store exposes neither the index nor a
+    // cursor.
     auto* self = const_cast<KeyIndex*>(this);
     const auto after =
         std::upper_bound(blocks_.begin(), blocks_.end(), key,
@@ -29,7 +30,7 @@ KeyIndex::Cursor KeyIndex::find(std::string_view key) const {
 void KeyIndex::split(Cursor& at) {
     const std::size_t block = at.block_;
     Block& full = *blocks_[block];
-    // Behind the last key of all: a new block, since more such keys are likely to follow.
+    // An append after the last key starts a new block, because more ascending keys are likely to follow.
     const bool appends = block + 1 == blocks_.size() && at.slot_ == full.count;
     const std::uint32_t keep = appends ? full.count : full.count / 2;
     auto upper = std::make_unique<Block>();
@@ -49,7 +50,7 @@ void KeyIndex::insert(Cursor at, Record* record) {
         blocks_.push_back(std::make_unique<Block>());
         at = {this, 0, 0};
     } else if (at.slot_ == 0 && at.block_ > 0) {
-        // Between two blocks: the end of the one before, so that its keys stay below the next one's.
+        // A key between two blocks goes to the end of the earlier one, so that the blocks stay ordered.
         --at.block_;
         at.slot_ = blocks_[at.block_]->count;
     }
@@ -78,7 +79,7 @@ void KeyIndex::erase(Cursor at) {
 void KeyIndex::merge_with_next(std::size_t block) {
     Block& b = *blocks_[block];
     const Block& next = *blocks_[block + 1];
-    // Not to the brim, or the next insert would split it again.
+    // Leave some room, or the next insert would split the block again.
     if (b.count + next.count > kSlots * 3 / 4) return;
     std::copy(next.slots.begin(), next.slots.begin() + next.count, b.slots.begin() + b.count);
     b.count += next.count;

@@ -1,9 +1,10 @@
 // The newest record of every key, in the order of the keys.
 //
-// A B+ tree of two levels: blocks of up to 126 pointers, and an array of the blocks. With 10 million keys the array has
-// about 110,000 entries, and moving it for a new block costs less than the allocation of the records that filled it.
-// A std::map would take 48 bytes a key beside the record; this takes 8 to 16, and keys that come in ascending order fill
-// their blocks entirely. (Debian has absl::btree_set; it would be the only thing that needs Abseil.)
+// A B+ tree of two levels: blocks of up to 126 pointers, and an array of the blocks. With 10 million keys the
+// array has about 110,000 entries, and moving it for a new block costs less than the allocation of the
+// records that filled it. A std::map would take 48 bytes a key beside the record; this takes 8 to 16, and
+// keys that come in ascending order fill their blocks entirely. (Debian has absl::btree_set; it would be the
+// only thing that needs Abseil.)
 //
 // Invariants: no block is empty; keys ascend within and across blocks, without duplicates.
 #pragma once
@@ -42,17 +43,17 @@ class KeyIndex {
         std::uint32_t slot_;
     };
 
-    // The first key that is not less; and the cursor is on `key` itself if valid and equal.
+    // Returns a cursor on the first key that is not less than `key`.
     Cursor lower_bound(std::string_view key) const;
     Cursor begin() const { return lower_bound({}); }
-    // On the key's record; not valid when it is not there.
+    // Returns a cursor on the key's record, or an invalid cursor.
     Cursor find(std::string_view key) const;
-    // The key must not be there. `at` is lower_bound(key).
+    // The key must be absent. `at` is lower_bound(key).
     void insert(Cursor at, Record* record);
     void erase(Cursor at);
     std::size_t size() const { return size_; }
 
-    // For what comes in order; last() and replace_last() need a key to be there.
+    // These load keys in ascending order. last() and replace_last() require a non-empty index.
     Record* last() const { return blocks_.back()->slots[blocks_.back()->count - 1]; }
     void replace_last(Record* record) { blocks_.back()->slots[blocks_.back()->count - 1] = record; }
     void append(Record* record) { insert({this, blocks_.size(), 0}, record); }
@@ -66,7 +67,7 @@ class KeyIndex {
 
     // Makes room in a full block; the cursor's position moves along.
     void split(Cursor& at);
-    // When both are nearly empty: what a mass deletion leaves behind.
+    // Merges two nearly empty blocks, such as a mass deletion leaves behind.
     void merge_with_next(std::size_t block);
 
     std::vector<std::unique_ptr<Block>> blocks_;

@@ -7,7 +7,8 @@
 namespace outrider::store {
 namespace {
 
-// A TTL may be nine billion seconds; a century is as good as for ever, and can be added to any instant.
+// A TTL may be nine billion seconds. A century is long enough, and can be added to any instant without
+// overflow.
 Duration duration_of(std::int64_t ttl_seconds) {
     constexpr std::int64_t kCentury = std::int64_t{100} * 365 * 24 * 3600;
     return std::chrono::seconds(std::min(ttl_seconds, kCentury));
@@ -38,7 +39,7 @@ void LeaseClock::step_down() {
     by_deadline_.clear();
 }
 
-Duration LeaseClock::awake(Instant now, Duration gap_max) {
+Duration LeaseClock::compensate_stall(Instant now, Duration gap_max) {
     const Duration gap = now - std::exchange(awake_at_, now);
     if (gap <= gap_max || leases_.empty()) return {};
     for (auto& [id, entry] : leases_) {
@@ -64,7 +65,7 @@ void LeaseClock::revoked(LeaseId id) {
 
 std::optional<std::int64_t> LeaseClock::keep_alive(Instant now, LeaseId id) {
     const auto it = leases_.find(id);
-    // Past its deadline it has expired, also when expired() has not been asked yet.
+    // A lease past its deadline has expired, even if expired() has not reported it yet.
     if (it == leases_.end()) return std::nullopt;
     const bool expired = it->second.expired || it->second.deadline <= now;
     if (expired && !bug(Bug::kExpiredIsRenewed)) return std::nullopt;

@@ -1,15 +1,16 @@
-// Counts the time that each lease has left: the leader's own knowledge, beside the leases that all members agree on.
+// Tracks the remaining time of each lease. This state is local to the leader and is not replicated.
 //
-// Only the leader runs one, from the moment in which it has applied an entry of its own term (so every grant and revoke of
-// leaders before it is known) until it steps down. It starts every lease anew with its whole TTL and one
-// election timeout more, since a keepalive that the last leader answered is not in the log. A lease whose deadline has
-// passed is handed out to be revoked by a command and is no longer renewed: a client that was told "expired" stays so, and
-// a client that was told "alive" had TTL left. Keepalives are answered by the leader only while it is known to lead.
+// The clock starts when the leader has applied an entry of its own term, so all earlier grants and
+// revocations are known. It stops when the leader steps down. Each lease restarts with its full TTL plus one
+// election timeout, because keepalives to the previous leader are not in the log.
+//
+// An overdue lease is reported for revocation and is never renewed again. So an "expired" response is final,
+// and an "alive" response means that a full TTL remained. Only a confirmed leader serves keepalives.
 //
 // Invariants
-//   * No lease is handed out before its deadline on this clock.
+//   * expired() reports no lease before its deadline on this clock.
 //   * next_deadline() has a value exactly when a lease is known.
-//   * One that was handed out comes again after kRetryAfter until revoked() (its command may have been lost).
+//   * expired() reports a lease again after kRetryAfter until revoked(), because the command may be lost.
 #pragma once
 
 #include <cstdint>
@@ -28,32 +29,33 @@ class LeaseClock {
   public:
     static constexpr Duration kRetryAfter = std::chrono::seconds(3);
 
-    // This member leads now.
+    // Starts the clock when this member becomes the leader.
     void lead(Instant now, const LeaseTable& leases, Duration election_timeout);
-    // It does no more: nothing expires here.
+    // Stops the clock, so that no lease expires on this member.
     void step_down();
 
-    // The member runs. If it last said so more than `gap_max` ago, it stood still and no holder could renew: all leases get that time
-    // back. Call this before the functions below, and more often than every `gap_max`. Returns the time that was given.
-    Duration awake(Instant now, Duration gap_max);
+    // Detects a stall: more than `gap_max` since the last call. No holder could renew during a stall, so all
+    // leases are extended by its length, which is returned. Call this before the functions below, and more
+    // often than every `gap_max`.
+    Duration compensate_stall(Instant now, Duration gap_max);
 
-    // After the command has been applied.
+    // Call these after the command has been applied.
     void granted(Instant now, LeaseId id, std::int64_t ttl_seconds);
     void revoked(LeaseId id);
 
-    // The TTL that the lease has again; nothing when it is unknown or has expired.
+    // Renews the lease and returns its TTL, or nothing if the lease is unknown or has expired.
     std::optional<std::int64_t> keep_alive(Instant now, LeaseId id);
     // Whole seconds left, rounded down as etcd does; -1 when it is unknown or has expired.
     std::int64_t seconds_left(Instant now, LeaseId id) const;
 
-    // To be revoked, at most `max` of them, the longest overdue first.
+    // Returns at most `max` leases to revoke, the longest overdue first.
     std::vector<LeaseId> expired(Instant now, std::size_t max);
     std::optional<Instant> next_deadline() const;
     std::size_t size() const { return leases_.size(); }
 
   private:
     struct Entry {
-        Instant deadline;  // when expired: when it is handed out again
+        Instant deadline;  // once expired: the next retry
         std::int64_t ttl_seconds = 0;
         bool expired = false;
     };

@@ -1,8 +1,8 @@
-// Leases and the keys attached to them. How much of a lease's time is left is known to the leader alone (lease_clock.h);
-// here is what all members agree on.
+// The replicated table of leases and their keys. Only the leader knows a lease's remaining time
+// (lease_clock.h).
 //
-// Invariant: a lease's keys are exactly those whose newest record is a value with this lease; the set points to that
-// record.
+// Invariant: a lease's keys are exactly those whose newest record is a value with this lease; the set points
+// to that record.
 #pragma once
 
 #include <cstdint>
@@ -15,11 +15,12 @@
 
 namespace outrider::store {
 
-// etcd's bounds: below, a lease could not survive an election; above, seconds would overflow as nanoseconds.
+// These are etcd's bounds. A shorter lease could not survive an election; a longer one overflows as
+// nanoseconds.
 inline constexpr std::int64_t kLeaseTtlSecondsMin = 2;
 inline constexpr std::int64_t kLeaseTtlSecondsMax = 9'000'000'000;
-// A lease's share of the store's size: more than its memory, so that a list of all that fit into the default size
-// (2 GiB, 29 bytes of JSON each) stays below 64 MiB.
+// A lease's share of the store's size: more than its memory, so that a list of all that fit into the default
+// size (2 GiB, 29 bytes of JSON each) stays below 64 MiB.
 inline constexpr std::uint64_t kLeaseCharge = 1024;
 
 class LeaseTable {
@@ -29,7 +30,8 @@ class LeaseTable {
     };
     struct Lease {
         std::int64_t ttl_seconds = 0;
-        std::uint64_t granted = 0;  // the index in the log of the grant: ids come again, this does not
+        // The log index of the grant. Unlike the id, it is never reused.
+        std::uint64_t granted = 0;
         std::set<const Record*, ByKey> keys;
     };
 
@@ -51,9 +53,9 @@ class LeaseTable {
     void grant(LeaseId id, std::int64_t ttl_seconds, std::uint64_t granted) {
         leases_.try_emplace(id, Lease{ttl_seconds, granted, {}});
     }
-    // Its keys have been deleted.
+    // The lease's keys must have been deleted.
     void remove(LeaseId id) { leases_.erase(id); }
-    // `now` has taken the place of `before` (nullptr: none) as its key's newest record.
+    // `now` has replaced `before` (null if none) as its key's newest record.
     void replaced(const Record* before, const Record* now) {
         if (before != nullptr && !before->tombstone()) {
             if (const auto it = leases_.find(before->fields().lease); it != leases_.end())

@@ -9,7 +9,7 @@
 namespace outrider::store {
 namespace {
 
-// Beside key and value: about what a record takes in memory and in the index.
+// Approximates a record's overhead in memory and in the index, beyond its key and value.
 constexpr std::uint64_t kRecordCharge = 64;
 
 unsigned char* write_text(unsigned char* out, std::string_view text) {

@@ -1,12 +1,12 @@
-// One version of one key, as small as it goes: a single allocation with the key and the value inside.
+// One version of one key, packed into a single allocation together with the key and the value.
 //
-// Every key has a chain of these, the newest first; the newest of all keys are in KeyIndex, those since the last
-// compaction in the store's log too. A record never changes but for `prev`, which compaction cuts.
+// Each key has a chain of records, newest first. KeyIndex holds the heads; the store's history also holds all
+// records since the last compaction. A record is immutable except for `prev`, which compaction cuts.
 //
-// In memory: prev (8 bytes), mod revision (8), then packed without padding: flags (1), key length, key, number in its
-// transaction, and for a value: mod - create revision, version, value length, value, lease (8, if any).
-// Lengths and small numbers are LEB128 varints. A key of 20 bytes with a value of 100 takes 142 bytes, where a struct of
-// two strings takes 216 in three allocations.
+// In memory: prev (8 bytes), mod revision (8), then packed without padding: flags (1), key length, key,
+// number in its transaction, and for a value: mod - create revision, version, value length, value, lease (8,
+// if any). Lengths and small numbers are LEB128 varints. A key of 20 bytes with a value of 100 takes 142
+// bytes, where a struct of two strings takes 216 in three allocations.
 #pragma once
 
 #include <cstddef>
@@ -22,7 +22,7 @@ class Record {
     struct Fields {
         std::string_view key;
         Revision mod;
-        std::uint32_t sub = 0;  // the how-manieth change of its revision
+        std::uint32_t sub = 0;  // position within its revision
         bool tombstone = false;
         // Only a value has these.
         Revision create;
@@ -57,7 +57,7 @@ class Record {
     std::uint8_t flags_ = 0;
 };
 
-// The record that was the newest at a revision, from the newest of all on; nullptr if there was none.
+// Returns the record in the chain that was current at `revision`, or null.
 inline const Record* at_revision(const Record* newest, Revision revision) {
     while (newest != nullptr && newest->mod() > revision)
         newest = newest->prev();

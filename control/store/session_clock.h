@@ -1,10 +1,9 @@
-// Counts how much older the sessions of clients have become: the leader's own knowledge, told to all members by a command
-// (SessionsAgeRequest).
+// Measures how much client sessions have aged. The leader replicates the result in a SessionsAgeRequest.
 //
-// It runs on the leader's monotonic clock, so nobody's wall clock ends a session. What goes by while nobody leads, or while the
-// leader stands still, is not counted: a session lives longer then, and its client had no chance to use it.
+// It uses the leader's monotonic clock, so no wall clock can end a session. Time without a leader, or with a
+// stalled one, is not counted, because clients cannot use their sessions then.
 //
-// Invariant: what is told while one node leads is never more than the time that has gone by there.
+// Invariant: a leader never reports more time than has elapsed on its own clock.
 #pragma once
 
 #include <algorithm>
@@ -20,20 +19,20 @@ class SessionClock {
   public:
     static constexpr Duration kInterval = std::chrono::minutes(1);
 
-    // This member leads now.
-    void lead(Instant now) { told_ = now; }
-    void step_down() { told_.reset(); }
+    // Starts the clock when this member becomes the leader.
+    void lead(Instant now) { reported_at_ = now; }
+    void step_down() { reported_at_.reset(); }
 
-    // Milliseconds to be told, when it is time.
+    // Returns the elapsed milliseconds to propose, once per kInterval.
     std::optional<std::int64_t> tick(Instant now) {
-        if (!told_ || now - *told_ < kInterval) return std::nullopt;
-        const Duration passed = std::min(now - *told_, 2 * kInterval);
-        told_ = now;
+        if (!reported_at_ || now - *reported_at_ < kInterval) return std::nullopt;
+        const Duration passed = std::min(now - *reported_at_, 2 * kInterval);
+        reported_at_ = now;
         return std::chrono::duration_cast<std::chrono::milliseconds>(passed).count();
     }
 
   private:
-    std::optional<Instant> told_;
+    std::optional<Instant> reported_at_;
 };
 
 }  // namespace outrider::store

@@ -6,7 +6,7 @@
 namespace outrider::store {
 namespace {
 
-constexpr int kAnswerDepthMax = 32;
+constexpr int kResponseDepthMax = 32;
 
 void encode(Encoder& out, const KeyValue& kv) {
     out.text(kv.key);
@@ -134,22 +134,22 @@ TxnResponse decode_txn(Decoder& in, int depth) {
 
 }  // namespace
 
-std::string encode_answer(const Response& response) {
+std::string encode_stored_response(const Response& response) {
     std::string bytes;
     Encoder out(bytes);
     out.byte(static_cast<std::uint8_t>(response.status));
     out.signed_number(response.revision.value);
     out.number(response.session.value);
     encode_body(out, response.body);
-    if (bytes.size() > kAnswerBytesMax) bytes.clear();
+    if (bytes.size() > kStoredResponseBytesMax) bytes.clear();
     return bytes;
 }
 
-std::optional<Response> decode_answer(std::string_view bytes) {
+std::optional<Response> decode_stored_response(std::string_view bytes) {
     Decoder in(bytes);
     Response response;
     const std::uint8_t status = in.byte();
-    if (status > static_cast<std::uint8_t>(Status::kSessionAnswerGone)) in.fail();
+    if (status > static_cast<std::uint8_t>(Status::kSessionResponseGone)) in.fail();
     response.status = static_cast<Status>(status);
     response.revision = {in.signed_number()};
     response.session = {in.number()};
@@ -163,7 +163,7 @@ std::optional<Response> decode_answer(std::string_view bytes) {
             response.body = decode_delete(in);
             break;
         case 3:
-            response.body = decode_txn(in, kAnswerDepthMax);
+            response.body = decode_txn(in, kResponseDepthMax);
             break;
         case 4: {
             LeaseGrantResponse grant;
@@ -181,7 +181,7 @@ std::optional<Response> decode_answer(std::string_view bytes) {
 
 bool SessionTable::open(SessionId id, std::int64_t now_millis) {
     if (sessions_.size() >= kSessionsMax) return false;
-    restore(id, {.sequence = 0, .used_millis = now_millis, .revision = {}, .answer = {}});
+    restore(id, {.sequence = 0, .used_millis = now_millis, .revision = {}, .stored_response = {}});
     return true;
 }
 
@@ -197,32 +197,33 @@ void SessionTable::close(SessionId id) {
     sessions_.erase(it);
 }
 
-SessionTable::Verdict SessionTable::judge(SessionId id, std::uint64_t sequence) const {
+SessionTable::DedupResult SessionTable::check_duplicate(SessionId id, std::uint64_t sequence) const {
     const auto it = sessions_.find(id);
-    if (it == sessions_.end()) return Verdict::kUnknown;
-    if (sequence > it->second.sequence) return Verdict::kApply;
+    if (it == sessions_.end()) return DedupResult::kUnknown;
+    if (sequence > it->second.sequence) return DedupResult::kApply;
     if (sequence == it->second.sequence && sequence != 0)
-        return bug(Bug::kRetryTakesEffect) ? Verdict::kApply : Verdict::kRepeat;
-    return Verdict::kStale;
+        return bug(Bug::kRetryTakesEffect) ? DedupResult::kApply : DedupResult::kDuplicate;
+    return DedupResult::kStale;
 }
 
-Response SessionTable::repeat(SessionId id) const {
+Response SessionTable::replay(SessionId id) const {
     const Session& session = sessions_.at(id);
-    if (auto answer = decode_answer(session.answer)) return std::move(*answer);
+    if (auto stored_response = decode_stored_response(session.stored_response))
+        return std::move(*stored_response);
     Response gone;
-    gone.status = Status::kSessionAnswerGone;
+    gone.status = Status::kSessionResponseGone;
     gone.revision = session.revision;
     return gone;
 }
 
-void SessionTable::remember(SessionId id, std::uint64_t sequence, std::int64_t now_millis,
-                            const Response& response) {
+void SessionTable::record_response(SessionId id, std::uint64_t sequence, std::int64_t now_millis,
+                                   const Response& response) {
     const auto it = sessions_.find(id);
     if (it == sessions_.end()) return;  // the command closed it
     Session& session = it->second;
     by_use_.erase({session.used_millis, id});
     by_use_.emplace(now_millis, id);
-    session = {sequence, now_millis, response.revision, encode_answer(response)};
+    session = {sequence, now_millis, response.revision, encode_stored_response(response)};
 }
 
 void SessionTable::expire(std::int64_t now_millis) {

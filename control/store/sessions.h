@@ -1,13 +1,14 @@
-// A retried command takes effect once: the table of client sessions (Ongaro's thesis, section 6.3).
+// The table of client sessions, which makes a retried command take effect once (Ongaro's thesis, section
+// 6.3).
 //
-// A session is opened by a command and named by that command's index in the log, so an id is never used again, and a
-// session that the table no longer knows is refused for certain: a retry can fail, but never take effect twice. A client
-// has one command under way in each session; it numbers them from 1 and repeats one with its number until it has the
-// answer. The newest answer of each session is kept, encoded, up to kAnswerBytesMax.
+// A session's id is the log index of the command that opened it, so ids are never reused. A command in an
+// unknown session is always refused: a retry can fail, but never takes effect twice. A client has one command
+// in flight per session. It numbers commands from 1 and retries each with the same number until it gets a
+// response. Each session stores its newest response, encoded, up to kStoredResponseBytesMax.
 //
-// The table is bounded: kSessionsMax, beyond which none is opened. A session idle for kSessionIdleMillis goes. Idle by
-// the store's time, which moves by commands (SessionsAgeRequest), so that every member drops it at the same entry; for the
-// same reason these bounds are constants of the format and not settings.
+// At most kSessionsMax sessions are open. A session expires after kSessionIdleMillis without use. Idleness is
+// measured in the store's time, which SessionsAgeRequest advances, so every member drops a session at the
+// same entry. For the same reason these bounds are constants of the format, not settings.
 #pragma once
 
 #include <cstdint>
@@ -23,32 +24,33 @@ namespace outrider::store {
 
 inline constexpr std::size_t kSessionsMax = 16'384;
 inline constexpr std::int64_t kSessionIdleMillis = 3'600'000;
-inline constexpr std::size_t kAnswerBytesMax = 4'096;
+inline constexpr std::size_t kStoredResponseBytesMax = 4'096;
 
-// An answer as it is kept; nothing when it is too large.
-std::string encode_answer(const Response& response);
-std::optional<Response> decode_answer(std::string_view bytes);
+// Encodes a response for storage. The result is empty if the response is too large.
+std::string encode_stored_response(const Response& response);
+std::optional<Response> decode_stored_response(std::string_view bytes);
 
 class SessionTable {
   public:
     struct Session {
-        std::uint64_t sequence = 0;  // of the last command, 0: none yet
+        std::uint64_t sequence = 0;  // last command's; 0: none yet
         std::int64_t used_millis = 0;
-        Revision revision;   // after it
-        std::string answer;  // empty: too large
+        Revision revision;            // after the last command
+        std::string stored_response;  // empty: too large
     };
-    enum class Verdict : std::uint8_t { kApply, kRepeat, kStale, kUnknown };
+    enum class DedupResult : std::uint8_t { kApply, kDuplicate, kStale, kUnknown };
 
     const std::map<SessionId, Session>& all() const { return sessions_; }
 
     bool open(SessionId id, std::int64_t now_millis);
     void close(SessionId id);
-    // For a command that carries a session.
-    Verdict judge(SessionId id, std::uint64_t sequence) const;
-    Response repeat(SessionId id) const;
-    void remember(SessionId id, std::uint64_t sequence, std::int64_t now_millis, const Response& response);
+    // Classifies a command that carries a session.
+    DedupResult check_duplicate(SessionId id, std::uint64_t sequence) const;
+    Response replay(SessionId id) const;
+    void record_response(SessionId id, std::uint64_t sequence, std::int64_t now_millis,
+                         const Response& response);
     void expire(std::int64_t now_millis);
-    // From a snapshot.
+    // Restores a session from a snapshot.
     void restore(SessionId id, Session session);
 
   private:

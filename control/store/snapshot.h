@@ -3,22 +3,24 @@
 // Format, version 1. Every integer outside of a payload is little-endian. A snapshot is a sequence of frames:
 //    0   4  payload length, 1 to kFrameBytesMax
 //    4   4  ordinal: 0, 1, 2 …
-//    8   8  check: XXH3_64(payload, seed = the check of the frame before it + its ordinal; 0 before the first)
-//   16   …  payload: a kind (one byte), then items of that kind, packed. Numbers are LEB128 varints in their shortest form
-//           (a negative one as its 64 bits), text is a length and bytes.
-// The seed chains the frames: one that is missing, moved, repeated or of another snapshot is found out at its place. 64
-// bits of XXH3 and not a CRC-32 for the reasons given in base/wal/format.h.
+//    8   8  check: XXH3_64(payload, seed = previous frame's check (0 for the first) + this ordinal)
+//   16   …  payload: a kind (one byte), then packed items of that kind. Numbers are LEB128 varints in their
+//           shortest form (a negative one as its 64 bits); text is a length and bytes.
+// The seed chains the frames, so a missing, moved, repeated or foreign frame is detected at its position.
+// base/wal/format.h explains why the check is XXH3 and not a CRC-32.
 //
 // Kinds, in this order
-//   'H' once: "OUTRIDER-KV", format version, applied index, revision, compacted, store time (ms), number of records
+//   'H' once: "OUTRIDER-KV", format version, applied index, revision, compacted, store time (ms),
+//       number of records
 //   'L' leases by id: id, TTL in seconds, index of the grant
-//   'S' sessions by id: id, last sequence, used (ms), revision, answer (text)
-//   'K' records by key, a key's from old to new: key (empty: the same as the record before), mod revision, number in its
-//       revision, kind (0 value, 1 deletion), and for a value: create revision, version, lease, value
+//   'S' sessions by id: id, last sequence, used (ms), revision, stored response (text)
+//   'K' records by key, each key's from old to new: key (empty: same as the previous record), mod revision,
+//       position in its revision, kind (0 value, 1 deletion); for a value also create revision, version,
+//       lease, value
 //   'E' once: number of frames before it
 // A frame of L, S or K is closed by the item that brings its payload to kFrameBytes or more.
 //
-// The index, the history, keys of leases and the size in bytes are made anew from the records and leases.
+// The index, the history, the keys of leases and the size in bytes are rebuilt from the records and leases.
 #pragma once
 
 #include <cstdint>
@@ -36,12 +38,12 @@ inline constexpr std::size_t kFrameHeaderBytes = 16;
 inline constexpr std::size_t kFrameBytes = std::size_t{256} << 10;
 inline constexpr std::size_t kFrameBytesMax = std::size_t{32} << 20;
 
-// The state as it is now, a frame at a time, while the store goes on to apply commands: records made later are passed
-// over. What a compaction makes invisible is collected when the writer is gone. Leases and sessions, which have no history, are
-// taken at once.
+// Writes the current state one frame at a time while the store keeps applying commands; later records are
+// skipped. Garbage collection pauses until the writer is destroyed. Leases and sessions have no history, so
+// they are copied immediately.
 class SnapshotWriter {
   public:
-    // The store has been collected, or can be now: nobody else may walk over it while it is collecting().
+    // Collects the store first, so no other walk may be active while the store is collecting().
     explicit SnapshotWriter(Store& store);
     ~SnapshotWriter();
     SnapshotWriter(const SnapshotWriter&) = delete;
@@ -67,13 +69,13 @@ class SnapshotWriter {
     std::string payload_;
     std::string ready_;                 // whole frames
     std::size_t taken_ = 0;             // of ready_, by next()
-    std::vector<const Record*> chain_;  // what is left of it, the newest first
-    bool same_key_ = false;             // something of it has been written
-    std::string next_key_;              // behind it, what comes next is not less
+    std::vector<const Record*> chain_;  // unwritten records, newest first
+    bool same_key_ = false;             // chain_ is partly written
+    std::string next_key_;              // resume at this key
     bool at_end_ = false;
 };
 
-// Takes the bytes in pieces of any size. After an error, the same again.
+// Accepts the bytes in pieces of any size. Errors are sticky.
 class SnapshotReader {
   public:
     SnapshotReader();
@@ -91,10 +93,10 @@ class SnapshotReader {
     Result<void> read_records(std::string_view items);
     Result<void> read_end(std::string_view items);
     Result<void> place(const Record::Fields& fields, bool same_key);
-    Error wrong(std::string_view what) const;
+    Error frame_error(std::string_view what) const;
 
     std::unique_ptr<Store> store_;
-    std::vector<Record*> history_;  // in the order of the keys
+    std::vector<Record*> history_;  // in key order
     std::string error_;
     std::string pending_;
     std::uint32_t ordinal_ = 0;

@@ -27,7 +27,7 @@ bool earlier(const Record* a, const Record* b) {
 SnapshotReader::SnapshotReader() : store_(std::make_unique<Store>()) {}
 SnapshotReader::~SnapshotReader() = default;
 
-Error SnapshotReader::wrong(std::string_view what) const {
+Error SnapshotReader::frame_error(std::string_view what) const {
     return Error{"snapshot, frame " + std::to_string(ordinal_) + ": " + std::string(what)};
 }
 
@@ -40,16 +40,16 @@ Result<void> SnapshotReader::add(std::string_view bytes) {
         const char* header = pending_.data() + done;
         const std::uint64_t size = get_little(header, 4);
         if (size == 0 || size > kFrameBytesMax) {
-            result = wrong("its length is out of bounds");
+            result = frame_error("its length is out of bounds");
         } else if (get_little(header + 4, 4) != ordinal_) {
-            result = wrong("another frame was expected");
+            result = frame_error("another frame was expected");
         } else if (pending_.size() - done - kFrameHeaderBytes < size) {
             break;
         } else {
             const std::string_view payload(header + kFrameHeaderBytes, size);
             check_ = XXH3_64bits_withSeed(payload.data(), payload.size(), check_ + ordinal_);
-            result =
-                check_ == get_little(header + 8, 8) ? read_frame(payload) : wrong("its checksum is wrong");
+            result = check_ == get_little(header + 8, 8) ? read_frame(payload)
+                                                         : frame_error("its checksum is wrong");
             done += kFrameHeaderBytes + size;
             ++ordinal_;
         }
@@ -63,12 +63,12 @@ Result<void> SnapshotReader::read_frame(std::string_view payload) {
     constexpr std::string_view kKinds = "HLSKE";
     const char kind = payload.front();
     const std::size_t rank = kKinds.find(kind);
-    if (rank == std::string_view::npos) return wrong("its kind is unknown");
+    if (rank == std::string_view::npos) return frame_error("its kind is unknown");
     const bool once = kind == 'H' || kind == 'E';
     const bool follows = last_kind_ == 0
                              ? kind == 'H'
                              : rank > kKinds.find(last_kind_) || (rank == kKinds.find(last_kind_) && !once);
-    if (!follows) return wrong("its kind is not allowed at this place");
+    if (!follows) return frame_error("its kind is not allowed at this place");
     last_kind_ = kind;
     payload.remove_prefix(1);
     switch (kind) {
@@ -87,10 +87,10 @@ Result<void> SnapshotReader::read_frame(std::string_view payload) {
 
 Result<void> SnapshotReader::read_header(std::string_view items) {
     Decoder in(items);
-    if (in.text() != "OUTRIDER-KV") return wrong("not a snapshot of a key space");
+    if (in.text() != "OUTRIDER-KV") return frame_error("not a snapshot of a key space");
     if (const std::uint64_t version = in.number(); in.ok() && version != 1)
-        return wrong("its format has version " + std::to_string(version) +
-                     "; this version of outrider reads version 1");
+        return frame_error("its format has version " + std::to_string(version) +
+                           "; this version of outrider reads version 1");
     store_->applied_index_ = in.number();
     store_->revision_ = {in.signed_number()};
     store_->compacted_ = {in.signed_number()};
@@ -100,7 +100,7 @@ Result<void> SnapshotReader::read_header(std::string_view items) {
     const bool sane = store_->revision_.value >= 1 && store_->revision_.value < INT64_MAX &&
                       store_->compacted_.value >= 0 && store_->compacted_ <= store_->revision_ &&
                       store_->time_millis_ >= 0;
-    if (!in.ok() || !in.at_end() || !sane) return wrong("its header is malformed");
+    if (!in.ok() || !in.at_end() || !sane) return frame_error("its header is malformed");
     return {};
 }
 
@@ -113,12 +113,12 @@ Result<void> SnapshotReader::read_leases(std::string_view items) {
         const auto& all = store_->leases_.all();
         if (id.value == 0 || ttl < kLeaseTtlSecondsMin || ttl > kLeaseTtlSecondsMax || granted == 0 ||
             granted > store_->applied_index_ || (!all.empty() && all.rbegin()->first >= id)) {
-            return wrong("a lease is malformed");
+            return frame_error("a lease is malformed");
         }
         store_->leases_.grant(id, ttl, granted);
         store_->bytes_ += kLeaseCharge;
     }
-    if (!in.ok()) return wrong("a lease is cut short");
+    if (!in.ok()) return frame_error("a lease is cut short");
     return {};
 }
 
@@ -130,15 +130,15 @@ Result<void> SnapshotReader::read_sessions(std::string_view items) {
         session.sequence = in.number();
         session.used_millis = in.signed_number();
         session.revision = {in.signed_number()};
-        session.answer = in.text();
+        session.stored_response = in.text();
         const auto& all = store_->sessions_.all();
         if (id.value == 0 || all.size() >= kSessionsMax || (!all.empty() && all.rbegin()->first >= id) ||
-            session.used_millis < 0 || session.answer.size() > kAnswerBytesMax) {
-            return wrong("a session is malformed");
+            session.used_millis < 0 || session.stored_response.size() > kStoredResponseBytesMax) {
+            return frame_error("a session is malformed");
         }
         store_->sessions_.restore(id, std::move(session));
     }
-    if (!in.ok()) return wrong("a session is cut short");
+    if (!in.ok()) return frame_error("a session is cut short");
     return {};
 }
 
@@ -150,7 +150,7 @@ Result<void> SnapshotReader::read_records(std::string_view items) {
         f.mod = {in.signed_number()};
         const std::uint64_t sub = in.number();
         const std::uint8_t kind = in.byte();
-        if (sub > UINT32_MAX || kind > 1) return wrong("a record is malformed");
+        if (sub > UINT32_MAX || kind > 1) return frame_error("a record is malformed");
         f.sub = static_cast<std::uint32_t>(sub);
         f.tombstone = kind == 1;
         if (!f.tombstone) {
@@ -159,32 +159,35 @@ Result<void> SnapshotReader::read_records(std::string_view items) {
             f.lease = {in.signed_number()};
             f.value = in.text();
             if (f.create.value < 1 || f.create > f.mod || f.version < 1)
-                return wrong("a record is malformed");
+                return frame_error("a record is malformed");
         }
-        if (!in.ok() || f.mod.value < 1 || f.mod > store_->revision_) return wrong("a record is malformed");
+        if (!in.ok() || f.mod.value < 1 || f.mod > store_->revision_)
+            return frame_error("a record is malformed");
         if (Result<void> placed = place(f, f.key.empty()); !placed.ok()) return placed;
     }
     return {};
 }
 
-// Behind all that came before.
+// Appends a record after all earlier ones.
 Result<void> SnapshotReader::place(const Record::Fields& fields, bool same_key) {
     KeyIndex& index = store_->index_;
     Record::Fields f = fields;
     Record* before = index.size() > 0 ? index.last() : nullptr;
     if (same_key) {
-        if (before == nullptr) return wrong("the first record has no key");
+        if (before == nullptr) return frame_error("the first record has no key");
         f.key = before->key();
         const bool rises = before->mod() != f.mod ? before->mod() < f.mod : before->fields().sub < f.sub;
-        // Below the compaction one record of a key is left at most, and only when none is of the compaction itself.
+        // A key has at most one record below the compacted revision, and only if it has none at that
+        // revision.
         if (!rises || f.mod <= store_->compacted_) {
             if (!rises || before->mod() < store_->compacted_)
-                return wrong("a key's records are out of order");
+                return frame_error("a key's records are out of order");
         }
     } else if (before != nullptr && before->key() >= f.key) {
-        return wrong("keys are out of order");
+        return frame_error("keys are out of order");
     }
-    if (f.tombstone && f.mod < store_->compacted_) return wrong("a deletion is older than the compaction");
+    if (f.tombstone && f.mod < store_->compacted_)
+        return frame_error("a deletion is older than the compaction");
     Record* record = Record::make(f, same_key ? before : nullptr);
     store_->count(same_key ? before : nullptr, *record);
     if (same_key)
@@ -199,13 +202,13 @@ Result<void> SnapshotReader::read_end(std::string_view items) {
     Decoder in(items);
     const std::uint64_t frames = in.number();
     if (!in.ok() || !in.at_end() || frames != ordinal_ || store_->records_ != records_expected_)
-        return wrong("its end does not match what came before it");
+        return frame_error("its end does not match what came before it");
     if (!bug(Bug::kRestoredHistoryByKey)) std::sort(history_.begin(), history_.end(), earlier);
     for (std::size_t i = 0; i < history_.size() && !bug(Bug::kRestoredHistoryByKey); ++i) {
         const bool goes_on = i > 0 && history_[i - 1]->mod() == history_[i]->mod();
         const std::uint32_t expected = goes_on ? history_[i - 1]->fields().sub + 1 : 0;
         if (history_[i]->fields().sub != expected)
-            return wrong("the changes of a revision are not numbered from 0 without a gap");
+            return frame_error("the changes of a revision are not numbered from 0 without a gap");
     }
     store_->history_.assign(history_.begin(), history_.end());
     history_ = {};
@@ -217,7 +220,7 @@ Result<void> SnapshotReader::read_end(std::string_view items) {
 Result<std::unique_ptr<Store>> SnapshotReader::finish() {
     if (!error_.empty()) return Error{error_};
     if (last_kind_ != 'E' || !pending_.empty() || store_ == nullptr)
-        return wrong("the snapshot is incomplete");
+        return frame_error("the snapshot is incomplete");
     return std::move(store_);
 }
 

@@ -21,7 +21,7 @@ void put_little(char* out, std::uint64_t value, int bytes) {
 SnapshotWriter::SnapshotWriter(Store& store)
     : store_(store), applied_index_(store.applied_index()), revision_(store.revision()) {
     store.collect(SIZE_MAX);
-    require(!store.collecting(), "a snapshot is of a store that is collected");
+    require(!store.collecting(), "a snapshot requires a fully collected store");
     ++store_.walks_;
     write_tables();
 }
@@ -74,7 +74,7 @@ void SnapshotWriter::write_tables() {
         out.number(session.sequence);
         out.signed_number(session.used_millis);
         out.signed_number(session.revision.value);
-        out.text(session.answer);
+        out.text(session.stored_response);
         if (payload_.size() < kFrameBytes) continue;
         end();
         begin('S');
@@ -96,7 +96,7 @@ void SnapshotWriter::write_record(const Record& record, bool same_key) {
     out.text(f.value);
 }
 
-// One frame; false when no record is left.
+// Writes one frame. Returns false when no record is left.
 bool SnapshotWriter::write_records() {
     begin('K');
     auto at = store_.index_.lower_bound(next_key_);

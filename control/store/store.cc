@@ -28,22 +28,22 @@ Store::Applied Store::apply(std::uint64_t index, const Command& command) {
     events_.clear();
     if (command.session.value == 0) return {execute(index, command), events_, false};
 
-    switch (sessions_.judge(command.session, command.sequence)) {
-        case SessionTable::Verdict::kRepeat:
-            return {sessions_.repeat(command.session), {}, true};
-        case SessionTable::Verdict::kStale:
-            return {refuse(Status::kSessionStale), {}, true};
-        case SessionTable::Verdict::kUnknown:
-            return {refuse(Status::kSessionUnknown), {}, true};
-        case SessionTable::Verdict::kApply:
+    switch (sessions_.check_duplicate(command.session, command.sequence)) {
+        case SessionTable::DedupResult::kDuplicate:
+            return {sessions_.replay(command.session), {}, true};
+        case SessionTable::DedupResult::kStale:
+            return {status_response(Status::kSessionStale), {}, true};
+        case SessionTable::DedupResult::kUnknown:
+            return {status_response(Status::kSessionUnknown), {}, true};
+        case SessionTable::DedupResult::kApply:
             break;
     }
     Response response = execute(index, command);
-    sessions_.remember(command.session, command.sequence, time_millis_, response);
+    sessions_.record_response(command.session, command.sequence, time_millis_, response);
     return {std::move(response), events_, false};
 }
 
-Response Store::refuse(Status status) const {
+Response Store::status_response(Status status) const {
     Response response;
     response.status = status;
     response.revision = revision_;
@@ -60,22 +60,22 @@ Response Store::execute(std::uint64_t index, const Command& command) {
     if (const auto* revoke = std::get_if<LeaseRevokeRequest>(&request)) return execute(*revoke);
     if (const auto* close = std::get_if<SessionCloseRequest>(&request)) {
         sessions_.close(close->id);
-        return refuse(Status::kOk);
+        return status_response(Status::kOk);
     }
     if (const auto* age = std::get_if<SessionsAgeRequest>(&request)) {
         time_millis_ += std::clamp<std::int64_t>(age->millis, 0, kSessionIdleMillis);
         sessions_.expire(time_millis_);
-        return refuse(Status::kOk);
+        return status_response(Status::kOk);
     }
-    Response response = refuse(Status::kOk);
+    Response response = status_response(Status::kOk);
     response.session = {index | (std::get<SessionOpenRequest>(request).reserved ? SessionId::kReserved : 0)};
-    if (!sessions_.open(response.session, time_millis_)) return refuse(Status::kSessionsFull);
+    if (!sessions_.open(response.session, time_millis_)) return status_response(Status::kSessionsFull);
     return response;
 }
 
 Response Store::execute(const PutRequest& put) {
     Transaction transaction(*this);
-    if (const Status status = transaction.check(put); status != Status::kOk) return refuse(status);
+    if (const Status status = transaction.check(put); status != Status::kOk) return status_response(status);
     Response response;
     response.body = transaction.put(put);
     transaction.commit();
@@ -85,7 +85,8 @@ Response Store::execute(const PutRequest& put) {
 
 Response Store::execute(const DeleteRequest& request) {
     Transaction transaction(*this);
-    if (const Status status = transaction.check(request); status != Status::kOk) return refuse(status);
+    if (const Status status = transaction.check(request); status != Status::kOk)
+        return status_response(status);
     Response response;
     response.body = transaction.erase(request);
     transaction.commit();
@@ -101,24 +102,24 @@ Response Store::execute(const TxnRequest& txn) {
 }
 
 Response Store::execute(const CompactRequest& request) {
-    if (request.revision <= compacted_) return refuse(Status::kCompacted);
-    if (request.revision > revision_) return refuse(Status::kFutureRevision);
+    if (request.revision <= compacted_) return status_response(Status::kCompacted);
+    if (request.revision > revision_) return status_response(Status::kFutureRevision);
     compacted_ = request.revision;
     boundary_ = 0;
     collect(kCollectedAtOnce);
-    return refuse(Status::kOk);
+    return status_response(Status::kOk);
 }
 
 Response Store::execute(std::uint64_t index, const LeaseGrantRequest& request) {
-    if (request.ttl_seconds > kLeaseTtlSecondsMax) return refuse(Status::kLeaseTtlTooLarge);
+    if (request.ttl_seconds > kLeaseTtlSecondsMax) return status_response(Status::kLeaseTtlTooLarge);
     LeaseId id = request.id;
     for (std::uint64_t draw = index; id.value == 0 || (request.id.value == 0 && leases_.contains(id)); ++draw)
         id.value = static_cast<std::int64_t>(mix64(draw + 0x9e3779b97f4a7c15ULL) >> 1);
-    if (leases_.contains(id)) return refuse(Status::kLeaseExists);
+    if (leases_.contains(id)) return status_response(Status::kLeaseExists);
     const std::int64_t ttl = std::max(request.ttl_seconds, kLeaseTtlSecondsMin);
     leases_.grant(id, ttl, index);
     bytes_ += kLeaseCharge;
-    Response response = refuse(Status::kOk);
+    Response response = status_response(Status::kOk);
     response.body = LeaseGrantResponse{id, ttl};
     return response;
 }
@@ -130,16 +131,16 @@ LeaseRevokeRequest Store::expiry(LeaseId id) const {
 
 Response Store::execute(const LeaseRevokeRequest& request) {
     const LeaseTable::Lease* lease = leases_.find(request.id);
-    if (lease == nullptr) return refuse(request.expired ? Status::kOk : Status::kLeaseNotFound);
+    if (lease == nullptr) return status_response(request.expired ? Status::kOk : Status::kLeaseNotFound);
     const bool another = request.granted != 0 && request.granted != lease->granted;
-    if (another && !bug(Bug::kExpiryTakesNextGrant)) return refuse(Status::kOk);
+    if (another && !bug(Bug::kExpiryTakesNextGrant)) return status_response(Status::kOk);
     Transaction transaction(*this);
     for (const std::string& key : leases_.keys(request.id))
         transaction.erase_key(key);
     transaction.commit();
     leases_.remove(request.id);
     bytes_ -= kLeaseCharge;
-    return refuse(Status::kOk);
+    return status_response(Status::kOk);
 }
 
 bool Store::read_only(const TxnRequest& txn) {
@@ -153,7 +154,7 @@ bool Store::read_only(const TxnRequest& txn) {
 
 Response Store::read(const TxnRequest& txn) const {
     require(read_only(txn), "a transaction that writes goes through the log");
-    Transaction transaction(const_cast<Store&>(*this));  // it has no operation that would change it
+    Transaction transaction(const_cast<Store&>(*this));  // read-only, so never modified
     return transaction.run(txn);
 }
 

@@ -1,27 +1,28 @@
 // The key space: etcd v3's semantics as a pure state machine that a replicated log drives.
 //
-//   log entry -> apply(index, command) -> response, and the records that the command wrote (the watchers' events)
+//   log entry -> apply(index, command) -> response, and the written records (the watchers' events)
 //
-// Every member that applies the same commands at the same indexes has the same state: the same answers, the same
-// hash(), the same bytes() once collected, and a snapshot of the same bytes (snapshot.h). Nothing here reads a clock, draws a random
-// number, looks at a setting or depends on an address. What settings bound is refused before the log: admit().
+// Members that apply the same commands at the same indexes have the same state. Responses, hash(), snapshots
+// (snapshot.h) and, once collected, bytes() are identical. The store reads no clock, random number, setting
+// or address. admit() enforces configurable limits before a command enters the log.
 //
-// How it is kept
-//   * KeyIndex holds the newest record of each key; a record points to the key's next older one. A read at a revision walks
-//     down from the newest: short, since compaction bounds the chain.
-//   * The log (`history`) holds the records of all revisions since the last compaction in the order in which they
-//     were made: what watchers that are behind read, and what the next compaction looks at. So compaction costs what was
-//     written since the last one, not the size of the store.
-//   * After compaction at R a key keeps every record of R and later, and one below R only if it is a value
-//     and still what a reader at R sees. In memory that is all there is, once it is collected.
+// Layout
+//   * KeyIndex holds the newest record of each key, and each record points to the next older one. A read at a
+//     revision walks down this chain, which compaction keeps short.
+//   * history() holds all records since the last compaction, in write order. Lagging watchers and the next
+//     compaction read it. So a compaction costs as much as the writes since the last one, not the store's
+//     size.
+//   * After compaction at R a key keeps every record of R and later. It keeps one older record only if that
+//     is the value visible at R. Garbage collection frees the rest.
 //
-// Compaction takes effect with its command, and the first kCollectedAtOnce records of history with it. What is left of a long
-// history is collected in pieces (collect()): until then it takes room and counts in bytes(), and shows nowhere else.
+// A compaction takes effect with its command, which also collects the first kCollectedAtOnce records.
+// collect() frees the rest incrementally. Until then those records count in bytes(), but are otherwise
+// invisible.
 //
 // Invariants
-//   * compacted() <= revision(); revision() never falls; a command changes it by at most 1.
-//   * Records within a key's chain and in the history are in strictly rising (revision, number).
-//   * A command that is refused changes nothing but its session and the store's time.
+//   * compacted() <= revision(); revision() never decreases; a command raises it by at most 1.
+//   * Records in a key's chain and in the history strictly increase in (revision, number).
+//   * A refused command changes nothing but its session and the store's time.
 //
 // Pointers to records (Applied::events, history()) are valid until the next apply() or collect().
 #pragma once
@@ -46,7 +47,7 @@ namespace outrider::store {
 class HashWalk;
 class SnapshotWriter;
 class SnapshotReader;
-class Planned;
+class PlannedWrites;
 class Transaction;
 
 class Store {
@@ -58,25 +59,26 @@ class Store {
     Store(const Store&) = delete;
     Store& operator=(const Store&) = delete;
 
-    // Before a command is proposed: what no state can make right (empty keys, sizes, duplicate keys, depth) …
+    // Validates a command before it is proposed, independently of the state: empty keys, sizes, duplicate
+    // keys, depth.
     static Status check(const Command& command, const Limits& limits);
-    // … and with it the quota. Commands that write nothing new are never refused for it, so that a full store can be
-    // compacted and emptied. What was proposed at once may exceed it by as much.
+    // Runs check() and enforces the quota. Commands that add no data always pass the quota, so a full store
+    // can be compacted and emptied. Concurrent proposals may exceed the quota by their own size.
     Status admit(const Command& command, const Limits& limits) const;
 
     struct Applied {
         Response response;
         std::span<const Record* const> events;
-        bool repeated = false;  // answered from the session; nothing took effect
+        bool replayed = false;  // the session prevented execution
     };
     // The index rises from call to call.
     Applied apply(std::uint64_t index, const Command& command);
-    // An entry that is none of ours (a leader's first, a membership change).
+    // Skips an entry that is not a command: a leader's no-op or a membership change.
     void skip(std::uint64_t index);
 
-    // For a store that was restored from a backup: goes on so many revisions later, with everything before compacted. Clients that have
-    // seen revisions which the backup lacks are told so; otherwise they would wait until the same numbers come again.
-    void leap(std::int64_t revisions);
+    // Advances a store restored from a backup by `revisions`, and compacts everything before. Clients that
+    // saw revisions missing from the backup then get an error, instead of waiting for those numbers to recur.
+    void bump_revision(std::int64_t revisions);
 
     struct RangeResult {
         Status status = Status::kOk;
@@ -86,16 +88,16 @@ class Store {
     // A transaction that writes nothing need not go through the log.
     static bool read_only(const TxnRequest& txn);
     Response read(const TxnRequest& txn) const;
-    // Its keys are bounded like those that are put: a read keeps them while it waits.
+    // Bounds the range's keys like those of a put, because a waiting read holds them in memory.
     static Status check(const RangeRequest& request, const Limits& limits);
 
     Revision revision() const { return revision_; }
-    // Reads and watches below are refused; 0: all history is there.
+    // Reads and watches below this revision are refused. 0 means that nothing is compacted.
     Revision compacted() const { return compacted_; }
     std::uint64_t applied_index() const { return applied_index_; }
     std::int64_t time_millis() const { return time_millis_; }
     const LeaseTable& leases() const { return leases_; }
-    // The command that the leader proposes when its clock has handed the lease out (LeaseClock::expired).
+    // Returns the command that the leader proposes for an expired lease (LeaseClock::expired).
     LeaseRevokeRequest expiry(LeaseId id) const;
     const SessionTable& sessions() const { return sessions_; }
     // Keys with history, deleted ones included.
@@ -104,22 +106,22 @@ class Store {
     std::uint64_t record_count() const { return records_; }
     // The size of all records and leases; about the memory of the records.
     std::uint64_t bytes() const { return bytes_; }
-    // The part of that size that compaction can free sooner or later: deletions, and values that a newer change has replaced.
+    // The part of bytes() that compaction can eventually free: deletions and superseded values.
     std::uint64_t history_bytes() const { return history_bytes_; }
 
-    // The changes of all revisions from max(compacted(), 1) on, in order; before them those that are not collected yet.
+    // Returns all changes from max(compacted(), 1) on, in order, preceded by those not yet collected.
     const std::deque<Record*>& history() const { return history_; }
-    // Where in it the first change of `from` or later stands.
+    // Returns the position in history() of the first change at or after `from`.
     std::size_t history_position(Revision from) const;
 
-    // Something that compaction has made invisible is still there.
+    // True while compacted records remain to be freed.
     bool collecting() const { return collected_ < compacted_; }
-    // Looks at up to so many records. Does nothing while somebody walks over the state (held()).
+    // Visits up to `records` records. Does nothing while a snapshot or hash walk is active (pinned()).
     void collect(std::size_t records);
-    bool held() const { return walks_ > 0; }
+    bool pinned() const { return walks_ > 0; }
 
-    // Hashes what a reader at `revision` or above `compacted()` up to it could see: members with the same compacted() agree
-    // on it whatever they have applied beyond. Costs a pass over all records; HashWalk does it in pieces.
+    // Hashes the records visible from compacted() up to `revision`. Members with the same compacted() agree
+    // on the hash, whatever they have applied since. This scans all records; HashWalk does so incrementally.
     std::uint64_t hash(Revision revision) const;
 
   private:
@@ -133,9 +135,9 @@ class Store {
         std::int64_t count = 0;
         bool more = false;
     };
-    // The keys of the range, but for the keys that `planned` (if any) touches.
-    Found find(const RangeRequest& request, const Planned* planned) const;
-    // Reads at a revision that may be read; a revision above all others includes changes that are not committed yet.
+    // Returns the keys in the range, except those that `planned` (if any) touches.
+    Found find(const RangeRequest& request, const PlannedWrites* planned) const;
+    // Reads at a valid revision. A revision above all others includes uncommitted changes.
     RangeResult range_at(const RangeRequest& request, const Limits& limits) const;
 
     Response execute(std::uint64_t index, const Command& command);
@@ -145,13 +147,13 @@ class Store {
     Response execute(const CompactRequest& request);
     Response execute(std::uint64_t index, const LeaseGrantRequest& request);
     Response execute(const LeaseRevokeRequest& request);
-    Response refuse(Status status) const;
+    Response status_response(Status status) const;
 
-    // Counts a new record of a key whose newest one was `before`, if it had any.
+    // Accounts for a new record. `before` is the key's previous record, or null.
     void count(const Record* before, const Record& record);
     void drop(Record* record);
     void drop_below(Record* record);
-    // Frees a deletion below compacted() that is its key's newest record there.
+    // Frees a tombstone that is its key's newest record below compacted().
     void drop_tombstone(Record* record);
 
     KeyIndex index_;
@@ -168,12 +170,12 @@ class Store {
     std::vector<const Record*> events_;
 
     Revision collected_;
-    std::size_t boundary_ = 0;                // of the changes of compacted(), how many have been looked at
-    std::unordered_set<Record*> tombstones_;  // below compacted(), with nothing above them there
-    mutable unsigned walks_ = 0;              // under way: nothing is collected
+    std::size_t boundary_ = 0;                // visited changes of compacted()
+    std::unordered_set<Record*> tombstones_;  // keys' newest below compacted()
+    mutable unsigned walks_ = 0;              // active walks pause collection
 };
 
-// Store::hash in pieces, while the store goes on to apply commands.
+// Computes Store::hash incrementally while the store keeps applying commands.
 class HashWalk {
   public:
     HashWalk(const Store& store, Revision revision);
@@ -181,7 +183,7 @@ class HashWalk {
     HashWalk(const HashWalk&) = delete;
     HashWalk& operator=(const HashWalk&) = delete;
 
-    // Over up to so many records; false when all are done.
+    // Hashes up to `records` records. Returns false when the walk is complete.
     bool next(std::size_t records);
     std::uint64_t digest() const;
     Revision revision() const { return revision_; }
@@ -193,9 +195,11 @@ class HashWalk {
     const Store& store_;
     const Revision revision_;
     const Revision compacted_;
-    const Record* rest_ = nullptr;  // of the key under way; it stays while the walk is there
-    bool at_boundary_ = false;      // that key has a record of the compaction's revision
-    std::string next_key_;          // behind it, what comes next is not less
+    // The next record of the current key. The walk keeps it from being collected.
+    const Record* rest_ = nullptr;
+    // The current key has a record at the compacted revision.
+    bool at_boundary_ = false;
+    std::string next_key_;  // resume at this key
     std::unique_ptr<State> state_;
 };
 

@@ -30,10 +30,10 @@ Status check_op(const Op& op, const Limits& limits, std::size_t ops_left, std::s
         if (depth_left == 0) return Status::kTooDeep;
         return check_request(*inner, limits, ops_left, depth_left - 1);
     }
-    return Status::kKeyNotFound;  // etcd's answer to an operation that is none
+    return Status::kKeyNotFound;  // as etcd does
 }
 
-// A level's largest list counts against what the levels above left over, as in etcd.
+// A level's largest list counts against the budget that the outer levels left, as in etcd.
 Status check_request(const TxnRequest& txn, const Limits& limits, std::size_t ops_left,
                      std::size_t depth_left) {
     const std::size_t ops = std::max({txn.compare.size(), txn.success.size(), txn.failure.size()});
@@ -57,7 +57,7 @@ struct Writes {
 
     bool deletes_key(const std::string& key) const {
         return std::any_of(deletes.begin(), deletes.end(), [&](const KeyRange& range) {
-            // "\0" as an end is not taken for "without end" here: etcd does not either, and a client may rely on it.
+            // An end of "\0" does not count as unbounded. etcd behaves the same, and a client may rely on it.
             return range.single() ? key == range.key : key >= range.key && key < range.end;
         });
     }
@@ -66,7 +66,7 @@ struct Writes {
 
 bool gather(const std::vector<Op>& ops, Writes& out);
 
-// Both branches of a transaction inside: they may put the same keys, for only one of them will run.
+// Gathers both branches of a nested transaction. They may put the same keys, because only one runs.
 bool gather_inner(const TxnRequest& txn, Writes& out) {
     Writes success;
     Writes failure;
@@ -83,8 +83,8 @@ bool gather_inner(const TxnRequest& txn, Writes& out) {
     return true;
 }
 
-// False: a key would be put twice, or put and deleted, in one revision. The order (this level's deletions, what is
-// inside, this level's puts) is that of etcd's checkIntervals, which decides what passes.
+// Returns false if a key would be put twice, or put and deleted, in one revision. The order decides what
+// passes, and follows etcd's checkIntervals: this level's deletions, nested transactions, this level's puts.
 bool gather(const std::vector<Op>& ops, Writes& out) {
     for (const Op& op : ops) {
         if (const auto* erase = std::get_if<DeleteRequest>(&op.request)) out.deletes.push_back(erase->range);

@@ -1,4 +1,4 @@
-// History: dropping it, and what else goes over all of it.
+// Implements compaction, garbage collection and hashing.
 #include <algorithm>
 
 #include <xxhash.h>
@@ -53,19 +53,19 @@ void Store::drop_tombstone(Record* record) {
     drop(record);
 }
 
-void Store::leap(std::int64_t revisions) {
-    require(revisions > 0 && !held(), "a leap goes forward, and nobody walks over the store");
+void Store::bump_revision(std::int64_t revisions) {
+    require(revisions > 0 && !pinned(), "a revision bump must be positive and needs an unpinned store");
     revision_ = revision_ + revisions;
     compacted_ = revision_;
     boundary_ = 0;
     collect(SIZE_MAX);
 }
 
-// Each record of the history below compacted() makes the one below it in its chain invisible to every reader that is
-// still allowed; that one's own predecessor has been dropped already, by this pass or an earlier compaction. Records of
-// the compaction's revision itself all stay, for watchers that begin there. A later compaction goes on where this one is.
+// Each record below compacted() hides its predecessor from all permitted readers. Older records of the key
+// were already dropped, by this pass or an earlier one. All records at the compacted revision stay, for
+// watchers that start there. A later compaction continues where this one stands.
 void Store::collect(std::size_t records) {
-    if (!collecting() || held()) return;
+    if (!collecting() || pinned()) return;
     for (; !history_.empty(); --records) {
         Record* record = history_.front();
         if (record->mod() >= compacted_) break;
@@ -86,7 +86,7 @@ void Store::collect(std::size_t records) {
         while (!history_.empty() && history_.front()->mod() == compacted_)
             history_.pop_front();
     }
-    // Sorted by nothing: the order of dropping shows nowhere.
+    // The order is arbitrary, because it is not observable.
     for (; !tombstones_.empty(); --records) {
         if (records == 0) return;
         Record* record = *tombstones_.begin();
@@ -96,7 +96,7 @@ void Store::collect(std::size_t records) {
     collected_ = compacted_;
 }
 
-// ---- hashes ---------------------------------------------------------------------------------------------------------
+// ---- hashes -----------------------------------------------------------------------------------------------
 
 struct HashWalk::State {
     XXH3_state_t* hash = XXH3_createState();
@@ -138,7 +138,8 @@ bool HashWalk::next(std::size_t records) {
             at.next();
             if (rest_ == nullptr) continue;
         }
-        // A record below the compaction may still be here although its key was collected elsewhere.
+        // A record below the compacted revision may remain on this member after other members have collected
+        // it.
         const bool below = rest_->mod() < compacted_;
         if (!below || (!at_boundary_ && !rest_->tombstone())) add(*rest_);
         at_boundary_ = at_boundary_ || rest_->mod() == compacted_;

@@ -34,7 +34,7 @@ bool less(RangeRequest::Target target, const Record* left, const Record* right) 
 
 void sort(const RangeRequest& request, std::vector<const Record*>& found) {
     const bool descend = request.order == RangeRequest::Order::kDescend;
-    if (request.target == RangeRequest::Target::kKey) {  // they come in this order
+    if (request.target == RangeRequest::Target::kKey) {  // already in key order
         if (descend) std::reverse(found.begin(), found.end());
         return;
     }
@@ -47,9 +47,10 @@ void sort(const RangeRequest& request, std::vector<const Record*>& found) {
 
 Status Store::check(const RangeRequest& request, const Limits& limits) {
     if (request.range.key.empty()) return Status::kEmptyKey;
-    // One byte more: what comes behind the largest key begins at that key and a zero.
-    const std::size_t most = limits.key_bytes_max + 1;
-    const bool large = request.range.key.size() > most || request.range.end.size() > most;
+    // One extra byte is allowed, because the successor of the longest key is that key plus a zero byte.
+    const std::size_t bound_bytes_max = limits.key_bytes_max + 1;
+    const bool large =
+        request.range.key.size() > bound_bytes_max || request.range.end.size() > bound_bytes_max;
     return large ? Status::kRequestTooLarge : Status::kOk;
 }
 
@@ -62,12 +63,12 @@ Store::RangeResult Store::range(const RangeRequest& request, const Limits& limit
     return range_at(request, limits);
 }
 
-Store::Found Store::find(const RangeRequest& request, const Planned* planned) const {
+Store::Found Store::find(const RangeRequest& request, const PlannedWrites* planned) const {
     const Revision revision = request.revision.value > 0 ? request.revision : revision_;
     const bool prunes = request.min_mod_revision.value != 0 || request.max_mod_revision.value != 0 ||
                         request.min_create_revision.value != 0 || request.max_create_revision.value != 0;
     const std::size_t limit = request.limit > 0 ? static_cast<std::size_t>(request.limit) : SIZE_MAX;
-    // One more than the limit tells that there are more. Sorting and pruning need all.
+    // One record beyond the limit shows that there are more. Sorting and filtering need all records.
     const bool needs_all = prunes || request.order != RangeRequest::Order::kNone || limit == SIZE_MAX;
     const std::size_t wanted = request.count_only ? 0 : needs_all ? SIZE_MAX : limit + 1;
 

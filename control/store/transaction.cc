@@ -5,7 +5,7 @@
 namespace outrider::store {
 namespace {
 
-bool judge(Compare::Result wanted, std::strong_ordering order) {
+bool satisfies(Compare::Result wanted, std::strong_ordering order) {
     switch (wanted) {
         case Compare::Result::kEqual:
             return order == 0;
@@ -23,7 +23,7 @@ bool holds_for(const Compare& compare, const Record::Fields& kv) {
     std::int64_t have = 0;
     switch (compare.target) {
         case Compare::Target::kValue:
-            return judge(compare.result, kv.value <=> std::string_view(compare.value));
+            return satisfies(compare.result, kv.value <=> std::string_view(compare.value));
         case Compare::Target::kVersion:
             have = kv.version;
             break;
@@ -37,25 +37,25 @@ bool holds_for(const Compare& compare, const Record::Fields& kv) {
             have = kv.lease.value;
             break;
     }
-    return judge(compare.result, have <=> compare.number);
+    return satisfies(compare.result, have <=> compare.number);
 }
 
 }  // namespace
 
-bool Planned::touches(std::string_view key) const {
+bool PlannedWrites::touches(std::string_view key) const {
     return puts_.contains(key) || std::any_of(erased_.begin(), erased_.end(),
                                               [&](const KeyRange* range) { return range->contains(key); });
 }
 
-std::uint64_t Planned::put_bytes(const KeyRange& range, bool keys_only) const {
+std::uint64_t PlannedWrites::put_bytes(const KeyRange& range, bool keys_only) const {
     std::uint64_t bytes = 0;
     for (auto it = puts_.lower_bound(range.key); it != puts_.end() && range.contains(it->first); ++it)
-        bytes += kTxnAnswerKeyCharge + it->first.size() + (keys_only ? 0 : it->second);
+        bytes += kTxnResponseKeyCharge + it->first.size() + (keys_only ? 0 : it->second);
     return bytes;
 }
 
 Status Transaction::check(const PutRequest& put) const {
-    if (put.key.empty()) return Status::kEmptyKey;  // no key can be empty: snapshots rely on it
+    if (put.key.empty()) return Status::kEmptyKey;  // snapshots rely on non-empty keys
     if (put.ignore_value || put.ignore_lease) {
         const auto at = store_.index_.find(put.key);
         if (!at.valid() || at.record()->tombstone()) return Status::kKeyNotFound;
@@ -78,7 +78,7 @@ Status Transaction::check(const DeleteRequest& request) {
 
 void Transaction::count(const Record& record, bool keys_only) {
     const Record::Fields f = record.fields();
-    answer_bytes_ += kTxnAnswerKeyCharge + f.key.size() + (keys_only ? 0 : f.value.size());
+    response_bytes_ += kTxnResponseKeyCharge + f.key.size() + (keys_only ? 0 : f.value.size());
 }
 
 void Transaction::plan(const PutRequest& put) {
@@ -89,18 +89,18 @@ void Transaction::plan(const PutRequest& put) {
     planned_.put(put.key, keeps ? before->fields().value.size() : put.value.size());
 }
 
-// Counts the writes of earlier operations as if all of them were in the answer, and the rest as if those were not there:
-// whatever the order and the limit, that is no less than what the answer will hold.
+// Counts all earlier writes as if they were returned, and the stored keys as if those writes did not exist.
+// That is an upper bound of the response for any order and limit.
 void Transaction::plan(const RangeRequest& range) {
     const bool newest = range.revision.value <= 0;
     const Store::Found found = store_.find(range, newest ? &planned_ : nullptr);
-    answer_bytes_ += kTxnLookCharge * static_cast<std::uint64_t>(found.count);
+    response_bytes_ += kTxnScanCharge * static_cast<std::uint64_t>(found.count);
     if (range.count_only) return;
     for (const Record* record : found.records) {
         count(*record, range.keys_only);
         if (room() != Status::kOk) return;
     }
-    if (newest) answer_bytes_ += planned_.put_bytes(range.range, range.keys_only);
+    if (newest) response_bytes_ += planned_.put_bytes(range.range, range.keys_only);
 }
 
 void Transaction::plan(const DeleteRequest& request) {
@@ -110,10 +110,10 @@ void Transaction::plan(const DeleteRequest& request) {
         const Record* before = at.record();
         if (!request.range.contains(before->key()) || room() != Status::kOk) break;
         if (before->tombstone()) continue;
-        if (!first) answer_bytes_ += kTxnLookCharge;
+        if (!first) response_bytes_ += kTxnScanCharge;
         if (request.prev_kv) count(*before, false);
     }
-    if (request.prev_kv) answer_bytes_ += planned_.put_bytes(request.range, false);
+    if (request.prev_kv) response_bytes_ += planned_.put_bytes(request.range, false);
 }
 
 void Transaction::write(KeyIndex::Cursor at, Record* before, Record::Fields fields) {
@@ -176,7 +176,7 @@ RangeResponse Transaction::range(const RangeRequest& request) const {
     Limits none;  // check() has counted it
     none.response_bytes_max = SIZE_MAX;
     RangeRequest unbounded = request;
-    // Its own changes are above revision_, so the newest is what it sees.
+    // The transaction's own changes are above revision_, so it reads the newest records.
     if (unbounded.revision.value <= 0) unbounded.revision = {INT64_MAX};
     return store_.range_at(unbounded, none).response;
 }
@@ -188,7 +188,7 @@ bool Transaction::holds(const Compare& compare) {
         if (!compare.range.contains(record->key())) break;
         if (record->tombstone()) continue;
         any = true;
-        answer_bytes_ += kTxnLookCharge;
+        response_bytes_ += kTxnScanCharge;
         if (room() != Status::kOk) return false;
         if (!holds_for(compare, record->fields())) return false;
     }

@@ -1,4 +1,4 @@
-// The changes of one command: they share a revision, and nobody sees them before it is whole.
+// Applies the changes of one command atomically, under one revision.
 #pragma once
 
 #include <cstdint>
@@ -10,27 +10,27 @@
 
 namespace outrider::store {
 
-// A constant of the format, as every member must refuse the same: what the keys and values in the answer of one transaction
-// or deletion may come to. 128 ranges of everything fit into a small request.
-inline constexpr std::uint64_t kTxnAnswerBytesMax = std::uint64_t{64} << 20;
-// The charge for each key in an answer, beside its bytes.
-inline constexpr std::uint64_t kTxnAnswerKeyCharge = 64;
-// The charge for each value that a comparison, a range or a second deletion looks at, be it answered or not: 128 counts of everything
-// would stop all members for as long as they take. 8 million of them are about a second.
-inline constexpr std::uint64_t kTxnLookCharge = 8;
+// Bounds the keys and values in the response to one transaction or deletion: a small request can hold 128
+// ranges over all keys. This is a constant of the format, because every member must refuse the same commands.
+inline constexpr std::uint64_t kTxnResponseBytesMax = std::uint64_t{64} << 20;
+// The charge for each key in a response, in addition to its bytes.
+inline constexpr std::uint64_t kTxnResponseKeyCharge = 64;
+// The charge for each value that a comparison, a range or a second deletion scans, returned or not. Otherwise
+// 128 counts over all keys would stall every member. Scanning 8 million values takes about a second.
+inline constexpr std::uint64_t kTxnScanCharge = 8;
 
-// The writes of a transaction's operations up to some place: a later range sees them instead of what the
-// store has. Refers to the request, which must outlive this.
-class Planned {
+// Holds the writes of a transaction's earlier operations, which a later range sees instead of the stored
+// records. It refers to the request, which must outlive it.
+class PlannedWrites {
   public:
     void put(std::string_view key, std::uint64_t bytes) { puts_[key] = bytes; }
-    // True: it is the first.
+    // Returns true for the first deletion.
     bool erase(const KeyRange& range) {
         erased_.push_back(&range);
         return erased_.size() == 1;
     }
     bool touches(std::string_view key) const;
-    // The bytes of all puts in the range, deleted since or not.
+    // Returns the bytes of all puts in the range, including those deleted since.
     std::uint64_t put_bytes(const KeyRange& range, bool keys_only) const;
 
   private:
@@ -50,7 +50,7 @@ class Transaction {
     DeleteResponse erase(const DeleteRequest& request);
     void erase_key(std::string_view key);
     RangeResponse range(const RangeRequest& request) const;
-    // Refuses all of it, before the first change, if one operation on the chosen path is refused.
+    // Refuses the whole transaction, before any change, if one operation on the chosen path is refused.
     Response run(const TxnRequest& txn);
 
     bool changed() const { return sub_ > 0; }
@@ -58,20 +58,20 @@ class Transaction {
     void commit() { store_.revision_ = revision(); }
 
   private:
-    // For each transaction, in the order in which they run: which branch.
+    // Holds the chosen branch of each transaction, in execution order.
     using Path = std::vector<bool>;
 
     bool holds(const Compare& compare);
     void choose(const TxnRequest& txn, Path& path);
     Status check(const TxnRequest& txn, const Path& path, std::size_t& next);
     Status check(const Op& op, const Path& path, std::size_t& next);
-    // Before the operation: adds at least what its answer will hold.
+    // Adds an upper bound of the operation's response size, before the operation runs.
     void plan(const PutRequest& put);
     void plan(const RangeRequest& range);
     void plan(const DeleteRequest& request);
     void count(const Record& record, bool keys_only);
     Status room() const {
-        return answer_bytes_ > kTxnAnswerBytesMax ? Status::kResponseTooLarge : Status::kOk;
+        return response_bytes_ > kTxnResponseBytesMax ? Status::kResponseTooLarge : Status::kOk;
     }
     TxnResponse run(const TxnRequest& txn, const Path& path, std::size_t& next);
     OpResponse run(const Op& op, const Path& path, std::size_t& next);
@@ -80,8 +80,8 @@ class Transaction {
     Store& store_;
     const Revision base_;
     std::uint32_t sub_ = 0;
-    Planned planned_;
-    std::uint64_t answer_bytes_ = 0;  // of what is planned
+    PlannedWrites planned_;
+    std::uint64_t response_bytes_ = 0;  // planned so far
 };
 
 }  // namespace outrider::store

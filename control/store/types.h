@@ -1,8 +1,7 @@
-// The requests to the key space and its answers: etcd v3's data model as plain values.
+// The key space's requests and responses: etcd v3's data model as plain values.
 //
-// Names, meanings and odd corners are etcd's (api/etcdserverpb/rpc.proto of release 3.4 and what its server does); where a
-// field behaves in a way that its name does not tell, the comment says so. The JSON and protobuf forms of these are
-// control/api's and control/proto's; nothing here knows of them.
+// Names, semantics and quirks are those of etcd 3.4 (api/etcdserverpb/rpc.proto and its server). Comments
+// note surprising behaviour. control/api and control/proto hold the JSON and protobuf forms.
 #pragma once
 
 #include <compare>
@@ -30,7 +29,7 @@ struct LeaseId {
 
 // The index in the replicated log of the command that opened the session, hence never used again. 0: none.
 struct SessionId {
-    // This bit is added for an operator's session. So every member can refuse other callers by the id alone.
+    // This bit marks an operator's session, so every member can refuse other callers by the id alone.
     static constexpr std::uint64_t kReserved = std::uint64_t{1} << 62;
     bool reserved() const { return (value & kReserved) != 0; }
 
@@ -42,7 +41,8 @@ struct SessionId {
 enum class Status : std::uint8_t {
     kOk,
     kEmptyKey,
-    kKeyNotFound,    // ignore_value or ignore_lease without a key, or an empty operation in a transaction
+    // ignore_value or ignore_lease names a missing key, or a transaction has an empty operation.
+    kKeyNotFound,
     kValueProvided,  // with ignore_value
     kLeaseProvided,  // with ignore_lease
     kTooManyOps,
@@ -55,24 +55,29 @@ enum class Status : std::uint8_t {
     kLeaseTtlTooLarge,
     kRequestTooLarge,
     kResponseTooLarge,
-    kTooDeep,         // transactions in transactions
-    kSessionUnknown,  // never opened, closed, or idle for too long: nothing took effect
-    kSessionStale,    // a later command of the session has been applied; nothing took effect now
+    kTooDeep,  // too many nested transactions
+    // The session was never opened, is closed or has expired. Nothing took effect.
+    kSessionUnknown,
+    // A later command of the session has been applied. This attempt had no effect.
+    kSessionStale,
     kSessionsFull,
-    kSessionAnswerGone  // the command took effect once, at the revision answered; the answer was too large to be kept
+    // The command took effect once, at the returned revision. Its response was too large to store.
+    kSessionResponseGone
 };
 
 struct KeyValue {
     std::string key;
     Revision create_revision;
     Revision mod_revision;
-    std::int64_t version = 0;  // 1 when created, +1 with each put; a deletion's is 0
+    // Starts at 1 and increases with each put. A deletion has version 0.
+    std::int64_t version = 0;
     std::string value;
     LeaseId lease;
     friend bool operator==(const KeyValue&, const KeyValue&) = default;
 };
 
-// end empty: the one key. end "\0": every key from `key` on. Else key <= k < end, which may hold nothing.
+// An empty `end` selects one key, and "\0" every key from `key` on. Otherwise key <= k < end, which may be
+// empty.
 struct KeyRange {
     std::string key;
     std::string end;
@@ -96,8 +101,9 @@ struct RangeRequest {
     Target target = Target::kKey;
     bool keys_only = false;
     bool count_only = false;
-    bool serializable = false;  // for the node: any replica may answer. The store does not look at it
-    // 0: no bound. They narrow what is answered, not the count.
+    // Any replica may serve the read. Only the node uses this flag; the store ignores it.
+    bool serializable = false;
+    // These filter the returned keys but not the count. 0 means no bound.
     Revision min_mod_revision;
     Revision max_mod_revision;
     Revision min_create_revision;
@@ -106,7 +112,7 @@ struct RangeRequest {
 struct RangeResponse {
     std::vector<KeyValue> kvs;
     bool more = false;
-    std::int64_t count = 0;  // of keys in the range, before any limit
+    std::int64_t count = 0;  // keys in range, before `limit`
 };
 
 struct PutRequest {
@@ -130,7 +136,7 @@ struct DeleteResponse {
     std::vector<KeyValue> prev_kvs;
 };
 
-// Holds when every key of the range holds. A key that is not there compares as zeros, and as false when the target is
+// Holds if it holds for every key in the range. A missing key compares as zeros, and fails any comparison of
 // the value.
 struct Compare {
     enum class Target : std::uint8_t { kVersion, kCreate, kMod, kValue, kLease };
@@ -143,8 +149,8 @@ struct Compare {
 };
 
 struct Op;
-// One revision for all of it. Every comparison, also those of transactions inside, sees the state before the first
-// operation; a range sees what operations before it wrote.
+// Runs under one revision. All comparisons, including nested ones, see the state before the first operation.
+// A range sees the writes of earlier operations.
 struct TxnRequest {
     std::vector<Compare> compare;
     std::vector<Op> success;
@@ -160,7 +166,7 @@ struct TxnResponse {
     std::vector<OpResponse> responses;
 };
 struct OpResponse {
-    Revision revision;  // 0 for a transaction inside, as etcd answers
+    Revision revision;  // 0 when nested, like etcd
     std::variant<std::monostate, RangeResponse, PutResponse, DeleteResponse, TxnResponse> body;
 };
 
@@ -179,28 +185,28 @@ struct LeaseGrantResponse {
 // Deletes the lease and every key attached to it, in one revision.
 struct LeaseRevokeRequest {
     LeaseId id;
-    // By the leader's clock, not by a client: an id that is gone is no error. Store::expiry() makes these.
+    // The leader's clock, not a client, revokes the lease, so a missing id is no error. See Store::expiry().
     bool expired = false;
-    // expired: the grant that has come to its end. A client that names its leases itself may have revoked that one and been
-    // granted the id anew before this command is applied; then it changes nothing. 0: whichever is there.
+    // Names the grant that expired; 0 matches any. A client that chooses its own ids may revoke and regrant
+    // the id before this command is applied. The command then changes nothing.
     std::uint64_t granted = 0;
 };
 
-// Answers with the session's id (Response::session).
+// The response carries the session's id (Response::session).
 struct SessionOpenRequest {
     bool reserved = false;  // see SessionId::kReserved
 };
 struct SessionCloseRequest {
     SessionId id;
 };
-// So much time has gone by, the leader says (session_clock.h). It ages sessions and nothing else.
+// The leader reports elapsed time (session_clock.h). Only sessions are affected.
 struct SessionsAgeRequest {
     std::int64_t millis = 0;
 };
 
 // An entry of the replicated log.
 struct Command {
-    // With a session: takes effect at most once, see sessions.h. Sequences of a session begin at 1 and rise.
+    // A command with a session takes effect at most once (sessions.h). Sequences start at 1 and increase.
     SessionId session;
     std::uint64_t sequence = 0;
     std::variant<PutRequest, DeleteRequest, TxnRequest, CompactRequest, LeaseGrantRequest, LeaseRevokeRequest,
@@ -210,20 +216,20 @@ struct Command {
 
 struct Response {
     Status status = Status::kOk;
-    Revision revision;  // of the answer's header
+    Revision revision;  // for the response header
     SessionId session;  // opened
     std::variant<std::monostate, PutResponse, DeleteResponse, TxnResponse, LeaseGrantResponse> body;
 };
 
-// The limits that a member checks before it proposes a command; apply() never looks at these, so that members with different
-// settings stay equal. Defaults are etcd's where etcd has one.
+// A member checks these limits before it proposes a command. apply() ignores them, so members with different
+// settings stay identical. Defaults are etcd's where etcd has one.
 struct Limits {
     std::size_t key_bytes_max = std::size_t{16} << 10;
     std::size_t request_bytes_max = std::size_t{1536} << 10;
     std::size_t txn_ops_max = 128;
     std::size_t txn_depth_max = 8;
     std::uint64_t store_bytes_max = std::uint64_t{2} << 30;  // as Store::bytes() counts
-    // Bounds a range outside of a transaction; for a transaction see kTxnAnswerBytesMax.
+    // Bounds a range outside of a transaction; for a transaction see kTxnResponseBytesMax.
     std::size_t response_bytes_max = std::size_t{64} << 20;
 };
 

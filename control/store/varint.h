@@ -1,4 +1,4 @@
-// LEB128 varints and length-prefixed strings, for records in memory, snapshots and kept answers.
+// LEB128 varints and length-prefixed strings, for in-memory records, snapshots and stored responses.
 #pragma once
 
 #include <cstdint>
@@ -53,7 +53,7 @@ class Encoder {
     std::string& out_;
 };
 
-// Reads what nobody vouches for: past the end, or in a number longer than need be, it fails and answers zeros.
+// Reads untrusted input. Past the end, or on an overlong number, it fails and returns zeros.
 class Decoder {
   public:
     explicit Decoder(std::string_view in) : in_(in) {}

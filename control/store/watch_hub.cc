@@ -38,7 +38,7 @@ void WatchHub::remove(WatchId id) {
         group->second.erase(id);
         if (group->second.empty()) by_range_.erase(group);
     }
-    watchers_.erase(it);  // next_ready() passes over ids that are gone
+    watchers_.erase(it);  // next_ready() skips removed ids
 }
 
 void WatchHub::wake(WatchId id, Watcher& watcher) {
@@ -58,7 +58,7 @@ bool WatchHub::wants(const Watcher& watcher, const Record& record) {
 void WatchHub::notice(const Record& record, const Ids& ids) {
     for (const WatchId id : ids) {
         Watcher& watcher = watchers_.at(id.value);
-        // One that is behind finds the change when it gets there.
+        // An unsynced watcher finds the change later, in the history.
         if (!watcher.synced || !wants(watcher, record)) continue;
         if (record.mod() < watcher.next && !bug(Bug::kFutureWatchStartsNow)) continue;
         watcher.synced = false;
@@ -73,7 +73,7 @@ void WatchHub::applied(std::span<const Record* const> events) {
         key_.assign(record->fields().key);
         if (const auto group = by_key_.find(key_); group != by_key_.end()) notice(*record, group->second);
         for (const auto& [range, ids] : by_range_) {
-            if (key_ < range.first) break;  // they are in the order of their beginnings
+            if (key_ < range.first) break;  // sorted by range start
             const bool unbounded = range.second.size() == 1 && range.second[0] == '\0';
             if (unbounded || key_ < range.second) notice(*record, ids);
         }
@@ -83,7 +83,7 @@ void WatchHub::applied(std::span<const Record* const> events) {
 void WatchHub::restored(Revision before, const Store& store) {
     if (bug(Bug::kRestoreUnnoticed)) return;
     for (auto& [id, watcher] : watchers_) {
-        // The place of one that is synced is kept only when it began in the future.
+        // A synced watcher keeps its position only if it started in the future.
         const Revision next = bug(Bug::kWatchRepeatsRevision) ? before : before + 1;
         if (watcher.synced) watcher.next = std::max(watcher.next, next);
         watcher.synced = watcher.next > store.revision();
@@ -146,7 +146,7 @@ WatchBatch WatchHub::read_history(const Store& store, WatchId id, Watcher& watch
         const Record::Fields f = record->fields();
         const bool wanted = watcher.request.range.contains(f.key) && wants(watcher, *record);
         const bool same_revision = !batch.events.empty() && record->mod() == last;
-        // Within a revision only before a change that will follow in another fragment.
+        // A batch ends within a revision only before a change that the next fragment will carry.
         const bool may_stop = !same_revision || (watcher.request.fragment && wanted);
         if (may_stop && (bytes >= options_.batch_bytes || scanned >= options_.scan_max)) break;
         ++scanned;

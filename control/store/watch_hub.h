@@ -1,19 +1,21 @@
-// Keeps all watchers, and how far each has come. Pure: the shell tells it what was applied and takes batches out.
+// Tracks all watchers and their positions. Pure: the shell reports applied changes and polls for batches.
 //
-// There are no queues. All changes since the last compaction lie in the store's history in order, so a watcher is a place
-// in it: `synced`, when nothing that it wants lies before the end (a change costs such a watcher nothing unless
-// it matches), or behind, when it reads history from its place on. A client that does not read costs 100 bytes and no
-// more; a watcher that begins in the past, one that was slow and one that a change has just woken are the same thing. If
-// compaction overtakes a place, the watcher is cancelled with the compaction's revision, as in etcd: the client
-// reads the range anew and watches from there. A shell that empties the hub before it applies a compaction
-// cancels only those that are really slow.
+// There are no queues. The store's history holds all changes since the last compaction, so a watcher is only
+// a position in it. A synced watcher has no pending events, and only matching changes cost it anything. An
+// unsynced watcher reads history from its position, whether it started in the past, was slow or was just
+// woken. A client that does not read costs 100 bytes.
+//
+// If compaction overtakes a position, the watcher is cancelled with the compacted revision, as in etcd. The
+// client then rereads the range and watches from there. A shell that drains the hub before applying a
+// compaction cancels only really slow watchers.
 //
 // Invariants
-//   * A watcher gets every change of its range from its first revision on that its filters let pass, once, in order.
-//   * Changes of one revision are in one batch, unless the watcher asked for fragments.
-//   * next_ready() names a watcher exactly when poll() has something for it, or must look further to know.
+//   * A watcher gets every change that matches its range and filters, from its start revision on, once and in
+//     order.
+//   * The changes of one revision are in one batch, unless the watcher asked for fragments.
+//   * next_ready() returns a watcher exactly when poll() has something for it or must scan further.
 //
-// Cost of a change: a look-up for watchers of that one key, and one comparison for each distinct range that is watched.
+// A change costs one lookup for the watchers of its key, and one comparison per distinct watched range.
 #pragma once
 
 #include <cstdint>
@@ -38,68 +40,74 @@ struct WatchId {
 
 struct WatchRequest {
     KeyRange range;
-    Revision start;  // 0: what comes from now on; less: from the very first revision
+    // 0 starts at the next revision. A negative value starts at the very first one.
+    Revision start;
     bool prev_kv = false;
     bool progress_notify = false;
     bool fragment = false;
     bool no_put = false;
     bool no_delete = false;
 
-    // etcd refuses these: nothing can lie between.
+    // etcd refuses a range that can contain no key.
     bool empty() const { return !range.single() && !range.unbounded() && range.end <= range.key; }
 };
 
 struct WatchBatch {
     enum class Kind : std::uint8_t {
-        kNothing,  // the part of history that was looked at held nothing; the watcher may be ready again
+        // The scanned part of history had no match. The watcher may be ready again.
+        kNothing,
         kEvents,
-        kProgress,  // all up to `revision` has been delivered
-        kCancelled  // and removed: history below `compacted` is gone
+        kProgress,  // delivered up to `revision`
+        // History below `compacted` is gone, and the watcher has been removed.
+        kCancelled
     };
     struct Event {
         const Record* record;
-        const Record* prev;  // if asked for and still there
+        const Record* prev;  // if requested and not compacted
     };
     Kind kind = Kind::kNothing;
-    Revision revision;  // of the answer's header
+    Revision revision;  // for the response header
     Revision compacted;
-    std::vector<Event> events;  // valid until the store's next apply()
-    bool fragment = false;      // the revision of the last event goes on in the next batch
+    std::vector<Event> events;  // valid until the next apply()
+    // The revision of the last event continues in the next batch.
+    bool fragment = false;
 };
 
 class WatchHub {
   public:
     struct Options {
         std::size_t watchers_max = 100'000;
-        // A batch ends when its keys and values come to this.
+        // A batch ends when its keys and values reach this size.
         std::size_t batch_bytes = std::size_t{512} << 10;
-        // One poll() looks at no more history than this, so that a watcher far behind does not hold up the others.
+        // Bounds the history that one poll() scans, so that a lagging watcher does not delay the others.
         std::size_t scan_max = 10'000;
     };
 
     WatchHub() : WatchHub(Options()) {}
     explicit WatchHub(Options options) : options_(options) {}
 
-    // Nothing when there are too many. The range must not be empty().
+    // Returns nothing if there are too many watchers. The range must not be empty().
     std::optional<WatchId> add(const Store& store, WatchRequest request);
     void remove(WatchId id);
     std::size_t size() const { return watchers_.size(); }
 
-    // After every apply(), with its events.
+    // Call this after every apply(), with its events.
     void applied(std::span<const Record* const> events);
-    // A snapshot has taken the place of a store that was at `before`: what lies between them never went through applied(),
-    // and everybody reads it in the new one's history. Whom its compaction has overtaken is cancelled as ever.
+    // A snapshot has replaced a store that was at revision `before`. The changes in between never passed
+    // through applied(), so watchers read them from the new history. Watchers that its compaction has
+    // overtaken are cancelled.
     void restored(Revision before, const Store& store);
-    // Takes the one that has waited longest off the list of those that are ready. The shell polls it, or, when its client
-    // cannot take more now, calls wake() later.
+    // Pops the watcher that has been ready longest. The shell polls it, or calls wake() later if the client
+    // is blocked.
     std::optional<WatchId> next_ready();
     void wake(WatchId id);
-    // Puts the watcher on the list again by itself if there is more.
+    // Requeues the watcher if more events remain.
     WatchBatch poll(const Store& store, WatchId id);
 
-    // Once per interval: a synced watcher that asked for it and got nothing since the last round gets its progress.
+    // Call this once per interval. Synced watchers with progress_notify and no event since the last round get
+    // a progress notification.
     void progress_round();
-    // For one, as a client's progress_request wants: as soon as it is synced.
+    // Sends one watcher a progress notification as soon as it is synced, for a client's progress_request.
     void request_progress(WatchId id);
     // Returns whether the watcher has got all its events up to the store's current revision.
     bool synced(WatchId id) const { return watchers_.at(id.value).synced; }
@@ -107,15 +115,15 @@ class WatchHub {
   private:
     struct Watcher {
         WatchRequest request;
-        Revision next;               // what it has not got yet begins here …
-        std::uint32_t next_sub = 0;  // … with this number
+        Revision next;               // first undelivered revision
+        std::uint32_t next_sub = 0;  // first undelivered change in it
         bool synced = false;
         bool ready = false;     // on the list
         bool progress = false;  // owed
-        bool quiet = true;      // got nothing since the last round
+        bool quiet = true;      // no event since last round
     };
     using Range = std::pair<std::string, std::string>;
-    // In the order in which they were added; each is taken off without a look at the others, however many watch the same.
+    // Keeps insertion order, and removes a watcher without scanning the others on the same key.
     using Ids = std::set<WatchId>;
 
     void wake(WatchId id, Watcher& watcher);

@@ -1,4 +1,4 @@
-// Deliberate errors, to prove that sim_swim finds them; switched as those of control/raft/bugs.h.
+// Deliberate bugs prove that sim_swim finds them. They are enabled like those of control/raft/bugs.h.
 #pragma once
 
 #include "base/deliberate_bug.h"
@@ -7,9 +7,10 @@ namespace outrider::swim {
 
 enum class Bug : int {
     kNone = 0,
-    kOneWitness = 501,         // the asker declares a death without a helper
-    kNeverAsksTheDead = 502,   // a cut network never heals
-    kBelievesOldDeaths = 503,  // a full exchange brings the deaths of a cut's other side
+    kOneWitness = 501,        // declares death without a helper
+    kNeverAsksTheDead = 502,  // a partition never heals
+    // A full exchange imports the deaths from the other side of a partition.
+    kBelievesOldDeaths = 503,
 };
 
 }  // namespace outrider::swim

@@ -1,4 +1,4 @@
-// Finds out whether a member lives: by datagrams, by TCP, and through helpers.
+// Detects failed members: by UDP pings, by TCP, and by indirect pings through helpers.
 #include <algorithm>
 
 #include "control/swim/bugs.h"
@@ -8,20 +8,21 @@ namespace outrider::swim {
 namespace {
 
 constexpr Duration kStep = std::chrono::milliseconds(500);
-constexpr int kSilentSteps = 6;    // the asker's three seconds
+constexpr int kTimeoutSteps = 6;   // the requester waits three seconds
 constexpr int kWitnessSteps = 4;   // a helper begins later
 constexpr int kUnaidedSteps = 16;  // no helper is left
 constexpr std::size_t kHelpers = 3;
-constexpr std::size_t kAskersMax = 16;
-// Own inquiries begin only below half of this, so that a member can always help.
+constexpr std::size_t kRequestersMax = 16;
+// A member starts its own inquiries only below half of this limit, so it can always help others.
 constexpr std::size_t kInquiriesMax = 64;
 
 }  // namespace
 
-// The neighbour makes sure that everybody is asked each second. The random member finds the cuts that spare neighbours.
-void Swim::ask_two() {
-    for (std::size_t place = living_.place_of(self_.id) + 1;; ++place) {
-        const Member& neighbour = living_.at(place);
+// Pinging the ring neighbour ensures that every member is pinged each second. Pinging a random member finds
+// the partitions that spare neighbours.
+void Swim::start_round() {
+    for (std::size_t index = living_.index_of(self_.id) + 1;; ++index) {
+        const Member& neighbour = living_.at(index);
         if (neighbour.id == self_.id) return;
         const auto running = inquiries_.find(neighbour.id);
         if (running != inquiries_.end() && running->second.own_since) continue;
@@ -51,15 +52,15 @@ void Swim::step(Inquiry& inquiry) {
     const Peer target{inquiry.target.id, inquiry.target.address};
     send(target, {.kind = Message::Kind::kPing, .number = inquiry.number});
     if (inquiry.refused || inquiry.steps >= kWitnessSteps)
-        report(inquiry, inquiry.refused ? Finding::kRefused : Finding::kSilent);
-    // Every other step uses TCP. A helper begins with it, and the asker waits for one step.
+        report(inquiry, inquiry.refused ? ProbeResult::kRefused : ProbeResult::kTimedOut);
+    // Every other step uses TCP. A helper starts with TCP, and the requester waits for one step.
     if ((inquiry.steps - inquiry.own_since.value_or(-1)) % 2 == 0) return;
     effects_.probe.push_back({target, inquiry.number});
     if (!inquiry.own_since) return;
-    // The helpers are drawn anew each time, because the last ones may be dead as well.
+    // New helpers are drawn each time, because the last ones may be dead as well.
     for (Peer& helper : pick(kHelpers, target.id))
         send(std::move(helper),
-             {.kind = Message::Kind::kHelp, .number = inquiry.number, .members = {inquiry.target}});
+             {.kind = Message::Kind::kPingReq, .number = inquiry.number, .members = {inquiry.target}});
 }
 
 void Swim::step_inquiries() {
@@ -72,32 +73,33 @@ void Swim::step_inquiries() {
     }
 }
 
-void Swim::on_help(const Peer& from, const Message& help) {
+void Swim::on_ping_req(const Peer& from, const Message& help) {
     if (help.members.size() != 1 || help.members.front().id == self_.id) return;
     Inquiry* const inquiry = inquire(help.members.front(), false);
-    if (inquiry == nullptr || inquiry->askers.size() == kAskersMax) return;
-    inquiry->helps_until = inquiry->steps + kSilentSteps;
-    inquiry->askers[from.id] = {from.address, help.number};
+    if (inquiry == nullptr || inquiry->requesters.size() == kRequestersMax) return;
+    inquiry->helps_until = inquiry->steps + kTimeoutSteps;
+    inquiry->requesters[from.id] = {from.address, help.number};
 }
 
-void Swim::report(const Inquiry& inquiry, Finding finding) {
-    for (const auto& [id, asker] : inquiry.askers)
-        send({id, asker.address},
-             {.kind = Message::Kind::kReport, .number = asker.number, .finding = finding});
+void Swim::report(const Inquiry& inquiry, ProbeResult finding) {
+    for (const auto& [id, requester] : inquiry.requesters)
+        send({id, requester.address},
+             {.kind = Message::Kind::kReport, .number = requester.number, .finding = finding});
 }
 
-void Swim::on_probe(Id member, std::uint64_t number, Finding finding, Instant now) {
+void Swim::on_probe(Id member, std::uint64_t number, ProbeResult finding, Instant now) {
     now_ = now;
     const auto found = inquiries_.find(member);
-    if (found == inquiries_.end() || found->second.number != number || finding == Finding::kSilent) return;
+    if (found == inquiries_.end() || found->second.number != number || finding == ProbeResult::kTimedOut)
+        return;
     Inquiry& inquiry = found->second;
     report(inquiry, finding);
-    if (finding == Finding::kRefused) {
+    if (finding == ProbeResult::kRefused) {
         inquiry.refused = true;
         return conclude(inquiry);
     }
-    if (is_namesake(inquiry.target))
-        effects_.notes.push_back({Effects::Note::Kind::kNamesake, inquiry.target});
+    if (has_same_name(inquiry.target))
+        effects_.notes.push_back({Effects::Note::Kind::kNameConflict, inquiry.target});
     inquiries_.erase(found);
 }
 
@@ -106,16 +108,16 @@ void Swim::on_report(const Message& message) {
                                     [&](const auto& one) { return one.second.number == message.number; });
     if (found == inquiries_.end()) return;
     Inquiry& inquiry = found->second;
-    if (message.finding != Finding::kAnswered) {
-        inquiry.witness = std::max(inquiry.witness.value_or(Finding::kSilent), message.finding);
+    if (message.finding != ProbeResult::kAcked) {
+        inquiry.witness = std::max(inquiry.witness.value_or(ProbeResult::kTimedOut), message.finding);
         return conclude(inquiry);
     }
     effects_.notes.push_back({Effects::Note::Kind::kUnreachable, inquiry.target});
-    report(inquiry, Finding::kAnswered);
+    report(inquiry, ProbeResult::kAcked);
     inquiries_.erase(found);
 }
 
-// Ends the inquiry, and no other one, if it has found a death or nobody waits for it.
+// Ends this inquiry, and no other, if it has found a death or no requester waits for it.
 void Swim::conclude(Inquiry& inquiry) {
     const Id id = inquiry.target.id;
     if (!inquiry.own_since) {
@@ -124,13 +126,13 @@ void Swim::conclude(Inquiry& inquiry) {
     }
     const int steps = inquiry.steps - *inquiry.own_since;
     const bool one_is_enough = living_.size() == 2 || bug(Bug::kOneWitness);
-    const bool refused = inquiry.refused && (one_is_enough || inquiry.witness == Finding::kRefused);
-    const bool silent = steps >= kSilentSteps && (one_is_enough || inquiry.witness);
+    const bool refused = inquiry.refused && (one_is_enough || inquiry.witness == ProbeResult::kRefused);
+    const bool silent = steps >= kTimeoutSteps && (one_is_enough || inquiry.witness);
     if (!refused && !silent && steps < kUnaidedSteps) return;
     // An own inquiry is about a living member: store() ends it at any change.
     Member dead = *living_.find(id);
     dead.state = State::kDead;
-    // A member that only stands still reads this first when it goes on.
+    // A member that is only paused reads this first when it resumes.
     send({id, dead.address}, {.kind = Message::Kind::kNews, .members = {dead}});
     take(std::move(dead), inquiry.witness || bug(Bug::kOneWitness));
 }

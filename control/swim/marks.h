@@ -1,11 +1,12 @@
-// Holds what operators have said of endpoints, and decides which endpoints are avoided. Pure.
+// Holds the marks that operators have put on endpoints, and decides which endpoints are avoided. Pure.
 //
-// Marks carry dotted version vectors (Preguica et al., 2010): a mark replaces exactly those that its author had seen.
+// Marks carry dotted version vectors (Preguica et al., 2010): a mark replaces exactly those that its author
+// had seen.
 //
 // Invariants:
-//   * Members that took the same marks hold the same marks, in whatever order the marks came
-//   * Marks that did not know each other all stay, and one `avoid` among them holds
-//   * A mark is kept as long as those that it replaced, so a member that was cut off cannot bring them back
+//   * Members that received the same marks hold the same marks, whatever the order of arrival.
+//   * Concurrent marks all stay, and one `avoid` among them wins.
+//   * A mark is kept as long as those that it replaced, so a partitioned member cannot bring them back.
 #pragma once
 
 #include <string>
@@ -19,7 +20,7 @@ class Marks {
   public:
     // Completes a new mark, whose only version is its own: the result replaces all marks of its endpoint.
     Mark successor(Mark mark) const;
-    // Returns false for a mark that is known, replaced or over, and when kMarksMax others are held.
+    // Returns false for a known, replaced or expired mark, and when kMarksMax others are held.
     bool take(const Mark& mark, Instant now);
     void forget_old(Instant now);
 

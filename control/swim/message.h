@@ -1,4 +1,4 @@
-// What members know of each other, and what they tell each other. wire.h turns a Message into bytes.
+// Defines the member records and the gossip messages. wire.h serializes a Message.
 #pragma once
 
 #include <compare>
@@ -18,7 +18,7 @@ inline constexpr std::size_t kAuthorsMax = 24;    // in one version vector
 inline constexpr std::size_t kDatagramBytesMax = 1140;
 inline constexpr Duration kAvoidMax = std::chrono::hours(24 * 30);
 
-// Each process draws its id at random, so the order of ids is a hash ring. All zeros mean nobody.
+// Each process draws its id at random, so the order of ids is a hash ring. All zeros mean no member.
 struct Id {
     std::uint64_t high = 0, low = 0;
     auto operator<=>(const Id&) const = default;
@@ -40,7 +40,7 @@ struct Member {
     bool operator==(const Member&) const = default;
 };
 
-// An operator's word on an endpoint. Its times travel as durations, so no clocks are compared.
+// An operator marks an endpoint as avoided or allowed. Times travel as durations, so no clocks are compared.
 struct Mark {
     struct Version {
         std::uint64_t author = 0;
@@ -57,29 +57,29 @@ struct Mark {
     bool operator==(const Mark&) const = default;
 };
 
-enum class Finding : std::uint8_t { kSilent, kRefused, kAnswered };
+enum class ProbeResult : std::uint8_t { kTimedOut, kRefused, kAcked };
 
 // Maps what is checked (a hash of cluster and endpoint) to whether it is healthy.
-using Verdicts = std::map<std::uint64_t, bool>;
+using HealthResults = std::map<std::uint64_t, bool>;
 
 struct Message {
     enum class Kind : std::uint8_t {
-        kPing,      // number; 0: to whoever listens
-        kAck,       // number, digest, members
-        kHelp,      // number, the member to ask
-        kReport,    // number, finding
-        kNews,      // members, marks
-        kVerdicts,  // verdicts
-        kState,     // all members and marks
+        kPing,           // number (0: to any receiver)
+        kAck,            // number, digest, members
+        kPingReq,        // number, the member to ping
+        kReport,         // number, finding
+        kNews,           // members, marks
+        kHealthResults,  // health_results
+        kState,          // all members and marks
     };
     Kind kind = Kind::kPing;
     std::uint64_t clock = 0;   // the sender's Lamport number
-    std::uint64_t number = 0;  // an answer repeats it
-    std::uint64_t digest = 0;  // sums up living members and marks
-    Finding finding = Finding::kSilent;
+    std::uint64_t number = 0;  // echoed in the response
+    std::uint64_t digest = 0;  // hashes living members and marks
+    ProbeResult finding = ProbeResult::kTimedOut;
     std::vector<Member> members{};
     std::vector<Mark> marks{};
-    Verdicts verdicts{};
+    HealthResults health_results{};
     bool operator==(const Message&) const = default;
 };
 

@@ -1,6 +1,7 @@
-// Chooses the member that checks endpoints for its service, and passes its verdicts on.
+// Chooses the member that health-checks endpoints for its service, and distributes its results.
 //
-// Verdicts go straight to the members of the service. They are repeated at each interval, and would crowd out all other news.
+// Results go straight to the members of the service. They repeat at each interval, so gossiping them would
+// crowd out all other news.
 #include <utility>
 
 #include "control/swim/swim.h"
@@ -9,10 +10,10 @@
 namespace outrider::swim {
 namespace {
 
-constexpr std::size_t kVerdictsEach = (kDatagramBytesMax - kEnvelopeBytesMax) / 8;  // in one datagram
-constexpr Duration kVerdictsPause = std::chrono::milliseconds(100);
+constexpr std::size_t kResultsPerDatagram = (kDatagramBytesMax - kEnvelopeBytesMax) / 8;
+constexpr Duration kResultsPause = std::chrono::milliseconds(100);
 // The prober sends at most a thousand datagrams a second.
-constexpr Duration kVerdictsPauseEach = std::chrono::milliseconds(1);
+constexpr Duration kResultsPausePerDatagram = std::chrono::milliseconds(1);
 
 }  // namespace
 
@@ -26,31 +27,31 @@ Id Swim::prober() const {
     return prober_.emplace(first.second);
 }
 
-void Swim::tell_verdict(std::uint64_t subject, bool healthy) {
-    if (prober() == self_.id) verdicts_[subject] = healthy;
+void Swim::publish_health(std::uint64_t subject, bool healthy) {
+    if (prober() == self_.id) health_results_[subject] = healthy;
 }
 
-void Swim::send_verdicts() {
+void Swim::send_health_results() {
     ++clock_;
-    verdicts_at_ = now_ + kVerdictsPause;
-    while (!verdicts_.empty()) {
-        Message message{.kind = Message::Kind::kVerdicts};
-        while (!verdicts_.empty() && message.verdicts.size() < kVerdictsEach)
-            message.verdicts.insert(verdicts_.extract(verdicts_.begin()));
+    health_results_at_ = now_ + kResultsPause;
+    while (!health_results_.empty()) {
+        Message message{.kind = Message::Kind::kHealthResults};
+        while (!health_results_.empty() && message.health_results.size() < kResultsPerDatagram)
+            message.health_results.insert(health_results_.extract(health_results_.begin()));
         living_.for_each([&](const Member& member) {
             if (member.service != self_.service || member.id == self_.id) return;
             send({member.id, member.address}, message);
-            verdicts_at_ += kVerdictsPauseEach;
+            health_results_at_ += kResultsPausePerDatagram;
         });
     }
 }
 
-void Swim::on_verdicts(const Message& message) {
+void Swim::on_health_results(const Message& message) {
     // Two probers that relied on each other would both stop checking.
-    if (message.clock < verdicts_clock_ || prober() == self_.id) return;
-    verdicts_clock_ = message.clock;
-    for (const auto& [subject, healthy] : message.verdicts)
-        effects_.verdicts[subject] = healthy;
+    if (message.clock < health_results_clock_ || prober() == self_.id) return;
+    health_results_clock_ = message.clock;
+    for (const auto& [subject, healthy] : message.health_results)
+        effects_.health_results[subject] = healthy;
 }
 
 }  // namespace outrider::swim

@@ -10,7 +10,7 @@ Ring::Ring() {
     arcs_.fill(std::make_shared<Arc>());
 }
 
-std::size_t Ring::place_in_arc(Id id) const {
+std::size_t Ring::index_in_arc(Id id) const {
     const Arc& arc = *arcs_[arc_of(id)];
     const auto after =
         std::partition_point(arc.begin(), arc.end(), [&](const Member& m) { return m.id < id; });
@@ -19,23 +19,23 @@ std::size_t Ring::place_in_arc(Id id) const {
 
 const Member* Ring::find(Id id) const {
     const Arc& arc = *arcs_[arc_of(id)];
-    const std::size_t place = place_in_arc(id);
-    return place < arc.size() && arc[place].id == id ? &arc[place] : nullptr;
+    const std::size_t index = index_in_arc(id);
+    return index < arc.size() && arc[index].id == id ? &arc[index] : nullptr;
 }
 
-std::size_t Ring::place_of(Id id) const {
-    std::size_t place = place_in_arc(id);
+std::size_t Ring::index_of(Id id) const {
+    std::size_t index = index_in_arc(id);
     for (std::size_t i = 0; i < arc_of(id); ++i)
-        place += arcs_[i]->size();
-    return place;
+        index += arcs_[i]->size();
+    return index;
 }
 
-const Member& Ring::at(std::size_t place) const {
-    place %= size_;
+const Member& Ring::at(std::size_t index) const {
+    index %= size_;
     auto arc = arcs_.begin();
-    for (; place >= (*arc)->size(); ++arc)
-        place -= (*arc)->size();
-    return (**arc)[place];
+    for (; index >= (*arc)->size(); ++arc)
+        index -= (*arc)->size();
+    return (**arc)[index];
 }
 
 Ring::Arc& Ring::own_arc(Id id) {
@@ -49,8 +49,8 @@ void Ring::put(Member member) {
     ++size_;
     digest_ ^= mix64(member.id.low + member.incarnation);
     Arc& arc = own_arc(member.id);
-    const auto place = static_cast<std::ptrdiff_t>(place_in_arc(member.id));
-    arc.insert(arc.begin() + place, std::move(member));
+    const auto index = static_cast<std::ptrdiff_t>(index_in_arc(member.id));
+    arc.insert(arc.begin() + index, std::move(member));
 }
 
 void Ring::erase(Id id) {
@@ -59,7 +59,7 @@ void Ring::erase(Id id) {
     --size_;
     digest_ ^= mix64(id.low + member->incarnation);
     Arc& arc = own_arc(id);
-    arc.erase(arc.begin() + static_cast<std::ptrdiff_t>(place_in_arc(id)));
+    arc.erase(arc.begin() + static_cast<std::ptrdiff_t>(index_in_arc(id)));
 }
 
 }  // namespace outrider::swim

@@ -1,6 +1,6 @@
 // Holds the living members in the order of their ids. Pure.
 //
-// Copies share the parts that neither has changed. So a simulation holds 10,000 members that each know 10,000.
+// Copies share unchanged parts, so a simulation can hold 10,000 members that each know 10,000.
 // put() and erase() invalidate all references to members.
 #pragma once
 
@@ -20,9 +20,9 @@ class Ring {
     std::uint64_t digest() const { return digest_; }
     const Member* find(Id id) const;
     // Counts the members before `id`.
-    std::size_t place_of(Id id) const;
-    // Places go round. The ring must not be empty.
-    const Member& at(std::size_t place) const;
+    std::size_t index_of(Id id) const;
+    // The index wraps around. The ring must not be empty.
+    const Member& at(std::size_t index) const;
     template <typename F>
     void for_each(F&& visit) const {
         for (const auto& arc : arcs_) {
@@ -37,7 +37,7 @@ class Ring {
   private:
     using Arc = std::vector<Member>;
     static std::size_t arc_of(Id id) { return id.high >> 57; }
-    std::size_t place_in_arc(Id id) const;
+    std::size_t index_in_arc(Id id) const;
     Arc& own_arc(Id id);
 
     std::array<std::shared_ptr<Arc>, 128> arcs_;

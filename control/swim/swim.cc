@@ -1,4 +1,4 @@
-// Keeps the table of members, and spreads what is new in it.
+// Maintains the member table, and gossips its changes.
 #include "control/swim/swim.h"
 
 #include <algorithm>
@@ -17,16 +17,17 @@ using namespace std::chrono_literals;
 constexpr Duration kRound = 1s;
 constexpr Duration kNewsEvery = 200ms;
 constexpr std::size_t kFanOut = 3;
-constexpr std::size_t kFarewells = 8;
+constexpr std::size_t kLeaveFanOut = 8;
 constexpr std::size_t kNewsMax = 256;  // full exchanges bring the rest
 constexpr Duration kDeadKept = 24h;
 constexpr Duration kLeftKept = 5min;
-// An Ack with another digest adds 2, and one with the same takes 1 away. So news has three seconds to arrive without an exchange.
-constexpr int kDiscordMax = 14;
-// The pause between repairs grows as the state does, so that their bytes a second stay the same.
-constexpr Duration kRepairPauseEach = 10ms;
-// All members together ask a seed or a dead member about this often in a second.
-constexpr std::size_t kAsksEach = 4;
+// An Ack with a different digest adds 2, and a matching one subtracts 1. So news has three seconds to arrive
+// before a full exchange starts.
+constexpr int kMismatchScoreMax = 14;
+// The pause between repairs grows with the state, so their bandwidth stays constant.
+constexpr Duration kRepairPausePerMember = 10ms;
+// All members together ping each seed or dead member about this often per second.
+constexpr std::size_t kPingsPerAddress = 4;
 
 bool overrules(const Member& a, const Member& b) {
     return std::tie(a.incarnation, a.state) > std::tie(b.incarnation, b.state);
@@ -40,7 +41,7 @@ Swim::Swim(Member self, std::uint64_t seed, Instant now, Ring known)
     round_at_ = now + uniform(0s, kRound, random_);
 }
 
-// ---- what the sidecar says ----
+// ---- local inputs ----
 
 void Swim::set_seeds(std::vector<std::string> addresses) {
     std::erase(addresses, self_.address);
@@ -59,7 +60,7 @@ void Swim::advertise(const std::string& endpoint, bool ready) {
 void Swim::leave() {
     self_.state = State::kLeft;
     self_.ready = false;
-    for (Peer& peer : pick(kFarewells))
+    for (Peer& peer : pick(kLeaveFanOut))
         send(std::move(peer), {.kind = Message::Kind::kNews, .members = {self_}});
 }
 
@@ -104,15 +105,15 @@ void Swim::on_message(const Peer& from, const Message& message, Instant now) {
             return on_ping(from, message);
         case Message::Kind::kAck:
             return on_ack(from, message);
-        case Message::Kind::kHelp:
-            return on_help(from, message);
+        case Message::Kind::kPingReq:
+            return on_ping_req(from, message);
         case Message::Kind::kReport:
             return on_report(message);
         case Message::Kind::kNews:
         case Message::Kind::kState:
             return take_all(message);
-        case Message::Kind::kVerdicts:
-            return on_verdicts(message);
+        case Message::Kind::kHealthResults:
+            return on_health_results(message);
     }
 }
 
@@ -134,12 +135,12 @@ void Swim::on_ack(const Peer& from, const Message& ack) {
         return;
     }
     take_all(ack);
-    on_probe(from.id, ack.number, Finding::kAnswered, now_);
-    discord_ = std::clamp(discord_ + (ack.digest == digest() ? -1 : 2), 0, kDiscordMax);
+    on_probe(from.id, ack.number, ProbeResult::kAcked, now_);
+    mismatch_score_ = std::clamp(mismatch_score_ + (ack.digest == digest() ? -1 : 2), 0, kMismatchScoreMax);
     const Member* const other = living_.find(from.id);
-    if (discord_ < kDiscordMax || now_ < repair_at_ || other == nullptr) return;
-    discord_ = 0;
-    repair_at_ = now_ + kRepairPauseEach * static_cast<int>(living_.size());
+    if (mismatch_score_ < kMismatchScoreMax || now_ < repair_at_ || other == nullptr) return;
+    mismatch_score_ = 0;
+    repair_at_ = now_ + kRepairPausePerMember * static_cast<int>(living_.size());
     effects_.exchange.push_back(other->address);
 }
 
@@ -158,11 +159,11 @@ void Swim::on_state(const Message& state, Instant now) {
 }
 
 void Swim::take_all(const Message& message) {
-    // What a newcomer learns is no news to anybody else.
+    // A joining member learns only what the others know already, so it gossips none of that.
     const bool spreads = !alone();
     for (const Member& member : message.members) {
         if (message.kind == Message::Kind::kState && member.state != State::kAlive && member.id != self_.id) {
-            // Otherwise members would hand the dead to each other for ever.
+            // Otherwise members would pass dead members back and forth for ever.
             const Member* const known = living_.find(member.id);
             if (known == nullptr || !overrules(member, *known)) continue;
             if (member.state == State::kDead && !bug(Bug::kBelievesOldDeaths)) {
@@ -184,10 +185,10 @@ void Swim::take_all(const Message& message) {
 void Swim::take(Member member, bool spreads) {
     if (member.id == self_.id) {
         if (member.state == State::kAlive) return;
-        // The sender has missed an earlier denial.
+        // The sender has missed an earlier refutation.
         if (!overrules(member, self_)) return spread(self_);
         self_.incarnation = member.incarnation;
-        effects_.notes.push_back({Effects::Note::Kind::kAccused, self_});
+        effects_.notes.push_back({Effects::Note::Kind::kDeclaredDead, self_});
         return renew_self();
     }
     // Only this process can know that it has replaced the one before it.
@@ -204,8 +205,8 @@ void Swim::take(Member member, bool spreads) {
     effects_.notes.push_back(
         {same_state ? Effects::Note::Kind::kDetails : Effects::Note::Kind::kState, member});
     store(member);
-    // A namesake is mostly this sidecar's dead predecessor.
-    if (member.state == State::kAlive && is_namesake(member)) inquire(member, true);
+    // A member with the same name is usually this sidecar's dead predecessor.
+    if (member.state == State::kAlive && has_same_name(member)) inquire(member, true);
     if (spreads) spread(std::move(member));
 }
 
@@ -264,10 +265,10 @@ void Swim::send_news() {
                      [](const News& a, const News& b) { return a.rounds < b.rounds; });
 }
 
-// Asks whoever listens at the addresses of seeds and of members that are gone. An answer from a stranger starts a full exchange.
+// Pings the addresses of seeds and of departed members. An Ack from an unknown member starts a full exchange.
 void Swim::look_for_others() {
     const auto is_due = [&](std::size_t addresses) {
-        return random_.below(living_.size()) < kAsksEach * addresses;
+        return random_.below(living_.size()) < kPingsPerAddress * addresses;
     };
     if (is_due(seeds_.size())) {
         const std::size_t first = random_.below(seeds_.size());
@@ -291,17 +292,17 @@ void Swim::on_time(Instant now) {
             return now - one.second.since >=
                    (one.second.member.state == State::kDead ? kDeadKept : kLeftKept);
         });
-        ask_two();
+        start_round();
         look_for_others();
     }
     if (!news_.empty() && now >= news_at_) send_news();
-    if (!verdicts_.empty() && now >= verdicts_at_) send_verdicts();
+    if (!health_results_.empty() && now >= health_results_at_) send_health_results();
 }
 
 Instant Swim::wake_at() const {
     Instant at = round_at_;
     if (!news_.empty()) at = std::min(at, news_at_);
-    if (!verdicts_.empty()) at = std::min(at, verdicts_at_);
+    if (!health_results_.empty()) at = std::min(at, health_results_at_);
     for (const auto& [id, inquiry] : inquiries_)
         at = std::min(at, inquiry.step_at);
     return std::max(at, now_);

@@ -1,15 +1,16 @@
-// One member's knowledge of all others, without a quorum. Pure: the caller carries out take_effects() after each input, and calls
-// on_time() at wake_at().
+// Keeps one member's view of all others, without a quorum. Pure: the caller carries out take_effects() after
+// each input, and calls on_time() at wake_at().
 //
-// The source is Das, Gupta and Motivala, "SWIM" (DSN 2002). A second witness takes the place of its period of suspicion.
-// swim.cc spreads news, inquiries.cc finds deaths, and prober.cc passes verdicts on.
+// The source is Das, Gupta and Motivala, "SWIM" (DSN 2002). A second witness replaces SWIM's suspicion
+// period. swim.cc spreads news, inquiries.cc detects failures, and prober.cc distributes health results.
 //
 // Invariants:
-//   * A death is spread only when the asker and a helper have both found it. An asker that no helper answers keeps its finding to itself
-//   * A death in a full exchange may stem from the other side of a cut. It starts an inquiry, and is not believed
-//   * A member that hears of its own death lives on with a higher incarnation
-//   * Silence is counted in this member's own steps, so its own pause accuses nobody
-//   * While nothing changes, what a member sends does not grow with the cluster
+//   * A death is spread only when the requester and a helper have both found it. A requester that hears from
+//     no helper keeps the result to itself.
+//   * A death in a full exchange may stem from the other side of a partition. It only starts an inquiry.
+//   * A member that hears of its own death refutes it with a higher incarnation.
+//   * Timeouts are counted in this member's own steps, so its own pause never marks others dead.
+//   * While nothing changes, a member's traffic does not grow with the cluster.
 #pragma once
 
 #include <map>
@@ -26,11 +27,11 @@
 namespace outrider::swim {
 
 struct Peer {
-    Id id{};  // nobody: whoever listens
+    Id id{};  // zero: any receiver
     std::string address{};
 };
 
-// The order does not matter, and each of the first three may fail without a word.
+// The order does not matter. Sends, probes and exchanges may fail silently.
 struct Effects {
     struct Datagram {
         Peer to;
@@ -42,11 +43,11 @@ struct Effects {
     };
     struct Note {
         enum class Kind : std::uint8_t {
-            kState,        // it is new, or has another state
-            kDetails,      // it has another incarnation
-            kUnreachable,  // only a helper reaches it
-            kNamesake,     // it answers, with our name
-            kAccused,      // others took us for dead
+            kState,         // new member, or new state
+            kDetails,       // new incarnation
+            kUnreachable,   // only a helper reaches it
+            kNameConflict,  // alive, with our name
+            kDeclaredDead,  // others declared us dead
         };
         Kind kind = Kind::kState;
         Member member;
@@ -55,7 +56,7 @@ struct Effects {
     std::vector<Probe> probe;           // by TCP; then on_probe()
     std::vector<std::string> exchange;  // swap state() with these addresses
     std::vector<Note> notes;
-    Verdicts verdicts;  // from the prober
+    HealthResults health_results;  // from the prober
 };
 
 class Swim {
@@ -65,23 +66,24 @@ class Swim {
         Instant since{};
     };
 
-    // `known`: the members that it knows from the start.
+    // `known` holds the members that are known from the start.
     Swim(Member self, std::uint64_t seed, Instant now, Ring known = {});
 
-    // The addresses of `join`. They are asked for as long as the process runs, so two clusters that share one become one.
+    // Sets the addresses of `join`. They are pinged for the life of the process, so two clusters that share a
+    // seed merge.
     void set_seeds(std::vector<std::string> addresses);
     void advertise(const std::string& endpoint, bool ready);
-    // Tells some members at once. No input may follow.
+    // Notifies some members at once. No input may follow.
     void leave();
-    // `avoid_for`: nothing allows the endpoint. Returns false when kMarksMax other marks exist.
+    // An empty `avoid_for` allows the endpoint again. Returns false when kMarksMax other marks exist.
     bool mark(const std::string& endpoint, std::optional<Duration> avoid_for, Instant now);
-    // Passes the verdict on to the members of the own service. Does nothing unless this member is their prober.
-    void tell_verdict(std::uint64_t subject, bool healthy);
+    // Sends a health result to the members of this service. Does nothing unless this member is their prober.
+    void publish_health(std::uint64_t subject, bool healthy);
 
     void on_message(const Peer& from, const Message& message, Instant now);
-    // kRefused: nobody listens, or another process does.
-    void on_probe(Id member, std::uint64_t number, Finding finding, Instant now);
-    // In a full exchange the called member takes the caller's state first, and then answers with its own.
+    // kRefused means that the connection was refused, or that another process accepted it.
+    void on_probe(Id member, std::uint64_t number, ProbeResult finding, Instant now);
+    // In a full exchange the callee merges the caller's state first, and then responds with its own.
     Message state() const;
     void on_state(const Message& state, Instant now);
     void on_time(Instant now);
@@ -89,7 +91,7 @@ class Swim {
     Effects take_effects();
 
     const Member& self() const { return self_; }
-    const Ring& living() const { return living_; }  // with this member
+    const Ring& living() const { return living_; }  // includes this member
     const std::map<Id, Gone>& gone() const { return gone_; }
     const Marks& marks() const { return marks_; }
     // Returns the living member of the own service that joined first.
@@ -101,9 +103,9 @@ class Swim {
         Item item;
         int rounds = 0;  // sent so far
     };
-    // Asks one member until it answers or is dead: for this member, for others, or for both.
+    // Pings one member until it responds or is found dead: for this member, for others, or for both.
     struct Inquiry {
-        struct Asker {
+        struct Requester {
             std::string address;
             std::uint64_t number = 0;
         };
@@ -113,9 +115,9 @@ class Swim {
         int steps = 0;
         std::optional<int> own_since;  // a step; nothing: only helping
         int helps_until = 0;           // a step
-        std::map<Id, Asker> askers;
+        std::map<Id, Requester> requesters;
         bool refused = false;
-        std::optional<Finding> witness;  // what a helper found
+        std::optional<ProbeResult> witness;  // what a helper found
     };
 
     void send(Peer to, Message message);
@@ -132,20 +134,20 @@ class Swim {
     void send_news();
     void look_for_others();
 
-    void ask_two();
+    void start_round();
     Inquiry* inquire(const Member& target, bool own);
     void step(Inquiry& inquiry);
     void step_inquiries();
-    void on_help(const Peer& from, const Message& help);
+    void on_ping_req(const Peer& from, const Message& help);
     void on_report(const Message& message);
-    void report(const Inquiry& inquiry, Finding finding);
+    void report(const Inquiry& inquiry, ProbeResult finding);
     void conclude(Inquiry& inquiry);
-    bool is_namesake(const Member& other) const {
+    bool has_same_name(const Member& other) const {
         return other.name == self_.name && other.service == self_.service;
     }
 
-    void send_verdicts();
-    void on_verdicts(const Message& message);
+    void send_health_results();
+    void on_health_results(const Message& message);
 
     Member self_;
     Random random_;
@@ -160,17 +162,17 @@ class Swim {
     std::vector<News> news_;  // the least sent first
     Instant news_at_{};
     Instant round_at_{};
-    Instant meet_at_{};    // no exchange with strangers before
-    Instant repair_at_{};  // no exchange for digests before
-    int discord_ = 0;      // grows while digests differ
+    Instant meet_at_{};       // earliest exchange with unknown members
+    Instant repair_at_{};     // earliest exchange for digest mismatch
+    int mismatch_score_ = 0;  // grows while digests differ
 
     std::map<Id, Inquiry> inquiries_;
     std::uint64_t numbers_ = 0;
 
     mutable std::optional<Id> prober_;  // nothing: not yet computed
-    Verdicts verdicts_;                 // not yet sent
-    Instant verdicts_at_{};
-    std::uint64_t verdicts_clock_ = 0;  // the highest that was heard
+    HealthResults health_results_;      // not yet sent
+    Instant health_results_at_{};
+    std::uint64_t health_results_clock_ = 0;  // highest received
 };
 
 }  // namespace outrider::swim

@@ -12,8 +12,8 @@ namespace pb = control::swim;
 constexpr std::size_t kNameBytesMax = 253;
 constexpr std::size_t kWordBytesMax = 64;  // addresses
 
-bool is_printable(const std::string& text, std::size_t most) {
-    return text.size() <= most &&
+bool is_printable(const std::string& text, std::size_t size_max) {
+    return text.size() <= size_max &&
            std::all_of(text.begin(), text.end(), [](char c) { return c > ' ' && c <= '~'; });
 }
 
@@ -83,7 +83,7 @@ std::string encode(const Message& message, Instant now) {
         write_member(member, *out.add_members());
     for (const Mark& mark : message.marks)
         write_mark(mark, now, *out.add_marks());
-    for (const auto& [subject, healthy] : message.verdicts)
+    for (const auto& [subject, healthy] : message.health_results)
         healthy ? out.add_healthy(subject) : out.add_unhealthy(subject);
     return out.SerializeAsString();
 }
@@ -92,12 +92,12 @@ std::optional<Message> decode(std::string_view bytes, Instant now) {
     pb::Message in;
     if (!in.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())) ||
         in.kind() > static_cast<std::uint32_t>(Message::Kind::kState) ||
-        in.finding() > static_cast<std::uint32_t>(Finding::kAnswered) ||
+        in.finding() > static_cast<std::uint32_t>(ProbeResult::kAcked) ||
         in.members_size() > static_cast<int>(kLivingMax + kGoneMax) ||
         in.marks_size() > static_cast<int>(kMarksMax))
         return std::nullopt;
     Message out{static_cast<Message::Kind>(in.kind()), in.clock(), in.number(), in.digest(),
-                static_cast<Finding>(in.finding())};
+                static_cast<ProbeResult>(in.finding())};
     for (const pb::Member& member : in.members()) {
         if (!read_member(member, out.members.emplace_back())) return std::nullopt;
     }
@@ -105,9 +105,9 @@ std::optional<Message> decode(std::string_view bytes, Instant now) {
         if (!read_mark(mark, now, out.marks.emplace_back())) return std::nullopt;
     }
     for (const std::uint64_t subject : in.healthy())
-        out.verdicts[subject] = true;
+        out.health_results[subject] = true;
     for (const std::uint64_t subject : in.unhealthy())
-        out.verdicts[subject] = false;
+        out.health_results[subject] = false;
     return out;
 }
 

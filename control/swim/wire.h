@@ -10,7 +10,8 @@
 namespace outrider::swim {
 
 std::string encode(const Message& message, Instant now);
-// Returns nothing unless every field is within its bounds. All texts are printable ASCII, and any member or mark fits a datagram.
+// Returns nothing unless every field is within its bounds. All strings are then printable ASCII, and any
+// member or mark fits a datagram.
 std::optional<Message> decode(std::string_view bytes, Instant now);
 
 // A message needs at most kEnvelopeBytesMax, and bytes_max() for each member and mark.

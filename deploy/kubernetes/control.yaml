@@ -1,7 +1,7 @@
-# Three nodes of the control plane's quorum (docs/control.md), each with a name and a volume that stay.
+# Three nodes of the control plane's quorum (docs/control.md), each with a stable name and a persistent volume.
 #
-# `replicas` is the number of nodes in `peers` and is not how a node is added or removed: members are (docs/control.md#members). A volume
-# belongs to its node: one that is lost or deleted is replaced as in docs/control.md, "A lost volume in Kubernetes".
+# `replicas` must equal the number of nodes in `peers`. Changing it adds or removes no member (docs/control.md#members).
+# Each volume belongs to its node. To replace a lost volume, see docs/control.md, "A lost volume in Kubernetes".
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -37,14 +37,14 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: outrider-control-api          # for clients that know one address: any node takes any request
+  name: outrider-control-api          # for clients that know one address: any node accepts any request
 spec:
   selector: { app: outrider-control }
   ports:
     - { name: api, port: 2379, targetPort: api }
 ---
 apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy                   # whoever reaches the peers' port is trusted, so only the nodes do
+kind: NetworkPolicy                   # the peer port trusts every client, so only the nodes may reach it
 metadata:
   name: outrider-control
 spec:
@@ -59,7 +59,7 @@ spec:
         - { port: 2380 }
         - { port: 2379 }
     - from:
-        - podSelector:                # sidecars and operators alone: they can change every service's routes
+        - podSelector:                # sidecars and operators only: they can change every service's routes
             matchLabels: { outrider-control-client: "true" }
       ports:
         - { port: 2379 }
@@ -83,7 +83,7 @@ metadata:
 spec:
   serviceName: outrider-control
   replicas: 3
-  podManagementPolicy: Parallel       # the first is ready only when a second is there. An update still goes one by one
+  podManagementPolicy: Parallel       # the first pod is ready only when a second runs. An update still goes one by one
   selector:
     matchLabels: { app: outrider-control }
   template:
@@ -94,8 +94,8 @@ spec:
         prometheus.io/port: "9902"
         prometheus.io/path: /metrics
     spec:
-      terminationGracePeriodSeconds: 20   # SIGTERM hands the leadership over and ends within 5 s
-      topologySpreadConstraints:          # each on a machine of its own, as far as there are enough
+      terminationGracePeriodSeconds: 20   # SIGTERM transfers leadership and exits within 5 s
+      topologySpreadConstraints:          # one pod for each machine, if there are enough machines
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
@@ -117,7 +117,7 @@ spec:
             - { name: api, containerPort: 2379 }
             - { name: peer, containerPort: 2380 }
             - { name: status, containerPort: 9902 }
-          startupProbe:                   # it listens when it has read its log and its snapshot
+          startupProbe:                   # the node listens when it has read its log and its snapshot
             httpGet: { path: /live, port: status }
             periodSeconds: 2
             timeoutSeconds: 3
@@ -131,7 +131,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          resources:                      # to begin with; the whole key space is in memory (control.max_store)
+          resources:                      # initial values; the whole key space is in memory (control.max_store)
             requests: { cpu: 250m, memory: 512Mi }
             limits: { memory: 6Gi }
           securityContext:

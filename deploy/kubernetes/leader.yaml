@@ -5,7 +5,7 @@ metadata:
   name: ledger-sidecar
 stringData:
   sidecar.toml: |
-    [node]                            # its name is the pod's
+    [node]                            # the name defaults to the pod's
     name  = "${POD_NAME:-ledger-0}"
     state = "/var/lib/outrider"
 
@@ -48,7 +48,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: ledger                        # for clients: any pod takes any request
+  name: ledger                        # for clients: any pod accepts any request
 spec:
   selector: { app: ledger }
   ports:
@@ -73,7 +73,7 @@ spec:
       initContainers:
         - name: outrider
           image: outrider:0.1.0
-          restartPolicy: Always       # a sidecar: starts before the application and ends after it
+          restartPolicy: Always       # a sidecar: starts before the application and exits after it
           args: ["run", "-c", "/etc/outrider/sidecar.toml"]
           env:
             - name: POD_NAME

@@ -7,9 +7,9 @@
 
 namespace outrider::idempotency {
 
-LocalClient::LocalClient(LocalStore& store, std::shared_ptr<LocalStore::End> end, uv::Loop& loop,
-                         const StoreCells& cells)
-    : store_(store), end_(std::move(end)), loop_(loop), cells_(cells), random_(uv::random_seed()) {
+LocalClient::LocalClient(LocalStore& store, std::shared_ptr<LocalStore::ClientHandle> end, uv::Loop& loop,
+                         const StoreMetrics& metrics)
+    : store_(store), end_(std::move(end)), loop_(loop), metrics_(metrics), random_(uv::random_seed()) {
     end_->client = this;
 }
 
@@ -19,26 +19,26 @@ LocalClient::~LocalClient() {
 
 void LocalClient::arrive(Claimant& claimant, const RequestDigests& request, const IdempotencyPolicy& policy,
                          Instant arrived) {
-    const bool full = outstanding_ >= store_.questions_max_;
+    const bool full = outstanding_ >= store_.commands_max_;
     const Ticket ticket = take_slot(claimant);
-    if (full) return refuse({ticket, {}, Verdict(StoreFailed{}), false});
+    if (full) return refuse({ticket, {}, ClaimResult(StoreFailed{}), false});
     loop_.add_turn_end(*this);
-    questions_.push_back({ticket, Ask{request, policy, {random_.next()}, arrived}});
+    commands_.push_back({ticket, ClaimCommand{request, policy, {random_.next()}, arrived}});
 }
 
 void LocalClient::leave(Claimant& claimant) {
     if (claimant.store_slot == nullptr) return;
     const Slot& slot = *static_cast<Slot*>(claimant.store_slot);
     loop_.add_turn_end(*this);
-    questions_.push_back({{end_->id, slot.index}, Leave{}});
+    commands_.push_back({{end_->id, slot.index}, LeaveCommand{}});
 }
 
 void LocalClient::settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) {
-    const bool full = outstanding_ >= 2 * store_.questions_max_;
+    const bool full = outstanding_ >= 2 * store_.commands_max_;
     const Ticket ticket = take_slot(claimant);
     if (full) return refuse({ticket, {}, SettledReply{Settled::kTooLate, false}, false});
     loop_.add_turn_end(*this);
-    questions_.push_back({ticket, Tell{key, owner, std::move(report)}});
+    commands_.push_back({ticket, SettleCommand{key, owner, std::move(report)}});
 }
 
 void LocalClient::close() {
@@ -48,13 +48,13 @@ void LocalClient::close() {
         const std::lock_guard lock(end_->mutex);
         end_->loop = nullptr;
     }
-    questions_.push_back({{end_->id, 0}, ClientGone{}});  // behind the reports of this turn
+    commands_.push_back({{end_->id, 0}, ClientGone{}});  // after this turn's reports
     on_turn_end();
 }
 
 Ticket LocalClient::take_slot(Claimant& claimant) {
-    require(end_->client != nullptr, "a client of a store that is closed is not used");
-    require(claimant.store_slot == nullptr, "a claimant has one question outstanding");
+    require(end_->client != nullptr, "a closed store client must not be used");
+    require(claimant.store_slot == nullptr, "a claimant must have at most one command outstanding");
     if (free_.empty()) {
         free_.push_back(static_cast<std::uint32_t>(slots_.size()));
         slots_.push_back({free_.back()});
@@ -62,14 +62,14 @@ Ticket LocalClient::take_slot(Claimant& claimant) {
     Slot& slot = slots_[free_.back()];
     free_.pop_back();
     slot.claimant = &claimant;
-    slot.asked = loop_.now();
+    slot.sent_at = loop_.now();
     claimant.store_slot = &slot;
     ++outstanding_;
     return {end_->id, slot.index};
 }
 
 Claimant& LocalClient::free_slot(Slot& slot) {
-    require(slot.claimant != nullptr, "a question is answered once");
+    require(slot.claimant != nullptr, "a command must get exactly one reply");
     Claimant& claimant = *std::exchange(slot.claimant, nullptr);
     claimant.store_slot = nullptr;
     free_.push_back(slot.index);
@@ -78,7 +78,7 @@ Claimant& LocalClient::free_slot(Slot& slot) {
 }
 
 void LocalClient::refuse(Reply reply) {
-    if (cells_.errors != nullptr) cells_.errors->add();
+    if (metrics_.errors != nullptr) metrics_.errors->add();
     refused_.push_back(std::move(reply));
     if (refused_.size() > 1) return;
     loop_.post([end = end_] {
@@ -86,19 +86,20 @@ void LocalClient::refuse(Reply reply) {
     });
 }
 
-// A callback may ask, settle, or close this client.
+// A callback may call arrive(), settle() or close() on this client.
 void LocalClient::deliver(const std::vector<Reply>& replies) {
-    const std::shared_ptr<LocalStore::End> end = end_;
+    const std::shared_ptr<LocalStore::ClientHandle> end = end_;
     const Instant now = loop_.now();
     for (const Reply& reply : replies) {
         if (end->client == nullptr) return;
         Slot& slot = slots_[reply.ticket.slot];
-        if (cells_.seconds != nullptr) cells_.seconds->observe(now - slot.asked - reply.parked);
+        if (metrics_.seconds != nullptr) metrics_.seconds->observe(now - slot.sent_at - reply.parked);
         Claimant& claimant = free_slot(slot);
-        if (const auto* verdict = std::get_if<Verdict>(&reply.what)) {
-            if (std::holds_alternative<StoreFull>(*verdict) && cells_.errors != nullptr) cells_.errors->add();
+        if (const auto* result = std::get_if<ClaimResult>(&reply.what)) {
+            if (std::holds_alternative<StoreFull>(*result) && metrics_.errors != nullptr)
+                metrics_.errors->add();
             claimant.waited = reply.waited;
-            claimant.on_verdict(*verdict);
+            claimant.on_claim_result(*result);
         } else {
             const auto& settled = std::get<SettledReply>(reply.what);
             claimant.on_settled(settled.settled, settled.durable);
@@ -107,7 +108,7 @@ void LocalClient::deliver(const std::vector<Reply>& replies) {
 }
 
 void LocalClient::on_turn_end() {
-    if (!questions_.empty()) store_.hand_over(questions_);
+    if (!commands_.empty()) store_.enqueue(commands_);
 }
 
 }  // namespace outrider::idempotency

@@ -1,4 +1,4 @@
-// One worker's end of a LocalStore. What a turn of the loop asks leaves together when the turn ends.
+// One worker's client of a LocalStore. The commands of one loop turn are submitted together at its end.
 #pragma once
 
 #include <cstddef>
@@ -17,8 +17,8 @@ namespace outrider::idempotency {
 
 class LocalClient final : public StoreClient, private uv::TurnEnd {
   public:
-    LocalClient(LocalStore& store, std::shared_ptr<LocalStore::End> end, uv::Loop& loop,
-                const StoreCells& cells);
+    LocalClient(LocalStore& store, std::shared_ptr<LocalStore::ClientHandle> end, uv::Loop& loop,
+                const StoreMetrics& metrics);
     ~LocalClient() override;
 
     void arrive(Claimant& claimant, const RequestDigests& request, const IdempotencyPolicy& policy,
@@ -34,7 +34,7 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
     struct Slot {
         std::uint32_t index = 0;
         Claimant* claimant = nullptr;
-        Instant asked{};
+        Instant sent_at{};
     };
 
     Ticket take_slot(Claimant& claimant);
@@ -44,15 +44,15 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
     void on_turn_end() override;
 
     LocalStore& store_;
-    std::shared_ptr<LocalStore::End> end_;
+    std::shared_ptr<LocalStore::ClientHandle> end_;
     uv::Loop& loop_;
-    const StoreCells cells_;
+    const StoreMetrics metrics_;
     Random random_;
     std::deque<Slot> slots_;
     std::vector<std::uint32_t> free_;
     std::size_t outstanding_ = 0;
-    std::vector<Question> questions_;  // of this turn
-    std::vector<Reply> refused_;       // posted to this very loop
+    std::vector<Command> commands_;  // of this turn
+    std::vector<Reply> refused_;     // posted to our own loop
 };
 
 }  // namespace outrider::idempotency

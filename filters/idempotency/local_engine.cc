@@ -13,7 +13,7 @@ namespace {
 
 constexpr std::size_t kBucketsMax = std::size_t{4} << 20;
 constexpr std::size_t kMoveBytes = std::size_t{512} << 10;  // in one round
-constexpr Duration kLockAgain = std::chrono::milliseconds(20);
+constexpr Duration kLockRetryInterval = std::chrono::milliseconds(20);
 
 std::string hint(const wal::IoError& error) {
     switch (error.code) {
@@ -53,7 +53,8 @@ std::uint64_t largest_segment(wal::FileSystem& files, const std::string& directo
 RoundLimits limits_of(const config::StoreSettings& settings) {
     RoundLimits limits;
     limits.table.bytes_max = settings.max_memory;
-    // Half the keys that would fit without answers: 1 to 2% of max_memory, for a table that never stops to grow.
+    // Expects half the keys that would fit without responses. That costs 1 to 2% of max_memory, and the table
+    // never pauses to grow.
     limits.table.keys_expected =
         std::min<std::size_t>(kBucketsMax, settings.max_memory.value / (2 * IdempotencyTable::key_bytes()));
     limits.waiting_max = settings.max_waiting;
@@ -63,40 +64,40 @@ RoundLimits limits_of(const config::StoreSettings& settings) {
 
 }  // namespace
 
-LocalEngine::LocalEngine(const config::StoreSettings& settings, Surroundings around)
-    : settings_(settings), around_(std::move(around)), started_(around_.clock()) {}
+LocalEngine::LocalEngine(const config::StoreSettings& settings, Environment env)
+    : settings_(settings), env_(std::move(env)), started_(env_.clock()) {}
 
 Result<std::unique_ptr<LocalEngine>> LocalEngine::open(const config::StoreSettings& settings,
-                                                       Surroundings around) {
-    std::unique_ptr<LocalEngine> engine(new LocalEngine(settings, std::move(around)));
+                                                       Environment env) {
+    std::unique_ptr<LocalEngine> engine(new LocalEngine(settings, std::move(env)));
     if (settings.kind == config::StoreKind::kMemory) {
         engine->make_rounds();
         return engine;
     }
-    require(settings.kind == config::StoreKind::kLog, "a local store is of kind memory or log");
+    require(settings.kind == config::StoreKind::kLog, "a local store must be of kind memory or log");
     if (auto opened = engine->open_log(); !opened)
         return Error{fmt::format("store {}: {}", settings.name, opened.error())};
     return engine;
 }
 
 void LocalEngine::make_rounds() {
-    rounds_ = std::make_unique<LocalRounds>(limits_of(settings_), ClockAnchor{started_, around_.wall()},
-                                            around_.secret);
+    rounds_ =
+        std::make_unique<LocalRounds>(limits_of(settings_), ClockAnchor{started_, env_.wall()}, env_.secret);
 }
 
-// A killed process holds its locks until the kernel has taken it apart.
+// A killed process holds its locks until the kernel has torn it down.
 Result<std::unique_ptr<wal::FileLock>> LocalEngine::take_lock(const std::string& file) const {
     const std::string path = settings_.path + "/" + file;
-    for (Duration waited{};; waited += kLockAgain) {
-        wal::FileSystem::Locked locked = around_.files->lock(path);
+    for (Duration waited{};; waited += kLockRetryInterval) {
+        wal::FileSystem::Locked locked = env_.files->lock(path);
         if (locked.error)
             return Error{fmt::format("cannot lock {}: {}{}", path, locked.error.text(), hint(locked.error))};
         if (locked.lock != nullptr) return std::move(locked.lock);
-        if (waited >= around_.patience)
+        if (waited >= env_.lock_timeout)
             return Error{
                 fmt::format("{} is locked by {}: is another outrider using it? Each needs a path of its own",
                             settings_.path, locked.holder)};
-        around_.pause(kLockAgain);
+        env_.pause(kLockRetryInterval);
     }
 }
 
@@ -104,38 +105,37 @@ Result<std::unique_ptr<wal::FileLock>> LocalEngine::take_lock(const std::string&
 // limit stays free for what the table does not count.
 bool LocalEngine::has_memory_for(std::uint64_t segment_bytes) const {
     const std::uint64_t needed = segment_bytes + rounds_->bytes();
-    return !around_.memory_limit || needed == 0 ||
-           around_.memory_in_use.value + needed <= around_.memory_limit->value / 8 * 7;
+    return !env_.memory_limit || needed == 0 ||
+           env_.memory_in_use.value + needed <= env_.memory_limit->value / 8 * 7;
 }
 
 Error LocalEngine::too_large_for_memory() const {
     return {fmt::format(
         "the log in {} does not fit into the memory limit of {}. No key is lost: raise the limit "
         "(resources.limits.memory in Kubernetes, MemoryMax= in systemd), and do not delete the log",
-        settings_.path, to_string(*around_.memory_limit))};
+        settings_.path, to_string(*env_.memory_limit))};
 }
 
 Result<void> LocalEngine::open_log() {
-    if (const wal::IoError failure = around_.files->make_directory(settings_.path))
+    if (const wal::IoError failure = env_.files->make_directory(settings_.path))
         return Error{fmt::format("cannot use {}: {}{}", settings_.path, failure.text(), hint(failure))};
     auto locked = take_lock("store.lock");
     if (!locked) return Error{locked.error()};
     lock_ = std::move(*locked);
-    // The log's own, which it takes again: a predecessor may hold it a moment longer than the other.
+    // Waits for the log's own lock too: a predecessor may hold it slightly longer than store.lock.
     if (auto free = take_lock("lock"); !free) return Error{free.error()};
     make_rounds();
     // The log is read one whole segment at a time.
-    const std::uint64_t segment_bytes =
-        around_.memory_limit ? largest_segment(*around_.files, settings_.path) : 0;
+    const std::uint64_t segment_bytes = env_.memory_limit ? largest_segment(*env_.files, settings_.path) : 0;
     if (!has_memory_for(segment_bytes)) return too_large_for_memory();
-    auto opened = LocalLog::open(*around_.files,
+    auto opened = LocalLog::open(*env_.files,
                                  {.store = settings_.name,
                                   .directory = settings_.path,
                                   .segment_bytes = settings_.segment_bytes.value,
                                   .sync = settings_.sync == config::SyncMode::kGroup,
-                                  .clock = around_.clock,
-                                  .sync_seconds = around_.cells.wal_sync,
-                                  .errors = around_.cells.errors},
+                                  .clock = env_.clock,
+                                  .sync_seconds = env_.metrics.wal_sync,
+                                  .errors = env_.metrics.errors},
                                  [&](std::string_view bytes, std::uint64_t position) -> Result<void> {
                                      // Once the keys do not fit, the table stays as it is until the end.
                                      if (!has_memory_for(segment_bytes)) return {};
@@ -149,9 +149,9 @@ Result<void> LocalEngine::open_log() {
             "store {}: the keys in the log need {}, and max_memory is {}; all are kept, but new keys are "
             "refused until older ones expire. {}",
             settings_.name, to_string(in_whole_mebibytes(rounds_->bytes())), to_string(settings_.max_memory),
-            around_.memory_limit ? "Raise max_memory; its default follows the memory limit of " +
-                                       to_string(*around_.memory_limit)
-                                 : "Raise max_memory");
+            env_.memory_limit
+                ? "Raise max_memory; its default follows the memory limit of " + to_string(*env_.memory_limit)
+                : "Raise max_memory");
     }
     if (const auto& torn = log_->recovery().torn)
         log_info(
@@ -164,31 +164,31 @@ Result<void> LocalEngine::open_log() {
 // Rounds
 // ---------------------------------------------------------------------------------------------------------
 
-std::size_t LocalEngine::round(std::span<Question> questions, std::vector<Reply>& replies) {
-    const Instant now = around_.clock();
-    upkeep(now);
+std::size_t LocalEngine::round(std::span<Command> commands, std::vector<Reply>& replies) {
+    const Instant now = env_.clock();
+    rewrite_if_due(now);
     rounds_->begin(now);
     std::size_t taken = 0;
-    while (taken < questions.size() && taken < kQuestionsMax && (taken == 0 || !rounds_->full()))
-        rounds_->apply(std::move(questions[taken++]));
+    while (taken < commands.size() && taken < kCommandsMax && (taken == 0 || !rounds_->full()))
+        rounds_->apply(std::move(commands[taken++]));
     synced_ = log_ != nullptr && rounds_->changes() != 0 && settings_.sync == config::SyncMode::kGroup;
     static_cast<void>(commit());
     rounds_->take_replies(replies);
     return taken;
 }
 
-void LocalEngine::upkeep(Instant now) {
-    rounds_->set_wall(now, around_.wall());
+void LocalEngine::rewrite_if_due(Instant now) {
+    rounds_->set_wall(now, env_.wall());
     if (!log_ || log_->failed()) return;
     if (rounds_->rewrite(now, log_wants_moves() ? kMoveBytes : 0)) static_cast<void>(commit());
 }
 
-// When most of the log is of no use, and only a few keys that live long keep its front (log cleaning as in Rosenblum and
-// Ousterhout, "The Design and Implementation of a Log-Structured File System", 1992). What is alive takes more memory than disk,
-// so that a log moved once is below the bound.
+// True when most of the log is garbage and a few long-lived keys pin its front (log cleaning as in Rosenblum
+// and Ousterhout, "The Design and Implementation of a Log-Structured File System", 1992). Live keys take more
+// memory than disk, so one pass brings the log below the bound.
 bool LocalEngine::log_wants_moves() const {
     return log_ && log_->problem().empty() &&
-           (rounds_->restamps() ||
+           (rounds_->needs_restamp() ||
             log_->disk_bytes() > 4 * settings_.segment_bytes.value + 2 * rounds_->bytes());
 }
 
@@ -210,7 +210,7 @@ Result<void> LocalEngine::commit() {
 }
 
 Result<Forgotten> LocalEngine::forget(const Digest& key, std::vector<Reply>& replies) {
-    rounds_->begin(around_.clock());
+    rounds_->begin(env_.clock());
     const Forgotten forgotten = rounds_->forget(key);
     const auto committed = commit();
     rounds_->take_replies(replies);
@@ -220,8 +220,8 @@ Result<Forgotten> LocalEngine::forget(const Digest& key, std::vector<Reply>& rep
     return forgotten;
 }
 
-void LocalEngine::tidy() {
-    if (log_) log_->tidy(rounds_->low_water());
+void LocalEngine::maintain() {
+    if (log_) log_->maintain(rounds_->low_water());
 }
 
 std::optional<Instant> LocalEngine::next_due() const {

@@ -1,8 +1,9 @@
-// One local store without its thread: rounds (local_rounds.h), made durable by the log (local_log.h) if the kind has one. Each
-// call may block on the disk. Tests and simulations drive it with a clock and a disk of their own.
+// One local store without its thread: rounds (local_rounds.h), made durable by the log (local_log.h) for kind
+// log. Each call may block on the disk. Tests and simulations supply their own clock and disk.
 //
-// A round: what was not written before, or is to move away from the log's beginning, goes first in a write of its own, so that it
-// cannot make claims fail for want of space; then time passes; then questions, until there is enough to write.
+// A round first rewrites records that failed earlier or must move off the log's front. These get a separate
+// write, so that they cannot make claims fail for lack of space. The round then expires keys and leases, and
+// applies commands until there is enough to write.
 #pragma once
 
 #include <cstddef>
@@ -26,35 +27,35 @@ namespace outrider::idempotency {
 
 class LocalEngine {
   public:
-    struct Surroundings {
+    struct Environment {
         wal::FileSystem* files = nullptr;  // kind log; outlives the engine
         std::function<Instant()> clock;
         std::function<WallTime()> wall;
         std::uint64_t secret = 0;  // random, of this process
-        // For a predecessor that was killed and is not quite gone: how long to try for the lock.
-        Duration patience = std::chrono::seconds(1);
+        // How long to retry the lock, which a killed predecessor may still hold.
+        Duration lock_timeout = std::chrono::seconds(1);
         std::function<void(Duration)> pause;
-        StoreCells cells{};
+        StoreMetrics metrics{};
         std::optional<Bytes> memory_limit{};  // of the process
         Bytes memory_in_use{};                // before this store opens
     };
-    static constexpr std::size_t kQuestionsMax = 8192;  // of one round
+    static constexpr std::size_t kCommandsMax = 8192;  // per round
 
-    // kind memory or log. The error is a whole sentence. A log is read whole or not at all: above max_memory
-    // the store opens and refuses new keys, and near the process's memory limit it does not open.
-    static Result<std::unique_ptr<LocalEngine>> open(const config::StoreSettings& settings,
-                                                     Surroundings around);
+    // Opens a store of kind memory or log. The error is a whole sentence. A log is read whole or not at all.
+    // Above max_memory the store opens and refuses new keys; near the process's memory limit it does not
+    // open.
+    static Result<std::unique_ptr<LocalEngine>> open(const config::StoreSettings& settings, Environment env);
 
-    // Answers the first questions, how many is returned; not none, if there are any. Appends to `replies`.
-    std::size_t round(std::span<Question> questions, std::vector<Reply>& replies);
-    // The last round: its records were synced.
+    // Applies a prefix of `commands` (at least one, if any) and returns its length. Appends to `replies`.
+    std::size_t round(std::span<Command> commands, std::vector<Reply>& replies);
+    // True if the last round synced its records.
     bool waited_for_disk() const { return synced_; }
-    // To be called after the replies of a round are handed out.
-    void tidy();
-    // When a round and tidy() are due though nobody asks; may lie in the past.
+    // Call this after the replies of a round are dispatched.
+    void maintain();
+    // Returns when a round and maintain() are due even without commands. The time may be in the past.
     std::optional<Instant> next_due() const;
 
-    KeyView look(const Digest& key) const { return rounds_->look(key, around_.clock()); }
+    KeyView inspect(const Digest& key) const { return rounds_->inspect(key, env_.clock()); }
     Result<Forgotten> forget(const Digest& key, std::vector<Reply>& replies);
     StoreStatus status() const;
     // Makes everything written durable, whatever [store.NAME].sync says.
@@ -64,21 +65,21 @@ class LocalEngine {
     const LocalLog* log() const { return log_.get(); }
 
   private:
-    LocalEngine(const config::StoreSettings& settings, Surroundings around);
+    LocalEngine(const config::StoreSettings& settings, Environment env);
 
     Result<std::unique_ptr<wal::FileLock>> take_lock(const std::string& file) const;
     Result<void> open_log();
     bool has_memory_for(std::uint64_t segment_bytes) const;
     Error too_large_for_memory() const;
     void make_rounds();
-    void upkeep(Instant now);
+    void rewrite_if_due(Instant now);
     bool log_wants_moves() const;
     Result<void> commit();
 
     const config::StoreSettings settings_;
-    const Surroundings around_;
+    const Environment env_;
     const Instant started_;
-    std::unique_ptr<wal::FileLock> lock_;  // before log_: see local_log.h on reopening
+    std::unique_ptr<wal::FileLock> lock_;  // precedes log_; see local_log.h
     std::unique_ptr<LocalRounds> rounds_;
     std::unique_ptr<LocalLog> log_;    // kind log
     std::uint64_t next_position_ = 1;  // kind memory

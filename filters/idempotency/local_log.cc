@@ -11,9 +11,9 @@
 namespace outrider::idempotency {
 namespace {
 
-// The layout of filters/policy/idempotency_record.h. Another user of a log in this directory would have another number.
+// Marks the layout of rules/record.h. Another user of a log in this directory would use another number.
 constexpr std::uint8_t kRecordType = 1;
-// A log without one live key is begun anew when it is larger: what keys leave behind does not stay.
+// A log without live keys is rotated and trimmed above this size, so that dead records do not linger.
 constexpr std::uint64_t kDeadBytesMax = std::uint64_t{1} << 20;
 
 }  // namespace
@@ -46,7 +46,7 @@ Result<std::unique_ptr<LocalLog>> LocalLog::open(wal::FileSystem& files, Options
 
 Result<std::uint64_t> LocalLog::write(std::span<const std::string_view> records) {
     if (failed()) {
-        // Said when it failed; counted each time.
+        // The failure was already logged, but each refused write is counted.
         if (options_.errors != nullptr) options_.errors->add();
         return Error{problem_};
     }
@@ -79,10 +79,10 @@ Result<void> LocalLog::sync() {
 void LocalLog::write_failed(const std::string& what) {
     if (options_.errors != nullptr) options_.errors->add();
     const Instant now = options_.clock();
-    if (!problem_said_ && now >= quiet_until_) {
+    if (!problem_logged_ && now >= quiet_until_) {
         log_error("store {}: {}; new keys are refused until the log can be written", options_.store, what);
-        problem_said_ = true;
-        quiet_until_ = now + kQuiet;
+        problem_logged_ = true;
+        quiet_until_ = now + kLogInterval;
     }
     problem_ = what;
     if (wal_->failed() && !reopen_at_) reopen_at_ = now + reopen_after_;
@@ -92,10 +92,10 @@ void LocalLog::written() {
     confirmed_ = wal_->next_index();
     reopen_after_ = kReopenFirst;
     if (problem_.empty()) return;
-    if (problem_said_)
+    if (problem_logged_)
         log_info("store {}: the write-ahead log in {} can be written again", options_.store,
                  options_.directory);
-    problem_said_ = false;
+    problem_logged_ = false;
     problem_.clear();
 }
 
@@ -108,7 +108,7 @@ std::optional<Instant> LocalLog::next_due() const {
     return failed() ? reopen_at_ : trim_at_;
 }
 
-void LocalLog::tidy(std::optional<std::uint64_t> low_water) {
+void LocalLog::maintain(std::optional<std::uint64_t> low_water) {
     if (failed()) {
         if (!reopen_at_) return;
         const Instant now = options_.clock();
@@ -124,7 +124,7 @@ void LocalLog::tidy(std::optional<std::uint64_t> low_water) {
 // ---------------------------------------------------------------------------------------------------------
 
 void LocalLog::reopen(Instant now) {
-    if (const auto opened = open_again(); !opened) {
+    if (const auto opened = reopen_wal(); !opened) {
         if (options_.errors != nullptr) options_.errors->add();
         if (problem_ != opened.error()) log_error("store {}: {}", options_.store, opened.error());
         problem_ = opened.error();
@@ -138,12 +138,12 @@ void LocalLog::reopen(Instant now) {
     reopen_after_ = std::min(2 * reopen_after_, kReopenMax);  // until a write succeeds
     confirmed_ = wal_->next_index();
     log_info("store {}: the write-ahead log in {} is open again", options_.store, options_.directory);
-    problem_said_ = false;
+    problem_logged_ = false;
     problem_.clear();
 }
 
-Result<void> LocalLog::open_again() {
-    wal_.reset();  // its lock
+Result<void> LocalLog::reopen_wal() {
+    wal_.reset();  // releases its lock
     auto opened = wal::Wal::open(files_, options_.directory, wal_options(), [](const wal::Entry&) {});
     if (!opened) return Error{opened.error()};
     if ((*opened)->log_id() != log_id_ || (*opened)->next_index() < confirmed_) {
@@ -157,32 +157,32 @@ Result<void> LocalLog::open_again() {
     return {};
 }
 
-// The front
+// Trimming
 // ---------------------------------------------------------------------------------------------------------
 
 void LocalLog::trim(std::optional<std::uint64_t> low_water, Instant now) {
     if (trim_at_ && now < *trim_at_) return;
     trim_at_.reset();
-    const auto given = give_back(low_water);
-    if (given) {
+    const auto trimmed = release_segments(low_water);
+    if (trimmed) {
         if (!trim_problem_.empty())
             log_info("store {}: segments of the log in {} are deleted again", options_.store,
                      options_.directory);
         trim_problem_.clear();
         return;
     }
-    if (wal_->failed()) return write_failed(given.error());
+    if (wal_->failed()) return write_failed(trimmed.error());
     if (options_.errors != nullptr) options_.errors->add();
     if (trim_problem_.empty())
-        log_error("store {}: {}; tried again each second", options_.store, given.error());
-    trim_problem_ = given.error();
-    trim_at_ = now + kTrimAgain;
+        log_error("store {}: {}; will retry every second", options_.store, trimmed.error());
+    trim_problem_ = trimmed.error();
+    trim_at_ = now + kTrimRetryInterval;
 }
 
-Result<void> LocalLog::give_back(std::optional<std::uint64_t> low_water) {
+Result<void> LocalLog::release_segments(std::optional<std::uint64_t> low_water) {
     const wal::Index before = low_water ? wal::Index{*low_water} : wal_->next_index();
     if (auto released = wal_->release(before); !released) return released;
-    // Only the active segment is left; with no key alive all of it is of no use.
+    // Only the active segment is left. Without live keys, all of that segment is garbage.
     if (low_water || wal_->disk_bytes() <= kDeadBytesMax) return {};
     if (auto rotated = wal_->rotate(); !rotated) return rotated;
     return wal_->release(wal_->next_index());

@@ -1,16 +1,17 @@
-// Writes the log of one local store, on the store's thread, copes with a full or broken disk, and says how
-// its front is given back. Blocks on the disk. Positions are the log's indexes.
+// Writes the log of one local store, handles a full or broken disk, and trims the log's front. It runs on the
+// store's thread and blocks on the disk. Positions are the log's indexes.
 //
 // Errors
-//   * The disk is full (or read-only, or out of quota): write() fails, the log is whole, the next write() tries again.
-//   * An fsync failed: nothing more is accepted. tidy() opens the log anew, after kReopenFirst, then twice as long each time
-//     up to kReopenMax. That is as sound as a restart of the process (wal.h, "Errors"): open() writes again what is not
-//     proven to be synced. The keys in memory know at least what the log knows, since the directory's lock is held in
-//     between by the store itself. A record that was answered as failed may turn out to be there: harmless, see
-//     IdempotencyTable. If the log comes back shorter than what it had confirmed, or as another one, it is not used:
-//     only a restart, with what is on the disk then, makes sense of that.
-//   * Segments cannot be deleted: tried again after kTrimAgain.
-// Each is told once in the application's log when it begins and once when it is over, and is in problem() meanwhile.
+//   * The disk is full, read-only or out of quota: write() fails, the log stays intact, and the next write()
+//     tries again.
+//   * An fsync failed: no more writes are accepted. maintain() reopens the log after kReopenFirst, doubling
+//     up to kReopenMax. That is as safe as a process restart (wal.h, "Errors"): open() rewrites whatever is
+//     not proven synced. The table knows at least what the log knows, since the store holds the directory's
+//     lock throughout. A record reported as failed may turn out to be in the log; that is harmless (see
+//     IdempotencyTable). If the reopened log lacks confirmed records or has another id, the log stays unused
+//     until a restart.
+//   * Segments cannot be deleted: deletion is retried after kTrimRetryInterval.
+// Each error is logged once when it begins and once when it ends. problem() describes it meanwhile.
 #pragma once
 
 #include <cstddef>
@@ -33,39 +34,41 @@ class LocalLog {
   public:
     static constexpr Duration kReopenFirst = std::chrono::seconds(1);
     static constexpr Duration kReopenMax = std::chrono::seconds(60);
-    static constexpr Duration kTrimAgain = std::chrono::seconds(1);
-    // On a disk that is nearly full small records fit and large ones do not: each answer would be two lines in the application log.
-    static constexpr Duration kQuiet = std::chrono::seconds(10);
+    static constexpr Duration kTrimRetryInterval = std::chrono::seconds(1);
+    // Limits logging. On a nearly full disk small records fit and large ones fail, so each response would log
+    // two lines.
+    static constexpr Duration kLogInterval = std::chrono::seconds(10);
 
     struct Options {
         std::string store;  // its name, for messages
         std::string directory;
         std::uint64_t segment_bytes = std::uint64_t{64} << 20;
-        bool sync = true;  // false: a crash of the machine may take what was confirmed
+        // If false, a machine crash may lose confirmed records.
+        bool sync = true;
         std::function<Instant()> clock;
         Histogram* sync_seconds = nullptr;
         Counter* errors = nullptr;
     };
     using OnRecord = std::function<Result<void>(std::string_view bytes, std::uint64_t position)>;
 
-    // Delivers every record. The first error of `on_record` fails it. `files` outlives the log.
+    // Delivers every record, and fails at the first error of `on_record`. `files` must outlive the log.
     static Result<std::unique_ptr<LocalLog>> open(wal::FileSystem& files, Options options,
                                                   const OnRecord& on_record);
 
-    // Appends and syncs. The first record's position.
+    // Appends and syncs. Returns the first record's position.
     Result<std::uint64_t> write(std::span<const std::string_view> records);
-    // After a failed write(): some of its records may be in the log.
+    // True if the log must be reopened. Some records of the failed write() may then be in the log.
     bool failed() const { return wal_ == nullptr || wal_->failed(); }
-    // Records below `low_water` are of no use (nothing: none is). Opens a failed log anew when it is time.
-    void tidy(std::optional<std::uint64_t> low_water);
-    // All that was written is durable, whatever options.sync says.
+    // Trims the records below `low_water` (nullopt: all records). Reopens a failed log when that is due.
+    void maintain(std::optional<std::uint64_t> low_water);
+    // Makes all written records durable, whatever options.sync says.
     void finish();
-    // When tidy() has something to do by itself.
+    // Returns when maintain() has a retry due.
     std::optional<Instant> next_due() const;
 
     std::uint64_t disk_bytes() const { return wal_ != nullptr ? wal_->disk_bytes() : 0; }
     std::uint64_t segments() const { return wal_ != nullptr ? wal_->segment_count() : 0; }
-    // Empty: none.
+    // Returns an empty string when there is no problem.
     const std::string& problem() const { return problem_.empty() ? trim_problem_ : problem_; }
     // For measuring and tests.
     const wal::Recovery& recovery() const { return recovery_; }
@@ -77,25 +80,25 @@ class LocalLog {
     void write_failed(const std::string& what);
     void written();
     void reopen(Instant now);
-    Result<void> open_again();
+    Result<void> reopen_wal();
     void trim(std::optional<std::uint64_t> low_water, Instant now);
-    Result<void> give_back(std::optional<std::uint64_t> low_water);
+    Result<void> release_segments(std::optional<std::uint64_t> low_water);
     wal::WalOptions wal_options() const { return {.segment_bytes = options_.segment_bytes}; }
 
     wal::FileSystem& files_;
     const Options options_;
-    std::unique_ptr<wal::Wal> wal_;  // null: it could not be opened anew
+    std::unique_ptr<wal::Wal> wal_;  // null after a failed reopen
     wal::Recovery recovery_;
     std::uint64_t log_id_ = 0;
-    wal::Index confirmed_;  // write() has answered for all below
+    wal::Index confirmed_;  // write() confirmed everything below
     std::string problem_;
-    bool problem_said_ = false;  // in the application log
-    Instant quiet_until_{};      // about it
+    bool problem_logged_ = false;  // in the application log
+    Instant quiet_until_{};        // no repeated error line before
     std::string trim_problem_;
     std::optional<Instant> reopen_at_;
     Duration reopen_after_ = kReopenFirst;
     std::optional<Instant> trim_at_;  // not before
-    bool lost_ = false;               // what came back is not what was confirmed
+    bool lost_ = false;               // reopened log lost confirmed records
 };
 
 }  // namespace outrider::idempotency

@@ -10,8 +10,8 @@
 namespace outrider::idempotency {
 namespace {
 
-constexpr std::size_t kEncodedKept = std::size_t{1} << 20;  // of the buffer between rounds
-// Room for a done record's fields besides headers and body; generous.
+constexpr std::size_t kEncodedCapacityMax = std::size_t{1} << 20;  // buffer kept between rounds
+// A generous bound on a done record's size without headers and body.
 constexpr std::size_t kRecordRoom = 256;
 
 template <typename... F>
@@ -51,7 +51,7 @@ void LocalRounds::set_wall(Instant now, WallTime wall) {
     if (ahead > Duration(0)) restamp_before_ = next_position_;
 }
 
-bool LocalRounds::restamps() const {
+bool LocalRounds::needs_restamp() const {
     const auto oldest = table_.oldest();
     return oldest && oldest->position < restamp_before_;
 }
@@ -60,50 +60,51 @@ void LocalRounds::begin(Instant now) {
     now_ = now;
     for (const Digest& key : table_.advance(now, kStepsMax).lapsed)
         wake(key);
-    // Asked again, they hear what holds now: mostly that they waited too long.
+    // A timed-out request is evaluated again, and usually gets kWaitedTooLong.
     for (const WaiterId id : waiting_.time_out(now)) {
         Parked parked = take_parked(id);
-        ask(parked.ticket, std::move(parked.ask), parked.since);
+        apply_claim(parked.ticket, std::move(parked.command), parked.since);
     }
 }
 
-void LocalRounds::apply(Question question) {
-    const Ticket ticket = question.ticket;
-    std::visit(Overloaded{[&](Ask& q) { ask(ticket, std::move(q), std::nullopt); },
-                          [&](Leave&) { leave(ticket); }, [&](Tell& q) { tell(ticket, std::move(q)); },
+void LocalRounds::apply(Command command) {
+    const Ticket ticket = command.ticket;
+    std::visit(Overloaded{[&](ClaimCommand& q) { apply_claim(ticket, std::move(q), std::nullopt); },
+                          [&](LeaveCommand&) { leave(ticket); },
+                          [&](SettleCommand& q) { apply_settle(ticket, std::move(q)); },
                           [&](ClientGone&) { client_gone(ticket.client); }},
-               question.what);
+               command.what);
 }
 
-// Questions
+// Commands
 // ---------------------------------------------------------------------------------------------------------
 
-void LocalRounds::ask(Ticket ticket, Ask ask, std::optional<Instant> parked_since) {
-    const Arrival arrival{ask.request, ask.token, ask.arrived, now_};
-    const ArrivalEffects effects = table_.arrive(arrival, ask.policy);
-    if (std::holds_alternative<StoreFull>(effects.verdict)) memory_full_ = true;
-    if (const auto* forward = std::get_if<Forward>(&effects.verdict)) {
+void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since) {
+    const Arrival arrival{command.request, command.token, command.arrived, now_};
+    const ArrivalEffects effects = table_.arrive(arrival, command.policy);
+    if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = true;
+    if (const auto* forward = std::get_if<Forward>(&effects.result)) {
         memory_full_ = false;
-        claims_.push_back({ask.request.key, forward->owner, replies_.size()});
+        claims_.push_back({command.request.key, forward->owner, replies_.size()});
         write(*effects.persist, forward->owner.generation);
         notes_.back().claim = true;
     }
-    if (const auto* wait = std::get_if<Wait>(&effects.verdict)) {
+    if (const auto* wait = std::get_if<Wait>(&effects.result)) {
         const auto id = waiting_.park(effects.awaited, wait->until);
-        if (!id) return reply(ticket, parked_since, Conflict{ConflictWhy::kInFlight, 0});
+        if (!id) return reply(ticket, parked_since, Conflict{ConflictReason::kInFlight, 0});
         waiter_of_.emplace(ticket, *id);
-        parked_.emplace(number(*id), Parked{ticket, std::move(ask), parked_since.value_or(now_)});
+        parked_.emplace(number(*id), Parked{ticket, std::move(command), parked_since.value_or(now_)});
         return;
     }
-    reply(ticket, parked_since, effects.verdict);
+    reply(ticket, parked_since, effects.result);
 }
 
 void LocalRounds::leave(Ticket ticket) {
     const auto found = waiter_of_.find(ticket);
-    if (found == waiter_of_.end()) return;  // answered already
+    if (found == waiter_of_.end()) return;  // already replied to
     waiting_.leave(found->second);
     const Parked parked = take_parked(found->second);
-    reply(ticket, parked.since, Conflict{ConflictWhy::kInFlight, 0});
+    reply(ticket, parked.since, Conflict{ConflictReason::kInFlight, 0});
 }
 
 void LocalRounds::client_gone(std::uint32_t client) {
@@ -115,27 +116,28 @@ void LocalRounds::client_gone(std::uint32_t client) {
     }
 }
 
-OwnerEffects LocalRounds::settle(Tell& tell) {
-    if (auto* answered = std::get_if<Answered>(&tell.report)) {
-        const auto& response = answered->answer.response;
-        // A record that the log would refuse spoils its whole batch.
+OwnerEffects LocalRounds::settle(SettleCommand& command) {
+    if (auto* completed = std::get_if<Completed>(&command.report)) {
+        const auto& response = completed->completion.response;
+        // An oversized record would make the log refuse the whole batch.
         if (response != nullptr &&
             response->headers.size() + response->body.size() + kRecordRoom > wal::kPayloadBytesMax)
-            answered->answer.response.reset();
-        return table_.answered(tell.key, tell.owner, std::move(answered->answer), now_);
+            completed->completion.response.reset();
+        return table_.completed(command.key, command.owner, std::move(completed->completion), now_);
     }
-    if (std::holds_alternative<Released>(tell.report)) return table_.released(tell.key, tell.owner, now_);
-    return table_.cut(tell.key, tell.owner, now_);
+    if (std::holds_alternative<Released>(command.report))
+        return table_.released(command.key, command.owner, now_);
+    return table_.aborted(command.key, command.owner, now_);
 }
 
-void LocalRounds::tell(Ticket ticket, Tell tell) {
-    const OwnerEffects effects = settle(tell);
+void LocalRounds::apply_settle(Ticket ticket, SettleCommand command) {
+    const OwnerEffects effects = settle(command);
     if (effects.persist) {
-        told_.push_back(replies_.size());
-        write(*effects.persist, tell.owner.generation);
+        settle_replies_.push_back(replies_.size());
+        write(*effects.persist, command.owner.generation);
     }
     replies_.push_back({ticket, Duration{}, SettledReply{effects.settled, true}});
-    if (effects.wake) wake(tell.key);
+    if (effects.wake) wake(command.key);
 }
 
 Forgotten LocalRounds::forget(const Digest& key) {
@@ -146,29 +148,29 @@ Forgotten LocalRounds::forget(const Digest& key) {
     return effects.forgotten;
 }
 
-// Those who wait
+// Waiters
 // ---------------------------------------------------------------------------------------------------------
 
-// In their order, before any question that came later: the first may become the next owner, the others park behind it.
+// Retries the waiters in order, ahead of later commands. The first may become the owner; the rest park again.
 void LocalRounds::wake(const Digest& key) {
     for (const WaiterId id : waiting_.wake(key)) {
         Parked parked = take_parked(id);
-        ask(parked.ticket, std::move(parked.ask), parked.since);
+        apply_claim(parked.ticket, std::move(parked.command), parked.since);
     }
 }
 
 LocalRounds::Parked LocalRounds::take_parked(WaiterId id) {
     const auto found = parked_.find(number(id));
-    require(found != parked_.end(), "every waiter is parked");
+    require(found != parked_.end(), "every waiter must be in parked_");
     Parked parked = std::move(found->second);
     parked_.erase(found);
     waiter_of_.erase(parked.ticket);
     return parked;
 }
 
-void LocalRounds::reply(Ticket ticket, std::optional<Instant> parked_since, Verdict verdict) {
+void LocalRounds::reply(Ticket ticket, std::optional<Instant> parked_since, ClaimResult result) {
     const Duration parked = parked_since ? now_ - *parked_since : Duration{};
-    replies_.push_back({ticket, parked, std::move(verdict), parked_since.has_value()});
+    replies_.push_back({ticket, parked, std::move(result), parked_since.has_value()});
 }
 
 // Records
@@ -204,28 +206,28 @@ void LocalRounds::committed(std::uint64_t first_position) {
 
 void LocalRounds::failed(bool maybe_written) {
     for (const Claim& claim : claims_) {
-        replies_[claim.reply].what = Verdict(StoreFailed{});
+        replies_[claim.reply].what = ClaimResult(StoreFailed{});
         table_.released(claim.key, claim.owner, now_);
         for (const WaiterId id : waiting_.wake(claim.key)) {
             const Parked parked = take_parked(id);
             reply(parked.ticket, parked.since, StoreFailed{});
         }
     }
-    for (const std::size_t told : told_)
-        std::get<SettledReply>(replies_[told].what).durable = false;
+    for (const std::size_t index : settle_replies_)
+        std::get<SettledReply>(replies_[index].what).durable = false;
     for (const Note& note : notes_) {
-        // A claim that is not in the log needs no record that it is void.
+        // A claim that never reached the log needs no release record.
         if (!note.claim || maybe_written) remember_unwritten(note.of);
     }
     end_round();
 }
 
 void LocalRounds::end_round() {
-    if (encoded_.capacity() > kEncodedKept) encoded_ = {};
+    if (encoded_.capacity() > kEncodedCapacityMax) encoded_ = {};
     encoded_.clear();
     notes_.clear();
     claims_.clear();
-    told_.clear();
+    settle_replies_.clear();
 }
 
 void LocalRounds::take_replies(std::vector<Reply>& out) {
@@ -234,7 +236,7 @@ void LocalRounds::take_replies(std::vector<Reply>& out) {
 }
 
 void LocalRounds::remember_unwritten(const KeyGeneration& of) {
-    if (unwritten_.size() >= kUnwrittenMax) return;  // a restart makes "unknown" of it
+    if (unwritten_.size() >= kUnwrittenMax) return;  // "unknown" after a restart
     unwritten_.push_back(of);
     if (!rewrite_at_ || *rewrite_at_ <= now_) rewrite_at_ = now_ + kRewriteAfter;
 }
@@ -258,7 +260,7 @@ bool LocalRounds::rewrite(Instant now, std::size_t move_bytes) {
     return !notes_.empty();
 }
 
-// Writes the key's present state; if the key has another generation by now, a later record has it already.
+// Writes the key's current state. If the key has a newer generation, a later record already covers it.
 void LocalRounds::rewrite_key(const KeyGeneration& of) {
     const KeyState* const state = table_.find(of.key);
     if (state == nullptr) return write(ReleasedRecord{of.key, of.generation}, of.generation);
@@ -285,7 +287,7 @@ WallTime LocalRounds::wall_of(Instant t) const {
     return {anchor_.wall.unix_micros + since.count()};
 }
 
-KeyView LocalRounds::look(const Digest& key, Instant now) const {
+KeyView LocalRounds::inspect(const Digest& key, Instant now) const {
     const KeyState* const state = table_.find(key);
     if (state == nullptr || state->expired(now)) return {};
     KeyView view;
@@ -293,7 +295,7 @@ KeyView LocalRounds::look(const Digest& key, Instant now) const {
     view.why = state->why;
     if (state->lease_passed(now)) {
         view.phase = KeyPhase::kUnknown;
-        view.why = UnknownWhy::kLeasePassed;
+        view.why = UnknownReason::kLeasePassed;
     }
     view.generation = state->owner.generation.value;
     view.claimed = wall_of(state->claimed);
@@ -302,7 +304,7 @@ KeyView LocalRounds::look(const Digest& key, Instant now) const {
     if (view.phase != KeyPhase::kDone) return view;
     view.status = state->status;
     view.replayable = state->response != nullptr;
-    if (view.replayable) view.answer_bytes = state->response->headers.size() + state->response->body.size();
+    if (view.replayable) view.response_bytes = state->response->headers.size() + state->response->body.size();
     return view;
 }
 

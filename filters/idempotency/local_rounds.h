@@ -1,17 +1,19 @@
-// The pure part of the local store: applies one round of questions to the keys, to the waiting requests, and to the log. Time
-// and questions come in, records and replies go out; the caller writes the records and says whether they are durable.
+// The pure part of the local store: applies one round of commands to the keys, the waiting requests and the
+// log. Time and commands come in, records and replies go out. The caller writes the records and reports
+// whether they are durable.
 //
-// A round is begin(), apply() for each question until full(), then records() are written with one append and one sync,
-// then committed() or failed(), then take_replies(). Nothing of a round leaves before that: so a duplicate never sees an
-// answer before it is durable, and rounds need no order among their own effects.
+// A round is begin(), apply() for each command until full(), one append and one sync of records(),
+// committed() or failed(), and take_replies(). No effect is visible before take_replies(). So a duplicate
+// never sees a response before it is durable, and the effects within a round need no order.
 //
 // Invariants
-//   * Each Ask and each Tell is replied to exactly once, unless its client has gone. Never with Wait.
-//   * When the round has failed, none of its claims is replied to with Forward.
-//   * Who waits for a claim that failed is told StoreFailed too: asking again at once would fail the same way, one by one.
-//   * What could not be written (an answer, a release) is remembered, up to kUnwrittenMax keys, and rewrite() writes it
-//     later: a disk that was full for a while leaves no "unknown" behind it.
-//   * All bounds: waiting_max parked; a round ends at round_bytes of records, and one record more.
+//   * Each ClaimCommand and SettleCommand gets exactly one reply, unless its client has gone. The reply is
+//     never Wait.
+//   * No claim of a failed round gets Forward.
+//   * Requests that wait for a failed claim get StoreFailed too; immediate retries would fail one by one.
+//   * Records that could not be written (a response, a release) are remembered for up to kUnwrittenMax keys,
+//     and rewrite() writes them later. So a temporarily full disk leaves no key "unknown".
+//   * At most waiting_max requests are parked. A round exceeds round_bytes by at most one record.
 #pragma once
 
 #include <compare>
@@ -34,31 +36,31 @@
 
 namespace outrider::idempotency {
 
-// Names a question: a client of the store, and one of its questions. Used again after the reply.
+// Identifies a command by its client and that client's slot. A ticket is reused after the reply.
 struct Ticket {
     std::uint32_t client = 0;
     std::uint32_t slot = 0;
     friend auto operator<=>(const Ticket&, const Ticket&) = default;
 };
 
-struct Ask {
+struct ClaimCommand {
     RequestDigests request;
     IdempotencyPolicy policy;
     OwnerToken token;
     Instant arrived{};
 };
-// Ends the Ask with this ticket. Has a reply only if the request is parked: Conflict.
-struct Leave {};
-struct Tell {
+// Cancels the ClaimCommand with this ticket. Only a parked request gets a reply, which is Conflict.
+struct LeaveCommand {};
+struct SettleCommand {
     Digest key;
     Owner owner;
     Report report;
 };
-// Nothing of this client waits any more. No reply.
+// Drops all parked requests of this client. There is no reply.
 struct ClientGone {};
-struct Question {
+struct Command {
     Ticket ticket;
-    std::variant<Ask, Leave, Tell, ClientGone> what;
+    std::variant<ClaimCommand, LeaveCommand, SettleCommand, ClientGone> what;
 };
 
 struct SettledReply {
@@ -67,76 +69,76 @@ struct SettledReply {
 };
 struct Reply {
     Ticket ticket;
-    Duration parked{};  // of the time since the question
-    std::variant<Verdict, SettledReply> what;
+    Duration parked{};  // time spent parked
+    std::variant<ClaimResult, SettledReply> what;
     bool waited = false;  // it was parked
 };
 
 struct RoundLimits {
     TableLimits table{};
     std::size_t waiting_max = 10'000;
-    bool log = true;  // false: nothing is to be written
+    bool log = true;  // false: write no records
     std::size_t round_bytes = std::size_t{4} << 20;
 };
 
 class LocalRounds {
   public:
-    // Keys whose expiry or lapse one begin() looks at: about a millisecond.
+    // One begin() expires at most this many keys and leases, which takes about a millisecond.
     static constexpr std::size_t kStepsMax = 1024;
     static constexpr std::size_t kUnwrittenMax = 65'536;
     static constexpr Duration kRewriteAfter = std::chrono::seconds(1);
-    static constexpr Duration kClockStep = std::chrono::seconds(1);  // smaller ones are let be
+    static constexpr Duration kClockStep = std::chrono::seconds(1);  // smaller steps are ignored
 
     LocalRounds(const RoundLimits& limits, ClockAnchor anchor, std::uint64_t secret);
 
-    // A record of the log, in its order, before the first round.
+    // Loads a record from the log. Call it in log order, before the first round.
     Result<void> recover(std::string_view bytes, std::uint64_t position, Instant now);
 
-    // Tells the present time of the wall clock. When it was set forward, or the machine was suspended, the records in the log would end their
-    // windows that much too early after a restart: then restamps() holds until rewrite() has moved them all.
+    // Reports the wall clock. After a forward step or a suspend, the log's records would expire that much too
+    // early on a restart. needs_restamp() is then true until rewrite() has rewritten them all.
     void set_wall(Instant now, WallTime wall);
-    bool restamps() const;
+    bool needs_restamp() const;
 
-    // Time passes: keys expire, leases lapse, whoever waited too long is told.
+    // Starts a round: expires keys and leases, and times out parked requests.
     void begin(Instant now);
-    void apply(Question question);
-    // An operator's; the round must be committed before it is told. kForgotten is void if the round fails.
+    void apply(Command command);
+    // Forgets a key for an operator. Commit the round before replying; kForgotten is void if the round fails.
     Forgotten forget(const Digest& key);
-    // Records of what was not written before, if it is time to try, and of up to `move_bytes` of keys at the log's beginning,
-    // so that its first segments can go although a few keys in them live long. Instead of apply(). Whether there is anything.
+    // Adds records for the unwritten keys that are due, and for up to `move_bytes` of the oldest keys. Moving
+    // long-lived keys lets the first segments be deleted. Replaces apply(). Returns true if it added records.
     bool rewrite(Instant now, std::size_t move_bytes);
 
     bool full() const { return encoded_.size() >= limits_.round_bytes; }
-    // To be appended in this order, each a record of its own. Valid until the round ends.
+    // Returns the records to append, in order. They are valid until the round ends.
     std::vector<std::string_view> records() const;
-    // How many changes there are to be committed; also without a log.
+    // Counts the changes to commit, even without a log.
     std::size_t changes() const { return notes_.size(); }
 
-    // All records are durable, the first at this position of the log; with nothing to write, the round is over.
+    // Ends the round: all records are durable, starting at `first_position`. Call it for an empty round too.
     void committed(std::uint64_t first_position);
-    // They are not. `maybe_written`: some may be in the log nevertheless.
+    // Ends the round after a failed write. `maybe_written` means that some records may be in the log anyway.
     void failed(bool maybe_written);
-    // Appends.
+    // Appends the round's replies to `out`.
     void take_replies(std::vector<Reply>& out);
 
-    // When begin() and rewrite() have something to do though nobody asks; may lie in the past.
+    // Returns when begin() and rewrite() have work even without commands. The time may be in the past.
     std::optional<Instant> next_due() const;
     std::optional<Instant> rewrite_due() const { return rewrite_at_; }
-    // Records below are of no use any more; nothing: all that were committed.
+    // Records below this position are garbage. Nullopt means that all committed records are garbage.
     std::optional<std::uint64_t> low_water() const;
 
-    KeyView look(const Digest& key, Instant now) const;
+    KeyView inspect(const Digest& key, Instant now) const;
     // Fills in what is known from memory.
     void describe(StoreStatus& status) const;
     std::uint64_t bytes() const { return table_.bytes(); }
     std::size_t unwritten() const { return unwritten_.size(); }
-    // The last new key found no place.
+    // True if the last new key did not fit.
     bool memory_full() const { return memory_full_; }
 
   private:
     struct Parked {
         Ticket ticket;
-        Ask ask;
+        ClaimCommand command;
         Instant since{};
     };
     struct KeyGeneration {
@@ -146,7 +148,7 @@ class LocalRounds {
     // Describes a record of this round.
     struct Note {
         KeyGeneration of;
-        bool state = false;  // the table wants to know where it lies
+        bool state = false;  // the table tracks its position
         bool claim = false;
         std::size_t size = 0;
     };
@@ -156,14 +158,14 @@ class LocalRounds {
         std::size_t reply = 0;
     };
 
-    void ask(Ticket ticket, Ask ask, std::optional<Instant> parked_since);
+    void apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since);
     void leave(Ticket ticket);
-    void tell(Ticket ticket, Tell tell);
+    void apply_settle(Ticket ticket, SettleCommand command);
     void client_gone(std::uint32_t client);
-    OwnerEffects settle(Tell& tell);
+    OwnerEffects settle(SettleCommand& command);
     void wake(const Digest& key);
     Parked take_parked(WaiterId id);
-    void reply(Ticket ticket, std::optional<Instant> parked_since, Verdict verdict);
+    void reply(Ticket ticket, std::optional<Instant> parked_since, ClaimResult result);
     void write(const Record& record, Generation generation);
     void rewrite_key(const KeyGeneration& of);
     void remember_unwritten(const KeyGeneration& of);
@@ -177,8 +179,9 @@ class LocalRounds {
     std::unordered_map<std::uint64_t, Parked> parked_;  // by WaiterId
     std::map<Ticket, WaiterId> waiter_of_;
 
-    std::uint64_t next_position_ = 0;   // above every record of the log
-    std::uint64_t restamp_before_ = 0;  // records below have the times of a clock that was behind
+    std::uint64_t next_position_ = 0;  // above every log position
+    // Records below this position were stamped by a clock that was behind.
+    std::uint64_t restamp_before_ = 0;
     std::vector<KeyGeneration> unwritten_;
     std::optional<Instant> rewrite_at_;  // while there is something unwritten
 
@@ -187,7 +190,7 @@ class LocalRounds {
     std::string encoded_;
     std::vector<Note> notes_;
     std::vector<Claim> claims_;
-    std::vector<std::size_t> told_;  // replies to Tells that have a record
+    std::vector<std::size_t> settle_replies_;  // indexes of replies with records
     bool memory_full_ = false;
     std::vector<Reply> replies_;
 };

@@ -12,7 +12,7 @@
 namespace outrider::idempotency {
 namespace {
 
-// So often at least the engine looks at the wall clock, which may be set at any time.
+// The engine reads the wall clock at least this often, since the clock may be set at any time.
 constexpr Duration kSleepMax = std::chrono::seconds(1);
 
 }  // namespace
@@ -27,9 +27,9 @@ Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings
                                                .clock = uv::read_clock,
                                                .wall = uv::read_wall_clock,
                                                .secret = uv::random_seed(),
-                                               .patience = options.lock_patience,
+                                               .lock_timeout = options.lock_timeout,
                                                .pause = [](Duration d) { std::this_thread::sleep_for(d); },
-                                               .cells = options.cells,
+                                               .metrics = options.metrics,
                                                .memory_limit = memory_limit(),
                                                .memory_in_use = memory_in_use()});
     if (!engine) return Error{engine.error()};
@@ -40,11 +40,11 @@ Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings
                  millis_of(uv::read_clock() - begin));
     }
     return std::unique_ptr<LocalStore>(
-        new LocalStore(std::move(*engine), settings.max_waiting + kQuestionsMax, main));
+        new LocalStore(std::move(*engine), settings.max_waiting + kCommandsMax, main));
 }
 
-LocalStore::LocalStore(std::unique_ptr<LocalEngine> engine, std::size_t questions_max, uv::Loop& main)
-    : engine_(std::move(engine)), questions_max_(questions_max), main_(main), thread_([this] { run(); }) {}
+LocalStore::LocalStore(std::unique_ptr<LocalEngine> engine, std::size_t commands_max, uv::Loop& main)
+    : engine_(std::move(engine)), commands_max_(commands_max), main_(main), thread_([this] { run(); }) {}
 
 LocalStore::~LocalStore() {
     {
@@ -55,9 +55,9 @@ LocalStore::~LocalStore() {
     thread_.join();
 }
 
-void LocalStore::look(const Digest& key, std::function<void(Result<KeyView>)> done) {
+void LocalStore::inspect(const Digest& key, std::function<void(Result<KeyView>)> done) {
     submit([this, key, done = std::move(done)](LocalEngine& engine, std::vector<Reply>&) {
-        main_.post([done, view = engine.look(key)] { done(view); });
+        main_.post([done, view = engine.inspect(key)] { done(view); });
     });
 }
 
@@ -76,26 +76,26 @@ void LocalStore::status(std::function<void(StoreStatus)> done) {
 // Any thread
 // ---------------------------------------------------------------------------------------------------------
 
-std::unique_ptr<StoreClient> LocalStore::connect(uv::Loop& loop, const StoreCells& cells) {
-    auto end = std::make_shared<End>();
+std::unique_ptr<StoreClient> LocalStore::connect(uv::Loop& loop, const StoreMetrics& metrics) {
+    auto end = std::make_shared<ClientHandle>();
     end->loop = &loop;
     {
         const std::lock_guard lock(mutex_);
         end->id = ++last_client_;
         ends_.emplace(end->id, end);
     }
-    return std::make_unique<LocalClient>(*this, std::move(end), loop, cells);
+    return std::make_unique<LocalClient>(*this, std::move(end), loop, metrics);
 }
 
-void LocalStore::hand_over(std::vector<Question>& questions) {
+void LocalStore::enqueue(std::vector<Command>& commands) {
     std::unique_lock lock(mutex_);
     if (queue_.empty()) {
-        queue_.swap(questions);
+        queue_.swap(commands);
     } else {
-        std::move(questions.begin(), questions.end(), std::back_inserter(queue_));
+        std::move(commands.begin(), commands.end(), std::back_inserter(queue_));
     }
     wake_if_idle(lock);
-    questions.clear();
+    commands.clear();
 }
 
 void LocalStore::submit(AdminTask task) {
@@ -114,68 +114,68 @@ void LocalStore::wake_if_idle(std::unique_lock<std::mutex>& lock) {
 // ---------------------------------------------------------------------------------------------------------
 
 void LocalStore::run() {
-    std::vector<Question> questions;
+    std::vector<Command> commands;
     std::vector<AdminTask> tasks;
     std::vector<Reply> replies;
     std::vector<std::uint32_t> closed;
-    while (wait_for_work(questions, tasks)) {
-        for (const Question& question : questions) {
-            if (std::holds_alternative<ClientGone>(question.what)) closed.push_back(question.ticket.client);
+    while (wait_for_work(commands, tasks)) {
+        for (const Command& command : commands) {
+            if (std::holds_alternative<ClientGone>(command.what)) closed.push_back(command.ticket.client);
         }
         std::size_t taken = 0;
         do {
             const std::size_t before = taken;
-            taken += engine_->round(std::span(questions).subspan(taken), replies);
-            gathering_.finished(taken - before, engine_->waited_for_disk());
+            taken += engine_->round(std::span(commands).subspan(taken), replies);
+            commit_delay_.finished(taken - before, engine_->waited_for_disk());
             for (const AdminTask& task : tasks)
                 task(*engine_, replies);
             tasks.clear();
-            hand_out(replies);
-            engine_->tidy();
-        } while (taken < questions.size());
-        questions.clear();
+            dispatch_replies(replies);
+            engine_->maintain();
+        } while (taken < commands.size());
+        commands.clear();
         forget_closed(std::exchange(closed, {}));
     }
     engine_->finish();
 }
 
-// False: stopping, and nothing is left to do.
-bool LocalStore::wait_for_work(std::vector<Question>& questions, std::vector<AdminTask>& tasks) {
+// Returns false when the store is stopping and no work is left.
+bool LocalStore::wait_for_work(std::vector<Command>& commands, std::vector<AdminTask>& tasks) {
     const std::optional<Instant> due = engine_->next_due();
     std::unique_lock lock(mutex_);
     const auto ready = [this] { return stopping_ || !queue_.empty() || !tasks_.empty(); };
     if (!ready()) {
         const Instant now = uv::read_clock();
         idle_ = true;
-        // An overdue time counts from now on: Instant::min() has no distance.
+        // An overdue time skips the wait; subtracting from Instant::min() would overflow.
         if (!due || *due > now)
             wake_.wait_for(lock, due ? std::min(*due - now, kSleepMax) : kSleepMax, ready);
         idle_ = false;
     }
     gather(lock);
-    questions.swap(queue_);
+    commands.swap(queue_);
     tasks.swap(tasks_);
-    return !stopping_ || !questions.empty() || !tasks.empty();
+    return !stopping_ || !commands.empty() || !tasks.empty();
 }
 
 void LocalStore::gather(std::unique_lock<std::mutex>& lock) {
-    bool yield = gathering_.begins() && !stopping_;
+    bool yield = commit_delay_.begins() && !stopping_;
     while (yield) {
         const std::size_t before = queue_.size();
         const Instant begin = uv::read_clock();
         lock.unlock();
         std::this_thread::yield();
         lock.lock();
-        yield = gathering_.yielded(queue_.size() - before, uv::read_clock() - begin);
+        yield = commit_delay_.yielded(queue_.size() - before, uv::read_clock() - begin);
     }
 }
 
-void LocalStore::hand_out(std::vector<Reply>& replies) {
+void LocalStore::dispatch_replies(std::vector<Reply>& replies) {
     if (replies.empty()) return;
     for (Reply& reply : replies)
         sorted_[reply.ticket.client].push_back(std::move(reply));
     replies.clear();
-    std::vector<std::pair<std::shared_ptr<End>, std::vector<Reply>>> out;
+    std::vector<std::pair<std::shared_ptr<ClientHandle>, std::vector<Reply>>> out;
     {
         const std::lock_guard lock(mutex_);
         for (auto& [id, list] : sorted_) {
@@ -188,7 +188,7 @@ void LocalStore::hand_out(std::vector<Reply>& replies) {
         post(end, std::move(list));
 }
 
-void LocalStore::post(const std::shared_ptr<End>& end, std::vector<Reply> replies) {
+void LocalStore::post(const std::shared_ptr<ClientHandle>& end, std::vector<Reply> replies) {
     const std::lock_guard lock(end->mutex);
     if (end->loop == nullptr) return;
     end->loop->post([end, replies = std::move(replies)] {

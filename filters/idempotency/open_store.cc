@@ -6,33 +6,32 @@
 namespace outrider::idempotency {
 
 Result<std::shared_ptr<Store>> open_store(const config::StoreSettings& settings, uv::Loop& main_loop,
-                                          const StoreCells& cells) {
+                                          const StoreMetrics& metrics) {
     if (settings.kind == config::StoreKind::kRedis)
-        return std::shared_ptr<Store>(make_redis_store(settings, main_loop, cells));
+        return std::shared_ptr<Store>(make_redis_store(settings, main_loop, metrics));
     LocalStore::Options options;
-    options.cells = cells;
+    options.metrics = metrics;
     auto opened = LocalStore::open(settings, main_loop, options);
     if (!opened) return Error{opened.error()};
     return std::shared_ptr<Store>(std::move(*opened));
 }
 
-StoreCells store_cells(Registry& metrics, const std::string& store, unsigned shard) {
-    StoreCells cells;
-    cells.seconds =
-        &metrics
+StoreMetrics store_metrics(Registry& registry, const std::string& store, unsigned shard) {
+    StoreMetrics metrics;
+    metrics.seconds =
+        &registry
              .histogram("idempotency_store_seconds",
-                        "From a question to the store to its answer, without the time a duplicate is parked.",
-                        {"store"})
+                        "Latency of a store operation, without the time a duplicate is parked.", {"store"})
              .at({store}, shard);
-    cells.errors =
-        &metrics
+    metrics.errors =
+        &registry
              .counter("idempotency_store_errors_total", "Times the store failed to read or write.", {"store"})
              .at({store}, shard);
-    return cells;
+    return metrics;
 }
 
-Histogram* wal_sync_cell(Registry& metrics, const std::string& store, unsigned shard) {
-    return &metrics.histogram("wal_sync_seconds", "Making a group of log records durable.", {"log"})
+Histogram* wal_sync_histogram(Registry& registry, const std::string& store, unsigned shard) {
+    return &registry.histogram("wal_sync_seconds", "Making a group of log records durable.", {"log"})
                 .at({store}, shard);
 }
 

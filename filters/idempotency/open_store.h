@@ -12,14 +12,14 @@
 
 namespace outrider::idempotency {
 
-// On the main thread, whose loop it is. A log is recovered before this returns; Redis is connected to when it is first needed.
+// Call this on the main thread. A log is recovered before it returns; Redis is connected on first use.
 Result<std::shared_ptr<Store>> open_store(const config::StoreSettings& settings, uv::Loop& main_loop,
-                                          const StoreCells& cells);
+                                          const StoreMetrics& metrics);
 
-// The cells that the thread of `shard` writes: a worker's, or, with the last one, the main thread and the store's own thread (of one store, each
-// cell has one writer).
-StoreCells store_cells(Registry& metrics, const std::string& store, unsigned shard);
-// The cell of the store's own thread, when it has a log.
-Histogram* wal_sync_cell(Registry& metrics, const std::string& store, unsigned shard);
+// Returns the metrics that the thread of `shard` writes. The last shard belongs to the main thread and the
+// store's own thread. Each cell of a store has one writer.
+StoreMetrics store_metrics(Registry& registry, const std::string& store, unsigned shard);
+// Returns the histogram that the store's own thread writes, for a store with a log.
+Histogram* wal_sync_histogram(Registry& registry, const std::string& store, unsigned shard);
 
 }  // namespace outrider::idempotency

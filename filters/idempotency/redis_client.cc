@@ -7,57 +7,58 @@ namespace outrider::idempotency {
 using namespace std::chrono_literals;
 
 namespace {
-// When Redis is full it does not say until when.
-constexpr Duration kRoomAfter = 1s;
+// A full Redis does not say when it will have room.
+constexpr Duration kFullRetryAfter = 1s;
 }  // namespace
 
-// One arrive script on its way.
-class RedisClient::Ask final : public RedisAsk {
+// One call of the arrive script in flight.
+class RedisClient::Call final : public RedisCall {
   public:
-    Ask(RedisClient& client, RedisQuestionRef question_, OwnerToken token_, Instant sent_, Instant since_,
-        ScriptBy by_, bool for_line_)
-        : question(std::move(question_)),
+    Call(RedisClient& client, PendingClaimRef pending_, OwnerToken token_, Instant sent_, Instant since_,
+         ScriptBy by_, bool for_queue_)
+        : pending(std::move(pending_)),
           token(token_),
           sent(sent_),
           since(since_),
           by(by_),
-          for_line(for_line_),
+          for_queue(for_queue_),
           client_(client) {}
 
-    void on_reply(std::unique_ptr<RedisAsk>, const redisReply& reply) override {
-        client_.heard(*this, reply);
+    void on_reply(std::unique_ptr<RedisCall>, const redisReply& reply) override {
+        client_.handle_reply(*this, reply);
     }
     void on_timeout() override {
         overdue = true;
         client_.failed(*this, StoreFailed{});
     }
-    void on_lost(std::unique_ptr<RedisAsk>) override {
+    void on_lost(std::unique_ptr<RedisCall>) override {
         if (!overdue) client_.failed(*this, StoreFailed{});
-        client_.parts_->reports.disown(question->request.key, {token, {}}, lease_end());
+        client_.parts_->reports.release_unused(pending->request.key, {token, {}}, lease_end());
     }
-    Instant lease_end() const { return sent + question->policy.lease; }
+    Instant lease_end() const { return sent + pending->policy.lease; }
 
-    const RedisQuestionRef question;
+    const PendingClaimRef pending;
     const OwnerToken token;
     const Instant sent;
-    const Instant since;  // the first question of this round
+    const Instant since;  // before any NOSCRIPT resend
     const ScriptBy by;
-    const bool for_line;  // asked by the first in line, for all (redis_waiting.h)
+    const bool for_queue;  // polls for a WaitQueue
     bool overdue = false;
 
   private:
     RedisClient& client_;
 };
 
-RedisClient::Parts::Parts(RedisClient& client, uv::Loop& loop, RedisShared& shared, const StoreCells& cells)
-    : link(loop, shared.settings, shared.master, shared.report, client, RedisLink::Use::kCommands),
-      reports(loop, shared.settings, shared.scripts, link, cells, client),
-      waiting(loop, shared.settings, shared.scripts, shared.master, shared.notices_report, shared.waiting,
+RedisClient::Parts::Parts(RedisClient& client, uv::Loop& loop, RedisShared& shared,
+                          const StoreMetrics& metrics)
+    : link(loop, shared.settings, shared.master, shared.error_log, client, RedisLink::Use::kCommands),
+      reports(loop, shared.settings, shared.scripts, link, metrics, client),
+      waiting(loop, shared.settings, shared.scripts, shared.master, shared.notices_error_log, shared.waiting,
               client) {}
 
-RedisClient::RedisClient(uv::Loop& loop, std::shared_ptr<RedisShared> shared, const StoreCells& cells)
-    : loop_(loop), shared_(std::move(shared)), cells_(cells), random_(uv::random_seed()) {
-    parts_ = std::make_unique<Parts>(*this, loop, *shared_, cells);
+RedisClient::RedisClient(uv::Loop& loop, std::shared_ptr<RedisShared> shared, const StoreMetrics& metrics)
+    : loop_(loop), shared_(std::move(shared)), metrics_(metrics), random_(uv::random_seed()) {
+    parts_ = std::make_unique<Parts>(*this, loop, *shared_, metrics);
     ++shared_->clients;
 }
 
@@ -68,7 +69,7 @@ RedisClient::~RedisClient() {
 void RedisClient::close() {
     if (parts_ == nullptr) return;
     *alive_ = false;
-    questions_.clear();
+    pending_claims_.clear();
     --shared_->clients;
     if (ready()) --shared_->connected;
     parts_.reset();
@@ -79,129 +80,129 @@ void RedisClient::on_link_up() {
     parts_->reports.resume();
 }
 
-// Asking
+// Claims
 // ---------------------------------------------------------------------------------------------------------
 
 void RedisClient::arrive(Claimant& claimant, const RequestDigests& request, const IdempotencyPolicy& policy,
                          Instant arrived) {
     if (parts_ == nullptr) return;
-    const auto question = std::make_shared<RedisQuestion>(
-        RedisQuestion{&claimant, request, policy, arrived, false, false, {}, {}});
-    claimant.store_slot = question.get();
-    questions_.insert(question);
-    if (send(question, ScriptBy::kSha, loop_.now(), false)) return;
-    later([this, question] { answer(*question, StoreFailed{}); });
+    const auto pending = std::make_shared<PendingClaim>(
+        PendingClaim{&claimant, request, policy, arrived, false, false, {}, {}});
+    claimant.store_slot = pending.get();
+    pending_claims_.insert(pending);
+    if (send(pending, ScriptBy::kSha, loop_.now(), false)) return;
+    later([this, pending] { deliver(*pending, StoreFailed{}); });
 }
 
-bool RedisClient::send(const RedisQuestionRef& question, ScriptBy by, Instant since, bool for_line) {
+bool RedisClient::send(const PendingClaimRef& pending, ScriptBy by, Instant since, bool for_queue) {
     const OwnerToken token{random_.next()};
-    const bool reexecute = question->policy.on_unknown == OnUnknown::kReexecute;
+    const bool reexecute = pending->policy.on_unknown == OnUnknown::kReexecute;
     shared_->scripts.arrive(
-        command_, {question->request, token, question->policy.lease, question->policy.window, reexecute}, by);
-    std::unique_ptr<RedisAsk> ask =
-        std::make_unique<Ask>(*this, question, token, loop_.now(), since, by, for_line);
-    return parts_->link.ask(ask, command_);
+        command_, {pending->request, token, pending->policy.lease, pending->policy.window, reexecute}, by);
+    std::unique_ptr<RedisCall> call =
+        std::make_unique<Call>(*this, pending, token, loop_.now(), since, by, for_queue);
+    return parts_->link.submit(call, command_);
 }
 
-bool RedisClient::ask_again(const RedisQuestionRef& question) {
-    return send(question, ScriptBy::kSha, loop_.now(), true);
+bool RedisClient::resend(const PendingClaimRef& pending) {
+    return send(pending, ScriptBy::kSha, loop_.now(), true);
 }
 
-// Hearing
+// Replies
 // ---------------------------------------------------------------------------------------------------------
 
-void RedisClient::heard(Ask& ask, const redisReply& reply) {
-    const RedisQuestionRef question = ask.question;
-    const ArriveReply said = read_arrive(reply);
-    if (const auto* failure = std::get_if<RedisFailure>(&said)) {
+void RedisClient::handle_reply(Call& call, const redisReply& reply) {
+    const PendingClaimRef pending = call.pending;
+    const ArriveReply parsed = read_arrive(reply);
+    if (const auto* failure = std::get_if<RedisFailure>(&parsed)) {
         const bool again =
-            failure->trouble == RedisTrouble::kNoScript && ask.by == ScriptBy::kSha && !ask.overdue;
-        if (again && question->claimant != nullptr &&
-            send(question, ScriptBy::kText, ask.since, ask.for_line))
+            failure->kind == RedisError::kNoScript && call.by == ScriptBy::kSha && !call.overdue;
+        if (again && pending->claimant != nullptr &&
+            send(pending, ScriptBy::kText, call.since, call.for_queue))
             return;
-        Verdict verdict = StoreFailed{};
-        if (failure->trouble == RedisTrouble::kMemoryFull) verdict = StoreFull{loop_.now() + kRoomAfter};
-        if (!ask.overdue) failed(ask, verdict);
-        if (parts_ != nullptr) parts_->link.trouble(failure->trouble, failure->error);
+        ClaimResult result = StoreFailed{};
+        if (failure->kind == RedisError::kMemoryFull) result = StoreFull{loop_.now() + kFullRetryAfter};
+        if (!call.overdue) failed(call, result);
+        if (parts_ != nullptr) parts_->link.on_error(failure->kind, failure->error);
         return;
     }
-    if (!ask.overdue && cells_.seconds != nullptr) cells_.seconds->observe(loop_.now() - ask.since);
-    if (const auto* claim = std::get_if<Claimed>(&said)) {
-        claimed(ask, *claim, said);
-    } else if (ask.overdue) {
-        // Told already.
-    } else if (ask.for_line) {
-        parts_->waiting.heard(question, said);
-    } else if (const auto* found = std::get_if<InFlight>(&said)) {
-        in_flight(question, *found);
-    } else if (const auto verdict = common_verdict(said, loop_.now())) {
-        answer(*question, *verdict);
+    if (!call.overdue && metrics_.seconds != nullptr) metrics_.seconds->observe(loop_.now() - call.since);
+    if (const auto* claim = std::get_if<Claimed>(&parsed)) {
+        claimed(call, *claim, parsed);
+    } else if (call.overdue) {
+        // The timeout was already reported.
+    } else if (call.for_queue) {
+        parts_->waiting.handle_reply(pending, parsed);
+    } else if (const auto* found = std::get_if<InFlight>(&parsed)) {
+        in_flight(pending, *found);
+    } else if (const auto result = shared_result(parsed, loop_.now())) {
+        deliver(*pending, *result);
     } else {
-        answer(*question, Mismatch{});
+        deliver(*pending, Mismatch{});
     }
 }
 
-void RedisClient::claimed(Ask& ask, const Claimed& claim, const ArriveReply& reply) {
-    const RedisQuestionRef& question = ask.question;
-    const Owner owner{ask.token, claim.generation};
-    const bool usable = !ask.overdue && question->claimant != nullptr && loop_.now() < ask.lease_end();
+void RedisClient::claimed(Call& call, const Claimed& claim, const ArriveReply& reply) {
+    const PendingClaimRef& pending = call.pending;
+    const Owner owner{call.token, claim.generation};
+    const bool usable = !call.overdue && pending->claimant != nullptr && loop_.now() < call.lease_end();
     if (!usable) {
-        parts_->reports.disown(question->request.key, owner, ask.lease_end());
-        if (!ask.overdue) failed(ask, StoreFailed{});
+        parts_->reports.release_unused(pending->request.key, owner, call.lease_end());
+        if (!call.overdue) failed(call, StoreFailed{});
         return;
     }
-    parts_->waiting.remove(*question);
-    answer(*question, Forward{owner, ask.lease_end(), claim.reexecution});
-    if (ask.for_line && parts_ != nullptr) parts_->waiting.heard(question, reply);
+    parts_->waiting.remove(*pending);
+    deliver(*pending, Forward{owner, call.lease_end(), claim.reexecution});
+    if (call.for_queue && parts_ != nullptr) parts_->waiting.handle_reply(pending, reply);
 }
 
-void RedisClient::in_flight(const RedisQuestionRef& question, const InFlight& found) {
-    const IdempotencyPolicy& policy = question->policy;
-    if (policy.in_flight == InFlightPolicy::kConflict || question->abandoned) {
-        answer(*question, Conflict{ConflictWhy::kInFlight, 0});
+void RedisClient::in_flight(const PendingClaimRef& pending, const InFlight& found) {
+    const IdempotencyPolicy& policy = pending->policy;
+    if (policy.in_flight == InFlightPolicy::kConflict || pending->abandoned) {
+        deliver(*pending, Conflict{ConflictReason::kInFlight, 0});
         return;
     }
-    if (loop_.now() >= question->wait_end()) {
-        answer(*question, Conflict{ConflictWhy::kWaitedTooLong, 0});
+    if (loop_.now() >= pending->wait_end()) {
+        deliver(*pending, Conflict{ConflictReason::kWaitedTooLong, 0});
         return;
     }
-    if (!parts_->waiting.park(question, found)) answer(*question, Conflict{ConflictWhy::kInFlight, 0});
+    if (!parts_->waiting.park(pending, found)) deliver(*pending, Conflict{ConflictReason::kInFlight, 0});
 }
 
-// A question without an answer. Those who wait go on waiting, whether or not the one who asked is still there.
-void RedisClient::failed(Ask& ask, const Verdict& verdict) {
-    if (ask.for_line) {
-        parts_->waiting.failed(*ask.question);
+// Handles a failed call. After a failed poll the queue keeps waiting, even if the polling request has left.
+void RedisClient::failed(Call& call, const ClaimResult& result) {
+    if (call.for_queue) {
+        parts_->waiting.failed(*call.pending);
     } else {
-        answer(*ask.question, verdict);
+        deliver(*call.pending, result);
     }
 }
 
-void RedisClient::answer(RedisQuestion& question, const Verdict& verdict) {
-    Claimant* const claimant = std::exchange(question.claimant, nullptr);
+void RedisClient::deliver(PendingClaim& pending, const ClaimResult& result) {
+    Claimant* const claimant = std::exchange(pending.claimant, nullptr);
     if (claimant == nullptr) return;
     const bool failed =
-        std::holds_alternative<StoreFailed>(verdict) || std::holds_alternative<StoreFull>(verdict);
-    if (failed && cells_.errors != nullptr) cells_.errors->add();
+        std::holds_alternative<StoreFailed>(result) || std::holds_alternative<StoreFull>(result);
+    if (failed && metrics_.errors != nullptr) metrics_.errors->add();
     claimant->store_slot = nullptr;
-    claimant->waited = question.waited;
-    questions_.erase(std::shared_ptr<RedisQuestion>(std::shared_ptr<void>(), &question));
-    claimant->on_verdict(verdict);
+    claimant->waited = pending.waited;
+    pending_claims_.erase(std::shared_ptr<PendingClaim>(std::shared_ptr<void>(), &pending));
+    claimant->on_claim_result(result);
 }
 
 // Owners and clients
 // ---------------------------------------------------------------------------------------------------------
 
 void RedisClient::leave(Claimant& claimant) {
-    auto* const slot = static_cast<RedisQuestion*>(claimant.store_slot);
+    auto* const slot = static_cast<PendingClaim*>(claimant.store_slot);
     if (slot == nullptr || parts_ == nullptr) return;
     slot->abandoned = true;
-    if (!slot->waiter) return;  // its answer is on its way
-    const auto found = questions_.find(std::shared_ptr<RedisQuestion>(std::shared_ptr<void>(), slot));
-    if (found == questions_.end()) return;
-    const RedisQuestionRef question = *found;
-    parts_->waiting.remove(*question);
-    later([this, question] { answer(*question, Conflict{ConflictWhy::kInFlight, 0}); });
+    if (!slot->waiter) return;  // a reply is already pending
+    const auto found = pending_claims_.find(std::shared_ptr<PendingClaim>(std::shared_ptr<void>(), slot));
+    if (found == pending_claims_.end()) return;
+    const PendingClaimRef pending = *found;
+    parts_->waiting.remove(*pending);
+    later([this, pending] { deliver(*pending, Conflict{ConflictReason::kInFlight, 0}); });
 }
 
 void RedisClient::settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) {

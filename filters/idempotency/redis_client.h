@@ -1,11 +1,11 @@
-// One worker's client of a store in Redis: sends its questions, reads the replies, and tells the callers.
+// One worker's client of a Redis store: sends commands, reads the replies, and calls the claimants back.
 //
-// A first request costs one round trip before it is forwarded and one before its answer's last byte goes out. The lease that a
-// Forward carries is counted from before the question was sent.
+// A first request costs one round trip before it is forwarded, and one before the last byte of its response
+// is sent. The lease in a Forward is counted from before the claim was sent.
 //
-// When a question gets no answer, StoreFailed is said, and the claim that may have been made is released as soon as Redis is heard of
-// again (redis_reports.h). A route with on_store_error = "forward" has then sent its request unprotected, and a duplicate may run again:
-// that is what unprotected means, and what it would be if the store had been down altogether.
+// A claim without a reply yields StoreFailed. Redis may have made the claim, so the client releases it once
+// Redis is reachable again (redis_reports.h). A route with on_store_error = "forward" has by then sent its
+// request unprotected. A duplicate may then execute again, exactly as if the store had been down.
 #pragma once
 
 #include <atomic>
@@ -24,24 +24,24 @@
 
 namespace outrider::idempotency {
 
-// The clients of a store share this. Any thread.
+// State shared by all clients of a store. Any thread may use it.
 struct RedisShared {
     explicit RedisShared(const config::StoreSettings& of)
         : settings(of),
           scripts(of.prefix),
           master(of.url),
-          report(of.name),
-          notices_report(of.name + ", notices of settled keys") {}
+          error_log(of.name),
+          notices_error_log(of.name + ", notices of settled keys") {}
 
     const config::StoreSettings settings;
     const RedisScripts scripts;
     RedisMaster master;
-    RedisReport report;
-    RedisReport notices_report;
+    RedisErrorLog error_log;
+    RedisErrorLog notices_error_log;
     std::atomic<std::uint64_t> waiting{0};
-    std::atomic<unsigned> tried{0};  // clients that know whether they reach Redis
+    std::atomic<unsigned> tried{0};  // clients past their first connect
     std::atomic<unsigned> clients{0};
-    std::atomic<unsigned> connected{0};  // clients that can ask
+    std::atomic<unsigned> connected{0};  // clients with a ready link
 };
 
 class RedisClient final : public StoreClient,
@@ -49,7 +49,7 @@ class RedisClient final : public StoreClient,
                           private RedisWaiting::Listener,
                           private RedisReports::Listener {
   public:
-    RedisClient(uv::Loop& loop, std::shared_ptr<RedisShared> shared, const StoreCells& cells);
+    RedisClient(uv::Loop& loop, std::shared_ptr<RedisShared> shared, const StoreMetrics& metrics);
     ~RedisClient() override;
 
     void arrive(Claimant& claimant, const RequestDigests& request, const IdempotencyPolicy& policy,
@@ -63,35 +63,35 @@ class RedisClient final : public StoreClient,
     std::uint64_t writes() const { return parts_ != nullptr ? parts_->link.writes() : 0; }
 
   private:
-    class Ask;
+    class Call;
     struct Parts {
-        Parts(RedisClient& client, uv::Loop& loop, RedisShared& shared, const StoreCells& cells);
+        Parts(RedisClient& client, uv::Loop& loop, RedisShared& shared, const StoreMetrics& metrics);
         RedisLink link;
         RedisReports reports;
         RedisWaiting waiting;
     };
 
-    bool send(const RedisQuestionRef& question, ScriptBy by, Instant since, bool for_line);
-    void heard(Ask& ask, const redisReply& reply);
-    void claimed(Ask& ask, const Claimed& claim, const ArriveReply& reply);
-    void in_flight(const RedisQuestionRef& question, const InFlight& found);
-    void failed(Ask& ask, const Verdict& verdict);
+    bool send(const PendingClaimRef& pending, ScriptBy by, Instant since, bool for_queue);
+    void handle_reply(Call& call, const redisReply& reply);
+    void claimed(Call& call, const Claimed& claim, const ArriveReply& reply);
+    void in_flight(const PendingClaimRef& pending, const InFlight& found);
+    void failed(Call& call, const ClaimResult& result);
     void later(std::function<void()> task);
 
     void on_link_up() override;
     void on_link_down() override { --shared_->connected; }
     void on_link_tried() override { ++shared_->tried; }
-    bool ask_again(const RedisQuestionRef& question) override;
-    void answer(RedisQuestion& question, const Verdict& verdict) override;
+    bool resend(const PendingClaimRef& pending) override;
+    void deliver(PendingClaim& pending, const ClaimResult& result) override;
     void on_key_settled(const Digest& key) override { parts_->waiting.settled(key); }
 
     uv::Loop& loop_;
     std::shared_ptr<RedisShared> shared_;
-    StoreCells cells_;
+    StoreMetrics metrics_;
     Random random_;
     std::string command_;
-    std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);  // tasks that were posted look at it
-    std::unordered_set<RedisQuestionRef> questions_;              // not answered
+    std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);  // checked by posted tasks
+    std::unordered_set<PendingClaimRef> pending_claims_;          // awaiting a result
     std::unique_ptr<Parts> parts_;                                // null: closed
 };
 

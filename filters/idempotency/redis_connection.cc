@@ -13,8 +13,8 @@
 namespace outrider::idempotency {
 
 namespace {
-// Reads of one event: hiredis reads 16 KiB at a time, and poll is level-triggered.
-constexpr int kReadsAnEvent = 16;
+// Limits the reads per event: hiredis reads 16 KiB at a time, and poll is level-triggered.
+constexpr int kReadsPerEvent = 16;
 }  // namespace
 
 std::string RedisAddress::text() const {
@@ -22,25 +22,25 @@ std::string RedisAddress::text() const {
     return (v6 ? "[" + ip + "]" : ip) + ":" + std::to_string(port);
 }
 
-// Between hiredis and the loop. It outlives the connection while a function of hiredis that it called has not returned, and is
-// let go when hiredis cleans up.
+// Adapts hiredis to the loop. A bridge outlives its connection until the running hiredis call returns, and is
+// released when hiredis cleans up.
 class RedisConnection::Bridge final : public uv::Poll::Handler, private uv::TurnEnd {
   public:
-    Bridge(uv::Loop& loop, Listener& owner) : loop_(loop), owner_(&owner) {}
+    Bridge(uv::Loop& loop, Listener& listener) : loop_(loop), listener_(&listener) {}
 
-    static Result<std::shared_ptr<Bridge>> open(uv::Loop& loop, const RedisAddress& to, Listener& owner);
+    static Result<std::shared_ptr<Bridge>> open(uv::Loop& loop, const RedisAddress& to, Listener& listener);
 
     void command(std::string_view formatted, redisCallbackFn* callback) {
-        if (context_ == nullptr) return;  // on_broken() is on its way
+        if (context_ == nullptr) return;  // on_broken() is pending
         if (callback == &Bridge::on_reply) {
-            ++unanswered_;
+            ++outstanding_;
         } else {
-            subscribed_ = true;  // from now on things come unasked
+            subscribed_ = true;  // unsolicited messages are now expected
         }
         redisAsyncFormattedCommand(context_, callback, nullptr, formatted.data(), formatted.size());
     }
     void abandon() {
-        owner_ = nullptr;
+        listener_ = nullptr;
         if (context_ != nullptr) redisAsyncFree(context_);
     }
     void read_some();
@@ -59,43 +59,43 @@ class RedisConnection::Bridge final : public uv::Poll::Handler, private uv::Turn
     void watch() {
         if (poll_ != nullptr) poll_->watch(reading_, writing_);
     }
-    bool nothing_unasked(bool in_buffer);
-    void tell_connected();
+    bool no_unsolicited_reply(bool in_buffer);
+    void notify_connected();
     void broken(const std::string& why);
     void cleaned_up();
 
     static Bridge& of(void* data) { return *static_cast<Bridge*>(data); }
 
     uv::Loop& loop_;
-    Listener* owner_;  // null: told, or gone
+    Listener* listener_;  // null: notified or gone
     redisAsyncContext* context_ = nullptr;
     std::unique_ptr<uv::Poll> poll_;
-    std::shared_ptr<Bridge> self_;  // while hiredis holds a pointer to this
+    std::shared_ptr<Bridge> self_;  // while hiredis points to this
     bool reading_ = false;
     bool writing_ = false;
     bool in_write_ = false;
     bool connected_ = false;
-    bool connected_told_ = false;
+    bool connected_notified_ = false;
     bool subscribed_ = false;
-    std::uint64_t unanswered_ = 0;
+    std::uint64_t outstanding_ = 0;
     std::uint64_t replies_ = 0;
     std::uint64_t writes_ = 0;
 };
 
 Result<std::shared_ptr<RedisConnection::Bridge>> RedisConnection::Bridge::open(uv::Loop& loop,
                                                                                const RedisAddress& to,
-                                                                               Listener& owner) {
+                                                                               Listener& listener) {
     redisAsyncContext* const context =
-        redisAsyncConnect(to.ip.c_str(), to.port);  // a literal: no look-up that blocks
+        redisAsyncConnect(to.ip.c_str(), to.port);  // a literal: no blocking lookup
     if (context == nullptr) return Error{"out of memory"};
     const auto failed = [&](std::string why) {
         redisAsyncFree(context);
         return Error{std::move(why)};
     };
     if (context->err != 0) return failed(context->errstr);
-    if (uv::is_held_back(context->c.fd)) return failed("no file descriptor is left");
+    if (uv::is_reserved_fd(context->c.fd)) return failed("no file descriptor is left");
     ::fcntl(context->c.fd, F_SETFD, FD_CLOEXEC);
-    auto bridge = std::make_shared<Bridge>(loop, owner);
+    auto bridge = std::make_shared<Bridge>(loop, listener);
     auto poll = uv::Poll::open(loop, context->c.fd, *bridge);
     if (!poll) return failed(poll.error());
     bridge->poll_ = std::move(poll.value());
@@ -119,7 +119,7 @@ void RedisConnection::Bridge::attach(redisAsyncContext* context) {
     });
 }
 
-// Before the connection stands, writability is what tells that it does.
+// While connecting, writability signals that the connection is established.
 void RedisConnection::Bridge::wants_write() {
     if (connected_ && !in_write_) {
         if (!writing_) loop_.add_turn_end(*this);
@@ -136,37 +136,37 @@ void RedisConnection::Bridge::write_now() {
     if (connected_) ++writes_;
     redisAsyncHandleWrite(context_);
     in_write_ = false;
-    tell_connected();
+    notify_connected();
 }
 
 void RedisConnection::Bridge::read_some() {
     const auto keep = self_;
-    for (int i = 0; i < kReadsAnEvent && context_ != nullptr; ++i) {
-        if (connected_ && unanswered_ == 0 && !subscribed_ && !nothing_unasked(false)) return;
+    for (int i = 0; i < kReadsPerEvent && context_ != nullptr; ++i) {
+        if (connected_ && outstanding_ == 0 && !subscribed_ && !no_unsolicited_reply(false)) return;
         const std::uint64_t before = replies_;
         const std::size_t held = context_->c.reader->len;
         redisAsyncHandleRead(context_);
-        tell_connected();
+        notify_connected();
         if (context_ == nullptr) return;
         if (context_->c.reader->len > kReplyBytesMax) {
             broken("a reply of more than 32 MiB");
             return;
         }
-        // No reply came and no part of one: there was nothing more to read.
+        // No complete or partial reply arrived, so the socket is drained.
         if (replies_ == before && context_->c.reader->len == held) return;
-        if (unanswered_ == 0) return;
+        if (outstanding_ == 0) return;
     }
 }
 
-void RedisConnection::Bridge::tell_connected() {
-    if (!connected_ || connected_told_ || owner_ == nullptr || context_ == nullptr) return;
-    connected_told_ = true;
+void RedisConnection::Bridge::notify_connected() {
+    if (!connected_ || connected_notified_ || listener_ == nullptr || context_ == nullptr) return;
+    connected_notified_ = true;
     redisEnableKeepAlive(&context_->c);
-    owner_->on_connected();
+    listener_->on_connected();
 }
 
-// False, and the connection is over, when something arrived that nobody asked for and that is no error.
-bool RedisConnection::Bridge::nothing_unasked(bool in_buffer) {
+// Returns false and closes the connection if an unsolicited reply other than an error has arrived.
+bool RedisConnection::Bridge::no_unsolicited_reply(bool in_buffer) {
     const redisReader& reader = *context_->c.reader;
     char first = '-';
     if (reader.len > reader.pos) {
@@ -181,37 +181,37 @@ bool RedisConnection::Bridge::nothing_unasked(bool in_buffer) {
 
 void RedisConnection::Bridge::on_reply(redisAsyncContext* context, void* reply, void*) {
     auto* const self = static_cast<Bridge*>(context->data);
-    if (self == nullptr || reply == nullptr) return;  // broken: told once, for all
-    --self->unanswered_;
+    if (self == nullptr || reply == nullptr) return;  // on_broken() covers all commands
+    --self->outstanding_;
     ++self->replies_;
-    if (self->owner_ != nullptr) self->owner_->on_reply(*static_cast<const redisReply*>(reply));
-    const bool open = self->owner_ != nullptr && self->context_ != nullptr;
-    if (open && self->unanswered_ == 0 && !self->subscribed_) self->nothing_unasked(true);
+    if (self->listener_ != nullptr) self->listener_->on_reply(*static_cast<const redisReply*>(reply));
+    const bool open = self->listener_ != nullptr && self->context_ != nullptr;
+    if (open && self->outstanding_ == 0 && !self->subscribed_) self->no_unsolicited_reply(true);
 }
 
 void RedisConnection::Bridge::on_channel(redisAsyncContext* context, void* reply, void*) {
     auto* const self = static_cast<Bridge*>(context->data);
-    if (self == nullptr || reply == nullptr || self->owner_ == nullptr) return;
+    if (self == nullptr || reply == nullptr || self->listener_ == nullptr) return;
     ++self->replies_;
-    const auto& said = *static_cast<const redisReply*>(reply);
-    if (said.type == REDIS_REPLY_ERROR) {
-        self->broken(std::string(said.str, said.len));
+    const auto& parsed = *static_cast<const redisReply*>(reply);
+    if (parsed.type == REDIS_REPLY_ERROR) {
+        self->broken(std::string(parsed.str, parsed.len));
         return;
     }
     const auto text = [&](std::size_t i) {
-        if (said.type != REDIS_REPLY_ARRAY || said.elements <= i) return std::string_view();
-        const redisReply& element = *said.element[i];
+        if (parsed.type != REDIS_REPLY_ARRAY || parsed.elements <= i) return std::string_view();
+        const redisReply& element = *parsed.element[i];
         return element.type == REDIS_REPLY_STRING ? std::string_view(element.str, element.len)
                                                   : std::string_view();
     };
-    self->owner_->on_channel(text(0), text(1));
+    self->listener_->on_channel(text(0), text(1));
 }
 
-// Found out here, not by hiredis.
+// Closes the connection for an error that hiredis did not detect itself.
 void RedisConnection::Bridge::broken(const std::string& why) {
-    Owner* const owner = std::exchange(owner_, nullptr);
-    redisAsyncFree(context_);  // from within a reply: when that returns
-    if (owner != nullptr) owner->on_broken(why);
+    Listener* const listener = std::exchange(listener_, nullptr);
+    redisAsyncFree(context_);  // deferred inside a reply callback
+    if (listener != nullptr) listener->on_broken(why);
 }
 
 // The context is about to be freed.
@@ -221,12 +221,13 @@ void RedisConnection::Bridge::cleaned_up() {
     context_->data = nullptr;
     context_ = nullptr;
     poll_.reset();  // before hiredis closes the socket
-    if (Owner* const owner = std::exchange(owner_, nullptr); owner != nullptr) owner->on_broken(why);
+    if (Listener* const listener = std::exchange(listener_, nullptr); listener != nullptr)
+        listener->on_broken(why);
 }
 
 Result<std::unique_ptr<RedisConnection>> RedisConnection::open(uv::Loop& loop, const RedisAddress& to,
-                                                               Listener& owner) {
-    auto bridge = Bridge::open(loop, to, owner);
+                                                               Listener& listener) {
+    auto bridge = Bridge::open(loop, to, listener);
     if (!bridge) return Error{bridge.error()};
     return std::unique_ptr<RedisConnection>(new RedisConnection(std::move(bridge.value())));
 }

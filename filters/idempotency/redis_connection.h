@@ -1,15 +1,17 @@
 // One connection to Redis: hiredis's asynchronous context on our loop.
 //
-// Commands of one turn of the loop leave in one write at its end. hiredis asks for writability after each command; that is taken
-// as "there is something to flush", and the socket is watched for it only while the kernel has not taken everything.
+// The commands of one loop turn are sent in one write at its end. hiredis requests writability after each
+// command; this class takes that as a request to flush. The socket is polled for writability only while the
+// kernel has not accepted everything.
 //
-// hiredis ends the process (assert) when something that is no error arrives unasked, so that is looked for before it reads and
-// after each reply, and ends the connection instead.
+// hiredis aborts the process (assert) on an unsolicited reply that is not an error. This class checks for
+// such a reply before each read and after each reply, and closes the connection instead.
 //
 // Invariants
-//   * Replies come in the order of the commands, one each; on_broken() comes last, at most once, and not after the destructor.
-//   * Callbacks come inside a Loop::Event, never from within a call, and may destroy the connection.
-//   * SIGPIPE is ignored in the process: hiredis writes with write(2).
+//   * Each command gets one reply, in order. on_broken() comes last, at most once, and never after the
+//     destructor.
+//   * Callbacks run inside a Loop::Event, never from within a call, and may destroy the connection.
+//   * The process ignores SIGPIPE, because hiredis writes with write(2).
 #pragma once
 
 #include <cstdint>
@@ -35,7 +37,7 @@ class RedisConnection {
     class Listener {
       public:
         virtual void on_connected() = 0;
-        // To the oldest command that has none yet. `reply` is valid during the call.
+        // Delivers the reply to the oldest outstanding command. `reply` is valid during the call.
         virtual void on_reply(const redisReply& reply) = 0;
         // A message of a subscription: the kind ("subscribe", "message", …) and the channel.
         virtual void on_channel(std::string_view kind, std::string_view channel) = 0;
@@ -49,17 +51,18 @@ class RedisConnection {
 
     // Begins to connect; on_connected() or on_broken() follows.
     static Result<std::unique_ptr<RedisConnection>> open(uv::Loop& loop, const RedisAddress& to,
-                                                         Listener& owner);
+                                                         Listener& listener);
     ~RedisConnection();
     RedisConnection(const RedisConnection&) = delete;
     RedisConnection& operator=(const RedisConnection&) = delete;
 
-    // A whole command in Redis's protocol. After on_connected().
+    // Sends a command that is encoded in Redis's protocol. Call it only after on_connected().
     void command(std::string_view formatted);
-    // A SUBSCRIBE or UNSUBSCRIBE; on_channel() follows. On a connection that sends no other command any more.
+    // Sends SUBSCRIBE or UNSUBSCRIBE; on_channel() follows. The connection must send no other command
+    // afterwards.
     void channel_command(std::string_view formatted);
 
-    // Reads what has arrived and was not read yet, for one who is about to judge that nothing did.
+    // Reads pending input. Call it before declaring a timeout.
     void read_now();
 
     std::uint64_t writes() const;  // write(2) calls

@@ -1,4 +1,4 @@
-// Turns the errors of Redis into something to act on. Pure.
+// Classifies and describes Redis errors. Pure.
 #pragma once
 
 #include <cstdint>
@@ -10,60 +10,61 @@
 
 namespace outrider::idempotency {
 
-enum class RedisTrouble : std::uint8_t {
+enum class RedisError : std::uint8_t {
     kNone,
-    kUnreachable,    // no address, no connection, a broken one
-    kSlow,           // no answer within operation_timeout
-    kCredentials,    // NOAUTH, WRONGPASS, AUTH without a password set
+    kUnreachable,    // DNS, connect or connection failure
+    kSlow,           // no reply within operation_timeout
+    kCredentials,    // NOAUTH, WRONGPASS, needless AUTH
     kNotPermitted,   // NOPERM
-    kLoading,        // LOADING: it has been started and reads its data
-    kReadOnly,       // READONLY: a replica, perhaps a master until a moment ago
+    kLoading,        // LOADING: still reading its data
+    kReadOnly,       // READONLY: a replica, perhaps demoted
     kReplaced,       // Sentinel promotes another server
     kMemoryFull,     // OOM: maxmemory is reached
-    kCannotPersist,  // MISCONF: its disk fails, and it is configured to refuse writes then
+    kCannotPersist,  // MISCONF: disk failure blocks writes
     kNoReplicas,     // NOREPLICAS, MASTERDOWN
     kCluster,        // MOVED, ASK, CLUSTERDOWN, CROSSSLOT: cluster mode
-    kBusy,           // BUSY: a script of somebody else runs too long
-    kNoScript,       // NOSCRIPT: a restart or SCRIPT FLUSH; nothing is wrong
+    kBusy,           // BUSY: another client's slow script
+    kNoScript,       // NOSCRIPT: restart or flush; harmless
     kRefused,        // too many clients, protected mode
     kOther,
 };
 
-// Classifies an error reply. Errors from within a script carry the text of the command that failed (before Redis 7 in the middle).
-RedisTrouble classify_redis_error(std::string_view error);
+// Classifies an error reply. An error from a script contains the failed command's error, in the middle of the
+// text before Redis 7.
+RedisError classify_redis_error(std::string_view error);
 
-// Whether another connection, perhaps to another server, may help and this one will not.
-bool ends_connection(RedisTrouble trouble);
+// True if this connection is useless, and a new one, perhaps to another server, may help.
+bool ends_connection(RedisError kind);
 
-// "Redis at 10.0.0.1:6379 is a read-only replica: …". `error` is quoted for kOther and kUnreachable, shortened and without
-// control characters; Redis puts no password and no key of ours into those.
-std::string redis_sentence(RedisTrouble trouble, std::string_view where, std::string_view error);
+// Returns a sentence like "Redis at 10.0.0.1:6379 is a read-only replica: …". kOther and kUnreachable quote
+// `error`, shortened and without control characters. Redis puts no password or key into those errors.
+std::string describe_redis_error(RedisError kind, std::string_view where, std::string_view error);
 
-// The log lines of all connections of a store: one line when something goes wrong, one when it is well again, however many threads
-// find out. The same trouble within kQuiet of its last line is not said again, nor is its end, unless it lasts
-// longer. Any thread.
-class RedisReport {
+// Logs errors for all connections of a store: one line per failure and one per recovery, however many threads
+// notice. An error that recurs within kLogInterval of its last line is not logged, nor is its recovery,
+// unless the error outlasts the interval. Any thread may use it.
+class RedisErrorLog {
   public:
-    static constexpr Duration kQuiet = std::chrono::seconds(10);
+    static constexpr Duration kLogInterval = std::chrono::seconds(10);
 
-    explicit RedisReport(std::string store) : store_(std::move(store)) {}
+    explicit RedisErrorLog(std::string store) : store_(std::move(store)) {}
 
-    void trouble(RedisTrouble trouble, std::string_view where, std::string_view error, Instant now);
-    void well(std::string_view where);
-    // Redis may throw keys away to make room. Once.
+    void on_error(RedisError kind, std::string_view where, std::string_view error, Instant now);
+    void on_recovered(std::string_view where);
+    // Warns once that Redis may evict keys.
     void may_evict(std::string_view where, std::string_view policy);
-    // The last trouble as a sentence; empty when all is well.
+    // Returns the current error as a sentence, or an empty string.
     std::string problem() const;
 
   private:
     mutable std::mutex mutex_;
     std::string store_;
-    RedisTrouble last_ = RedisTrouble::kNone;
+    RedisError last_ = RedisError::kNone;
     std::string problem_;
-    bool last_said_ = false;
-    RedisTrouble said_ = RedisTrouble::kNone;  // in the last line
-    Instant quiet_until_{};                    // about it
-    bool eviction_said_ = false;
+    bool last_logged_ = false;
+    RedisError logged_ = RedisError::kNone;  // in the last line
+    Instant quiet_until_{};                  // no repeat of logged_ before
+    bool eviction_logged_ = false;
 };
 
 }  // namespace outrider::idempotency

@@ -1,4 +1,4 @@
-// Finds the addresses of a Redis or a Sentinel: its literal address, or what DNS says of its name.
+// Resolves the host of a Redis or a Sentinel: a literal address is used as it is, and a name goes to DNS.
 #pragma once
 
 #include <functional>
@@ -26,7 +26,7 @@ class RedisFinder {
 
   private:
     uv::Loop& loop_;
-    std::unique_ptr<uv::Resolver> resolver_;  // on first need
+    std::unique_ptr<uv::Resolver> resolver_;  // created on first use
     std::uint64_t round_ = 0;
 };
 

@@ -15,23 +15,23 @@ constexpr Duration kBackoffFirst = 50ms;
 constexpr Duration kBackoffMax = 2s;
 constexpr Duration kBrokenAfterMin = 200ms;
 
-std::string described(const config::RedisUrl& url) {
+std::string describe_url(const config::RedisUrl& url) {
     return url.sentinel ? "Sentinel's \"" + url.service + "\"" : to_string(url.hosts.front());
 }
 }  // namespace
 
 RedisLink::RedisLink(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master,
-                     RedisReport& report, Listener& owner, Use use)
+                     RedisErrorLog& error_log, Listener& listener, Use use)
     : loop_(loop),
       settings_(settings),
       master_(master),
-      report_(report),
-      owner_(owner),
+      error_log_(error_log),
+      listener_(listener),
       use_(use),
       subscription_(master, loop, [this] { on_master_changed(); }),
       finder_(loop),
       random_(uv::random_seed()),
-      where_(described(settings.url)) {
+      where_(describe_url(settings.url)) {
     loop_.schedule(*this, 0ns);
 }
 
@@ -45,15 +45,15 @@ void RedisLink::find() {
     const MasterChoice choice = master_.get();
     if (!choice.master && choice.problem.empty()) return;  // on_master_changed() follows
     state_ = State::kFinding;
-    where_ = described(settings_.url);
+    where_ = describe_url(settings_.url);
     if (!choice.problem.empty()) {
-        fail(RedisTrouble::kUnreachable, choice.problem);
+        fail(RedisError::kUnreachable, choice.problem);
         return;
     }
     server_ = *choice.master;
     finder_.find(server_, [this](Result<std::vector<RedisAddress>> found) {
         if (!found) {
-            fail(RedisTrouble::kUnreachable, found.error());
+            fail(RedisError::kUnreachable, found.error());
             return;
         }
         addresses_ = std::move(found.value());
@@ -65,24 +65,24 @@ void RedisLink::find() {
 void RedisLink::on_master_changed() {
     if (state_ != State::kBackoff && master_.get().master == server_) return;
     failures_ = 0;
-    state_ == State::kBackoff ? find() : fail(RedisTrouble::kReplaced, {});
+    state_ == State::kBackoff ? find() : fail(RedisError::kReplaced, {});
 }
 
 void RedisLink::connect() {
     state_ = State::kConnecting;
-    // Another address of the same name with each try.
+    // Each attempt uses the next address of the name.
     const RedisAddress& to = addresses_[failures_ % addresses_.size()];
     where_ = to.text();
     auto connection = RedisConnection::open(loop_, to, *this);
     if (!connection) {
-        fail(RedisTrouble::kUnreachable, connection.error());
+        fail(RedisError::kUnreachable, connection.error());
         return;
     }
     connection_ = std::move(connection.value());
     loop_.schedule(*this, settings_.connect_timeout);
 }
 
-void RedisLink::introduce() {
+void RedisLink::handshake() {
     std::string out;
     const auto send = [&](Step step) {
         connection_->command(out);
@@ -113,43 +113,44 @@ void RedisLink::introduce() {
     send(Step::kMemory);
 }
 
-void RedisLink::stepped(const redisReply& reply) {
+void RedisLink::on_handshake_reply(const redisReply& reply) {
     const Step step = steps_.front();
     steps_.pop_front();
     const auto error = error_of(reply);
-    // A user may lack the permission to ask for the role and for the memory.
+    // The Redis user may lack permission for ROLE and INFO.
     const bool needed = step != Step::kRole && step != Step::kMemory;
     if (error && step == Step::kAuth &&
-        (error->trouble == RedisTrouble::kOther || error->trouble == RedisTrouble::kNotPermitted)) {
-        // Not shown: "unknown command 'AUTH', with args beginning with: ..." has the password in it.
-        fail(RedisTrouble::kCredentials, {});
+        (error->kind == RedisError::kOther || error->kind == RedisError::kNotPermitted)) {
+        // The error text is withheld: "unknown command 'AUTH', with args beginning with: ..." has the
+        // password.
+        fail(RedisError::kCredentials, {});
         return;
     }
-    if (error && (needed || error->trouble != RedisTrouble::kNotPermitted) && step != Step::kMemory) {
-        fail(error->trouble, error->error);
+    if (error && (needed || error->kind != RedisError::kNotPermitted) && step != Step::kMemory) {
+        fail(error->kind, error->error);
         return;
     }
     if (step == Step::kRole && !error && reply.type == REDIS_REPLY_ARRAY && reply.elements > 0 &&
         text_of(*reply.element[0]) != "master") {
-        fail(RedisTrouble::kReadOnly, {});
+        fail(RedisError::kReadOnly, {});
         return;
     }
-    if (step == Step::kMemory) look_at_memory(reply);
+    if (step == Step::kMemory) check_eviction_policy(reply);
     if (steps_.empty()) become_ready();
 }
 
-void RedisLink::look_at_memory(const redisReply& reply) {
+void RedisLink::check_eviction_policy(const redisReply& reply) {
     constexpr std::string_view kPolicy = "maxmemory_policy:";
     std::string_view text = text_of(reply);
     const auto at = reply.type == REDIS_REPLY_ERROR ? std::string_view::npos : text.find(kPolicy);
     if (at == std::string_view::npos) return;
     text.remove_prefix(at + kPolicy.size());
     text = text.substr(0, text.find_first_of("\r\n"));
-    if (text != "noeviction") report_.may_evict(where_, text);
+    if (text != "noeviction") error_log_.may_evict(where_, text);
 }
 
 void RedisLink::tried() {
-    if (!tried_) owner_.on_link_tried();
+    if (!tried_) listener_.on_link_tried();
     tried_ = true;
 }
 
@@ -157,42 +158,43 @@ void RedisLink::become_ready() {
     state_ = State::kReady;
     tried();
     loop_.cancel(*this);
-    if (use_ == Use::kCommands) report_.well(where_);
-    owner_.on_link_up();
+    if (use_ == Use::kCommands) error_log_.on_recovered(where_);
+    listener_.on_link_up();
 }
 
-void RedisLink::fail(RedisTrouble trouble, std::string_view error) {
+void RedisLink::fail(RedisError kind, std::string_view error) {
     if (state_ == State::kBackoff) return;
     const bool was_ready = ready();
     state_ = State::kBackoff;
     tried();
-    report_.trouble(trouble, where_, error, loop_.now());
+    error_log_.on_error(kind, where_, error, loop_.now());
     finder_.cancel();
     connection_.reset();
     steps_.clear();
-    const Duration most = std::min(kBackoffMax, kBackoffFirst * (1 << std::min(failures_, 6u)));
+    const Duration backoff_cap = std::min(kBackoffMax, kBackoffFirst * (1 << std::min(failures_, 6u)));
     ++failures_;
     loop_.schedule(
-        *this, Duration(static_cast<std::int64_t>(random_.below(static_cast<std::uint64_t>(most.count())))));
-    overdue_ = asked_bytes_ = 0;
-    std::deque<Asked> lost;
-    lost.swap(asks_);
-    if (was_ready) owner_.on_link_down();
-    for (Asked& asked : lost) {
-        RedisAsk& ask = *asked.ask;
-        ask.on_lost(std::move(asked.ask));
+        *this,
+        Duration(static_cast<std::int64_t>(random_.below(static_cast<std::uint64_t>(backoff_cap.count())))));
+    overdue_ = pending_bytes_ = 0;
+    std::deque<PendingCall> lost;
+    lost.swap(calls_);
+    if (was_ready) listener_.on_link_down();
+    for (PendingCall& pending : lost) {
+        RedisCall& call = *pending.call;
+        call.on_lost(std::move(pending.call));
     }
 }
 
-// Questions
+// Calls
 // ---------------------------------------------------------------------------------------------------------
 
-bool RedisLink::ask(std::unique_ptr<RedisAsk>& ask, std::string_view command) {
-    const bool full = asks_.size() >= kOutstandingMax || asked_bytes_ + command.size() > kOutstandingBytes;
-    if (!ready() || (full && !asks_.empty())) return false;
+bool RedisLink::submit(std::unique_ptr<RedisCall>& call, std::string_view command) {
+    const bool full = calls_.size() >= kOutstandingMax || pending_bytes_ + command.size() > kOutstandingBytes;
+    if (!ready() || (full && !calls_.empty())) return false;
     connection_->command(command);
-    asks_.push_back({std::move(ask), loop_.now(), command.size()});
-    asked_bytes_ += command.size();
+    calls_.push_back({std::move(call), loop_.now(), command.size()});
+    pending_bytes_ += command.size();
     if (!scheduled()) arm_for_oldest();
     return true;
 }
@@ -203,31 +205,31 @@ void RedisLink::channel_command(std::string_view command) {
 
 void RedisLink::on_reply(const redisReply& reply) {
     if (!steps_.empty()) {
-        stepped(reply);
+        on_handshake_reply(reply);
         return;
     }
-    require(!asks_.empty(), "a reply belongs to a question");
+    require(!calls_.empty(), "a Redis reply needs an outstanding call");
     failures_ = 0;
-    if (troubled_ && reply.type != REDIS_REPLY_ERROR) {
-        troubled_ = false;
-        report_.well(where_);
+    if (error_reported_ && reply.type != REDIS_REPLY_ERROR) {
+        error_reported_ = false;
+        error_log_.on_recovered(where_);
     }
-    std::unique_ptr<RedisAsk> ask = std::move(asks_.front().ask);
-    if (asks_.front().overdue) --overdue_;
-    asked_bytes_ -= asks_.front().bytes;
-    asks_.pop_front();
-    // The timer stays where it is, at the latest where the next one needs it.
-    RedisAsk& asked = *ask;
-    asked.on_reply(std::move(ask), reply);
+    std::unique_ptr<RedisCall> call = std::move(calls_.front().call);
+    if (calls_.front().overdue) --overdue_;
+    pending_bytes_ -= calls_.front().bytes;
+    calls_.pop_front();
+    // The timer is not rearmed: it already fires no later than the next call needs.
+    RedisCall& pending = *call;
+    pending.on_reply(std::move(call), reply);
 }
 
-void RedisLink::trouble(RedisTrouble trouble, std::string_view error) {
-    if (trouble == RedisTrouble::kNoScript) return;
-    if (ready() && ends_connection(trouble)) {
-        fail(trouble, error);
+void RedisLink::on_error(RedisError kind, std::string_view error) {
+    if (kind == RedisError::kNoScript) return;
+    if (ready() && ends_connection(kind)) {
+        fail(kind, error);
     } else {
-        troubled_ = true;
-        report_.trouble(trouble, where_, error, loop_.now());
+        error_reported_ = true;
+        error_log_.on_error(kind, where_, error, loop_.now());
     }
 }
 
@@ -235,12 +237,12 @@ Duration RedisLink::broken_after() const {
     return std::max(2 * settings_.operation_timeout, kBrokenAfterMin);
 }
 
-// Questions are of one patience, so the first that is not overdue yet is the next to be.
+// All calls have the same timeout, so the first call that is not overdue expires next.
 void RedisLink::arm_for_oldest() {
     loop_.cancel(*this);
-    if (asks_.empty()) return;
-    Instant due = asks_.front().at + broken_after();
-    if (overdue_ < asks_.size()) due = std::min(due, asks_[overdue_].at + settings_.operation_timeout);
+    if (calls_.empty()) return;
+    Instant due = calls_.front().at + broken_after();
+    if (overdue_ < calls_.size()) due = std::min(due, calls_[overdue_].at + settings_.operation_timeout);
     loop_.schedule(*this, due - loop_.now());
 }
 
@@ -250,28 +252,28 @@ void RedisLink::on_timeout(Instant now) {
         return;
     }
     if (state_ == State::kConnecting) {
-        fail(RedisTrouble::kUnreachable, "no connection within connect_timeout");
+        fail(RedisError::kUnreachable, "no connection within connect_timeout");
         return;
     }
-    if (!ready() || asks_.empty()) return;
-    const bool overdue = overdue_ < asks_.size() && asks_[overdue_].at + settings_.operation_timeout <= now;
-    if (!overdue && asks_.front().at + broken_after() > now) {
+    if (!ready() || calls_.empty()) return;
+    const bool overdue = overdue_ < calls_.size() && calls_[overdue_].at + settings_.operation_timeout <= now;
+    if (!overdue && calls_.front().at + broken_after() > now) {
         arm_for_oldest();
         return;
     }
-    // If it was this thread that was late, the replies are here.
+    // If this thread was late, the replies may have arrived already.
     connection_->read_now();
     if (!ready()) return;
-    if (!asks_.empty() && asks_.front().at + broken_after() <= now) {
-        fail(RedisTrouble::kSlow, {});
+    if (!calls_.empty() && calls_.front().at + broken_after() <= now) {
+        fail(RedisError::kSlow, {});
         return;
     }
-    while (ready() && overdue_ < asks_.size() && asks_[overdue_].at + settings_.operation_timeout <= now) {
-        Asked& asked = asks_[overdue_++];
-        asked.overdue = true;
-        troubled_ = true;
-        report_.trouble(RedisTrouble::kSlow, where_, {}, now);
-        asked.ask->on_timeout();
+    while (ready() && overdue_ < calls_.size() && calls_[overdue_].at + settings_.operation_timeout <= now) {
+        PendingCall& pending = calls_[overdue_++];
+        pending.overdue = true;
+        error_reported_ = true;
+        error_log_.on_error(RedisError::kSlow, where_, {}, now);
+        pending.call->on_timeout();
     }
     if (ready()) arm_for_oldest();
 }

@@ -1,18 +1,20 @@
-// One thread's line to the Redis of a store: finds it, connects, introduces itself, and does so again whenever the connection breaks.
+// One thread's link to the Redis of a store. It resolves, connects and handshakes, and reconnects whenever
+// the connection breaks.
 //
-// The link leaves a server as soon as the store's master is another one (redis_master.h).
+// The link leaves a server as soon as the store's master changes (redis_master.h).
 //
-// Connecting: address (redis_finder.h), TCP, AUTH, SELECT, ROLE (a replica is no store), SCRIPT LOAD, INFO memory (evicting is warned
-// of), all in one write, within connect_timeout. Then questions go out, any number at once; replies come in their order. A failed
-// try is repeated after a random part of 50 ms, 100 ms … 2 s ("full jitter", Brooker, "Exponential backoff and jitter").
+// Connecting resolves the address (redis_finder.h) and opens TCP. One write then sends AUTH, SELECT, ROLE (a
+// replica is refused), SCRIPT LOAD and INFO memory (to warn about eviction), all within connect_timeout.
+// Calls are then pipelined, and replies come in order. A failed connect is retried after a random part of 50
+// ms, 100 ms … 2 s ("full jitter", Brooker, "Exponential backoff and jitter").
 //
-// A connection whose oldest question is older than twice the operation_timeout (200 ms at least) counts as broken. One that is merely
-// slow is kept, because its late replies tell which claims were made.
+// A connection counts as broken when its oldest call is older than twice the operation_timeout (at least 200
+// ms). A merely slow connection is kept, because its late replies reveal which claims were made.
 //
 // Invariants
-//   * An ask() that was taken ends with exactly one of on_reply() and on_lost(), unless the link is destroyed; on_timeout() comes at
-//     most once before it. None comes from within ask().
-//   * At most kOutstandingMax questions are out, and kOutstandingBytes of them unless it is one.
+//   * An accepted call ends with exactly one of on_reply() and on_lost(), unless the link is destroyed.
+//     on_timeout() comes at most once before that. No callback runs from within submit().
+//   * At most kOutstandingMax calls and kOutstandingBytes are outstanding; a single call may be larger.
 #pragma once
 
 #include <deque>
@@ -29,15 +31,15 @@
 
 namespace outrider::idempotency {
 
-class RedisAsk {
+class RedisCall {
   public:
-    virtual ~RedisAsk() = default;
-    // Perhaps long after on_timeout(). It may ask again.
-    virtual void on_reply(std::unique_ptr<RedisAsk> self, const redisReply& reply) = 0;
-    // No reply within operation_timeout.
+    virtual ~RedisCall() = default;
+    // Delivers the reply, perhaps long after on_timeout(). The callback may submit again.
+    virtual void on_reply(std::unique_ptr<RedisCall> self, const redisReply& reply) = 0;
+    // No reply came within operation_timeout.
     virtual void on_timeout() = 0;
-    // No reply will come: whether Redis did it is not known.
-    virtual void on_lost(std::unique_ptr<RedisAsk> self) = 0;
+    // No reply will come, and Redis may or may not have executed the command.
+    virtual void on_lost(std::unique_ptr<RedisCall> self) = 0;
 };
 
 class RedisLink final : private RedisConnection::Listener, private Timer {
@@ -49,7 +51,7 @@ class RedisLink final : private RedisConnection::Listener, private Timer {
       public:
         virtual void on_link_up() = 0;
         virtual void on_link_down() {}
-        // The first attempt to connect is over, however it went; before on_link_up().
+        // The first connect attempt has succeeded or failed. This comes before on_link_up().
         virtual void on_link_tried() {}
         virtual void on_channel(std::string_view /*kind*/, std::string_view /*channel*/) {}
 
@@ -57,33 +59,30 @@ class RedisLink final : private RedisConnection::Listener, private Timer {
         ~Listener() = default;
     };
 
-    enum class Use : std::uint8_t {
-        kCommands,
-        kChannels
-    };  // kChannels: for subscriptions; no scripts are loaded
+    enum class Use : std::uint8_t { kCommands, kChannels };  // kChannels: subscriptions, no scripts
 
-    // `master` and `report` outlive it. Begins to connect.
-    RedisLink(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master, RedisReport& report,
-              Listener& owner, Use use);
+    // Starts connecting. `master` and `error_log` must outlive the link.
+    RedisLink(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master,
+              RedisErrorLog& error_log, Listener& listener, Use use);
     ~RedisLink() override;
 
     bool ready() const { return state_ == State::kReady; }
-    // False, and `ask` is left as it is: not connected, or too many questions are out.
-    bool ask(std::unique_ptr<RedisAsk>& ask, std::string_view command);
-    // kChannels, when ready.
+    // Returns false and leaves `call` untouched if the link is down or too many calls are outstanding.
+    bool submit(std::unique_ptr<RedisCall>& call, std::string_view command);
+    // Sends a subscription command on a ready kChannels link.
     void channel_command(std::string_view command);
 
-    // An error reply came: counted into the report; some end the connection. For whoever reads replies.
-    void trouble(RedisTrouble trouble, std::string_view error);
+    // Call this for an error reply. The link logs the error, and some errors close the connection.
+    void on_error(RedisError kind, std::string_view error);
 
     std::uint64_t writes() const { return connection_ != nullptr ? connection_->writes() : 0; }
-    std::size_t outstanding() const { return asks_.size(); }
+    std::size_t outstanding() const { return calls_.size(); }
 
   private:
     enum class State : std::uint8_t { kFinding, kConnecting, kReady, kBackoff };
     enum class Step : std::uint8_t { kAuth, kSelect, kRole, kScript, kMemory };
-    struct Asked {
-        std::unique_ptr<RedisAsk> ask;
+    struct PendingCall {
+        std::unique_ptr<RedisCall> call;
         Instant at{};
         std::size_t bytes = 0;
         bool overdue = false;
@@ -92,30 +91,30 @@ class RedisLink final : private RedisConnection::Listener, private Timer {
     void find();
     void on_master_changed();
     void connect();
-    void introduce();
-    void stepped(const redisReply& reply);
-    void look_at_memory(const redisReply& reply);
+    void handshake();
+    void on_handshake_reply(const redisReply& reply);
+    void check_eviction_policy(const redisReply& reply);
     void become_ready();
     void tried();
-    // The connection is over, or never was.
-    void fail(RedisTrouble trouble, std::string_view error);
+    // Handles a broken connection or a failed connect.
+    void fail(RedisError kind, std::string_view error);
     void arm_for_oldest();
     Duration broken_after() const;
 
-    void on_connected() override { introduce(); }
+    void on_connected() override { handshake(); }
     void on_reply(const redisReply& reply) override;
     void on_channel(std::string_view kind, std::string_view channel) override {
         failures_ = 0;
-        owner_.on_channel(kind, channel);
+        listener_.on_channel(kind, channel);
     }
-    void on_broken(const std::string& why) override { fail(RedisTrouble::kUnreachable, why); }
+    void on_broken(const std::string& why) override { fail(RedisError::kUnreachable, why); }
     void on_timeout(Instant now) override;
 
     uv::Loop& loop_;
     const config::StoreSettings& settings_;
     RedisMaster& master_;
-    RedisReport& report_;
-    Listener& owner_;
+    RedisErrorLog& error_log_;
+    Listener& listener_;
     Use use_;
     RedisMaster::Subscription subscription_;
     RedisFinder finder_;
@@ -126,12 +125,12 @@ class RedisLink final : private RedisConnection::Listener, private Timer {
     std::string where_;  // for the log
     std::unique_ptr<RedisConnection> connection_;
     std::deque<Step> steps_;
-    std::deque<Asked> asks_;
-    std::size_t asked_bytes_ = 0;
-    std::size_t overdue_ = 0;  // of asks_, the oldest ones
-    bool troubled_ = false;    // reported while ready
+    std::deque<PendingCall> calls_;
+    std::size_t pending_bytes_ = 0;
+    std::size_t overdue_ = 0;      // counts the oldest calls_
+    bool error_reported_ = false;  // reported while ready
     bool tried_ = false;
-    unsigned failures_ = 0;  // in a row, until a question was answered
+    unsigned failures_ = 0;  // consecutive; a reply resets it
 };
 
 }  // namespace outrider::idempotency

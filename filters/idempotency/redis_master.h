@@ -1,4 +1,4 @@
-// Shares a store's choice of master between the thread that asks the Sentinels and all links to Redis.
+// Shares a store's choice of master between the thread that polls the Sentinels and all links to Redis.
 #pragma once
 
 #include <functional>

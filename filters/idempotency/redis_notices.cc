@@ -6,8 +6,8 @@ void RedisNotices::watch(const Digest& key) {
     watched_.insert(key);
     if (link_ == nullptr) {
         RedisLink::Listener& self = *this;
-        link_ =
-            std::make_unique<RedisLink>(loop_, settings_, master_, report_, self, RedisLink::Use::kChannels);
+        link_ = std::make_unique<RedisLink>(loop_, settings_, master_, error_log_, self,
+                                            RedisLink::Use::kChannels);
         return;
     }
     send("SUBSCRIBE", scripts_.channel(key));
@@ -25,7 +25,7 @@ void RedisNotices::send(std::string_view command, std::string_view channel) {
 }
 
 void RedisNotices::on_link_up() {
-    // One that is never left: without any, hiredis takes the connection for an ordinary one.
+    // This subscription is permanent: without any, hiredis treats the connection as an ordinary one.
     send("SUBSCRIBE", scripts_.prefix() + "done");
     for (const Digest& key : watched_)
         send("SUBSCRIBE", scripts_.channel(key));
@@ -34,8 +34,8 @@ void RedisNotices::on_link_up() {
 void RedisNotices::on_channel(std::string_view kind, std::string_view channel) {
     const auto key = scripts_.key_of_channel(channel);
     if (!key || !watched_.contains(*key)) return;
-    if (kind == "subscribe") owner_.on_watched(*key);
-    if (kind == "message") owner_.on_told(*key);
+    if (kind == "subscribe") listener_.on_subscribed(*key);
+    if (kind == "message") listener_.on_notified(*key);
 }
 
 }  // namespace outrider::idempotency

@@ -1,5 +1,6 @@
-// Hears when a key is settled, by whichever sidecar: a connection of its own, since one that subscribes can ask nothing else. Made
-// when the first key is watched. What is told is a hint: messages get lost when a connection breaks or a master changes.
+// Subscribes to the notifications that any sidecar publishes when a key is settled. A subscribed connection
+// cannot send other commands, so this class opens its own when the first key is watched. Notifications are
+// hints: messages are lost when a connection breaks or the master changes.
 #pragma once
 
 #include <memory>
@@ -14,22 +15,23 @@ class RedisNotices final : private RedisLink::Listener {
   public:
     class Listener {
       public:
-        // From now on on_told() comes for the key; what happened before may have been missed. Again after a reconnect.
-        virtual void on_watched(const Digest& key) = 0;
-        virtual void on_told(const Digest& key) = 0;
+        // The subscription is active; earlier notifications may have been missed. This repeats after a
+        // reconnect.
+        virtual void on_subscribed(const Digest& key) = 0;
+        virtual void on_notified(const Digest& key) = 0;
 
       protected:
         ~Listener() = default;
     };
 
     RedisNotices(uv::Loop& loop, const config::StoreSettings& settings, const RedisScripts& scripts,
-                 RedisMaster& master, RedisReport& report, Listener& owner)
+                 RedisMaster& master, RedisErrorLog& error_log, Listener& listener)
         : loop_(loop),
           settings_(settings),
           scripts_(scripts),
           master_(master),
-          report_(report),
-          owner_(owner) {}
+          error_log_(error_log),
+          listener_(listener) {}
 
     void watch(const Digest& key);
     void unwatch(const Digest& key);
@@ -43,8 +45,8 @@ class RedisNotices final : private RedisLink::Listener {
     const config::StoreSettings& settings_;
     const RedisScripts& scripts_;
     RedisMaster& master_;
-    RedisReport& report_;
-    Listener& owner_;
+    RedisErrorLog& error_log_;
+    Listener& listener_;
     std::unique_ptr<RedisLink> link_;
     std::set<Digest> watched_;
 };

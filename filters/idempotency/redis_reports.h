@@ -1,11 +1,14 @@
-// Sends the reports of owners to Redis until Redis has them.
+// Sends owners' reports to Redis, and retries until Redis has them.
 //
-// The owner is told within operation_timeout whether its report is recorded (its client waits for that). A report that was not, is kept
-// and sent again, once connected and then each second: recorded late is better than "unknown", as long as nobody took over, which the
-// scripts see. So are claims that may have been made without our hearing of it: nothing was forwarded for them, so they are released
-// (by token: the generation is not known), lest duplicates wait for an owner that does not exist.
+// The owner learns within operation_timeout whether its report is recorded, because its client waits for
+// that. An unrecorded report enters a backlog and is resent on reconnect and then every second. A late record
+// is better than "unknown", and the scripts reject it if another owner took over.
 //
-// Kept at most: kKeptMax reports, kKeptBytes of answers, each for kKeptFor. Above it the oldest are given up: their leases end.
+// Claims whose reply was lost are released in the same way, by token, since their generation is unknown.
+// Nothing was forwarded for them, and duplicates would otherwise wait for an owner that does not exist.
+//
+// The backlog holds at most kBacklogMax reports and kBacklogBytesMax of responses, each for kBacklogAgeMax.
+// Above these bounds the oldest reports are dropped, and their leases expire.
 #pragma once
 
 #include <list>
@@ -19,13 +22,13 @@ namespace outrider::idempotency {
 
 class RedisReports final : private Timer {
   public:
-    static constexpr std::size_t kKeptMax = 1000;
-    static constexpr std::size_t kKeptBytes = std::size_t{16} << 20;
-    static constexpr Duration kKeptFor = std::chrono::minutes(1);
+    static constexpr std::size_t kBacklogMax = 1000;
+    static constexpr std::size_t kBacklogBytesMax = std::size_t{16} << 20;
+    static constexpr Duration kBacklogAgeMax = std::chrono::minutes(1);
 
     class Listener {
       public:
-        // Requests that wait for the key here may ask again.
+        // This worker's waiters for the key may retry their claims.
         virtual void on_key_settled(const Digest& key) = 0;
 
       protected:
@@ -33,25 +36,25 @@ class RedisReports final : private Timer {
     };
 
     RedisReports(uv::Loop& loop, const config::StoreSettings& settings, const RedisScripts& scripts,
-                 RedisLink& link, const StoreCells& cells, Listener& owner);
+                 RedisLink& link, const StoreMetrics& metrics, Listener& listener);
     ~RedisReports() override;
 
     void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report);
-    // A claim that nobody will use. Generation 0: not known. `until`: the end of its lease.
-    void disown(const Digest& key, const Owner& owner, Instant until);
-    // The link is up.
+    // Releases a claim that no request will use. Generation 0 means unknown. `until` is the end of the lease.
+    void release_unused(const Digest& key, const Owner& owner, Instant until);
+    // Resends the backlog after the link has come up.
     void resume();
 
-    std::size_t kept() const { return kept_.size(); }
+    std::size_t backlog_size() const { return backlog_.size(); }
 
   private:
     struct Entry;
-    class Ask;
+    class Call;
 
     void send(std::unique_ptr<Entry> entry, ScriptBy by);
-    void keep(std::unique_ptr<Entry> entry, Duration until_next);
-    void tell(Entry& entry, Settled settled, bool durable);
-    void heard(std::unique_ptr<Entry> entry, const redisReply& reply, ScriptBy by);
+    void add_to_backlog(std::unique_ptr<Entry> entry, Duration until_next);
+    void notify(Entry& entry, Settled settled, bool durable);
+    void handle_reply(std::unique_ptr<Entry> entry, const redisReply& reply, ScriptBy by);
     void on_timeout(Instant now) override;
     void arm();
 
@@ -59,10 +62,10 @@ class RedisReports final : private Timer {
     const config::StoreSettings& settings_;
     const RedisScripts& scripts_;
     RedisLink& link_;
-    StoreCells cells_;
-    Listener& owner_;
-    std::list<std::unique_ptr<Entry>> kept_;  // not on their way
-    std::size_t kept_bytes_ = 0;
+    StoreMetrics metrics_;
+    Listener& listener_;
+    std::list<std::unique_ptr<Entry>> backlog_;  // not in flight
+    std::size_t backlog_bytes_ = 0;
     std::string command_;
 };
 

@@ -22,7 +22,7 @@ namespace {
     "end\n"                                 \
     "local function text(n) return string.format('%.0f', n) end\n"
 
-// `phase`: what counts now (phase_at() of policy::); false: absent. `why` likewise.
+// `phase` is the effective phase, like phase_at() in rules.cc, or false if absent. `why` is derived likewise.
 // Digests are the last 64 characters of a key.
 #define OUTRIDER_LUA_PHASE                                                                      \
     "local prefix, digest = string.sub(KEYS[1], 1, -65), string.sub(KEYS[1], -64)\n"            \
@@ -35,26 +35,26 @@ namespace {
     "end\n"                                                                                     \
     "local k, phase, why = read(digest)\n"
 
-// The key lets go of its operation.
-#define OUTRIDER_LUA_LET_GO                                                                             \
+// Releases the key's hold on its operation.
+#define OUTRIDER_LUA_RELEASE_OPERATION                                                                  \
     "local function let_go()\n"                                                                         \
     "  local entry = k[9] and prefix .. 'operation:' .. k[9]\n"                                         \
     "  if entry and redis.call('HMGET', entry, 'key')[1] == digest then redis.call('DEL', entry) end\n" \
     "end\n"
 
-// may_settle() of policy::. ARGV[2]: token, ARGV[3]: generation or 0, ARGV[4]: '1' when asked again.
+// Mirrors may_settle() in rules.cc. ARGV[2]: token, ARGV[3]: generation or 0, ARGV[4]: '1' on a resend.
 #define OUTRIDER_LUA_OWNER                                                            \
     "local own = phase and k[6] == ARGV[2] and (ARGV[3] == '0' or k[7] == ARGV[3])\n" \
     "local open = own and phase ~= 'done'\n"                                          \
     "local again = ARGV[4] == '1'\n"
 
-// Tells those who wait.
-#define OUTRIDER_LUA_TELL \
+// Notifies the waiters.
+#define OUTRIDER_LUA_NOTIFY \
     "local function tell() redis.pcall('PUBLISH', prefix .. 'done:' .. digest, '') end\n"
 
 // KEYS[2]: the counter. ARGV: now, fingerprint, token, lease, window (not below the lease), '1' to reexecute,
 // operation, former key or "".
-// The counter comes first among the writes: when Redis has no memory left, nothing has happened then.
+// The counter is the first write, so that an out-of-memory error leaves nothing changed.
 constexpr std::string_view kArrive = OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE R"lua(
 local function judge(name, k, phase, why)
   if not phase then return nil end
@@ -105,9 +105,10 @@ end
 return {'claimed', generation, tonumber(again)}
 )lua";
 
-// ARGV: now, owner, again, status, '1' when the answer is kept, headers, body, '1' for a rejection.
-constexpr std::string_view kAnswered =
-    OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_OWNER OUTRIDER_LUA_TELL OUTRIDER_LUA_LET_GO R"lua(
+// ARGV: now, owner, again, status, '1' when the response is stored, headers, body, '1' for a rejection.
+constexpr std::string_view kCompleted =
+    OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_OWNER OUTRIDER_LUA_NOTIFY OUTRIDER_LUA_RELEASE_OPERATION
+    R"lua(
 local kept = ARGV[6] == '1'
 local recorded = kept and 'recorded' or 'recorded_without_answer'
 if own and again and phase == 'done' then return recorded end
@@ -122,9 +123,10 @@ tell()
 return recorded
 )lua";
 
-// ARGV: now, owner, again. A reexecution becomes what it was before: of the earlier execution nobody knows more.
+// ARGV: now, owner, again. A released reexecution reverts to unknown: the earlier outcome is still not known.
 constexpr std::string_view kReleased =
-    OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_OWNER OUTRIDER_LUA_TELL OUTRIDER_LUA_LET_GO R"lua(
+    OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_OWNER OUTRIDER_LUA_NOTIFY OUTRIDER_LUA_RELEASE_OPERATION
+    R"lua(
 if again and not phase then return 'released' end
 if not open then return 'late' end
 if k[8] == '1' then
@@ -137,8 +139,8 @@ tell()
 return 'released'
 )lua";
 
-constexpr std::string_view kCut =
-    OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_OWNER OUTRIDER_LUA_TELL R"lua(
+constexpr std::string_view kAborted =
+    OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_OWNER OUTRIDER_LUA_NOTIFY R"lua(
 if not open then return 'late' end
 redis.call('HSET', KEYS[1], 'phase', 'unknown', 'why', '0')
 tell()
@@ -146,7 +148,7 @@ return 'unknown'
 )lua";
 
 constexpr std::string_view kForget =
-    OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_TELL OUTRIDER_LUA_LET_GO R"lua(
+    OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE OUTRIDER_LUA_NOTIFY OUTRIDER_LUA_RELEASE_OPERATION R"lua(
 if not phase then return 'absent' end
 if phase == 'in_flight' then return 'in_flight' end
 redis.call('DEL', KEYS[1])
@@ -155,7 +157,7 @@ tell()
 return 'forgotten'
 )lua";
 
-constexpr std::string_view kLook = OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE R"lua(
+constexpr std::string_view kInspect = OUTRIDER_LUA_NOW OUTRIDER_LUA_PHASE R"lua(
 if not phase then return {'absent'} end
 local v = redis.call('HMGET', KEYS[1], 'status', 'claimed')
 local headers, body = redis.call('HSTRLEN', KEYS[1], 'headers'), redis.call('HSTRLEN', KEYS[1], 'body')
@@ -163,8 +165,8 @@ return {phase, tonumber(why or '0'), tonumber(v[1] or '0'), redis.call('HEXISTS'
   tonumber(v[2]), tonumber(k[2]), tonumber(k[3]), headers + body}
 )lua";
 
-constexpr std::array<std::string_view, kRedisScripts> kScripts{kArrive, kAnswered, kReleased,
-                                                               kCut,    kForget,   kLook};
+constexpr std::array<std::string_view, kRedisScripts> kScripts{kArrive,  kCompleted, kReleased,
+                                                               kAborted, kForget,    kInspect};
 
 std::string sha1_hex(std::string_view text) {
     std::array<unsigned char, EVP_MAX_MD_SIZE> digest{};
@@ -271,30 +273,30 @@ void RedisScripts::settle(std::string& out, const Settle& settle, ScriptBy by) c
             .number(settle.owner.generation.value)
             .word(settle.again ? "1" : "0");
     };
-    if (std::holds_alternative<Cut>(settle.report)) {
-        owner(begin(out, RedisScript::kCut, by, settle.key, false, 3));
+    if (std::holds_alternative<Aborted>(settle.report)) {
+        owner(begin(out, RedisScript::kAborted, by, settle.key, false, 3));
         return;
     }
-    const Answered* const answered = std::get_if<Answered>(&settle.report);
-    if (answered == nullptr) {
+    const Completed* const completed = std::get_if<Completed>(&settle.report);
+    if (completed == nullptr) {
         owner(begin(out, RedisScript::kReleased, by, settle.key, false, 3));
         return;
     }
-    const StoredResponse* const response = answered->answer.response.get();
-    owner(begin(out, RedisScript::kAnswered, by, settle.key, false, 8))
-        .number(answered->answer.status)
+    const StoredResponse* const response = completed->completion.response.get();
+    owner(begin(out, RedisScript::kCompleted, by, settle.key, false, 8))
+        .number(completed->completion.status)
         .word(response != nullptr ? "1" : "0")
         .word(response != nullptr ? std::string_view(response->headers) : "")
         .word(response != nullptr ? std::string_view(response->body) : "")
-        .word(answered->answer.rejected ? "1" : "0");
+        .word(completed->completion.rejected ? "1" : "0");
 }
 
 void RedisScripts::forget(std::string& out, const Digest& key, ScriptBy by) const {
     begin(out, RedisScript::kForget, by, key, false, 0);
 }
 
-void RedisScripts::look(std::string& out, const Digest& key, ScriptBy by) const {
-    begin(out, RedisScript::kLook, by, key, false, 0);
+void RedisScripts::inspect(std::string& out, const Digest& key, ScriptBy by) const {
+    begin(out, RedisScript::kInspect, by, key, false, 0);
 }
 
 std::optional<Digest> RedisScripts::key_of_channel(std::string_view channel) const {
@@ -308,7 +310,7 @@ std::optional<Digest> RedisScripts::key_of_channel(std::string_view channel) con
 
 namespace {
 
-// An array as the scripts return it. What is not there, or of another type, is empty or 0.
+// Reads an array that a script returned. A missing or mistyped element reads as empty or 0.
 class Fields {
   public:
     explicit Fields(const redisReply& reply) : reply_(reply) {}
@@ -338,12 +340,12 @@ class Fields {
 };
 
 RedisFailure not_understood() {
-    return {RedisTrouble::kOther, "a reply that this version does not understand"};
+    return {RedisError::kOther, "a reply that this version does not understand"};
 }
 
-std::optional<UnknownWhy> why_of(std::int64_t value) {
-    if (value < 0 || value > static_cast<std::int64_t>(UnknownWhy::kRestart)) return std::nullopt;
-    return static_cast<UnknownWhy>(value);
+std::optional<UnknownReason> why_of(std::int64_t value) {
+    if (value < 0 || value > static_cast<std::int64_t>(UnknownReason::kRestart)) return std::nullopt;
+    return static_cast<UnknownReason>(value);
 }
 
 }  // namespace
@@ -377,7 +379,7 @@ ArriveReply read_arrive(const redisReply& reply) {
             return Unknown{*why, fields.micros(2), fields.number(3) != 0};
     }
     const auto status = fields.status(1);
-    if (what == "done" && status) return DoneWithoutAnswer{*status};
+    if (what == "done" && status) return DoneWithoutResponse{*status};
     if (what == "replay" && fields.has(4) && status) {
         return Replay{*status, std::make_shared<const StoredResponse>(
                                    StoredResponse{std::string(fields.text(2)), std::string(fields.text(3))})};
@@ -389,7 +391,7 @@ std::variant<RedisFailure, Settled> read_settle(const redisReply& reply) {
     if (auto error = error_of(reply)) return std::move(*error);
     const std::string_view what = text_of(reply);
     if (what == "recorded") return Settled::kRecorded;
-    if (what == "recorded_without_answer") return Settled::kRecordedWithoutAnswer;
+    if (what == "recorded_without_answer") return Settled::kRecordedWithoutResponse;
     if (what == "released") return Settled::kReleased;
     if (what == "unknown") return Settled::kUnknown;
     if (what == "late") return Settled::kTooLate;
@@ -405,7 +407,7 @@ std::variant<RedisFailure, Forgotten> read_forget(const redisReply& reply) {
     return not_understood();
 }
 
-std::variant<RedisFailure, KeyView> read_look(const redisReply& reply) {
+std::variant<RedisFailure, KeyView> read_inspect(const redisReply& reply) {
     if (auto error = error_of(reply)) return std::move(*error);
     const Fields fields(reply);
     const std::string_view phase = fields.text(0);
@@ -426,7 +428,7 @@ std::variant<RedisFailure, KeyView> read_look(const redisReply& reply) {
         view.phase = KeyPhase::kDone;
         view.status = fields.status(2).value_or(0);
         view.replayable = fields.number(3) != 0;
-        view.answer_bytes = static_cast<std::uint64_t>(std::max<std::int64_t>(fields.number(8), 0));
+        view.response_bytes = static_cast<std::uint64_t>(std::max<std::int64_t>(fields.number(8), 0));
     } else {
         return not_understood();
     }

@@ -1,9 +1,10 @@
-// The life of a key in Redis: one Lua script for each transition, which does what filters/idempotency/rules/rules.cc does, atomically and by
-// Redis's clock. Here are the scripts, the commands that run them and the reading of their replies. Pure.
+// The life cycle of a key in Redis. Each transition is one Lua script, which does what rules/rules.cc does,
+// atomically and by Redis's clock. This file has the scripts, their commands and the reply parsers. Pure.
 //
 // In Redis
-//   PREFIX<64 hex digits>  a hash: phase (in_flight | done | unknown), fingerprint (32 bytes), token, generation, claimed, lease_end,
-//                          expires, again (in flight: a reexecution), why (unknown, or again), status, headers, body (done).
+//   PREFIX<64 hex digits>  a hash: phase (in_flight | done | unknown), fingerprint (32 bytes), token,
+//                          generation, claimed, lease_end, expires, again (in flight: a reexecution),
+//                          why (unknown, or again), status, headers, body (done).
 //                          Times are microseconds of Redis's clock. It expires at the end of the window
 //                          Entries of this version also have operation (64 hex digits)
 //                          A claim also writes its former key (KeyNames) as a hash with the field alias_of.
@@ -14,15 +15,16 @@
 //                          that shares the Redis may delete keys. The scripts follow these two references
 //                          to names that are not in KEYS; all names have the store's prefix
 //   PREFIXgeneration       a counter, never deleted: generations grow with each claim of any key
-//   PREFIXdone:<digest>    a channel: told when a key is settled or forgotten
-// The layout is stored: a field's meaning does not change.
+//   PREFIXdone:<digest>    a channel, notified when a key is settled or forgotten
+// The layout is a stored format: a field's meaning never changes.
 //
-// One clock, that of Redis, decides for all sidecars when a lease has passed and a window is over. It is a wall clock: set forward,
-// leases pass early, and an owner that is still at work may be overtaken; set back, keys are kept longer. The worker that owns a
-// key counts its lease from before it asked, on its own monotonic clock, so it stops no later than Redis lets another one begin.
+// Redis's clock decides for all sidecars when a lease or a window ends. It is a wall clock. After a forward
+// step, leases expire early and a working owner may be replaced; after a backward step, keys are kept longer.
+// The owning worker counts its lease on its monotonic clock from before it sent the claim. So the worker
+// stops no later than Redis admits another owner.
 //
-// Needs Redis 5 (effects of scripts are replicated), or what is compatible with it. A PUBLISH that is not permitted is left out: those
-// who wait also ask by themselves now and then.
+// The scripts need Redis 5 (script effects replication) or a compatible server. A forbidden PUBLISH is
+// skipped, since waiters also poll.
 #pragma once
 
 #include <cstdint>
@@ -39,13 +41,13 @@
 
 namespace outrider::idempotency {
 
-enum class RedisScript : std::uint8_t { kArrive, kAnswered, kReleased, kCut, kForget, kLook };
+enum class RedisScript : std::uint8_t { kArrive, kCompleted, kReleased, kAborted, kForget, kInspect };
 inline constexpr std::size_t kRedisScripts = 6;
 
 std::string_view script_text(RedisScript script);
-const std::string& script_sha(RedisScript script);  // SHA-1, 40 hexadecimal digits, as EVALSHA wants it
+const std::string& script_sha(RedisScript script);  // SHA-1 in hex, for EVALSHA
 
-// Appends a command in Redis's protocol, for which hiredis has no buffer that is used again.
+// Appends a command in Redis's protocol to a reusable buffer, which hiredis does not offer.
 class RedisCommand {
   public:
     RedisCommand(std::string& out, std::size_t words);
@@ -72,23 +74,25 @@ class RedisScripts {
     };
     struct Settle {
         const Digest& key;
-        Owner owner;  // generation 0: whatever it is (after a claim whose reply did not come)
+        // Generation 0 matches any generation; it is used after a claim whose reply was lost.
+        Owner owner;
         const Report& report;
-        bool again = false;  // asked before without a reply: what was done then counts as done now
+        // The report was sent before without a reply, so an effect of that attempt counts as success.
+        bool again = false;
     };
 
     // Each replaces what is in `out`.
     void arrive(std::string& out, const Arrive& arrive, ScriptBy by) const;
     void settle(std::string& out, const Settle& settle, ScriptBy by) const;
     void forget(std::string& out, const Digest& key, ScriptBy by) const;
-    void look(std::string& out, const Digest& key, ScriptBy by) const;
+    void inspect(std::string& out, const Digest& key, ScriptBy by) const;
 
     std::string channel(const Digest& key) const { return prefix_ + "done:" + key.hex(); }
-    // The key of a channel of ours.
+    // Parses the key from one of this store's channel names.
     std::optional<Digest> key_of_channel(std::string_view channel) const;
     const std::string& prefix() const { return prefix_; }
 
-    // For tests: what the scripts take for Redis's clock; 0: the clock itself.
+    // Tests set this to override Redis's clock in the scripts; 0 means the real clock.
     std::uint64_t now_micros = 0;
 
   private:
@@ -102,7 +106,7 @@ class RedisScripts {
 // ---------------------------------------------------------------------------------------------------------
 
 struct RedisFailure {
-    RedisTrouble trouble = RedisTrouble::kOther;
+    RedisError kind = RedisError::kOther;
     std::string error;
 };
 
@@ -115,23 +119,23 @@ struct InFlight {
     Digest key;  // the request's own, or another
 };
 struct Unknown {
-    UnknownWhy why{};
+    UnknownReason why{};
     Duration window_left{};
     bool former_key = false;
 };
-struct DoneWithoutAnswer {
+struct DoneWithoutResponse {
     std::uint16_t status = 0;
 };
-using ArriveReply = std::variant<RedisFailure, Claimed, InFlight, Mismatch, Unknown, DoneWithoutAnswer,
+using ArriveReply = std::variant<RedisFailure, Claimed, InFlight, Mismatch, Unknown, DoneWithoutResponse,
                                  Replay, OtherCredentials>;
 
 ArriveReply read_arrive(const redisReply& reply);
 std::variant<RedisFailure, Settled> read_settle(const redisReply& reply);
 std::variant<RedisFailure, Forgotten> read_forget(const redisReply& reply);
-std::variant<RedisFailure, KeyView> read_look(const redisReply& reply);
+std::variant<RedisFailure, KeyView> read_inspect(const redisReply& reply);
 
-// Nothing when the reply is no error.
+// Returns nullopt if the reply is not an error.
 std::optional<RedisFailure> error_of(const redisReply& reply);
-std::string_view text_of(const redisReply& reply);  // of a string or status; empty for others
+std::string_view text_of(const redisReply& reply);  // empty for non-text replies
 
 }  // namespace outrider::idempotency

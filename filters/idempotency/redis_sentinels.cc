@@ -13,17 +13,17 @@ namespace {
 
 // Reads the reply to SENTINEL MASTER, a list of names and values. An ACL may forbid that command; the
 // address alone is then followed.
-SentinelAnswer read_details(const redisReply& reply) {
-    SentinelAnswer answer;
+MasterInfo read_details(const redisReply& reply) {
+    MasterInfo info;
     for (std::size_t i = 0; reply.type == REDIS_REPLY_ARRAY && i + 1 < reply.elements; i += 2) {
         const std::string_view name = text_of(*reply.element[i]);
         const std::string_view value = text_of(*reply.element[i + 1]);
-        if (name == "config-epoch") answer.epoch = parse_decimal(value).value_or(0);
+        if (name == "config-epoch") info.epoch = parse_decimal(value).value_or(0);
         if (name == "failover-state")
-            answer.promoting =
+            info.promoting =
                 value == "select_slave" || value == "send_slaveof_noone" || value == "wait_promotion";
     }
-    return answer;
+    return info;
 }
 
 Result<config::HostPort> read_address(const redisReply& reply) {
@@ -32,8 +32,8 @@ Result<config::HostPort> read_address(const redisReply& reply) {
     if (reply.type == REDIS_REPLY_ARRAY && reply.elements == 2)
         port = parse_decimal(text_of(*reply.element[1])).value_or(0);
     if (port == 0 || port > 65535) {
-        const std::string said(text_of(reply));
-        return Error{said.empty() ? "the Sentinel's reply is not an address" : said};
+        const std::string text(text_of(reply));
+        return Error{text.empty() ? "the Sentinel's reply is not an address" : text};
     }
     return config::HostPort{std::string(text_of(*reply.element[0])), static_cast<std::uint16_t>(port)};
 }
@@ -70,7 +70,7 @@ class RedisSentinels::Announcements final : private RedisConnection::Listener {
     std::unique_ptr<RedisConnection> connection_;
 };
 
-// While a question is open, the timer is its deadline. Otherwise the timer starts the next question.
+// While a query is in flight, the timer is its deadline. Otherwise the timer starts the next query.
 class RedisSentinels::Sentinel final : private RedisConnection::Listener, private Timer {
   public:
     Sentinel(RedisSentinels& owner, std::size_t index)
@@ -78,16 +78,16 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
           index_(index),
           host_(owner.settings_.url.hosts[index]),
           finder_(owner.loop_),
-          announcements_([this] { ask(); }) {
+          announcements_([this] { query(); }) {
         owner_.loop_.schedule(*this, Duration(0));
     }
 
   private:
-    void ask() {
-        // The answer to an open question may be older than the announcement.
-        ask_again_ = asking_;
-        if (asking_) return;
-        asking_ = true;
+    void query() {
+        // The reply to a query in flight may be older than the announcement.
+        query_again_ = querying_;
+        if (querying_) return;
+        querying_ = true;
         owner_.loop_.schedule(*this, owner_.settings_.connect_timeout);
         connection_ != nullptr ? send() : connect();
     }
@@ -101,9 +101,9 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
         });
     }
     void send() {
-        for (const char* question : {"master", "get-master-addr-by-name"}) {
+        for (const char* subcommand : {"master", "get-master-addr-by-name"}) {
             std::string command;
-            RedisCommand(command, 3).word("SENTINEL").word(question).word(owner_.settings_.url.service);
+            RedisCommand(command, 3).word("SENTINEL").word(subcommand).word(owner_.settings_.url.service);
             connection_->command(command);
         }
     }
@@ -111,19 +111,20 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
         finder_.cancel();
         connection_.reset();
         announcements_.close();
-        ask_again_ = false;
+        query_again_ = false;
         finish({.failure = to_string(host_) + ": " + why});
     }
     void finish(SentinelState state) {
-        asking_ = false;
-        answer_.reset();
-        owner_.loop_.schedule(*this, std::exchange(ask_again_, false) ? Duration(0) : owner_.ask_every_);
+        querying_ = false;
+        info_.reset();
+        owner_.loop_.schedule(*this,
+                              std::exchange(query_again_, false) ? Duration(0) : owner_.poll_interval_);
         owner_.update(index_, std::move(state));
     }
 
     void on_connected() override { send(); }
     void on_reply(const redisReply& reply) override {
-        if (!answer_) {
+        if (!info_) {
             if (reply.type == REDIS_REPLY_ERROR && text_of(reply).starts_with("NOPERM") &&
                 !std::exchange(warned_, true)) {
                 log_warning(
@@ -132,22 +133,22 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
                     "permit that command and SUBSCRIBE in its ACL",
                     owner_.settings_.name, to_string(host_));
             }
-            answer_ = read_details(reply);
+            info_ = read_details(reply);
             return;
         }
         const Result<config::HostPort> address = read_address(reply);
         if (!address) return fail(address.error());
-        answer_->master = *address;
+        info_->master = *address;
         announcements_.keep_open(owner_.loop_, address_);
-        finish({.answer = answer_});
+        finish({.info = info_});
     }
     void on_channel(std::string_view, std::string_view) override {}
     void on_broken(const std::string& why) override { fail(why); }
     void on_timeout(Instant) override {
-        if (!asking_) return ask();
+        if (!querying_) return query();
         // If this thread was late, the replies have arrived.
         if (connection_ != nullptr) connection_->read_now();
-        if (asking_) fail("no answer within connect_timeout");
+        if (querying_) fail("no reply within connect_timeout");
     }
 
     RedisSentinels& owner_;
@@ -158,18 +159,18 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
     RedisAddress address_;
     std::size_t connects_ = 0;
     std::unique_ptr<RedisConnection> connection_;
-    std::optional<SentinelAnswer> answer_;  // between the two replies
+    std::optional<MasterInfo> info_;  // between the two replies
     bool warned_ = false;
-    bool asking_ = false;
-    bool ask_again_ = false;
+    bool querying_ = false;
+    bool query_again_ = false;
 };
 
 RedisSentinels::RedisSentinels(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master,
-                               Duration ask_every)
+                               Duration poll_interval)
     : loop_(loop),
       settings_(settings),
       master_(master),
-      ask_every_(ask_every),
+      poll_interval_(poll_interval),
       chooser_(settings.url.service),
       states_(settings.url.hosts.size()) {
     for (std::size_t i = 0; i < states_.size(); ++i)

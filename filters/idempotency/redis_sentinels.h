@@ -1,8 +1,8 @@
 // Follows the Sentinels of one store, and publishes the master that they name (sentinel_choice.h).
 //
-// Each Sentinel has two connections, because a subscribed connection cannot send commands. An announcement
-// of a fail-over only causes a question. Announcements can get lost, so each Sentinel is also asked every
-// second. Sentinels get no password: the url's is the master's.
+// Each Sentinel has two connections, because a subscribed connection cannot send commands. An announcement of
+// a fail-over only triggers a query. Announcements can get lost, so each Sentinel is also polled every
+// second. Sentinels get no password: the url's password belongs to the master.
 #pragma once
 
 #include <memory>
@@ -19,7 +19,7 @@ class RedisSentinels {
   public:
     // It runs on the thread of `loop`. `settings` and `master` outlive it.
     RedisSentinels(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master,
-                   Duration ask_every = std::chrono::seconds(1));
+                   Duration poll_interval = std::chrono::seconds(1));
     ~RedisSentinels();
 
   private:
@@ -30,7 +30,7 @@ class RedisSentinels {
     uv::Loop& loop_;
     const config::StoreSettings& settings_;
     RedisMaster& master_;
-    const Duration ask_every_;
+    const Duration poll_interval_;
     MasterChooser chooser_;
     std::vector<SentinelState> states_;  // parallel to the url's hosts
     std::vector<std::unique_ptr<Sentinel>> sentinels_;

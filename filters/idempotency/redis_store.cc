@@ -10,33 +10,32 @@
 namespace outrider::idempotency {
 namespace {
 
-// An operator's question: waits for the connection, which is made for it, for at most connect_timeout.
-class AdminQuestion {
+// An operator's query. It waits at most connect_timeout for the connection, which is opened on demand.
+class AdminQuery {
   public:
-    virtual ~AdminQuestion() = default;
+    virtual ~AdminQuery() = default;
     virtual void write(const RedisScripts& scripts, std::string& out, ScriptBy by) const = 0;
-    virtual RedisTrouble read(const redisReply& reply) = 0;  // answers, unless it is NOSCRIPT
+    virtual RedisError read(const redisReply& reply) = 0;  // completes, except on NOSCRIPT
     virtual void fail(const std::string& why) = 0;
 };
 
-// Reads what `Read` says of the reply.
+// A query that `Write` encodes and whose reply `Read` parses.
 template <typename T, auto Read, auto Write>
-class ScriptQuestion final : public AdminQuestion {
+class ScriptQuery final : public AdminQuery {
   public:
-    ScriptQuestion(const Digest& key, std::function<void(Result<T>)> done)
-        : key_(key), done_(std::move(done)) {}
+    ScriptQuery(const Digest& key, std::function<void(Result<T>)> done) : key_(key), done_(std::move(done)) {}
     void write(const RedisScripts& scripts, std::string& out, ScriptBy by) const override {
         (scripts.*Write)(out, key_, by);
     }
-    RedisTrouble read(const redisReply& reply) override {
+    RedisError read(const redisReply& reply) override {
         auto read = Read(reply);
         if (const auto* failure = std::get_if<RedisFailure>(&read)) {
-            if (failure->trouble != RedisTrouble::kNoScript)
-                done_(Error{redis_sentence(failure->trouble, "the store's url", failure->error)});
-            return failure->trouble;
+            if (failure->kind != RedisError::kNoScript)
+                done_(Error{describe_redis_error(failure->kind, "the store's url", failure->error)});
+            return failure->kind;
         }
         done_(std::move(*std::get_if<T>(&read)));
-        return RedisTrouble::kNone;
+        return RedisError::kNone;
     }
     void fail(const std::string& why) override { done_(Error{why}); }
 
@@ -44,22 +43,22 @@ class ScriptQuestion final : public AdminQuestion {
     Digest key_;
     std::function<void(Result<T>)> done_;
 };
-using LookQuestion = ScriptQuestion<KeyView, read_look, &RedisScripts::look>;
-using ForgetQuestion = ScriptQuestion<Forgotten, read_forget, &RedisScripts::forget>;
+using InspectQuery = ScriptQuery<KeyView, read_inspect, &RedisScripts::inspect>;
+using ForgetQuery = ScriptQuery<Forgotten, read_forget, &RedisScripts::forget>;
 
-class StatusQuestion final : public AdminQuestion {
+class StatusQuery final : public AdminQuery {
   public:
-    StatusQuestion(const RedisShared& shared, std::function<void(StoreStatus)> done)
+    StatusQuery(const RedisShared& shared, std::function<void(StoreStatus)> done)
         : shared_(shared), done_(std::move(done)) {}
     void write(const RedisScripts&, std::string& out, ScriptBy) const override {
         out.clear();
         RedisCommand(out, 1).word("PING");
     }
-    RedisTrouble read(const redisReply& reply) override {
+    RedisError read(const redisReply& reply) override {
         const auto error = error_of(reply);
-        finish(error ? redis_sentence(error->trouble, "the store's url", error->error)
-                     : shared_.report.problem());
-        return error ? error->trouble : RedisTrouble::kNone;
+        finish(error ? describe_redis_error(error->kind, "the store's url", error->error)
+                     : shared_.error_log.problem());
+        return error ? error->kind : RedisError::kNone;
     }
     void fail(const std::string& why) override { finish(why); }
 
@@ -80,98 +79,98 @@ class StatusQuestion final : public AdminQuestion {
 
 class RedisStore final : public Store, private RedisLink::Listener, private Timer {
   public:
-    RedisStore(const config::StoreSettings& settings, uv::Loop& main, const StoreCells& cells)
-        : main_(main), shared_(std::make_shared<RedisShared>(settings)), cells_(cells) {
-        require(settings.kind == config::StoreKind::kRedis, "a store of kind redis is made of its settings");
+    RedisStore(const config::StoreSettings& settings, uv::Loop& main, const StoreMetrics& metrics)
+        : main_(main), shared_(std::make_shared<RedisShared>(settings)), metrics_(metrics) {
+        require(settings.kind == config::StoreKind::kRedis, "a Redis store needs settings of kind redis");
         if (settings.url.sentinel) sentinels_.emplace(main, shared_->settings, shared_->master);
     }
 
-    std::unique_ptr<StoreClient> connect(uv::Loop& loop, const StoreCells& cells) override {
-        return std::make_unique<RedisClient>(loop, shared_, cells);
+    std::unique_ptr<StoreClient> connect(uv::Loop& loop, const StoreMetrics& metrics) override {
+        return std::make_unique<RedisClient>(loop, shared_, metrics);
     }
     bool settled(unsigned clients) const override { return shared_->tried >= clients; }
-    void look(const Digest& key, std::function<void(Result<KeyView>)> done) override {
-        ask(std::make_unique<LookQuestion>(key, std::move(done)));
+    void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) override {
+        submit(std::make_unique<InspectQuery>(key, std::move(done)));
     }
     void forget(const Digest& key, std::function<void(Result<Forgotten>)> done) override {
-        ask(std::make_unique<ForgetQuestion>(key, std::move(done)));
+        submit(std::make_unique<ForgetQuery>(key, std::move(done)));
     }
     void status(std::function<void(StoreStatus)> done) override {
-        ask(std::make_unique<StatusQuestion>(*shared_, std::move(done)));
+        submit(std::make_unique<StatusQuery>(*shared_, std::move(done)));
     }
 
   private:
     static constexpr std::size_t kPendingMax = 1000;
 
     struct Pending {
-        std::unique_ptr<AdminQuestion> question;
+        std::unique_ptr<AdminQuery> query;
         Instant until{};
     };
-    class Ask;
+    class Call;
 
-    void ask(std::unique_ptr<AdminQuestion> question) {
+    void submit(std::unique_ptr<AdminQuery> query) {
         if (link_ == nullptr) {
             RedisLink::Listener& self = *this;
-            link_ = std::make_unique<RedisLink>(main_, shared_->settings, shared_->master, shared_->report,
+            link_ = std::make_unique<RedisLink>(main_, shared_->settings, shared_->master, shared_->error_log,
                                                 self, RedisLink::Use::kCommands);
         }
         const bool full = pending_.size() >= kPendingMax;
         pending_.push_back(
-            {std::move(question), full ? main_.now() : main_.now() + shared_->settings.connect_timeout});
-        // Not from within the call.
+            {std::move(query), full ? main_.now() : main_.now() + shared_->settings.connect_timeout});
+        // The callback must not run from within this call.
         main_.schedule(*this, Duration(0));
     }
     void on_link_up() override { main_.schedule(*this, Duration(0)); }
     void on_timeout(Instant now) override;
-    bool send(std::unique_ptr<AdminQuestion>& question, ScriptBy by);
-    void fail(AdminQuestion& question) {
-        if (cells_.errors != nullptr) cells_.errors->add();
-        const std::string problem = shared_->report.problem();
-        question.fail(problem.empty() ? "Redis did not answer in time" : problem);
+    bool send(std::unique_ptr<AdminQuery>& query, ScriptBy by);
+    void fail(AdminQuery& query) {
+        if (metrics_.errors != nullptr) metrics_.errors->add();
+        const std::string problem = shared_->error_log.problem();
+        query.fail(problem.empty() ? "Redis did not respond in time" : problem);
     }
 
     uv::Loop& main_;
     std::shared_ptr<RedisShared> shared_;
-    StoreCells cells_;
+    StoreMetrics metrics_;
     std::optional<RedisSentinels> sentinels_;
     std::list<Pending> pending_;
     std::string command_;
-    std::unique_ptr<RedisLink> link_;  // last: what is outstanding goes first
+    std::unique_ptr<RedisLink> link_;  // last: outstanding calls die first
 };
 
-class RedisStore::Ask final : public RedisAsk {
+class RedisStore::Call final : public RedisCall {
   public:
-    Ask(RedisStore& store, std::unique_ptr<AdminQuestion> question, ScriptBy by)
-        : store_(store), question_(std::move(question)), by_(by) {}
-    void on_reply(std::unique_ptr<RedisAsk>, const redisReply& reply) override {
-        if (question_ == nullptr) return;
-        const RedisTrouble trouble = question_->read(reply);
-        if (trouble == RedisTrouble::kNoScript) {
-            if (by_ == ScriptBy::kText || !store_.send(question_, ScriptBy::kText)) store_.fail(*question_);
+    Call(RedisStore& store, std::unique_ptr<AdminQuery> query, ScriptBy by)
+        : store_(store), query_(std::move(query)), by_(by) {}
+    void on_reply(std::unique_ptr<RedisCall>, const redisReply& reply) override {
+        if (query_ == nullptr) return;
+        const RedisError kind = query_->read(reply);
+        if (kind == RedisError::kNoScript) {
+            if (by_ == ScriptBy::kText || !store_.send(query_, ScriptBy::kText)) store_.fail(*query_);
             return;
         }
-        if (trouble != RedisTrouble::kNone) store_.link_->trouble(trouble, text_of(reply));
+        if (kind != RedisError::kNone) store_.link_->on_error(kind, text_of(reply));
     }
     void on_timeout() override {
-        store_.fail(*question_);
-        question_.reset();
+        store_.fail(*query_);
+        query_.reset();
     }
-    void on_lost(std::unique_ptr<RedisAsk>) override {
-        if (question_ != nullptr) store_.fail(*question_);
+    void on_lost(std::unique_ptr<RedisCall>) override {
+        if (query_ != nullptr) store_.fail(*query_);
     }
-    std::unique_ptr<AdminQuestion> back() { return std::move(question_); }
+    std::unique_ptr<AdminQuery> back() { return std::move(query_); }
 
   private:
     RedisStore& store_;
-    std::unique_ptr<AdminQuestion> question_;
+    std::unique_ptr<AdminQuery> query_;
     ScriptBy by_;
 };
 
-bool RedisStore::send(std::unique_ptr<AdminQuestion>& question, ScriptBy by) {
-    question->write(shared_->scripts, command_, by);
-    std::unique_ptr<RedisAsk> asked = std::make_unique<Ask>(*this, std::move(question), by);
-    if (link_->ask(asked, command_)) return true;
-    question = static_cast<Ask*>(asked.get())->back();
+bool RedisStore::send(std::unique_ptr<AdminQuery>& query, ScriptBy by) {
+    query->write(shared_->scripts, command_, by);
+    std::unique_ptr<RedisCall> call = std::make_unique<Call>(*this, std::move(query), by);
+    if (link_->submit(call, command_)) return true;
+    query = static_cast<Call*>(call.get())->back();
     return false;
 }
 
@@ -181,12 +180,12 @@ void RedisStore::on_timeout(Instant now) {
     Instant next = Instant::max();
     while (!pending.empty()) {
         Pending& first = pending.front();
-        if (link_->ready() && send(first.question, ScriptBy::kSha)) {
+        if (link_->ready() && send(first.query, ScriptBy::kSha)) {
             pending.pop_front();
         } else if (first.until <= now) {
             const Pending over = std::move(first);
             pending.pop_front();
-            fail(*over.question);
+            fail(*over.query);
         } else {
             next = std::min(next, first.until);
             pending_.splice(pending_.end(), pending, pending.begin());
@@ -198,8 +197,8 @@ void RedisStore::on_timeout(Instant now) {
 }  // namespace
 
 std::unique_ptr<Store> make_redis_store(const config::StoreSettings& settings, uv::Loop& main,
-                                        const StoreCells& cells) {
-    return std::make_unique<RedisStore>(settings, main, cells);
+                                        const StoreMetrics& metrics) {
+    return std::make_unique<RedisStore>(settings, main, metrics);
 }
 
 }  // namespace outrider::idempotency

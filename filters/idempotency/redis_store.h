@@ -1,13 +1,14 @@
-// Keys in a Redis that many sidecars share: redis://, or redis-sentinel:// to follow a master that fails over.
+// A store in a Redis that many sidecars share: redis://, or redis-sentinel:// to follow fail-overs.
 //
-// The promise of store.h holds while Redis keeps what it has acknowledged. It does not by itself:
-//   * Replication is asynchronous. A master that dies takes with it what its replicas had not received, so a failover may lose claims and
-//     answers of its last moments: those keys are absent, and a duplicate is executed again. WAIT would not help (a replica that did
-//     not get the write may be promoted all the same), so it is not offered.
-//   * On disk stands what appendfsync says: "always" everything, "everysec" all but the last second, without AOF what the last
-//     snapshot held. A Redis that is killed and restarted may have forgotten claims in flight.
-//   * Any maxmemory-policy but noeviction throws keys away; a warning says so.
-// If you cannot accept that, use kind = "log" and one sidecar a service, or make the application idempotent.
+// The guarantees of store.h hold only while Redis keeps what it has acknowledged. Redis can lose data:
+//   * Replication is asynchronous, so a fail-over may lose the last claims and responses. Those keys are
+//     absent, and a duplicate executes again. WAIT is not offered, because a replica that missed the write
+//     may be promoted anyway.
+//   * appendfsync decides what is on disk: everything ("always"), all but the last second ("everysec"), or
+//     the last snapshot (no AOF). A killed and restarted Redis may have lost claims in flight.
+//   * Every maxmemory-policy except noeviction evicts keys; the store logs a warning.
+// If you cannot accept that, use kind = "log" and one sidecar per service, or make the application
+// idempotent.
 #pragma once
 
 #include <memory>
@@ -17,9 +18,9 @@
 
 namespace outrider::idempotency {
 
-// For a store of kind redis; on the thread of `main`, whose questions (look, forget, status) get a connection when first asked. `cells`:
-// that thread's.
+// Makes a store of kind redis. Call it on the thread of `main`, to which `metrics` belong. The admin queries
+// (inspect, forget, status) open their connection on first use.
 std::unique_ptr<Store> make_redis_store(const config::StoreSettings& settings, uv::Loop& main,
-                                        const StoreCells& cells);
+                                        const StoreMetrics& metrics);
 
 }  // namespace outrider::idempotency

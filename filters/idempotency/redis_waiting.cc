@@ -13,21 +13,21 @@ constexpr Duration kPollFirst = 250ms;
 constexpr Duration kPollMax = 1s;
 }  // namespace
 
-std::optional<Verdict> common_verdict(const ArriveReply& reply, Instant now) {
+std::optional<ClaimResult> shared_result(const ArriveReply& reply, Instant now) {
     if (const auto* replay = std::get_if<Replay>(&reply)) return *replay;
     if (const auto* unknown = std::get_if<Unknown>(&reply))
         return OutcomeUnknown{unknown->why, now + unknown->window_left, unknown->former_key};
     if (std::holds_alternative<OtherCredentials>(reply)) return OtherCredentials{};
-    if (const auto* done = std::get_if<DoneWithoutAnswer>(&reply))
-        return Conflict{ConflictWhy::kDoneNotReplayable, done->status};
+    if (const auto* done = std::get_if<DoneWithoutResponse>(&reply))
+        return Conflict{ConflictReason::kDoneNotReplayable, done->status};
     return std::nullopt;
 }
 
-class RedisWaiting::Line final : public Timer {
+class RedisWaiting::WaitQueue final : public Timer {
   public:
-    Line(RedisWaiting& owner, const Digest& of) : key(of), owner_(owner) {}
+    WaitQueue(RedisWaiting& owner, const Digest& of) : key(of), owner_(owner) {}
 
-    // When it asks by itself: soon after the lease has passed, or when the channel may have lost something.
+    // Schedules the next poll: just after the lease expires, or earlier in case a notification was lost.
     void arm(Instant now) {
         const Duration jittered = poll / 2 + Duration(static_cast<std::int64_t>(owner_.random_.below(
                                                  static_cast<std::uint64_t>(poll.count()))));
@@ -38,166 +38,166 @@ class RedisWaiting::Line final : public Timer {
     }
 
     const Digest key;
-    std::deque<RedisQuestionRef> waiters;  // first come first
-    bool asking = false;
-    bool again = false;   // told something while asking
-    bool failed = false;  // the last question had no answer
+    std::deque<PendingClaimRef> waiters;  // in arrival order
+    bool polling = false;
+    bool again = false;   // notified while polling
+    bool failed = false;  // the last poll failed
     Instant lease_end{};
     Duration poll = kPollFirst;
 
   private:
-    void on_timeout(Instant) override { owner_.ask(*this); }
+    void on_timeout(Instant) override { owner_.poll_key(*this); }
     RedisWaiting& owner_;
 };
 
 RedisWaiting::RedisWaiting(uv::Loop& loop, const config::StoreSettings& settings, const RedisScripts& scripts,
-                           RedisMaster& master, RedisReport& report, std::atomic<std::uint64_t>& waiting,
-                           Listener& owner)
+                           RedisMaster& master, RedisErrorLog& error_log, std::atomic<std::uint64_t>& waiting,
+                           Listener& listener)
     : loop_(loop),
       waiting_max_(settings.max_waiting),
       waiting_(waiting),
-      owner_(owner),
+      listener_(listener),
       random_(uv::random_seed()),
       list_(settings.max_waiting),
-      notices_(loop, settings, scripts, master, report, *this) {}
+      notices_(loop, settings, scripts, master, error_log, *this) {}
 
 RedisWaiting::~RedisWaiting() {
     waiting_ -= waiters_.size();
 }
 
-RedisWaiting::Line* RedisWaiting::line_of(const Digest& key) {
-    const auto found = lines_.find(key);
-    return found == lines_.end() ? nullptr : found->second.get();
+RedisWaiting::WaitQueue* RedisWaiting::queue_of(const Digest& key) {
+    const auto found = queues_.find(key);
+    return found == queues_.end() ? nullptr : found->second.get();
 }
 
-bool RedisWaiting::park(const RedisQuestionRef& question, const InFlight& found) {
+bool RedisWaiting::park(const PendingClaimRef& pending, const InFlight& found) {
     if (waiting_.fetch_add(1) >= waiting_max_) {
         --waiting_;
         return false;
     }
-    const auto id = list_.park(found.key, question->wait_end());
+    const auto id = list_.park(found.key, pending->wait_end());
     if (!id) {
         --waiting_;
         return false;
     }
-    question->waiter = *id;
-    question->waited = true;
-    question->awaited = found.key;
-    waiters_.emplace(*id, question);
-    std::unique_ptr<Line>& line = lines_[found.key];
-    const bool fresh = line == nullptr;
-    if (fresh) line = std::make_unique<Line>(*this, found.key);
-    line->waiters.push_back(question);
-    line->lease_end = loop_.now() + found.lease_left;
+    pending->waiter = *id;
+    pending->waited = true;
+    pending->awaited = found.key;
+    waiters_.emplace(*id, pending);
+    std::unique_ptr<WaitQueue>& queue = queues_[found.key];
+    const bool fresh = queue == nullptr;
+    if (fresh) queue = std::make_unique<WaitQueue>(*this, found.key);
+    queue->waiters.push_back(pending);
+    queue->lease_end = loop_.now() + found.lease_left;
     if (fresh) {
-        line->arm(loop_.now());
+        queue->arm(loop_.now());
         notices_.watch(found.key);
     }
     arm();
     return true;
 }
 
-void RedisWaiting::remove(RedisQuestion& question) {
-    if (!question.waiter) return;
-    const Digest key = question.awaited;
-    list_.leave(*question.waiter);
-    Line* const line = line_of(key);
-    if (line != nullptr) {  // mostly the first
-        auto& waiters = line->waiters;
+void RedisWaiting::remove(PendingClaim& pending) {
+    if (!pending.waiter) return;
+    const Digest key = pending.awaited;
+    list_.leave(*pending.waiter);
+    WaitQueue* const queue = queue_of(key);
+    if (queue != nullptr) {  // mostly the first
+        auto& waiters = queue->waiters;
         waiters.erase(std::find_if(waiters.begin(), waiters.end(),
-                                   [&](const RedisQuestionRef& each) { return each.get() == &question; }));
+                                   [&](const PendingClaimRef& each) { return each.get() == &pending; }));
     }
-    const auto id = *std::exchange(question.waiter, std::nullopt);
+    const auto id = *std::exchange(pending.waiter, std::nullopt);
     --waiting_;
-    waiters_.erase(id);  // `question` may be gone
-    if (line == nullptr || !line->waiters.empty()) return;
-    lines_.erase(key);
+    waiters_.erase(id);  // `pending` may be gone
+    if (queue == nullptr || !queue->waiters.empty()) return;
+    queues_.erase(key);
     notices_.unwatch(key);
 }
 
-void RedisWaiting::ask(Line& line) {
-    if (line.asking) {
-        line.again = true;
+void RedisWaiting::poll_key(WaitQueue& queue) {
+    if (queue.polling) {
+        queue.again = true;
         return;
     }
-    line.again = false;
-    if (owner_.ask_again(line.waiters.front())) {
-        line.asking = true;
-        loop_.cancel(line);
+    queue.again = false;
+    if (listener_.resend(queue.waiters.front())) {
+        queue.polling = true;
+        loop_.cancel(queue);
     } else {
-        line.failed = true;
-        line.arm(loop_.now());
+        queue.failed = true;
+        queue.arm(loop_.now());
     }
 }
 
-void RedisWaiting::on_told(const Digest& key) {
-    if (Line* const line = line_of(key)) ask(*line);
+void RedisWaiting::on_notified(const Digest& key) {
+    if (WaitQueue* const queue = queue_of(key)) poll_key(*queue);
 }
 
 // Another key has taken the operation over, so the request waits for that key.
-void RedisWaiting::move(const RedisQuestionRef& question, const InFlight& found) {
-    if (!question->waiter) return;
-    remove(*question);
-    if (!park(question, found)) owner_.answer(*question, Conflict{ConflictWhy::kInFlight, 0});
+void RedisWaiting::move(const PendingClaimRef& pending, const InFlight& found) {
+    if (!pending->waiter) return;
+    remove(*pending);
+    if (!park(pending, found)) listener_.deliver(*pending, Conflict{ConflictReason::kInFlight, 0});
 }
 
-void RedisWaiting::heard(const RedisQuestionRef& question, const ArriveReply& reply) {
-    const Digest key = question->awaited;
-    Line* line = line_of(key);
-    if (line == nullptr) return;
-    line->asking = false;
-    line->failed = false;
+void RedisWaiting::handle_reply(const PendingClaimRef& pending, const ArriveReply& reply) {
+    const Digest key = pending->awaited;
+    WaitQueue* queue = queue_of(key);
+    if (queue == nullptr) return;
+    queue->polling = false;
+    queue->failed = false;
     const auto* const in_flight = std::get_if<InFlight>(&reply);
     const bool claimed = std::holds_alternative<Claimed>(reply);
-    if (in_flight != nullptr ? in_flight->key == key : claimed && question->request.key == key) {
-        // The line's key is in flight, perhaps for the request that just asked: the others wait for it.
-        if (in_flight != nullptr) line->lease_end = loop_.now() + in_flight->lease_left;
-        line->again ? ask(*line) : line->arm(loop_.now());
+    if (in_flight != nullptr ? in_flight->key == key : claimed && pending->request.key == key) {
+        // The queue's key is in flight, perhaps for the request that just polled, so the others keep waiting.
+        if (in_flight != nullptr) queue->lease_end = loop_.now() + in_flight->lease_left;
+        queue->again ? poll_key(*queue) : queue->arm(loop_.now());
         return;
     }
     if (in_flight != nullptr) {
-        move(question, *in_flight);
-    } else if (const auto verdict = common_verdict(reply, loop_.now())) {
-        // The same for all who would have asked the same.
-        std::vector<RedisQuestionRef> all;
-        for (const RedisQuestionRef& each : line->waiters) {
-            if (each->request == question->request && each->policy.on_unknown == question->policy.on_unknown)
+        move(pending, *in_flight);
+    } else if (const auto result = shared_result(reply, loop_.now())) {
+        // The result applies to all waiters that would have sent the same claim.
+        std::vector<PendingClaimRef> all;
+        for (const PendingClaimRef& each : queue->waiters) {
+            if (each->request == pending->request && each->policy.on_unknown == pending->policy.on_unknown)
                 all.push_back(each);
         }
-        for (const RedisQuestionRef& each : all)
+        for (const PendingClaimRef& each : all)
             remove(*each);
-        for (const RedisQuestionRef& each : all)
-            owner_.answer(*each, *verdict);
+        for (const PendingClaimRef& each : all)
+            listener_.deliver(*each, *result);
     } else if (!claimed) {
-        remove(*question);
-        owner_.answer(*question, Mismatch{});
+        remove(*pending);
+        listener_.deliver(*pending, Mismatch{});
     }
-    // The reply does not hold for the requests that are left.
-    line = line_of(key);
-    if (line != nullptr) ask(*line);
+    // The reply does not apply to the remaining waiters.
+    queue = queue_of(key);
+    if (queue != nullptr) poll_key(*queue);
 }
 
-void RedisWaiting::failed(const RedisQuestion& question) {
-    Line* const line = line_of(question.awaited);
-    if (line == nullptr) return;
-    line->asking = false;
-    line->failed = true;
-    line->arm(loop_.now());
+void RedisWaiting::failed(const PendingClaim& pending) {
+    WaitQueue* const queue = queue_of(pending.awaited);
+    if (queue == nullptr) return;
+    queue->polling = false;
+    queue->failed = true;
+    queue->arm(loop_.now());
 }
 
 void RedisWaiting::on_timeout(Instant now) {
-    std::vector<std::pair<RedisQuestionRef, Verdict>> over;
+    std::vector<std::pair<PendingClaimRef, ClaimResult>> over;
     for (const WaiterId id : list_.time_out(now)) {
-        const RedisQuestionRef question = waiters_.at(id);
-        const Line* const line = line_of(question->awaited);
-        const bool unreachable = line != nullptr && line->failed;
-        Verdict verdict = Conflict{ConflictWhy::kWaitedTooLong, 0};
-        if (unreachable) verdict = StoreFailed{};
-        remove(*question);
-        over.emplace_back(question, verdict);
+        const PendingClaimRef pending = waiters_.at(id);
+        const WaitQueue* const queue = queue_of(pending->awaited);
+        const bool unreachable = queue != nullptr && queue->failed;
+        ClaimResult result = Conflict{ConflictReason::kWaitedTooLong, 0};
+        if (unreachable) result = StoreFailed{};
+        remove(*pending);
+        over.emplace_back(pending, result);
     }
-    for (const auto& [question, verdict] : over)
-        owner_.answer(*question, verdict);
+    for (const auto& [pending, result] : over)
+        listener_.deliver(*pending, result);
     arm();
 }
 

@@ -1,12 +1,14 @@
-// Duplicates of one worker that wait until a key is settled, in lines: one a key.
-// The key of a line is the one in flight, which may belong to other credentials than those of a waiter.
+// One worker's duplicates that wait until a key is settled, in one queue per key. A queue belongs to the key
+// in flight, whose credentials may differ from a waiter's.
 //
-// The first in line asks for all of them. What it hears holds for those behind it too, but for a claim, which is one's alone: they go on
-// waiting, for it. A line asks when the key's channel tells something, once the channel is heard at all (what happened between the
-// last question and that may have been missed), when the lease it waits for has passed, and otherwise now and then, since channels lose
-// messages: after 250 ms, later each second, with jitter.
+// The first waiter polls for the whole queue, and its result also applies to the others. A claim is the
+// exception: the first waiter becomes the owner, and the others keep waiting. A queue polls
+//   * when the key's channel delivers a notification;
+//   * when the subscription becomes active, since earlier notifications may have been missed;
+//   * when the awaited lease has expired;
+//   * periodically, since channels lose messages: after 250 ms, later every second, with jitter.
 //
-// While Redis is out of reach they go on waiting: whose time is up then, is told so.
+// While Redis is unreachable, waiters keep waiting. A waiter that times out meanwhile gets StoreFailed.
 #pragma once
 
 #include <atomic>
@@ -22,74 +24,74 @@
 
 namespace outrider::idempotency {
 
-// A request that has asked and is not answered. Its claimant's store_slot.
-struct RedisQuestion {
-    Claimant* claimant = nullptr;  // null: answered
+// A claim that has no result yet. Claimant::store_slot points to it.
+struct PendingClaim {
+    Claimant* claimant = nullptr;  // null once delivered
     RequestDigests request;
     IdempotencyPolicy policy;
     Instant arrived{};
     bool abandoned = false;
-    bool waited = false;             // it was parked once
-    std::optional<WaiterId> waiter;  // it waits
-    Digest awaited;                  // the key of its line
+    bool waited = false;             // was parked at least once
+    std::optional<WaiterId> waiter;  // set while parked
+    Digest awaited;                  // the key of its queue
 
     Instant wait_end() const { return arrived + policy.wait_timeout; }
 };
-using RedisQuestionRef = std::shared_ptr<RedisQuestion>;
+using PendingClaimRef = std::shared_ptr<PendingClaim>;
 
 class RedisWaiting final : private RedisNotices::Listener, private Timer {
   public:
     class Listener {
       public:
-        virtual bool ask_again(const RedisQuestionRef& question) = 0;  // false: it cannot be asked now
-        virtual void answer(RedisQuestion& question, const Verdict& verdict) = 0;
+        virtual bool resend(const PendingClaimRef& pending) = 0;  // false: cannot send now
+        virtual void deliver(PendingClaim& pending, const ClaimResult& result) = 0;
 
       protected:
         ~Listener() = default;
     };
 
-    // `waiting`: of all workers, bounded by max_waiting.
+    // `waiting` counts the waiters of all workers, and is bounded by max_waiting.
     RedisWaiting(uv::Loop& loop, const config::StoreSettings& settings, const RedisScripts& scripts,
-                 RedisMaster& master, RedisReport& report, std::atomic<std::uint64_t>& waiting,
-                 Listener& owner);
+                 RedisMaster& master, RedisErrorLog& error_log, std::atomic<std::uint64_t>& waiting,
+                 Listener& listener);
     ~RedisWaiting() override;
 
-    // False: full.
-    bool park(const RedisQuestionRef& question, const InFlight& found);
-    // It waits no more; nobody is told.
-    void remove(RedisQuestion& question);
+    // Returns false when max_waiting is reached.
+    bool park(const PendingClaimRef& pending, const InFlight& found);
+    // Removes the waiter without delivering a result.
+    void remove(PendingClaim& pending);
 
-    // Passes on the answer that the first in line got, or with `failed` that none came.
-    void heard(const RedisQuestionRef& question, const ArriveReply& reply);
-    void failed(const RedisQuestion& question);
-    // A key was settled here.
-    void settled(const Digest& key) { on_told(key); }
+    // These two report the reply to a queue's poll, or the poll's failure.
+    void handle_reply(const PendingClaimRef& pending, const ArriveReply& reply);
+    void failed(const PendingClaim& pending);
+    // This worker has settled the key.
+    void settled(const Digest& key) { on_notified(key); }
 
   private:
-    class Line;
-    using Lines = std::map<Digest, std::unique_ptr<Line>>;
+    class WaitQueue;
+    using WaitQueues = std::map<Digest, std::unique_ptr<WaitQueue>>;
 
-    Line* line_of(const Digest& key);
-    void ask(Line& line);
-    void move(const RedisQuestionRef& question, const InFlight& found);
-    void on_watched(const Digest& key) override { on_told(key); }
-    void on_told(const Digest& key) override;
+    WaitQueue* queue_of(const Digest& key);
+    void poll_key(WaitQueue& queue);
+    void move(const PendingClaimRef& pending, const InFlight& found);
+    void on_subscribed(const Digest& key) override { on_notified(key); }
+    void on_notified(const Digest& key) override;
     void on_timeout(Instant now) override;
     void arm();
 
     uv::Loop& loop_;
     std::uint64_t waiting_max_;
     std::atomic<std::uint64_t>& waiting_;
-    Listener& owner_;
+    Listener& listener_;
     Random random_;
     WaitingList list_;
-    std::map<WaiterId, RedisQuestionRef> waiters_;
-    Lines lines_;
+    std::map<WaiterId, PendingClaimRef> waiters_;
+    WaitQueues queues_;
     RedisNotices notices_;
 };
 
-// The verdict for any waiting request with the same digests when a key is settled; nothing for a verdict that
-// only one may have.
-std::optional<Verdict> common_verdict(const ArriveReply& reply, Instant now);
+// Returns the result for all waiters with the same digests once a key is settled. Returns nullopt if the
+// reply applies to only one waiter.
+std::optional<ClaimResult> shared_result(const ArriveReply& reply, Instant now);
 
 }  // namespace outrider::idempotency

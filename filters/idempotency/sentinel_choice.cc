@@ -6,24 +6,24 @@
 namespace outrider::idempotency {
 
 MasterChoice MasterChooser::choose(std::span<const SentinelState> sentinels) {
-    const SentinelAnswer* newest = nullptr;
-    std::size_t answers = 0;
+    const MasterInfo* newest = nullptr;
+    std::size_t replies = 0;
     std::size_t failures = 0;
     std::string_view failure;
     for (const SentinelState& sentinel : sentinels) {
-        if (const auto& answer = sentinel.answer) {
-            ++answers;
+        if (const auto& info = sentinel.info) {
+            ++replies;
             if (newest == nullptr ||
-                std::tie(answer->epoch, answer->promoting) > std::tie(newest->epoch, newest->promoting))
-                newest = &*answer;
+                std::tie(info->epoch, info->promoting) > std::tie(newest->epoch, newest->promoting))
+                newest = &*info;
         } else if (!sentinel.failure.empty()) {
             ++failures;
             failure = sentinel.failure;
         }
     }
-    const bool majority = 2 * answers > sentinels.size();
-    if (!followed_ && !majority && answers + failures < sentinels.size()) return {};
-    // A majority may go back to a lower epoch, because Sentinels that are set up anew start at 0.
+    const bool majority = 2 * replies > sentinels.size();
+    if (!followed_ && !majority && replies + failures < sentinels.size()) return {};
+    // A majority may go back to a lower epoch, because reinstalled Sentinels start at 0.
     if (newest != nullptr && (!followed_ || newest->epoch >= followed_->epoch || majority)) {
         followed_ = *newest;
         if (newest->promoting)

@@ -1,7 +1,7 @@
-// Decides from the answers of all Sentinels which Redis a store uses. Pure.
+// Decides from the replies of all Sentinels which Redis a store uses. Pure.
 //
-// Sentinels learn of a fail-over one after the other, and one that is cut off names the old master
-// meanwhile. Each fail-over raises the configuration epoch, so the answer with the highest epoch wins.
+// Sentinels learn of a fail-over one after the other, and a partitioned Sentinel still names the old master.
+// Each fail-over raises the configuration epoch, so the reply with the highest epoch wins.
 //
 // In a planned fail-over the old master keeps accepting writes, which the promoted replica never receives. So
 // no server is used while a Sentinel promotes a replica.
@@ -16,19 +16,19 @@
 
 namespace outrider::idempotency {
 
-struct SentinelAnswer {
+struct MasterInfo {
     config::HostPort master;
     std::uint64_t epoch = 0;
     bool promoting = false;  // a replica is becoming the master
 };
 
-// Holds the latest that is known of one Sentinel. Both fields are empty until its first answer or failure.
+// Holds the latest state of one Sentinel. Both fields are empty until its first reply or failure.
 struct SentinelState {
-    std::optional<SentinelAnswer> answer{};
+    std::optional<MasterInfo> info{};
     std::string failure{};
 };
 
-// Both fields are empty while the Sentinels are asked for the first time.
+// Both fields are empty during the first query of the Sentinels.
 struct MasterChoice {
     // Connections to any other server must end.
     std::optional<config::HostPort> master{};
@@ -46,7 +46,7 @@ class MasterChooser {
 
   private:
     std::string service_;
-    std::optional<SentinelAnswer> followed_;
+    std::optional<MasterInfo> followed_;
 };
 
 }  // namespace outrider::idempotency

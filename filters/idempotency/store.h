@@ -1,15 +1,17 @@
-// A store keeps idempotency keys: one Store for each [store.NAME], used by every worker through a client of its own.
+// A store keeps idempotency keys. Each [store.NAME] is one Store, and every worker has its own client.
 //
-// A store makes good what filters/idempotency/rules/table.h asks of a shell: what must be durable first is, and a duplicate of a
-// request in flight is parked here, whichever worker or sidecar sent the first one. Callers hear verdicts that need no waiting.
+// A store meets the caller's obligations in rules/table.h: it persists records before their effects. It also
+// parks duplicates of a request in flight, whichever worker or sidecar sent the first. So callers get only
+// final results.
 //
 // Invariants
-//   * Each arrive() and each settle() is answered exactly once, on the loop of the client's thread, inside a Loop::Event, and
-//     never before the function has returned. The Claimant lives until then, or until close().
-//   * A Claimant has at most one question outstanding.
-//   * on_verdict(Forward) comes after the claim is durable. on_settled() comes after the report is, or has failed to become so.
-//   * A store that cannot answer says so: StoreFailed, within a time that is bounded.
-//   * What waits and what is queued is bounded: StoreFull, Conflict, or StoreFailed at the bound.
+//   * Each arrive() and each settle() gets exactly one callback, on the client's loop, inside a Loop::Event,
+//     and never before the function has returned. The Claimant must live until that callback or close().
+//   * A Claimant has at most one operation outstanding.
+//   * on_claim_result(Forward) comes after the claim is durable. on_settled() comes after the report is
+//     durable or its write has failed.
+//   * A store that is unavailable reports StoreFailed within a bounded time.
+//   * Waiters and queues are bounded. At the bound the result is StoreFull, Conflict or StoreFailed.
 #pragma once
 
 #include <cstdint>
@@ -31,97 +33,98 @@ namespace outrider::idempotency {
 // One request that has a key.
 class Claimant {
   public:
-    // Never Wait. StoreFailed and StoreFull are said whatever the route's on_store_error is: that is the caller's to apply.
-    virtual void on_verdict(const Verdict& verdict) = 0;
-    // `durable` false: the store could not be told, or not in time. A restart, or the lease's end, then makes "unknown" of the key.
+    // The result is never Wait. The caller applies the route's on_store_error to StoreFailed and StoreFull.
+    virtual void on_claim_result(const ClaimResult& result) = 0;
+    // `durable` is false if the report did not reach the store in time. The key then becomes "unknown" after
+    // a restart or when its lease expires.
     virtual void on_settled(Settled settled, bool durable) = 0;
 
-    // Set before on_verdict(): it was parked until a first request with its key ended. The caller clears it.
+    // The store sets this before on_claim_result() if the request was parked. The caller clears it.
     bool waited = false;
-    // The client's own, while a question is outstanding.
+    // The store client owns this while an operation is outstanding.
     void* store_slot = nullptr;
 
   protected:
     ~Claimant() = default;
 };
 
-// The reports of an owner: answered(), released(), cut().
-struct Answered {
-    Answer answer;
+// An owner's reports, which map to completed(), released() and aborted() in rules.h.
+struct Completed {
+    Completion completion;
 };
 struct Released {};
-struct Cut {};
-using Report = std::variant<Answered, Released, Cut>;
+struct Aborted {};
+using Report = std::variant<Completed, Released, Aborted>;
 
-// One thread's end of a store. Everything on that thread.
+// One thread's client of a store. Only that thread may use it.
 class StoreClient {
   public:
     virtual ~StoreClient() = default;
 
-    // A request with a key. `arrived`: the loop's now, from which wait_timeout counts.
+    // Claims the request's key. `arrived` is the loop time from which wait_timeout counts.
     virtual void arrive(Claimant& claimant, const RequestDigests& request, const IdempotencyPolicy& policy,
                         Instant arrived) = 0;
-    // The one who asked with arrive() went away. It is still answered, soon: whatever the verdict, or Conflict if it was parked.
+    // Abandons an arrive(). The claimant still gets a result soon: Conflict if it was parked, else any
+    // result.
     virtual void leave(Claimant& claimant) = 0;
-    // The owner of a Forward reports, once.
+    // Reports the outcome of a Forward. The owner calls this once.
     virtual void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) = 0;
-    // Nothing that is outstanding is answered any more. Before the loop ends; the client does nothing afterwards.
+    // Cancels all outstanding callbacks. Call it before the loop ends; the client does nothing afterwards.
     virtual void close() = 0;
 };
 
 // A key as an operator sees it.
 struct KeyView {
     KeyPhase phase = KeyPhase::kAbsent;
-    UnknownWhy why{};          // unknown
+    UnknownReason why{};       // unknown
     std::uint16_t status = 0;  // done
     bool replayable = false;   // done
     std::uint64_t generation = 0;
     WallTime claimed{};
     WallTime expires{};
     std::optional<WallTime> lease_end;  // in flight
-    std::uint64_t answer_bytes = 0;     // done and replayable
+    std::uint64_t response_bytes = 0;   // done and replayable
 };
 
 struct StoreStatus {
     std::string kind;  // memory | log | redis
     bool ok = true;
-    std::string problem;  // when not: a sentence
-    // These count all keys, where the store knows (memory, log).
+    std::string problem;  // a sentence, unless ok
+    // Only kinds memory and log count their keys.
     bool counted = false;
     std::uint64_t in_flight = 0;
     std::uint64_t done = 0;
     std::uint64_t unknown = 0;
     std::uint64_t waiting = 0;       // requests parked, of this process
     unsigned clients = 0;            // redis: threads that serve requests
-    unsigned connected = 0;          // redis: those of them that can ask
+    unsigned connected = 0;          // redis: clients that are connected
     std::uint64_t memory_bytes = 0;  // memory, log
     std::uint64_t memory_bytes_max = 0;
     std::uint64_t disk_bytes = 0;    // log
     std::uint64_t segments = 0;      // log
-    std::optional<WallTime> oldest;  // when the oldest key was claimed
+    std::optional<WallTime> oldest;  // the oldest key's claim time
 };
 
-// Written by the store's own threads; read at a scrape.
-struct StoreCells {
-    Histogram* seconds =
-        nullptr;  // idempotency_store_seconds{store}: from a question to its answer, parked time left out
+// The store's own threads write these metrics, and a scrape reads them.
+struct StoreMetrics {
+    Histogram* seconds = nullptr;   // idempotency_store_seconds{store}, without parked time
     Histogram* wal_sync = nullptr;  // wal_sync_seconds{log}: log only
     Counter* errors = nullptr;      // idempotency_store_errors_total{store}
 };
 
-// Made and destroyed on the main thread; outlives its clients.
+// A store is created and destroyed on the main thread, and outlives its clients.
 class Store {
   public:
     virtual ~Store() = default;
 
-    // For the thread of `loop`, on that thread. `cells` are that thread's own (wal_sync is not used there).
-    virtual std::unique_ptr<StoreClient> connect(uv::Loop& loop, const StoreCells& cells) = 0;
+    // Creates a client; call it on the thread of `loop`. `metrics` belong to that thread; wal_sync is unused.
+    virtual std::unique_ptr<StoreClient> connect(uv::Loop& loop, const StoreMetrics& metrics) = 0;
 
-    // Each of so many clients has been able to ask, or found that it cannot for now. Any thread.
+    // True once this many clients have connected or failed their first attempt. Any thread may call it.
     virtual bool settled(unsigned /*clients*/) const { return true; }
 
-    // For the admin endpoint: on the main thread, answered there later, exactly once.
-    virtual void look(const Digest& key, std::function<void(Result<KeyView>)> done) = 0;
+    // The admin endpoint calls these on the main thread. `done` runs later on that thread, exactly once.
+    virtual void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) = 0;
     virtual void forget(const Digest& key, std::function<void(Result<Forgotten>)> done) = 0;
     virtual void status(std::function<void(StoreStatus)> done) = 0;
 };

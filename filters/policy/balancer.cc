@@ -33,7 +33,7 @@ std::vector<std::uint32_t> make_schedule(const std::vector<std::uint32_t>& weigh
     for (const std::uint32_t i : candidates) {
         total += weights[i] / divisor;
     }
-    // At least one turn each, so the bound gives way when there are more endpoints than turns.
+    // Every endpoint gets at least one turn, so more endpoints than turns may exceed the bound.
     const double scale = std::min(
         1.0, static_cast<double>(kScheduleTurnsMax) / static_cast<double>(std::max<std::uint64_t>(total, 1)));
     struct Turn {
@@ -78,8 +78,7 @@ class RoundRobin final : public Balancer {
         const std::size_t chosen = schedule_[next_];
         if (++next_ == schedule_.size()) next_ = 0;
         if (usable(chosen)) return chosen;
-        // The next turn in line would make one neighbour carry the whole of a dead endpoint's
-        // share.
+        // Taking the next turn would give one neighbour the whole share of a dead endpoint.
         return draws_.draw_usable(usable, random);
     }
 
@@ -135,7 +134,7 @@ class LeastRequest final : public Balancer {
     }
 
     WeightedPick draws_;
-    std::vector<double> relative_weights_;  // weight / mean weight of the candidates
+    std::vector<double> relative_weights_;  // weight / mean candidate weight
 };
 
 }  // namespace
@@ -166,11 +165,11 @@ double least_request_cost(const EndpointLoad& endpoint, const EndpointLoad& othe
 }
 
 double ewma_update(double old_us, double sample_us, Duration dt) {
-    constexpr double kLeastUs = 1e-3;  // 0 is taken: it means "no sample yet"
-    const double sample = std::max(sample_us, kLeastUs);
+    constexpr double kMinUs = 1e-3;  // 0 means "no sample yet"
+    const double sample = std::max(sample_us, kMinUs);
     if (old_us <= 0 || sample >= old_us) return sample;
     const double kept = std::exp(-std::max(0.0, seconds_of(dt)) / seconds_of(kEwmaDecay));
-    return std::max(kLeastUs, old_us * kept + sample * (1 - kept));
+    return std::max(kMinUs, old_us * kept + sample * (1 - kept));
 }
 
 double ewma_overtaken(double old_us, double elapsed_us) {

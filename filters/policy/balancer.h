@@ -1,43 +1,33 @@
 // Load balancing: picks the endpoint of a cluster that takes the next request. Pure: no clock, no sockets;
 // the same endpoints, loads and random seed give the same choices.
 //
-// A balancer is built once per endpoint set and worker and thrown away when the set changes. pick()
-// never allocates. It is not safe from two threads at once.
+// A balancer is built once per endpoint set and worker, and discarded when the set changes. pick() never
+// allocates and is not thread-safe.
 //
 // Common rules
-//   * weight 0 means: in the set, but never picked. (An SRV record's weight 0 means "seldom", RFC
-//   2782;
-//     whoever makes endpoints from SRV records must turn it into 1.)
-//   * pick() returns an index into the vector the balancer was made from, and only one with
-//   usable(i).
+//   * An endpoint of weight 0 is in the set, but is never picked. (In an SRV record weight 0 means "seldom",
+//     RFC 2782; code that makes endpoints from SRV records must turn that weight into 1.)
+//   * pick() returns an index into the vector the balancer was made from, and only one with usable(i).
 //   * pick() returns nothing exactly when no endpoint has both a weight and usable(i).
-//   * An unusable endpoint's share is spread over the others by weight, never heaped on its
-//   neighbour;
-//     ring hash spreads it as the ring does, and maglev by key, so that equal keys stay together.
+//   * An unusable endpoint's share is spread over the others by weight, never heaped on its neighbour. Ring
+//     hash spreads the share along the ring, and maglev by key, so that equal keys stay together.
 //
-// Cost of pick() with everything usable, whatever the number of endpoints: some nanoseconds.
+// With all endpoints usable, pick() takes a few nanoseconds, whatever their number.
 //
-// Round robin      Weighted and smooth: turns are laid out beforehand, endpoint i's turns evenly
-// 1/weight
-//                  apart in virtual time (as earliest deadline first does), so that 5:1:1 never
-//                  sends five in a row and then two. The first turn is random so that workers do
-//                  not march in step.
-// Least request    Power of two choices (Mitzenmacher 2001): two different endpoints drawn in
-// proportion
-//                  to weight; the one of lower cost() wins, the first when they tie.
-// Ring hash        Ketama: kRingPointsPerWeight points per unit of weight on a circle of 64-bit
-// hashes; a
-//                  request goes to the first point at or after its own hash. Removing an endpoint
-//                  moves only its own keys. All point counts are halved together until they fit
-//                  kRingPointsMax.
-// Maglev           Eisenbud et al., "Maglev" (NSDI 2016), section 3.4, with weights by frequency of
-// turns.
-//                  Evener than a ring and one memory access per pick; removing an endpoint also
-//                  moves a few per cent of the others' keys. The table's size steps up at
-//                  kMaglevSmallEndpoints and kMaglevLargeEndpoints: a set that grows over such a
-//                  step is shuffled once.
-// Ring and table depend on ids and weights only, not on the order of the endpoints, so every worker
-// and every sidecar maps alike.
+// Round robin    Weighted and smooth. The schedule is precomputed, with endpoint i's turns 1/weight apart in
+//                virtual time (as in earliest deadline first), so that 5:1:1 never sends five in a row and
+//                then two. The first turn is random, so that workers do not move in lockstep.
+// Least request  Power of two choices (Mitzenmacher 2001): two different endpoints are drawn in proportion
+//                to weight. The lower cost wins, or the first endpoint on a tie.
+// Ring hash      Ketama: kRingPointsPerWeight points per unit of weight on a circle of 64-bit hashes. A
+//                request goes to the first point at or after its own hash. Removing an endpoint moves only
+//                its own keys. All point counts are halved together until they fit kRingPointsMax.
+// Maglev         Eisenbud et al., "Maglev" (NSDI 2016), section 3.4, with weights by frequency of turns.
+//                It is more even than a ring and takes one memory access per pick. Removing an endpoint
+//                also moves a few per cent of the other keys. The table grows at kMaglevSmallEndpoints and
+//                kMaglevLargeEndpoints; a set that crosses such a step is reshuffled once.
+// Ring and table depend only on ids and weights, not on the order of the endpoints. So every worker and every
+// sidecar maps keys alike.
 #pragma once
 
 #include <cstddef>
@@ -54,17 +44,17 @@
 
 namespace outrider::policy {
 
-// One worker's view of an endpoint's load. Maintained by the caller.
+// One worker's view of an endpoint's load. The caller maintains it.
 struct EndpointLoad {
     std::uint32_t in_flight = 0;
-    double latency_ewma_us = 0;  // from ewma_update(); 0 = no sample yet
+    double latency_ewma_us = 0;  // from ewma_update(); 0: no sample
 };
 
 struct BalancerEndpoint {
     std::string id;  // stable identity, "ip:port"
     std::uint32_t weight = 1;
-    std::uint16_t priority =
-        0;  // lower is preferred; balancers leave that to who says which endpoints are usable
+    // Lower is preferred. Balancers ignore the priority; the caller applies it through Usable.
+    std::uint16_t priority = 0;
     friend bool operator==(const BalancerEndpoint&, const BalancerEndpoint&) = default;
 };
 
@@ -116,21 +106,23 @@ double least_request_cost(const EndpointLoad& endpoint, const EndpointLoad& othe
 inline constexpr Duration kEwmaDecay = std::chrono::seconds(10);
 double ewma_update(double old_us, double sample_us, Duration dt);
 
-// The average when an attempt was given up after elapsed_us because a later one was quicker (a hedge): its latency is not known,
-// only that it is longer. Doubles the average, up to kOvertakenMax times what elapsed: otherwise an endpoint whose every
-// attempt is overtaken would look like one that answers within the hedge's wait, and idle besides. Never lowers it.
+// Updates the average for an attempt that was canceled after elapsed_us because a hedge won. Its latency is
+// only known to be longer. The average doubles, up to kOvertakenMax times elapsed_us, and never falls.
+// Otherwise an endpoint that loses every hedge would look idle and as fast as the hedge delay.
 inline constexpr double kOvertakenMax = 16;
 double ewma_overtaken(double old_us, double elapsed_us);
 
 // Bounds
 // ----------------------------------------------------------------------------------------------
 
-inline constexpr std::size_t kScheduleTurnsMax = 65536;  // round robin: finer weights are rounded
+inline constexpr std::size_t kScheduleTurnsMax = 65536;  // round robin rounds finer weights
 inline constexpr std::size_t kRingPointsPerWeight = 160;
-inline constexpr std::size_t kRingPointsMax = 262144;  // about 5 MiB; an endpoint keeps at least one point
+// A full ring takes about 5 MiB. Every endpoint keeps at least one point.
+inline constexpr std::size_t kRingPointsMax = 262144;
 inline constexpr std::size_t kMaglevSmallEndpoints = 16;
 inline constexpr std::size_t kMaglevLargeEndpoints = 6553;
-inline constexpr std::size_t kMaglevTableSmall = 4093;  // primes: section 3.4 needs skips coprime to M
+// The table sizes are primes, because section 3.4 needs skips coprime to M.
+inline constexpr std::size_t kMaglevTableSmall = 4093;
 inline constexpr std::size_t kMaglevTable = 65537;
 inline constexpr std::size_t kMaglevTableLarge = 655373;
 

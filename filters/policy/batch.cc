@@ -34,7 +34,7 @@ std::optional<BatchQueue::Call> BatchQueue::next(Instant now) {
     std::uint64_t bytes = 0;
     while (!waiting_.empty() && sent.size() < limits_.items_max) {
         const Member& member = waiting_.front().member;
-        // The first goes in any case: limits may have become smaller while it waited.
+        // The first member is always taken: the limits may have shrunk while it waited.
         if (!sent.empty() && bytes + member.bytes.value > limits_.bytes_max.value) break;
         bytes += member.bytes.value;
         waiting_bytes_ -= member.bytes.value;
@@ -57,13 +57,13 @@ BatchQueue::Left BatchQueue::leave(MemberId id) {
         for (Sent& sent : members) {
             if (sent.id != id || sent.abandoned) continue;
             sent.abandoned = true;
-            return Left::kDropAnswer;
+            return Left::kDropResponse;
         }
     }
     return Left::kUnknown;
 }
 
-bool BatchQueue::wants_answer(CallId call, MemberId id) const {
+bool BatchQueue::wants_response(CallId call, MemberId id) const {
     const auto found = in_flight_.find(call);
     if (found == in_flight_.end()) return false;
     return std::any_of(found->second.begin(), found->second.end(),
@@ -71,12 +71,12 @@ bool BatchQueue::wants_answer(CallId call, MemberId id) const {
 }
 
 void BatchQueue::finished(CallId call) {
-    require(in_flight_.erase(call) == 1, "a call ends once");
+    require(in_flight_.erase(call) == 1, "a batch call must end exactly once");
 }
 
 BatchQueue::Split BatchQueue::failed(CallId call, bool split_on_failure) {
     const auto found = in_flight_.find(call);
-    require(found != in_flight_.end(), "a call ends once");
+    require(found != in_flight_.end(), "a batch call must end exactly once");
     Split split;
     const bool may_split = split_on_failure && found->second.size() > 1;
     for (const Sent& sent : found->second) {

@@ -1,30 +1,32 @@
-// Coalesces small requests to one upstream call (natural batching). Pure: the caller owns requests and calls, and arms
-// one timer for next_deadline().
+// Coalesces small requests into one upstream call (natural batching). Pure: the caller owns requests and
+// calls, and arms one timer for next_deadline().
 //
-// With nothing in flight a request leaves at once: a lone client waits for nobody. While a call is in flight the next
-// one fills, so the size of the calls follows the load by itself, and no timer has to be guessed. `linger` adds a
-// bounded wait for an upstream whose calls are dear: a call then leaves `linger` after its first member came, or full.
+// With nothing in flight a request is sent at once, so a lone client never waits. While a call is in flight
+// the next call fills, so the batch size follows the load and no timer needs tuning. `linger` adds a bounded
+// wait for an upstream with expensive calls: a call is sent when full, or `linger` after its first member
+// came.
 //
-// One call at a time is the default. With in_flight_max above 1 further ones leave beside it, but only full: one that is
-// not full gains by waiting. More than one serves an application that works on several calls at once.
+// By default one call is in flight. With in_flight_max above 1 further calls are sent, but only full ones,
+// since a partial call gains by waiting. That suits an application that handles several calls at once.
 //
-// One queue for each set of requests that may share a call: the same route and worker, and the same values of every
-// header that is passed on (Authorization above all: a call is made in ONE client's name).
+// Each set of requests that may share a call has one queue. They have the same route, worker and forwarded
+// header values (above all Authorization: a call is made in ONE client's name).
 //
-// A member that leaves is removed as long as it waits; once it is in flight its part of the answer is dropped.
+// A member that leaves while queued is removed. If the member is in flight, its part of the response is
+// dropped.
 //
-// When a whole call fails, those that may be repeated are sent one by one, if split_on_failure: one of them may have
-// spoilt it for the others. The others get the error, as it is not known whether they were executed. A call of one
-// member is not split; that would be a retry, which others decide. Nor should the caller split a call for which no
-// connection was to be had, or one that timed out: each of its members would fare the same.
+// With split_on_failure, the retryable members of a failed call are resent one by one, since one member may
+// have caused the failure. The other members get the error, because they may have been executed. A call of
+// one member is not split; that would be a retry, which the retry policy decides. The caller should not split
+// a call that got no connection or timed out, since each member would fail in the same way.
 //
 // Invariants
-//   * Members leave in the order in which they came.
-//   * A call has 1 to items_max members, of bytes_max at most together (bytes as the caller counts them: with what the
-//     format adds to a member).
-//   * At most waiting_max wait; at the bound the caller answers 503.
-//   * next_deadline() has a value exactly when somebody waits, nothing is in flight and the call is not full.
-//   * Each member leaves exactly once: through finished(), failed() or leave().
+//   * Members are sent in arrival order.
+//   * A call has 1 to items_max members of at most bytes_max in total. The caller's byte counts include the
+//     format's overhead.
+//   * At most waiting_max members wait; at the bound the caller responds 503.
+//   * next_deadline() has a value exactly when a member waits, nothing is in flight and the call is not full.
+//   * Each member exits exactly once: through finished(), failed() or leave().
 #pragma once
 
 #include <cstddef>
@@ -39,11 +41,11 @@
 
 namespace outrider::policy {
 
-// Never used twice.
+// Ids are never reused.
 enum class MemberId : std::uint64_t {};
 enum class CallId : std::uint64_t {};
 
-// items_max, in_flight_max: at least 1.
+// items_max and in_flight_max must be at least 1.
 struct BatchLimits {
     std::size_t items_max = 100;
     Bytes bytes_max{1 << 20};
@@ -60,10 +62,10 @@ class BatchQueue {
     struct Member {
         MemberId id{};
         Bytes bytes;
-        bool repeatable = false;  // a safe or idempotent method, or a key
+        bool repeatable = false;  // idempotent method, or a key
     };
     enum class Arrival : std::uint8_t {
-        kQueued,    // ask next()
+        kQueued,    // call next()
         kTooLarge,  // for any call: 413
         kFull,      // 503
     };
@@ -73,16 +75,17 @@ class BatchQueue {
         CallId id{};
         std::vector<MemberId> members;
     };
-    // The call that is to leave now. Ask until there is none: after an arrival, the end of a call, and at the deadline.
+    // Returns the call to send now. Repeat until nullopt: after an arrival, after a call ends, and at the
+    // deadline.
     std::optional<Call> next(Instant now);
     std::optional<Instant> next_deadline() const;
 
-    enum class Left : std::uint8_t { kRemoved, kDropAnswer, kUnknown };
+    enum class Left : std::uint8_t { kRemoved, kDropResponse, kUnknown };
     Left leave(MemberId id);
-    // False: its part of the answer is nobody's.
-    bool wants_answer(CallId call, MemberId id) const;
+    // Returns false if the member has left, so that its part of the response is dropped.
+    bool wants_response(CallId call, MemberId id) const;
 
-    // The call was answered, each member's part is delivered.
+    // Ends a call after each member's part of the response was delivered.
     void finished(CallId call);
     struct Split {
         std::vector<MemberId> one_by_one;

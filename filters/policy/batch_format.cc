@@ -19,10 +19,10 @@ class JsonReader {
     JsonReader(std::size_t bytes_max, std::size_t depth_max)
         : parser_(std::max<std::size_t>(bytes_max, simdjson::SIMDJSON_PADDING)) {
         const auto code = parser_.allocate(std::min<std::size_t>(bytes_max, 4096), depth_max);
-        require(code == simdjson::SUCCESS, "there is memory for a parser");
+        require(code == simdjson::SUCCESS, "cannot allocate the JSON parser");
     }
 
-    // Copies the text to where it may be parsed; the view is valid until the next call.
+    // Copies the text into the padded buffer. The view is valid until the next call.
     std::string_view hold(std::string_view text) {
         const std::size_t needed = text.size() + simdjson::SIMDJSON_PADDING;
         if (buffer_.size() < needed) buffer_.resize(needed);
@@ -30,7 +30,7 @@ class JsonReader {
         std::memset(buffer_.data() + text.size(), ' ', simdjson::SIMDJSON_PADDING);
         return {buffer_.data(), text.size()};
     }
-    // A part of what is held. The element is valid until the next call.
+    // Parses a part of the text that hold() returned. The element is valid until the next call.
     std::optional<dom::element> parse(std::string_view held) {
         if (held.substr(0, 3) == "\xef\xbb\xbf") {
             error_ = "it begins with a byte order mark";
@@ -73,7 +73,7 @@ class JsonReader {
 
 namespace {
 
-// A member of an object, by name, as the DOM and as text; `count`: how often the name is there.
+// A named member of an object, as DOM and as text. `count` is the number of occurrences of the name.
 struct Member {
     dom::element element;
     std::string_view text;
@@ -110,7 +110,7 @@ bool is_field_value(std::string_view value) {
         return (byte < 0x20 && c != '\t') || byte == 0x7f;
     });
 }
-// Framing and the connection are this hop's own business.
+// Framing and connection fields are hop-by-hop.
 bool is_dropped(std::string_view name) {
     constexpr std::array<std::string_view, 8> kNames = {
         "Connection", "Content-Length", "Keep-Alive",        "Proxy-Connection",
@@ -160,26 +160,26 @@ BatchSplitter::Part read_element(bool envelope, dom::element element, std::strin
     }
     dom::object object;
     if (element.get(object) != simdjson::SUCCESS)
-        return failed_part("its part of the batch's answer is not an object with a status");
+        return failed_part("its part of the batch response is not an object with a status");
     const auto [status, headers, body] = find_members<3>(object, text, {"status", "headers", "body"});
     if (status.count > 1 || headers.count > 1 || body.count > 1)
-        return failed_part("its part of the batch's answer has a status, headers or a body twice");
+        return failed_part("its part of the batch response has a status, headers or a body twice");
     std::int64_t code = 0;
     if (status.count == 0 || status.element.get(code) != simdjson::SUCCESS || code < 200 || code > 599)
-        return failed_part("its part of the batch's answer has no status from 200 to 599");
+        return failed_part("its part of the batch response has no status from 200 to 599");
     part.status = static_cast<int>(code);
     if (headers.count == 1 && !read_fields(part, headers.element))
-        return failed_part("its part of the batch's answer has headers that are no HTTP fields");
+        return failed_part("its part of the batch response has invalid HTTP headers");
     if (body.count == 1) part.body[0] = body.text;
     return part;
 }
 
 Error wrong_count(std::size_t count, std::size_t items, std::string_view what) {
-    return {"the batch's answer has " + std::to_string(count) + " " + std::string(what) + " for " +
+    return {"the batch response has " + std::to_string(count) + " " + std::string(what) + " for " +
             std::to_string(items) + " requests"};
 }
 
-// The index of the item that a JSON-RPC response answers; its part is filled. Nothing: nobody's.
+// Fills the part of the item that a JSON-RPC response belongs to, and returns its index (nullopt: a stray).
 std::optional<std::size_t> take_response(dom::element element, std::string_view text,
                                          std::span<const BatchItem* const> items,
                                          std::vector<BatchSplitter::Part>& parts) {
@@ -195,8 +195,8 @@ std::optional<std::size_t> take_response(dom::element element, std::string_view 
     return index;
 }
 
-// Some applications ignore the case of names and take the 2 of {"id": 1, "ID": 2} for the id. Their response would then seem to be
-// another member's.
+// Some applications ignore the case of names, and read the id of {"id": 1, "ID": 2} as 2. Their response
+// would then seem to belong to another member.
 bool has_ambiguous_name(dom::element element) {
     dom::object object;
     if (element.get(object) != simdjson::SUCCESS) return false;
@@ -208,7 +208,7 @@ bool has_ambiguous_name(dom::element element) {
     });
 }
 
-// Nothing: `item` is filled.
+// Fills `item`, or returns an error message.
 std::optional<std::string> read_rpc_request(dom::element element, std::string_view text, BatchItem& item) {
     dom::object object;
     if (element.get(object) != simdjson::SUCCESS) return "a JSON-RPC request is an object";
@@ -230,7 +230,7 @@ std::optional<std::string> read_rpc_request(dom::element element, std::string_vi
 
 }  // namespace
 
-// --- admission ------------------------------------------------------------------------------------------------
+// --- admission ---------------------------------------------------------------------------------------------
 
 BatchAdmission::BatchAdmission(FormatLimits limits)
     : limits_(limits), json_(std::make_unique<JsonReader>(limits.member_bytes_max.value, limits.depth_max)) {}
@@ -238,7 +238,7 @@ BatchAdmission::~BatchAdmission() = default;
 
 BatchAdmission::Decision BatchAdmission::decide(BatchFormat format, std::string_view body) {
     const auto refuse = [](std::string reason) {
-        return Decision{.verdict = Verdict::kRefused, .reason = std::move(reason), .item = {}};
+        return Decision{.fit = BatchFit::kRefused, .reason = std::move(reason), .item = {}};
     };
     body = trim_json(body);
     if (body.size() > limits_.member_bytes_max.value) return refuse("the body is too large for a batch");
@@ -246,10 +246,10 @@ BatchAdmission::Decision BatchAdmission::decide(BatchFormat format, std::string_
     const auto element = json_->parse(text);
     if (!element) return refuse("the body cannot be part of a batch: " + json_->error());
 
-    Decision decision{.verdict = Verdict::kMember, .reason = {}, .item = {}};
+    Decision decision{.fit = BatchFit::kMember, .reason = {}, .item = {}};
     if (format == BatchFormat::kJsonRpc) {
         if (element->is_array() || has_ambiguous_name(*element))
-            return {.verdict = Verdict::kApart, .reason = {}, .item = {}};
+            return {.fit = BatchFit::kBypass, .reason = {}, .item = {}};
         if (auto wrong = read_rpc_request(*element, text, decision.item)) return refuse(std::move(*wrong));
     }
     decision.item.text = text;
@@ -257,13 +257,13 @@ BatchAdmission::Decision BatchAdmission::decide(BatchFormat format, std::string_
         std::size_t size = 0;
         decision.item.text.resize(text.size() + simdjson::SIMDJSON_PADDING);  // it writes whole vectors
         const auto code = simdjson::minify(text.data(), text.size(), decision.item.text.data(), size);
-        require(code == simdjson::SUCCESS, "what was parsed can be minified");
+        require(code == simdjson::SUCCESS, "valid JSON must minify without error");
         decision.item.text.resize(size);
     }
     return decision;
 }
 
-// --- the call -------------------------------------------------------------------------------------------------
+// --- the call ----------------------------------------------------------------------------------------------
 
 std::string batch_body(BatchFormat format, std::span<const BatchItem* const> items) {
     std::size_t size = 2;
@@ -298,10 +298,11 @@ std::string_view batch_content_type(BatchFormat format) {
     return format == BatchFormat::kNdjson ? "application/x-ndjson" : "application/json";
 }
 
-// --- the answer -----------------------------------------------------------------------------------------------
+// --- the response ------------------------------------------------------------------------------------------
 
 BatchSplitter::BatchSplitter(FormatLimits limits)
-    : limits_(limits), json_(std::make_unique<JsonReader>(limits.answer_bytes_max.value, limits.depth_max)) {}
+    : limits_(limits),
+      json_(std::make_unique<JsonReader>(limits.response_bytes_max.value, limits.depth_max)) {}
 BatchSplitter::~BatchSplitter() = default;
 
 std::string BatchSplitter::Part::joined() const {
@@ -314,15 +315,15 @@ std::string BatchSplitter::Part::joined() const {
 
 Result<BatchSplitter::Parts> BatchSplitter::split(BatchFormat format, bool envelope,
                                                   std::span<const BatchItem* const> items,
-                                                  std::string_view answer) {
-    if (answer.size() > limits_.answer_bytes_max.value) return Error{"the batch's answer is too large"};
+                                                  std::string_view response) {
+    if (response.size() > limits_.response_bytes_max.value) return Error{"the batch response is too large"};
     switch (format) {
         case BatchFormat::kJsonArray:
-            return split_array(json_->hold(trim_json(answer)), envelope, items.size());
+            return split_array(json_->hold(trim_json(response)), envelope, items.size());
         case BatchFormat::kNdjson:
-            return split_lines(json_->hold(answer), envelope, items.size());
+            return split_lines(json_->hold(response), envelope, items.size());
         case BatchFormat::kJsonRpc:
-            return split_rpc(json_->hold(trim_json(answer)), items);
+            return split_rpc(json_->hold(trim_json(response)), items);
     }
     return Error{"the batch has no format"};
 }
@@ -330,9 +331,9 @@ Result<BatchSplitter::Parts> BatchSplitter::split(BatchFormat format, bool envel
 Result<BatchSplitter::Parts> BatchSplitter::split_array(std::string_view held, bool envelope,
                                                         std::size_t items) {
     const auto element = json_->parse(held);
-    if (!element) return Error{"the batch's answer cannot be read: " + json_->error()};
+    if (!element) return Error{"the batch response cannot be read: " + json_->error()};
     dom::array array;
-    if (element->get(array) != simdjson::SUCCESS) return Error{"the batch's answer is not an array"};
+    if (element->get(array) != simdjson::SUCCESS) return Error{"the batch response is not an array"};
     Parts parts;
     JsonSlices slices(held);
     std::size_t count = 0;
@@ -346,8 +347,8 @@ Result<BatchSplitter::Parts> BatchSplitter::split_array(std::string_view held, b
 Result<BatchSplitter::Parts> BatchSplitter::split_lines(std::string_view held, bool envelope,
                                                         std::size_t items) {
     if (!simdjson::validate_utf8(held.data(), held.size()))
-        return Error{"the batch's answer cannot be read: it is not UTF-8"};
-    if (!held.empty() && held.back() == '\n') held.remove_suffix(1);  // the end of the last line
+        return Error{"the batch response cannot be read: it is not UTF-8"};
+    if (!held.empty() && held.back() == '\n') held.remove_suffix(1);  // ends the last line
     const auto breaks = static_cast<std::size_t>(std::count(held.begin(), held.end(), '\n'));
     const std::size_t count = held.empty() ? 0 : breaks + 1;
     if (count != items) return wrong_count(count, items, "lines");
@@ -360,7 +361,7 @@ Result<BatchSplitter::Parts> BatchSplitter::split_lines(std::string_view held, b
             parts.parts.push_back(read_element(envelope, *element, line));
         } else {
             parts.parts.push_back(
-                failed_part("its line of the batch's answer cannot be read: " + json_->error()));
+                failed_part("its line of the batch response cannot be read: " + json_->error()));
         }
     }
     return parts;
@@ -370,19 +371,19 @@ Result<BatchSplitter::Parts> BatchSplitter::split_rpc(std::string_view held,
                                                       std::span<const BatchItem* const> items) {
     Parts parts;
     parts.parts.resize(items.size());
-    std::vector<std::uint8_t> answers(items.size());
+    std::vector<std::uint8_t> responses(items.size());
     const bool none_expected =
         std::all_of(items.begin(), items.end(), [](const BatchItem* item) { return item->notification; });
     if (!held.empty() || !none_expected) {
         const auto element = json_->parse(held);
-        if (!element) return Error{"the batch's answer cannot be read: " + json_->error()};
+        if (!element) return Error{"the batch response cannot be read: " + json_->error()};
         dom::array array;
-        if (element->get(array) != simdjson::SUCCESS) return Error{"the batch's answer is not an array"};
+        if (element->get(array) != simdjson::SUCCESS) return Error{"the batch response is not an array"};
         JsonSlices slices(held);
         for (const dom::element child : array) {
-            const auto answered = take_response(child, slices.next(), items, parts.parts);
-            if (answered) {
-                answers[*answered] = static_cast<std::uint8_t>(std::min(answers[*answered] + 1, 2));
+            const auto matched = take_response(child, slices.next(), items, parts.parts);
+            if (matched) {
+                responses[*matched] = static_cast<std::uint8_t>(std::min(responses[*matched] + 1, 2));
             } else {
                 ++parts.strays;
             }
@@ -391,10 +392,10 @@ Result<BatchSplitter::Parts> BatchSplitter::split_rpc(std::string_view held,
     for (std::size_t i = 0; i < items.size(); ++i) {
         if (items[i]->notification) {
             parts.parts[i].status = 204;
-        } else if (answers[i] == 0) {
-            parts.parts[i] = failed_part("the batch's answer holds no response with its id");
-        } else if (answers[i] > 1) {
-            parts.parts[i] = failed_part("the batch's answer holds more than one response with its id");
+        } else if (responses[i] == 0) {
+            parts.parts[i] = failed_part("the batch response has no entry with its id");
+        } else if (responses[i] > 1) {
+            parts.parts[i] = failed_part("the batch response has more than one entry with its id");
         }
     }
     return parts;

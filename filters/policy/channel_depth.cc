@@ -17,8 +17,8 @@ constexpr std::uint32_t kLateLongMemory = 4096;
 constexpr double kTypicalQuantile = 0.25;
 constexpr double kTypicalStep = 0.08;
 constexpr double kTypicalFirstStep = 2;
-// How much longer than alone a request may wait where all that wait come in the time of one: the more there are, the less each takes, so that
-// their number could not grow if they might take just as long.
+// How much longer than alone a request may wait where all that wait come in the time of one: the more there
+// are, the less each takes, so that their number could not grow if they might take just as long.
 constexpr double kBunchedSlack = 1.25;
 
 double late_after(double typical) {

@@ -1,48 +1,59 @@
-// How deep one endpoint's sockets are pipelined, and on which socket a request rides. Pure: the caller owns sockets and
-// requests and says when they are sent and answered. One per endpoint and worker; not for two threads at once.
+// How deep one endpoint's sockets are pipelined, and on which socket a request rides. Pure: the caller owns
+// sockets and requests and says when they are sent and answered. One per endpoint and worker; not for two
+// threads at once.
 //
-// What is gained: requests to one socket leave in one write and come back in one read, which saves most of the system
-// calls. What it costs: a request waits for all in front of it, and an upstream works on one of a connection at a time.
-// So the depth follows what the upstream shows: deep while answers are quick and alike, shallow when a few of them are
-// late, and one at a time, which is what a pooled connection is, when they vary or are slow.
+// What is gained: requests to one socket leave in one write and come back in one read, which saves most of
+// the system calls. What it costs: a request waits for all in front of it, and an upstream works on one of a
+// connection at a time. So the depth follows what the upstream shows: deep while answers are quick and alike,
+// shallow when a few of them are late, and one at a time, which is what a pooled connection is, when they
+// vary or are slow.
 //
-// What is learnt, for each class of requests (the caller's number of a route, so that a slow route is not mistaken for
-// a varying upstream), over about the last few hundred answers:
-//   * alone: the mean latency of requests that had a connection to themselves (pooled, or first on an idle socket), and
+// What is learnt, for each class of requests (the caller's number of a route, so that a slow route is not
+// mistaken for a varying upstream), over about the last few hundred answers:
+//   * alone: the mean latency of requests that had a connection to themselves (pooled, or first on an idle
+//   socket), and
 //     typical: its lower quartile, which a few slow ones do not move.
-//   * pace: the mean time an answer takes at the front of a pipelined socket. Answers that are seen at one instant
+//   * pace: the mean time an answer takes at the front of a pipelined socket. Answers that are seen at one
+//   instant
 //     share the time that passed: an upstream may work through a whole connection in one go.
-//   * late: the share of answers that took more than late_after = max(kLateLeast, kLateTimes * typical), of the last few
-//     hundred or the last some thousand answers, whichever is more: the first notices a change at once, and only the
-//     second can tell one in a thousand from none (it begins anew when typical has doubled or halved). When nobody was
-//     answered for half the time that they took, and then kStill connections at once, the upstream stood still: that is no
-//     late answer, and pooled connections would not have helped.
+//   * late: the share of answers that took more than late_after = max(kLateLeast, kLateTimes * typical), of
+//   the last few
+//     hundred or the last some thousand answers, whichever is more: the first notices a change at once, and
+//     only the second can tell one in a thousand from none (it begins anew when typical has doubled or
+//     halved). When nobody was answered for half the time that they took, and then kStill connections at
+//     once, the upstream stood still: that is no late answer, and pooled connections would not have helped.
 //
 // The rules
-//   * A class rides when enough is known of it (2 kKnown answers), its share of late answers is at most kRisk, and its
-//     pace lets kWorth of them wait within wait_max: fewer save too little for what they wait. Otherwise it takes pooled
-//     connections: it is never in front of a quick one.
-//   * It rides on a socket where by expectation the others take at most wait_max, the risk that one of those in front
-//     turns out late is at most kRisk in all, and the front is not late already. So of a hundred quick requests less
-//     than one meets a late one, which is what keeps their p99.
-//   * wait_max is not all. An upstream with one thread that is busy lets a pooled request wait for its turn as well, and
-//     pipelining costs nothing: that shows when many answers come in the time that one alone takes (the pace is at most
-//     alone / kWorth). Then the wait may be a quarter longer than alone is: as many again wait as do now, and some more,
-//     so that their number can grow as far as `depth`.
-//   * And where outrider's own loop is what requests wait for, those that ride make its turns shorter for all. They leave at
-//     the end of the turn in which they came and are answered during the next, so that they are read in the one behind it:
-//     their wait may be kTurns of them, however little the upstream needs.
-//   * The pace can only be seen by pipelining. A class that is known, alike, and at most kProbeAlone alone, is probed:
-//     for kProbeAnswers answers it may ride up to kProbeDepth deep. A probe that fails is repeated after kProbeFirst,
-//     doubling up to kProbeMost. In the same way one request in kAloneEvery is sent on a pooled connection if nothing
-//     else has told how long alone takes.
-//   * The least loaded socket first (by expected wait). Another is opened, up to `connections`, as long as none is idle;
+//   * A class rides when enough is known of it (2 kKnown answers), its share of late answers is at most
+//   kRisk, and its
+//     pace lets kWorth of them wait within wait_max: fewer save too little for what they wait. Otherwise it
+//     takes pooled connections: it is never in front of a quick one.
+//   * It rides on a socket where by expectation the others take at most wait_max, the risk that one of those
+//   in front
+//     turns out late is at most kRisk in all, and the front is not late already. So of a hundred quick
+//     requests less than one meets a late one, which is what keeps their p99.
+//   * wait_max is not all. An upstream with one thread that is busy lets a pooled request wait for its turn
+//   as well, and
+//     pipelining costs nothing: that shows when many answers come in the time that one alone takes (the pace
+//     is at most alone / kWorth). Then the wait may be a quarter longer than alone is: as many again wait as
+//     do now, and some more, so that their number can grow as far as `depth`.
+//   * And where outrider's own loop is what requests wait for, those that ride make its turns shorter for
+//   all. They leave at
+//     the end of the turn in which they came and are answered during the next, so that they are read in the
+//     one behind it: their wait may be kTurns of them, however little the upstream needs.
+//   * The pace can only be seen by pipelining. A class that is known, alike, and at most kProbeAlone alone,
+//   is probed:
+//     for kProbeAnswers answers it may ride up to kProbeDepth deep. A probe that fails is repeated after
+//     kProbeFirst, doubling up to kProbeMost. In the same way one request in kAloneEvery is sent on a pooled
+//     connection if nothing else has told how long alone takes.
+//   * The least loaded socket first (by expected wait). Another is opened, up to `connections`, as long as
+//   none is idle;
 //     when none will do, pooled; kWait only if the caller has no pooled connection to give.
 //
-// What to expect (ChannelDepthSimulation in tests/filters prints it): 64 clients of an upstream with one thread, 100 us
-// a request: 30 requests a write, nobody slower than with pooled connections. One answer in twenty 20 ms late: all
-// pooled. An upstream whose connections really run side by side, 100 us each: 20 deep, so up to wait_max slower than a
-// connection of one's own; that is the price of the setting.
+// What to expect (ChannelDepthSimulation in tests/filters prints it): 64 clients of an upstream with one
+// thread, 100 us a request: 30 requests a write, nobody slower than with pooled connections. One answer in
+// twenty 20 ms late: all pooled. An upstream whose connections really run side by side, 100 us each: 20 deep,
+// so up to wait_max slower than a connection of one's own; that is the price of the setting.
 //
 // Invariants
 //   * No more than `depth` ride on a socket, and never behind a front that is late.
@@ -108,8 +119,8 @@ class ChannelDepth {
 
     // It is sent on that socket, behind what rides there.
     void ride(Socket socket, Class cls, Instant now);
-    // The front of the socket was answered whole. `counts`: it says something about the upstream (not when the client
-    // read slowly).
+    // The front of the socket was answered whole. `counts`: it says something about the upstream (not when
+    // the client read slowly).
     void answered(Socket socket, Instant now, bool counts = true);
     // A request on a connection of its own was answered after `latency`.
     void answered_alone(Class cls, Duration latency, Instant now);

@@ -22,7 +22,7 @@ std::string_view directive_name(std::string_view directive) {
     return trim_ows(directive.substr(0, directive.find('=')));
 }
 
-bool asks_for_its_own(const FieldView& field) {
+bool forbids_sharing(const FieldView& field) {
     if (iequals(field.name, "Pragma")) {
         bool own = false;
         for_each_list_element(field.value, [&](std::string_view d) { own |= iequals(d, "no-cache"); });
@@ -46,19 +46,19 @@ constexpr std::array<std::string_view, 4> kNever = {"Range", "If-Range", "Expect
 constexpr std::array<std::string_view, 4> kValidators = {"If-Match", "If-None-Match", "If-Modified-Since",
                                                          "If-Unmodified-Since"};
 
-// An application behind CGI or WSGI takes X_Tenant for X-Tenant, others do not.
-bool imitates(std::string_view name, std::span<const std::string> vary) {
+// An application behind CGI or WSGI reads X_Tenant as X-Tenant; other applications do not.
+bool is_cgi_alias(std::string_view name, std::span<const std::string> vary) {
     return std::any_of(vary.begin(), vary.end(),
                        [name](const std::string& v) { return equal_to_cgi(v, name) && !iequals(v, name); });
 }
 
-bool keeps_apart(const FieldView& field, std::span<const std::string> vary) {
+bool excludes_request(const FieldView& field, std::span<const std::string> vary) {
     if (is_one_of(field.name, kNever)) return true;
     if ((field.credential || is_one_of(field.name, kValidators)) && !names(vary, field.name)) return true;
-    return imitates(field.name, vary) || asks_for_its_own(field);
+    return is_cgi_alias(field.name, vary) || forbids_sharing(field);
 }
 
-// Each part with its length, so that no two different lists of parts make the same key.
+// Prefixes each part with its length, so that no two different lists of parts make the same key.
 void add_part(std::string& key, std::string_view part) {
     key.append(std::to_string(part.size())).push_back(':');
     key.append(part);
@@ -88,7 +88,7 @@ std::optional<std::string> collapse_key(const CollapseRequest& request, std::spa
     if (request.has_body) return std::nullopt;
     std::size_t bytes = request.host.size() + request.target.size();
     for (const FieldView& field : request.fields) {
-        if (keeps_apart(field, vary)) return std::nullopt;
+        if (excludes_request(field, vary)) return std::nullopt;
         if (names(vary, field.name)) bytes += field.value.size();
     }
     if (bytes > key_bytes_max) return std::nullopt;  // before it is built

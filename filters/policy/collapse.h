@@ -1,33 +1,35 @@
-// Decides which concurrent requests are identical, and which responses they may share. Pure; proxy/request/shared.h does it.
+// Decides which concurrent requests are identical, and which responses they may share. Pure;
+// proxy/request/collapse_layer.h does the sharing.
 //
-// A request shares the response of an identical one that is under way and whose response has not begun. Nothing is stored: whoever comes
-// later asks anew. A shared response is as old for those that joined as for the first, so one of them may be answered from before a write that
-// it knows of; a route that must not do that must not collapse.
+// A request shares the response of an identical request in flight whose response has not begun. Nothing is
+// stored, so a later request makes its own call. The shared call may predate a write that a follower already
+// knows of. A route that cannot accept such a stale response must not collapse.
 //
-// The rules for sharing follow RFC 9111, read for a shared cache that collapses requests (section 4) and stores nothing.
+// The rules follow RFC 9111, for a shared cache that collapses requests (section 4) and stores nothing.
 //
-// Requests that take part: GET and HEAD without a body. Not (as if there were no collapsing) those with
-//   * Range or If-Range: the response is a part that others did not ask for;
-//   * If-Match, If-None-Match, If-Modified-Since, If-Unmodified-Since: a 304 or 412 answers one client's validators;
+// GET and HEAD requests without a body are collapsed, except those with
+//   * Range or If-Range: the response is a part that others did not request;
+//   * If-Match, If-None-Match, If-Modified-Since, If-Unmodified-Since: a 304 or 412 depends on one client's
+//     validators;
 //   * a credential (section 3.5, Cookie, an API's own), on which a response may depend without saying so;
-//   * Cache-Control: no-cache, no-store, max-age=0 or Pragma: no-cache: its client asks for an answer of its own
+//   * Cache-Control: no-cache, no-store, max-age=0 or Pragma: no-cache: the client demands its own response
 //     (sections 5.2.1, 5.4);
 //   * Expect, Upgrade.
-// unless `vary` names that field: then its values are part of the key, and only requests equal in it share. Range,
-// If-Range, Expect and Upgrade never, and Cache-Control neither.
+// If `vary` names such a field, its values become part of the key, and requests with equal values are
+// collapsed. That exception never applies to Range, If-Range, Expect, Upgrade or Cache-Control.
 //
-// The key: method, scheme and host (without regard to case), target, and for each field of `vary` its lines in their
-// order. HEAD and GET do not share.
+// The key consists of method, scheme and host (case-insensitive), target, and the ordered lines of each field
+// in `vary`. HEAD and GET do not share.
 //
-// Responses that are shared: any final status but 206, 304 and 412 without validators in the key, 401 and 407 (a
-// challenge is one client's), and 421. Failures (5xx) are shared too: sparing a failing upstream the same
-// request a hundred times is what collapsing is for. Not those that say
+// Every final status is shared except 206, 421, 401 and 407 (a challenge is for one client), and 304 and 412
+// without validators in the key. Failures (5xx) are shared too, to spare a failing upstream a hundred
+// identical requests. A response is not shared if it has
 //   * Cache-Control: private, no-store, no-cache (section 5.2.2), with or without fields named;
 //   * Set-Cookie;
-//   * Vary: *, or a field that is not in `vary` (section 4.1): the followers may differ in it.
-// Then the first request keeps the response and the others go their own way, each by itself.
+//   * Vary: *, or a field that is not in `vary` (section 4.1): the followers may differ in that field.
+// The first request then keeps the response, and each follower makes its own call.
 //
-// Invariant: a key is at most key_bytes_max long, or its request takes no part.
+// Invariant: a request whose key would exceed key_bytes_max is not collapsed.
 #pragma once
 
 #include <cstddef>
@@ -43,7 +45,7 @@ namespace outrider::policy {
 struct FieldView {
     std::string_view name;
     std::string_view value;
-    bool credential = false;  // says who the caller is
+    bool credential = false;  // identifies the caller
 };
 
 struct CollapseRequest {
@@ -55,7 +57,7 @@ struct CollapseRequest {
     std::span<const FieldView> fields;
 };
 
-// The key of a request that takes part; `vary`: field names, in any case, always in the same order for a table.
+// Returns the key of a collapsible request. `vary` holds field names in any case, in a fixed order per table.
 std::optional<std::string> collapse_key(const CollapseRequest& request, std::span<const std::string> vary,
                                         std::size_t key_bytes_max);
 

@@ -9,11 +9,11 @@
 namespace outrider::policy {
 namespace {
 
-constexpr Duration kSlotSlack = std::chrono::milliseconds(50);  // later than that the other workers are done
+constexpr Duration kSlotSlack = std::chrono::milliseconds(50);  // later, other workers have finished
 constexpr double kMeasureShare = 0.25;                          // of the limit
-constexpr double kMeasureBaselines = 20;                        // a measurement's least length
-constexpr double kMeasureSettle = 0.25;                         // of its length: the queue empties
-constexpr std::uint32_t kMeasureLeast = 10;                     // answers, or nothing is learnt
+constexpr double kMeasureBaselines = 20;                        // a measurement's minimum length
+constexpr double kMeasureSettle = 0.25;                         // share for emptying the queue
+constexpr std::uint32_t kMeasureSamplesMin = 10;                // fewer samples are discarded
 constexpr double kRiseMax = 2;
 constexpr double kHealed = 0.25;
 
@@ -38,7 +38,7 @@ bool ConcurrencyLimit::try_acquire(Instant now) {
         return false;
     }
     ++in_flight_;
-    window_.in_flight_most = std::max(window_.in_flight_most, in_flight_);
+    window_.in_flight_peak = std::max(window_.in_flight_peak, in_flight_);
     return true;
 }
 
@@ -59,10 +59,10 @@ void ConcurrencyLimit::release(Instant now, Duration latency, Outcome outcome) {
     } else {
         window_.latency.add(value);
     }
-    const std::uint32_t answers = window_.latency.count + window_.drops;
+    const std::uint32_t samples = window_.latency.count + window_.drops;
     const Duration length = now - window_.start;
-    const bool full = answers >= kWindowSamples && length >= kWindowMin;
-    const bool slow = answers >= kWindowSlowSamples && length >= kWindowSlow;
+    const bool full = samples >= kWindowSamples && length >= kWindowMin;
+    const bool slow = samples >= kWindowSlowSamples && length >= kWindowSlow;
     if (full || slow) close_window(now);
 }
 
@@ -81,7 +81,7 @@ void ConcurrencyLimit::Mean::add(double value) {
     ++count;
 }
 
-// Everything that happens because time has passed.
+// Applies the changes that are due to the passage of time.
 void ConcurrencyLimit::on_time(Instant now) {
     if (in_flight_ == 0 && now - last_event_ > kIdle) {
         restart_window(now);
@@ -90,7 +90,7 @@ void ConcurrencyLimit::on_time(Instant now) {
     }
     last_event_ = now;
     if (measure_.active && now >= measure_.end &&
-        (measure_.latency.count >= kMeasureSamples || now >= measure_.give_up)) {
+        (measure_.latency.count >= kMeasureSamples || now >= measure_.deadline)) {
         end_measure(now);
     }
     if (now < slot_) return;
@@ -107,7 +107,7 @@ void ConcurrencyLimit::close_window(Instant now) {
     const bool refused = window_.refused > 0;
     const bool late = window_.latency.count > 0 && mean > kTolerance * baseline_;
     last_mean_ = mean;
-    if (2.0 * window_.in_flight_most >= limit_) {
+    if (2.0 * window_.in_flight_peak >= limit_) {
         if (gradient < 1) slow_start_ = false;
         const double room = gradient > kGradientMin ? std::max(1.0, std::sqrt(limit_) / 2) : 0;
         limit_ = std::clamp(slow_start_ && refused ? 2 * limit_ : gradient * limit_ + room, limits_.min,
@@ -123,12 +123,12 @@ void ConcurrencyLimit::close_window(Instant now) {
 double ConcurrencyLimit::gradient() const {
     double gradient = 1;
     if (window_.latency.count > 0) gradient = std::min(1.0, kTolerance * baseline_ / window_.latency.value());
-    const double answers = window_.latency.count + window_.drops;
-    gradient = std::min(gradient, 1 - window_.drops / answers);
+    const double samples = window_.latency.count + window_.drops;
+    gradient = std::min(gradient, 1 - window_.drops / samples);
     return std::max(gradient, kGradientMin);
 }
 
-// A window's mean.
+// Updates the baseline from a window's mean.
 void ConcurrencyLimit::learn(double mean) {
     if (baseline_ == 0 || mean < kHealed * baseline_) {
         baseline_ = mean;
@@ -144,13 +144,13 @@ void ConcurrencyLimit::learn(double mean) {
 }
 
 void ConcurrencyLimit::start_measure(Instant now, bool may_rise) {
-    const double least = std::max(nanos_of(kMeasureMin), kMeasureBaselines * baseline_);
-    const Duration length = duration_of_nanos(std::min(least, nanos_of(kMeasureMax) / 2));
+    const double length_min = std::max(nanos_of(kMeasureMin), kMeasureBaselines * baseline_);
+    const Duration length = duration_of_nanos(std::min(length_min, nanos_of(kMeasureMax) / 2));
     measure_ = Measure{.active = true,
                        .may_rise = may_rise,
                        .count_from = now + duration_of_nanos(kMeasureSettle * nanos_of(length)),
                        .end = now + length,
-                       .give_up = now + kMeasureMax,
+                       .deadline = now + kMeasureMax,
                        .low = std::max(limits_.min, kMeasureShare * limit_),
                        .latency = {}};
     early_from_ = now + kMeasureEarlyPeriod;
@@ -160,7 +160,7 @@ void ConcurrencyLimit::end_measure(Instant now) {
     measure_.active = false;
     restart_window(now);
     epoch_ = {};
-    if (measure_.latency.count < kMeasureLeast) return;
+    if (measure_.latency.count < kMeasureSamplesMin) return;
     const double before = baseline_;
     const double measured = std::min(measure_.latency.value(), kRiseMax * baseline_);
     if (measured > baseline_ && !measure_.may_rise) return;
@@ -172,11 +172,11 @@ void ConcurrencyLimit::end_measure(Instant now) {
 void ConcurrencyLimit::restart_window(Instant start) {
     window_ = Window{};
     window_.start = start;
-    window_.in_flight_most = in_flight_;
+    window_.in_flight_peak = in_flight_;
 }
 
-// Slot k is somewhere in the first half of the k-th period of the time line: at a time of its own each, so that it
-// keeps step with nothing that comes every so often.
+// Slot k lies at a pseudo-random time in the first half of period k, so that slots never align with periodic
+// load.
 Instant ConcurrencyLimit::slot_after(Instant now) const {
     for (Duration::rep k = now.time_since_epoch() / kMeasurePeriod;; ++k) {
         const auto half = static_cast<std::uint64_t>(kMeasurePeriod.count() / 2);

@@ -1,54 +1,56 @@
-// Finds how many requests of a route may be in flight, from their latency. Pure: the caller tells when requests
-// start and end. One per route and worker; not safe from two threads at once.
+// Derives from latency how many requests of a route may be in flight. Pure: the caller reports when requests
+// start and end. Each worker has one limit per route, which is not thread-safe.
 //
-// Why: an upstream that gets more than it can do answers everything late, and late answers are work for nothing. What
-// is over the limit is refused at once, so that what is admitted is answered in time.
+// An overloaded upstream responds late to everything, and late responses are wasted work. Requests over the
+// limit are refused at once, so that admitted requests complete in time.
 //
-// Sources: Netflix's concurrency-limits (Gradient2Limit: gradient, tolerance, no growth that is not used) and Envoy's
-// adaptive concurrency filter (the latency without a queue is measured again at a low limit). Little's law links
-// them: with a limit L on a server that serves c at once, latency is L / c times the baseline.
+// Sources: Netflix's concurrency-limits (Gradient2Limit: gradient, tolerance, no unused growth) and Envoy's
+// adaptive concurrency filter (the no-queue latency is remeasured at a low limit). Little's law links them:
+// with a limit L on a server that serves c at once, latency is L / c times the baseline.
 //
-// A window ends after kWindowSamples answers and kWindowMin, or kWindowSlow and kWindowSlowSamples. Then
-//     gradient = clamp(kTolerance * baseline / mean latency, kGradientMin, 1), and not above 1 - share of drops
+// A window ends after kWindowSamples samples and kWindowMin, or kWindowSlow and kWindowSlowSamples. Then
+//     gradient = clamp(kTolerance * baseline / mean latency, kGradientMin, 1), at most 1 - share of drops
 //     limit    = gradient * limit + max(1, sqrt(limit) / 2)       (without the last term at kGradientMin)
-// so a full server is held at about 1.5 c + sqrt(c): always busy, with latency at about twice the baseline.
+// So a saturated server is held at about 1.5 c + sqrt(c): always busy, at about twice the baseline latency.
 //
-// Rules, each against a way in which such limits fail
-//   * A window in which less than half the limit was used moves nothing: idle or light traffic is no evidence. So the
-//     limit ends near twice the peak of what is needed, and stays there through the night.
-//   * Until the first gradient below 1 the limit doubles with each window that refused something (slow start).
-//   * After a cut the next window starts one mean latency later: answers to what was admitted before the cut would
-//     ask for the same cut again.
-//   * Each latency counts at most kOutlierTimes baselines: one stuck request is not an overload. The gradient is at
-//     its least long before that.
-//   * The baseline is the least mean of an epoch of kEpochSamples answers: not the least latency (with varying
-//     latencies that is a fluke) nor a long average (under a lasting overload it drifts until overload looks normal).
-//     A window below a quarter of it is a service that has healed, and is believed at once.
-//   * So it could only fall. It rises by measurement: for kMeasureMin or more only a quarter of the limit is admitted,
-//     and the mean latency of what was admitted then, after the queue had time to empty, is the new baseline, but at
-//     most twice the old. It is made only if one of the last windows refused for latency: otherwise it would not be
-//     worth what it sheds.
-//   * Measurements have slots, one each kMeasurePeriod, at times that follow from the seed. The workers of a process
-//     are given the SAME seed: if they measured in turn, each would see the queue that the others keep up, take it for
-//     the service, and the baseline would creep up. (Simulated, 4 workers at twice the capacity: 5.0 ms
-//     after 90 minutes with one seed, 20 ms after 30 minutes with four.) Other processes have other seeds, so for
-//     one of many clients of an upstream the effect remains: this limit belongs in front of an instance.
-//   * kSheddingWindows windows that refused for latency start a measurement without a slot, at most one in
-//     kMeasureEarlyPeriod, which may only lower the baseline: it may have been learnt under overload.
+// Each rule below prevents a known failure of such limits
+//   * A window that used less than half the limit changes nothing: idle or light traffic is no evidence. So
+//     the limit settles near twice the peak demand, and stays there through the night.
+//   * Until the first gradient below 1, the limit doubles with each window that refused a request (slow
+//     start).
+//   * After a decrease the next window starts one mean latency later. Samples of requests admitted before the
+//     decrease would cause the same decrease again.
+//   * Each latency counts as at most kOutlierTimes baselines: one stuck request is not an overload. The
+//     gradient reaches its minimum long before that.
+//   * The baseline is the lowest mean of an epoch of kEpochSamples samples. The lowest single latency would
+//     be a fluke, and a long average would drift until overload looks normal. A window below a quarter of the
+//     baseline indicates a recovered service, and is adopted at once.
+//   * The baseline rises only by measurement: for kMeasureMin or more, only a quarter of the limit is
+//     admitted. The mean latency after the queue has emptied becomes the baseline, capped at twice the old
+//     one. A measurement sheds load, so it runs only if a recent window refused requests for latency.
+//   * Measurements run in slots, one per kMeasurePeriod, at times derived from the seed. All workers of a
+//     process get the SAME seed. If they measured in turn, each would mistake the others' queue for service
+//     time, and the baseline would creep up. (Simulated, 4 workers at twice the capacity: 5.0 ms after 90
+//     minutes with one seed, 20 ms after 30 minutes with four.) Other processes have other seeds, so the
+//     effect remains among many clients of one upstream: this limit belongs in front of an instance.
+//   * kSheddingWindows windows that refused for latency start a measurement outside a slot, at most once per
+//     kMeasureEarlyPeriod. It may only lower the baseline, which may have been learnt under overload.
 //
-// Expected results (the test simulates servers of 4 to 200 places at a service time of 5 ms, equal, exponential and
-// mixed, at 2 and 4 times what they can do): the p99 of what is admitted stays below 3 times the p99 at half load,
-// the server works at above 0.9 of its capacity, and a second after the overload next to nothing is refused. A
-// service that gets 100 times slower is cut to min; it is back two seconds after it has healed and what it had begun
-// slowly is done. One that is slower by a factor f for good is believed after log2(f) slots. With very few places and
-// latencies that differ twentyfold up to 2 % can be refused at half load: those places do fill up. The workers'
-// limits need not be alike; their sum is what is held.
+// Expected results: the test simulates servers of concurrency 4 to 200 with a service time of 5 ms (equal,
+// exponential and mixed), at 2 and 4 times their capacity. The p99 of admitted requests stays below 3 times
+// the p99 at half load, and the server works above 0.9 of its capacity. A second after the overload almost
+// nothing is refused. A service that gets 100 times slower is limited to min. The limit recovers two seconds
+// after the service has recovered and finished its slow requests. A permanent slowdown by a factor f is
+// accepted after log2(f) slots. With very low concurrency and latencies that differ twentyfold, up to 2 % can
+// be refused at half load, because the server does fill up. The workers' limits may differ; only their sum is
+// controlled.
 //
 // Invariants
-//   * limit() is at least 1 and otherwise in [min, max], rounded down; a measurement does not go below min either.
-//   * in_flight() is what was acquired and not yet released; it can exceed limit() after a cut or in a measurement.
-//   * baseline() rises only by a measurement in a slot, and then to at most twice its value (and once at the end of
-//     its first epoch, until when it is provisional).
+//   * limit() is at least 1 and otherwise in [min, max], rounded down, even during a measurement.
+//   * in_flight() counts acquired and unreleased permits. It can exceed limit() after a decrease or during a
+//     measurement.
+//   * baseline() rises only by a measurement in a slot, to at most twice its value. It is provisional during
+//     its first epoch, and may also rise once at the end of that epoch.
 #pragma once
 
 #include <cstdint>
@@ -57,7 +59,7 @@
 
 namespace outrider::policy {
 
-// Shares of one worker, so fractions are allowed. 0 < min <= max.
+// These are one worker's share, so fractions are allowed. 0 < min <= max.
 struct ConcurrencyLimits {
     double min = 4;
     double max = 512;
@@ -65,8 +67,8 @@ struct ConcurrencyLimits {
 
 class ConcurrencyLimit {
   public:
-    // Starts at kStart, or what of [min, max] is nearest. `seed`: the same for a route's limits in all workers of a
-    // process, another in every process.
+    // Starts at kStart, clamped to [min, max]. `seed` must be equal for a route in all workers of a process,
+    // and differ between processes.
     ConcurrencyLimit(ConcurrencyLimits limits, std::uint64_t seed);
 
     static constexpr double kStart = 16;
@@ -79,30 +81,30 @@ class ConcurrencyLimit {
     static constexpr std::uint32_t kWindowSlowSamples = 5;
     static constexpr Duration kWindowSlow = std::chrono::milliseconds(500);
     static constexpr std::uint32_t kEpochSamples = 500;
-    static constexpr Duration kIdle = std::chrono::seconds(1);  // nothing in flight: a new window
+    static constexpr Duration kIdle = std::chrono::seconds(1);  // idle time that restarts windows
     static constexpr Duration kMeasurePeriod = std::chrono::seconds(30);
     static constexpr Duration kMeasureEarlyPeriod = std::chrono::seconds(10);
     static constexpr Duration kMeasureMin = std::chrono::milliseconds(100);
-    static constexpr Duration kMeasureMax = std::chrono::seconds(5);  // given up then without kMeasureSamples
+    static constexpr Duration kMeasureMax = std::chrono::seconds(5);  // ends even without kMeasureSamples
     static constexpr std::uint32_t kMeasureSamples = 50;
 
-    // False: refuse the request. True: a release() must follow.
+    // If this returns true, a release() must follow. Otherwise refuse the request.
     bool try_acquire(Instant now);
 
     enum class Outcome : std::uint8_t {
-        kSample,   // answered: the latency counts
-        kDropped,  // timed out, or the upstream said that it is overloaded
-        kIgnored,  // canceled, or failed too fast to say anything
+        kSample,   // completed: the latency counts
+        kDropped,  // timeout, or upstream reported overload
+        kIgnored,  // canceled, or failed too fast
     };
-    // latency: since try_acquire(); read for kSample only.
+    // `latency` counts from try_acquire(), and is read only for kSample.
     void release(Instant now, Duration latency, Outcome outcome);
 
-    std::uint32_t limit() const;  // what try_acquire() compares with; low during a measurement
+    std::uint32_t limit() const;  // low during a measurement
     std::uint32_t in_flight() const { return in_flight_; }
     bool measuring() const { return measure_.active; }
     // The mean latency without a queue; 0 until something was measured.
     Duration baseline() const { return Duration(static_cast<Duration::rep>(baseline_)); }
-    // For a refused request: when those in flight now are about done. Between 100 ms and 10 s.
+    // Estimates for a refused request when the requests in flight will be done, between 100 ms and 10 s.
     Duration retry_after() const;
 
     void configure(ConcurrencyLimits limits);
@@ -115,18 +117,18 @@ class ConcurrencyLimit {
         double value() const { return sum / count; }
     };
     struct Window {
-        Instant start{};  // in the future after a cut
+        Instant start{};  // future after a decrease
         Mean latency;
         std::uint32_t drops = 0;
-        std::uint32_t in_flight_most = 0;
+        std::uint32_t in_flight_peak = 0;
         std::uint32_t refused = 0;
     };
     struct Measure {
         bool active = false;
         bool may_rise = false;
-        Instant count_from{};  // requests admitted from here on count
+        Instant count_from{};  // requests admitted later count
         Instant end{};
-        Instant give_up{};
+        Instant deadline{};
         double low = 0;
         Mean latency;
     };
@@ -146,12 +148,12 @@ class ConcurrencyLimit {
     bool slow_start_ = true;
     std::uint32_t in_flight_ = 0;
     double baseline_ = 0;               // ns
-    bool baseline_provisional_ = true;  // of less than an epoch
+    bool baseline_provisional_ = true;  // from less than an epoch
     double last_mean_ = 0;              // ns
     Window window_;
     Mean epoch_;
     Measure measure_;
-    // Windows that refused for latency, less those that refused nothing; up to kSheddingWindows.
+    // Counts windows that refused for latency, minus those that refused nothing, up to kSheddingWindows.
     std::uint32_t shedding_ = 0;
     Instant slot_{};        // the next one
     Instant early_from_{};  // no early measurement before

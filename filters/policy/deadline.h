@@ -1,6 +1,5 @@
-// The deadline that travels with a request: a header with the milliseconds that are left, so no clocks are
-// compared. Each hop takes the smaller of it and of its own timeout, and passes on what then is left; it only
-// ever shrinks.
+// Deadline propagation. A header carries the remaining milliseconds, so no clocks are compared. Each hop
+// takes the smaller of that value and its own timeout, and passes on the remainder; the value only shrinks.
 #pragma once
 
 #include <cstdint>
@@ -21,7 +20,7 @@ std::optional<Duration> parse_deadline_ms(std::string_view value);
 // Unlike the timeout, an incoming 0 is no time at all.
 std::optional<Duration> exchange_time(Duration route_timeout, std::optional<Duration> incoming);
 
-// The time limit for the next hop. Rounded down, so that it gives up no later than we do; 0 when nothing is left.
+// Returns the next hop's time limit, rounded down so that the hop times out no later than we do. It may be 0.
 std::uint64_t deadline_header_ms(Duration left);
 
 }  // namespace outrider::policy

@@ -8,8 +8,8 @@
 
 namespace outrider::policy {
 
-DnsRefresh::Step DnsRefresh::on_answer(Instant now, std::vector<BalancerEndpoint> endpoints, Duration ttl,
-                                       Random& random) {
+DnsRefresh::Step DnsRefresh::on_resolved(Instant now, std::vector<BalancerEndpoint> endpoints, Duration ttl,
+                                         Random& random) {
     if (endpoints.empty()) return on_failure(now, random);
     failures_ = 0;
     std::stable_sort(endpoints.begin(), endpoints.end(),

@@ -1,18 +1,15 @@
-// Decides when a name is resolved again, and which endpoints count meanwhile. Pure: answers and `now` come
-// in, the next refresh time comes out; the shell arms the timer and asks the resolver.
+// Decides when a name is resolved again, and which endpoints apply meanwhile. Pure: DNS results and `now`
+// come in, the next refresh time comes out. The shell arms the timer and calls the resolver.
 //
 // Invariants
-//   * A failure never takes endpoints away: the last good ones stay until an answer replaces them.
-//   "Not
-//     found" is a failure too: a name that vanishes (a deployment scaled to nothing, a broken zone)
-//     leaves endpoints whose health checks say the rest.
-//   * An empty answer is treated as a failure.
-//   * endpoints() is sorted by id without duplicates, so a server that rotates its answers changes
-//   nothing.
-//   * After an answer:   next - now = ttl, clamped to [ttl_min, ttl_max].
-//   * After n failures in a row:  next - now is uniform in [max(backoff_min, cap / 2), cap] with
-//     cap = min(backoff_max, 2^n * backoff_min): with the defaults 1-2 s, 2-4, 4-8, 8-16, then
-//     15-30. The jitter keeps a fleet from asking a returning server in step.
+//   * A failure never removes endpoints: the last good ones stay until a result replaces them. "Not found" is
+//     a failure too. When a name vanishes (a deployment scaled to zero, a broken zone), health checks decide.
+//   * An empty result is treated as a failure.
+//   * endpoints() is sorted by id without duplicates, so a server that rotates its records changes nothing.
+//   * After a result, next - now = ttl, clamped to [ttl_min, ttl_max].
+//   * After n consecutive failures, next - now is uniform in [max(backoff_min, cap / 2), cap] with cap =
+//     min(backoff_max, 2^n * backoff_min). The defaults give 1-2 s, 2-4, 4-8, 8-16, then 15-30. The jitter
+//     keeps a fleet from querying a recovering server in lockstep.
 #pragma once
 
 #include <vector>
@@ -35,16 +32,16 @@ class DnsRefresh {
     explicit DnsRefresh(DnsRefreshLimits limits = {}) : limits_(limits) {}
 
     struct Step {
-        Instant next;          // ask again then
-        bool changed = false;  // endpoints() differs from before: build a new balancer
+        Instant next;          // when to resolve again
+        bool changed = false;  // endpoints() changed: rebuild the balancer
     };
 
-    Step on_answer(Instant now, std::vector<BalancerEndpoint> endpoints, Duration ttl, Random& random);
+    Step on_resolved(Instant now, std::vector<BalancerEndpoint> endpoints, Duration ttl, Random& random);
     Step on_failure(Instant now, Random& random);
 
-    // The last good ones; empty until the first answer.
+    // Returns the last good endpoints, or none before the first result.
     const std::vector<BalancerEndpoint>& endpoints() const { return endpoints_; }
-    // Since the last good answer.
+    // Counts the failures since the last good result.
     std::uint32_t failures() const { return failures_; }
 
   private:

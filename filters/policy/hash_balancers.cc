@@ -10,8 +10,7 @@
 namespace outrider::policy {
 namespace {
 
-// Endpoints with a weight, in the order of their ids: what makes tables independent of the input's
-// order.
+// Returns the endpoints with a weight, sorted by id, so that tables do not depend on the input order.
 std::vector<std::uint32_t> candidates_by_id(const std::vector<BalancerEndpoint>& endpoints) {
     std::vector<std::uint32_t> order;
     for (std::size_t i = 0; i < endpoints.size(); ++i) {
@@ -75,8 +74,8 @@ class RingHash final : public Balancer {
                          [](const Point& a, const Point& b) { return a.hash < b.hash; });
     }
 
-    // starts_[b] is the first point whose hash has top bits b or more; about one point per bucket,
-    // so a look-up is one read here and one or two there instead of a binary search over megabytes.
+    // starts_[b] is the first point whose hash has top bits b or more. With about one point per bucket, a
+    // lookup reads starts_ once and points_ once or twice, instead of a binary search over megabytes.
     void index_points() {
         if (points_.empty()) return;
         const unsigned bits = std::max(1U, static_cast<unsigned>(std::bit_width(points_.size() - 1)));
@@ -134,7 +133,7 @@ class Maglev final : public Balancer {
   private:
     static constexpr std::uint32_t kEmpty = 0xffffffff;
 
-    // Where one endpoint's preference list stands: entry j is (offset + j * skip) mod M.
+    // A cursor into one endpoint's preference list: entry j is (offset + j * skip) mod M.
     struct Preference {
         std::uint32_t endpoint;
         std::uint64_t slot;

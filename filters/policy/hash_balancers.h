@@ -1,5 +1,4 @@
-// The consistent-hashing balancers; balancer.h says what they promise. Made through
-// make_balancer().
+// The consistent-hashing balancers. balancer.h describes them, and make_balancer() creates them.
 #pragma once
 
 #include <memory>

@@ -33,13 +33,13 @@ HealthDetector::HealthDetector(HealthLimits limits) {
 }
 
 HealthDetector::Step HealthDetector::on_success(Instant now) {
-    if (heard_) add_gap(now - *heard_);
-    heard_ = now;
+    if (last_success_) add_gap(now - *last_success_);
+    last_success_ = now;
     failures_ = 0;
     count(successes_);
     const bool first = !known_;
-    const bool enough = healthy_ || !was_well_ || successes_ >= limits_.healthy_after;
-    was_well_ = true;
+    const bool enough = healthy_ || !has_passed_ || successes_ >= limits_.healthy_after;
+    has_passed_ = true;
     if (first) {
         known_ = true;
         since_ = now;
@@ -52,14 +52,14 @@ HealthDetector::Step HealthDetector::on_success(Instant now) {
 HealthDetector::Step HealthDetector::on_refused(Instant now) {
     successes_ = 0;
     known_ = true;
-    was_well_ = false;
+    has_passed_ = false;
     const Step step{.changed = healthy_};
     if (step.changed) become(false, now);
     return step;
 }
 
 HealthDetector::Step HealthDetector::on_failure(Instant now, bool refused) {
-    if (refused) was_well_ = false;
+    if (refused) has_passed_ = false;
     successes_ = 0;
     count(failures_);
     if (!known_) {
@@ -68,11 +68,11 @@ HealthDetector::Step HealthDetector::on_failure(Instant now, bool refused) {
         return {.changed = true};
     }
     if (!healthy_) {
-        heard_.reset();
+        last_success_.reset();
         return {};
     }
     if (limits_.phi) {
-        if (!heard_) heard_ = now - limits_.interval;
+        if (!last_success_) last_success_ = now - limits_.interval;
         return on_time(now);
     }
     if (failures_ < limits_.unhealthy_after) return {};
@@ -81,7 +81,7 @@ HealthDetector::Step HealthDetector::on_failure(Instant now, bool refused) {
 }
 
 std::optional<Instant> HealthDetector::next_change() const {
-    if (!limits_.phi || !healthy_ || failures_ == 0 || !heard_) return std::nullopt;
+    if (!limits_.phi || !healthy_ || failures_ == 0 || !last_success_) return std::nullopt;
     return suspicion_time();
 }
 
@@ -93,8 +93,8 @@ HealthDetector::Step HealthDetector::on_time(Instant now) {
 }
 
 double HealthDetector::phi(Instant now) const {
-    if (!heard_) return 0;
-    const double silence = in_intervals(now - *heard_, limits_.interval);
+    if (!last_success_) return 0;
+    const double silence = in_intervals(now - *last_success_, limits_.interval);
     return phi_of_normal((silence - mean_) / deviation_);
 }
 
@@ -103,7 +103,7 @@ void HealthDetector::configure(HealthLimits limits) {
     take_limits(limits);
     if (!other_interval) return;
     restart_gaps();
-    heard_.reset();
+    last_success_.reset();
 }
 
 void HealthDetector::take_limits(HealthLimits limits) {
@@ -113,7 +113,8 @@ void HealthDetector::take_limits(HealthLimits limits) {
     require(limits.phi_threshold > 0, "phi_threshold is above 0");
     require(limits.phi_threshold <= kPhiThresholdMax, "phi_threshold is at most kPhiThresholdMax");
     limits_ = limits;
-    double low = -10;  // phi is practically 0 there, and above kPhiThresholdMax at the other end
+    // Phi is practically 0 at `low`, and above kPhiThresholdMax at `high`.
+    double low = -10;
     double high = 40;
     for (int i = 0; i < 60; ++i) {
         const double middle = (low + high) / 2;
@@ -135,7 +136,7 @@ void HealthDetector::add_gap(Duration gap) {
     gaps_[gaps_next_] = static_cast<float>(std::clamp(in_intervals(gap, limits_.interval), 0.0, kPhiGapMax));
     gaps_next_ = (gaps_next_ + 1) % kPhiWindow;
     gaps_size_ = std::min(gaps_size_ + 1, kPhiWindow);
-    // From scratch each time: running sums would collect rounding errors over months, and a probe is seldom.
+    // The sums are recomputed each time: running sums would collect rounding errors, and probes are rare.
     double sum = 0;
     for (std::size_t i = 0; i < gaps_size_; ++i) {
         sum += static_cast<double>(gaps_[i]);
@@ -153,13 +154,13 @@ void HealthDetector::add_gap(Duration gap) {
 void HealthDetector::become(bool healthy, Instant now) {
     healthy_ = healthy;
     since_ = now;
-    if (!healthy) heard_.reset();
+    if (!healthy) last_success_.reset();
 }
 
 Instant HealthDetector::suspicion_time() const {
     const double wait =
         (mean_ + threshold_deviations_ * deviation_) * static_cast<double>(limits_.interval.count());
-    return *heard_ + Duration(static_cast<Duration::rep>(std::ceil(std::max(wait, 0.0))));
+    return *last_success_ + Duration(static_cast<Duration::rep>(std::ceil(std::max(wait, 0.0))));
 }
 
 Duration probe_wait(Duration interval, Random& random) {

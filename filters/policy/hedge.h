@@ -1,11 +1,10 @@
-// Decides when a second attempt is made beside the first one ("The Tail at Scale", Dean and Barroso, CACM 2013: defer
-// it until the first has been outstanding for longer than the 95th percentile, so it adds about 5 % load).
-// The attempt itself is an extra one and is asked of the route's RetryBudget, like a retry.
+// Decides when a hedge is sent beside the first attempt ("The Tail at Scale", Dean and Barroso, CACM 2013).
+// Waiting for the 95th percentile adds about 5 % load. A hedge is charged to the route's RetryBudget, like a
+// retry.
 //
-// Record this in the LatencyWindow: the time of each FIRST attempt, from its start until its head or, when
-// it is given up because the second one won, until then. Such a time is no less than the wait that was used,
-// so the slow attempts stay slow in the statistics. Recording only the winners would pull the percentile down
-// a little with each hedge that wins, and hedge more and more.
+// Record each FIRST attempt in the LatencyWindow, from its start until its response head or its cancellation
+// by a winning hedge. That time is at least the hedge delay, so slow attempts stay slow in the statistics.
+// Recording only winners would lower the percentile with each winning hedge, and cause ever more hedges.
 #pragma once
 
 #include "base/time.h"
@@ -14,8 +13,8 @@
 namespace outrider::policy {
 
 struct HedgeLimits {
-    Duration after{};                             // fixed wait; used when percentile is 0
-    double percentile = 0;                        // of the route's recent latency, 50 to 99.9
+    Duration after{};                             // used when percentile is 0
+    double percentile = 0;                        // 50 to 99.9, or 0
     Duration fallback = std::chrono::seconds(1);  // until enough latencies are known
 };
 

@@ -1,7 +1,8 @@
-// Decides which of an endpoint's HTTP/2 connections a request takes. Pure: the caller shows each connection once.
+// Chooses among an endpoint's HTTP/2 connections. Pure: the caller passes each connection to consider() once.
 //
-// A request takes the connection with the fewest streams. If all are full, the caller opens one more, or the request waits. So an
-// endpoint has as few connections as its load needs, and each write carries many requests.
+// A request takes the connection with the fewest streams. If all are full, the caller opens another or the
+// request waits. So an endpoint has as few connections as its load needs, and each write carries many
+// requests.
 #pragma once
 
 #include <algorithm>
@@ -9,10 +10,10 @@
 
 namespace outrider::policy {
 
-// A lost connection fails at most so many requests, whatever the peer allows.
+// A lost connection fails at most this many requests, whatever the peer allows.
 inline constexpr std::uint32_t kHttp2StreamsMax = 100;
-// Servers take many resets for an attack (CVE-2023-44487). Another outrider ends a connection at 500 (http2::EarlyResets), and Node at
-// 1,000. The streams that are open at our limit may be reset, too.
+// Servers treat many resets as an attack (CVE-2023-44487). Another outrider closes a connection at 500
+// (http2::EarlyResets), and Node at 1,000. The streams that are open at our limit may be reset too.
 inline constexpr std::uint32_t kHttp2ResetsMax = 500 - kHttp2StreamsMax;
 
 struct Http2Load {
@@ -21,7 +22,7 @@ struct Http2Load {
     std::uint32_t resets = 0;                  // that we have sent
     bool opening = false;                      // the peer's SETTINGS are awaited
 
-    // The connection takes no request any more, and should close behind its last one.
+    // The connection takes no more requests, and should close after its last stream.
     bool spent() const { return resets >= kHttp2ResetsMax || allowed == 0; }
     bool has_room() const { return !spent() && streams < std::min(allowed, kHttp2StreamsMax); }
 };
@@ -29,8 +30,8 @@ struct Http2Load {
 template <typename Connection>
 class Http2Choice {
   public:
-    // `fresh`: the request came back from a connection that ended. Connections that were opened together reach a server's limit
-    // of requests together, so the others may be about to end as well.
+    // `fresh` means that the request was handed back by a connection that ended. Connections opened together
+    // reach a server's request limit together, so the others may be about to end as well.
     explicit Http2Choice(bool fresh) : fresh_(fresh) {}
 
     void consider(Connection& connection, const Http2Load& load) {
@@ -41,7 +42,7 @@ class Http2Choice {
         cost_ = cost;
     }
 
-    // Null: all are full.
+    // Returns null if all connections are full.
     Connection* best() const { return best_; }
     // A new connection should take the place of best(), if limits allow one.
     bool replace() const { return cost_ >= kHttp2StreamsMax; }

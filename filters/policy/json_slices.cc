@@ -9,7 +9,7 @@ namespace {
 
 constexpr std::string_view kWhitespace = " \t\r\n";
 
-// Behind the string that text begins with.
+// Returns the offset just past the string that `text` begins with.
 std::size_t string_end(std::string_view text) {
     for (std::size_t i = 1; i < text.size(); ++i) {
         if (text[i] == '\\') {
@@ -41,7 +41,7 @@ std::size_t value_end(std::string_view text) {
 
 constexpr std::size_t kEscapeSize = 6;  // of "\ud83d"
 
-// Half of a character beyond U+FFFF: `first` is 'd' and one of 8 to b, `second` of c to f.
+// True for a surrogate escape. After the 'd', a high surrogate has a digit 8 to b, and a low one c to f.
 bool is_half(std::string_view text, std::string_view digits) {
     return text.size() >= kEscapeSize && text[0] == '\\' && text[1] == 'u' && ascii_lower(text[2]) == 'd' &&
            digits.find(ascii_lower(text[3])) != std::string_view::npos &&

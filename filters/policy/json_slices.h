@@ -1,6 +1,7 @@
-// Finds where the children of a JSON array or object lie in its text. For text that a parser has found valid: simdjson's DOM
-// says what the children are, in the same order, and this says where, so that they can be passed on as they were written.
-// (Its on-demand parser gives raw text too, but does not validate what it skips, and without -march it has no SIMD.)
+// Locates the children of a JSON array or object in its text, which must already be validated. simdjson's DOM
+// gives the children's values; this gives their raw text in the same order, for forwarding unchanged.
+// (simdjson's on-demand parser has raw text too, but does not validate what it skips, and has no SIMD without
+// -march.)
 #pragma once
 
 #include <cstddef>
@@ -11,9 +12,10 @@ namespace outrider::policy {
 
 std::string_view trim_json(std::string_view text);
 
-// The same structure with values that simdjson takes. JSON bounds neither numbers nor escapes (RFC 8259 sections 6 and 8.2); simdjson
-// refuses numbers beyond 64 bits and a double, and escapes of half a character. So long runs of digits are cut, and such halves
-// replaced. Malformed text stays malformed. A number of up to 18 digits and a whole character stay as they are.
+// Returns the same structure with values that simdjson accepts. JSON bounds neither numbers nor escapes (RFC
+// 8259 sections 6 and 8.2), but simdjson refuses lone surrogates and numbers beyond 64 bits or a double. So
+// long digit runs are truncated, and lone surrogates replaced. Malformed text stays malformed. Numbers of up
+// to 18 digits and surrogate pairs are unchanged.
 std::string with_plain_values(std::string_view text);
 
 class JsonSlices {
@@ -22,11 +24,11 @@ class JsonSlices {
     explicit JsonSlices(std::string_view container)
         : rest_(container.substr(1)), keyed_(container[0] == '{') {}
 
-    // The next element, or the value of the next member. To be called as often as there are children.
+    // Returns the next element, or the value of the next member. Call it once per child.
     std::string_view next();
 
   private:
-    std::string_view take();  // one value from the front of rest_
+    std::string_view take();  // consumes one value of rest_
     void skip_to_value();     // whitespace, commas and colons
 
     std::string_view rest_;

@@ -11,7 +11,7 @@
 
 namespace outrider::policy {
 
-// The index of the last start that is not above the key. `starts` must be in byte order, and the first one must be "".
+// Returns the index of the last start not above the key. `starts` must be in byte order and begin with "".
 inline std::size_t range_of(std::span<const std::string> starts, std::string_view key) {
     require(!starts.empty() && starts.front().empty(), "every key has a range");
     return static_cast<std::size_t>(std::upper_bound(starts.begin(), starts.end(), key) - starts.begin()) - 1;

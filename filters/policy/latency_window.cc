@@ -8,7 +8,7 @@ namespace outrider::policy {
 namespace {
 
 constexpr std::size_t kPerDoubling = 16;
-constexpr Duration kUnit = LatencyWindow::kLeast / kPerDoubling;  // the width of the finest buckets
+constexpr Duration kUnit = LatencyWindow::kLatencyMin / kPerDoubling;  // the finest bucket width
 
 std::int64_t generation_number(Instant now) {
     using Generations = std::chrono::duration<std::int64_t, std::ratio<10>>;
@@ -19,7 +19,7 @@ std::int64_t generation_number(Instant now) {
 }  // namespace
 
 std::size_t LatencyWindow::bucket_of(Duration latency) {
-    const Duration bounded = std::clamp(latency, Duration::zero(), kMost);
+    const Duration bounded = std::clamp(latency, Duration::zero(), kLatencyMax);
     const auto units = static_cast<std::uint64_t>(bounded / kUnit);
     if (units < kPerDoubling) return 0;
     const auto doublings = static_cast<std::size_t>(std::bit_width(units / kPerDoubling)) - 1;
@@ -27,10 +27,10 @@ std::size_t LatencyWindow::bucket_of(Duration latency) {
 }
 
 Duration LatencyWindow::upper_edge(std::size_t bucket) {
-    if (bucket == 0) return kLeast;
+    if (bucket == 0) return kLatencyMin;
     const std::size_t doublings = (bucket - 1) / kPerDoubling;
     const std::size_t units = kPerDoubling + (bucket - 1) % kPerDoubling + 1;
-    return std::min(kMost, static_cast<Duration::rep>(units << doublings) * kUnit);
+    return std::min(kLatencyMax, static_cast<Duration::rep>(units << doublings) * kUnit);
 }
 
 bool LatencyWindow::newest_seen(Instant now) const {

@@ -8,7 +8,7 @@
 //     1/16 above. Too high is the safe side for hedging.
 //   * Samples below 50 us count as 50 us, those above 100 s as 100 s.
 //   * Under kSamplesMin samples there is no quantile: a tail of a handful is noise.
-//   * A quantile may be up to kCacheFor old, as long as the same one is asked.
+//   * A cached quantile may be up to kCacheFor old, as long as the same q is requested.
 //   * A `now` before an earlier one counts into the newest generation.
 //
 // record() is O(1): 1.3 KiB are cleared every 10 s. quantile() scans at most 336 buckets, and only once every
@@ -26,8 +26,8 @@ namespace outrider::policy {
 class LatencyWindow {
   public:
     static constexpr std::uint64_t kSamplesMin = 50;
-    static constexpr Duration kLeast = std::chrono::microseconds(50);
-    static constexpr Duration kMost = std::chrono::seconds(100);
+    static constexpr Duration kLatencyMin = std::chrono::microseconds(50);
+    static constexpr Duration kLatencyMax = std::chrono::seconds(100);
     static constexpr Duration kGeneration = std::chrono::seconds(10);
     static constexpr Duration kCacheFor = std::chrono::milliseconds(100);
 
@@ -39,7 +39,7 @@ class LatencyWindow {
     std::uint64_t samples(Instant now) const;
 
   private:
-    // Bucket 0 ends at kLeast; the doublings 50 us to 100 us, … up to the one that holds 100 s follow.
+    // Bucket 0 ends at kLatencyMin; the doublings 50 us to 100 us, … up to the one that holds 100 s follow.
     static constexpr std::size_t kBuckets = 336;
     struct Generation {
         std::uint64_t total = 0;

@@ -7,7 +7,7 @@
 namespace outrider::policy {
 namespace {
 
-constexpr std::uint32_t kLevelMax = 4;  // 2^4 is beyond kOutlierEjectionsMax: more steps would change nothing
+constexpr std::uint32_t kLevelMax = 4;  // 2^4 already exceeds kOutlierEjectionsMax
 static_assert((1U << kLevelMax) >= kOutlierEjectionsMax);
 
 }  // namespace
@@ -45,8 +45,8 @@ std::uint32_t OutlierPolicy::threshold(OutlierHandle handle) const {
 bool OutlierPolicy::on_failure_streak(OutlierHandle handle, Instant now) {
     Endpoint& endpoint = at(handle);
     if (endpoint.ejected) return false;
-    forgive(endpoint, now);
-    if (ejected_ >= max_out()) {
+    decay_level(endpoint, now);
+    if (ejected_ >= max_ejected()) {
         ++refused_;
         return false;
     }
@@ -62,7 +62,7 @@ bool OutlierPolicy::on_failure_streak(OutlierHandle handle, Instant now) {
 }
 
 void OutlierPolicy::on_success(OutlierHandle handle) {
-    at(handle).probation = false;  // never set while it is out
+    at(handle).probation = false;  // never set while ejected
 }
 
 std::optional<Instant> OutlierPolicy::next_return() const {
@@ -80,7 +80,7 @@ std::vector<OutlierHandle> OutlierPolicy::return_due(Instant now) {
     for (std::size_t i = 0; i < endpoints_.size(); ++i) {
         Endpoint& endpoint = endpoints_[i];
         if (!endpoint.ejected || endpoint.until > now) continue;
-        take_back(endpoint, now);
+        uneject(endpoint, now);
         due.push_back(OutlierHandle{static_cast<std::uint32_t>(i)});
     }
     return due;
@@ -88,13 +88,13 @@ std::vector<OutlierHandle> OutlierPolicy::return_due(Instant now) {
 
 void OutlierPolicy::return_early(OutlierHandle handle, Instant now) {
     Endpoint& endpoint = at(handle);
-    if (endpoint.ejected) take_back(endpoint, now);
+    if (endpoint.ejected) uneject(endpoint, now);
 }
 
-void OutlierPolicy::take_back(Endpoint& endpoint, Instant now) {
+void OutlierPolicy::uneject(Endpoint& endpoint, Instant now) {
     endpoint.ejected = false;
     endpoint.probation = true;
-    endpoint.well_since = now;
+    endpoint.healthy_since = now;
     --ejected_;
 }
 
@@ -112,7 +112,7 @@ std::uint64_t OutlierPolicy::times_ejected(OutlierHandle handle) const {
     return at(handle).times;
 }
 
-std::size_t OutlierPolicy::max_out() const {
+std::size_t OutlierPolicy::max_ejected() const {
     if (size_ < 2 || limits_.max_ejected_percent == 0) return 0;
     return std::max<std::size_t>(1, size_ * limits_.max_ejected_percent / 100);
 }
@@ -131,20 +131,20 @@ void OutlierPolicy::take_limits(OutlierLimits limits) {
 
 OutlierPolicy::Endpoint& OutlierPolicy::at(OutlierHandle handle) {
     const auto slot = static_cast<std::size_t>(handle);
-    require(slot < endpoints_.size() && endpoints_[slot].used, "an outlier handle is one that add() gave");
+    require(slot < endpoints_.size() && endpoints_[slot].used, "an outlier handle must come from add()");
     return endpoints_[slot];
 }
 
 const OutlierPolicy::Endpoint& OutlierPolicy::at(OutlierHandle handle) const {
     const auto slot = static_cast<std::size_t>(handle);
-    require(slot < endpoints_.size() && endpoints_[slot].used, "an outlier handle is one that add() gave");
+    require(slot < endpoints_.size() && endpoints_[slot].used, "an outlier handle must come from add()");
     return endpoints_[slot];
 }
 
-void OutlierPolicy::forgive(Endpoint& endpoint, Instant now) const {
-    const auto periods = std::max<Duration::rep>(0, (now - endpoint.well_since) / limits_.ejection);
+void OutlierPolicy::decay_level(Endpoint& endpoint, Instant now) const {
+    const auto periods = std::max<Duration::rep>(0, (now - endpoint.healthy_since) / limits_.ejection);
     endpoint.level -= static_cast<std::uint32_t>(std::min<Duration::rep>(periods, endpoint.level));
-    endpoint.well_since = now;
+    endpoint.healthy_since = now;
 }
 
 void OutlierPolicy::release_excess() {
@@ -152,7 +152,7 @@ void OutlierPolicy::release_excess() {
     for (const Endpoint& endpoint : endpoints_) {
         if (endpoint.ejected && endpoint.until == Instant::min()) ++early;
     }
-    for (; ejected_ - early > max_out(); ++early) {
+    for (; ejected_ - early > max_ejected(); ++early) {
         Endpoint* first = nullptr;
         for (Endpoint& endpoint : endpoints_) {
             if (!endpoint.ejected || endpoint.until == Instant::min()) continue;

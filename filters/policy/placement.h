@@ -7,9 +7,9 @@
 
 namespace outrider::policy {
 
-// SO_REUSEPORT places by hash: of 64 long-lived connections one of 4 loops gets 1.25 times its share. So the loop that
-// accepts keeps a connection only while nobody has fewer, and hands it to the least loaded otherwise.
-// `open[i]`: connections that loop i has or was given. The result is `self` when no other has fewer.
+// SO_REUSEPORT places by hash: with 64 long-lived connections, one of 4 loops gets 1.25 times its share. So
+// the accepting loop `self` keeps a connection only if no loop has fewer; otherwise the least loaded loop
+// gets it. `open[i]` counts the connections that loop i has or was assigned.
 inline std::size_t place_connection(std::span<const std::int64_t> open, std::size_t self) {
     std::size_t best = self;
     for (std::size_t i = 0; i < open.size(); ++i) {

@@ -26,13 +26,13 @@ RateScale::RateScale(double rate, std::uint32_t burst) : burst_(burst) {
     while (std::ldexp(rate, static_cast<int>(token_bits_) + 1) <= kNanosPerSecond / 2) {
         ++token_bits_;
     }
-    // Ticks per second are now in (2^27, 2^29): 2^24 of them are a number of 53 bits, so at most the last bit of
+    // Ticks per second are now in (2^27, 2^29). Scaled by 2^24 they fit 53 bits, so at most the last bit of
     // `rate` is lost.
     const auto ticks_per_second =
         static_cast<std::uint64_t>(std::ldexp(rate, static_cast<int>(token_bits_) + 24));
     const Wide ratio = (static_cast<Wide>(ticks_per_second) << 40) / 1'000'000'000;
-    // Up, and by that last bit too: a token must be there when a rate like 0.3, which no double holds
-    // exactly, says so, not a tick later.
+    // Round up, by that last bit too. At a rate like 0.3, which no double holds exactly, a token must not
+    // come a tick late.
     ticks_per_ns_ = static_cast<std::uint64_t>(ratio + (ratio >> 52) + 1);
 }
 
@@ -76,7 +76,7 @@ RateDecision RateTable::take(std::uint64_t key_hash, Instant now) {
             ++overflowed_;
             return overflow_.take(scale_, now);
         }
-        slot = find(key_hash);  // the sweep may have moved its place
+        slot = find(key_hash);  // the sweep may shift slots
         slots_[slot] = Slot{.hash = key_hash, .bucket = {}};
         ++keys_;
     }
@@ -94,15 +94,15 @@ std::size_t RateTable::find(std::uint64_t hash) const {
 void RateTable::sweep(std::uint64_t now_ticks) {
     for (std::size_t i = 0; i < kRateSweepSlots; ++i) {
         if (slots_[hand_].hash != 0 && slots_[hand_].bucket.full(now_ticks)) {
-            erase(hand_);  // another may have moved here: the hand stays
+            erase(hand_);  // recheck the shifted-in slot
         } else {
             hand_ = next(hand_);
         }
     }
 }
 
-// Backward shift: what follows moves up, as long as that does not bring it before its own place (Knuth, TAOCP
-// volume 3, section 6.4, algorithm R). No tombstones, so lookups do not slow down over months.
+// Backward-shift deletion: later entries move up, but never before their home slot (Knuth, TAOCP volume 3,
+// section 6.4, algorithm R). There are no tombstones, so lookups do not slow down over months.
 void RateTable::erase(std::size_t slot) {
     --keys_;
     std::size_t hole = slot;

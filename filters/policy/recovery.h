@@ -1,14 +1,18 @@
-// Limits how fast waiting requests are let go when an endpoint is back after an outage. Pure, one for each worker and cluster.
+// Limits how fast queued requests are released when an endpoint returns after an outage. Pure; each worker
+// has one per cluster.
 //
-// All at once they would overflow the accept queue of a small server (Python's default holds 5): the kernel drops what does not
-// fit, the connections time out, and the endpoint looks dead again. So a few go first, and their answers let more go.
+// Released all at once, they would overflow the accept queue of a small server (Python's default holds 5).
+// The kernel would drop the excess, the connects would time out, and the endpoint would look dead again. So a
+// few requests go first, and their responses release more.
 //
 // Invariants:
-//   * the limit starts at 1 and only grows
-//   * it grows by one with an answer that took hardly longer than the quickest one: then nothing queues at the server, and the
-//     limit doubles each round trip (slow start, RFC 5681 section 3.1)
-//   * it grows by one when no answer has come for a while, so that one slow answer does not hold back everybody
-//   * kLongest after the endpoint's return there is none: the quickest answer may have been of another kind (an error, say), and no measure for the others
+//   * The limit starts at 1 and only grows.
+//   * It grows by one with each response that is nearly as fast as the fastest, which shows that the server
+//     has no queue. The limit then doubles each round trip (slow start, RFC 5681 section 3.1).
+//   * It grows by one when no response has come for a while, so that one slow response does not block the
+//     rest.
+//   * The limit is lifted kDurationMax after the endpoint's return. The fastest response may have been
+//     atypical, such as an error.
 #pragma once
 
 #include <algorithm>
@@ -22,10 +26,10 @@ namespace outrider::policy {
 
 class Recovery {
   public:
-    static constexpr Duration kPatience = std::chrono::milliseconds(100);
-    static constexpr Duration kLongest = std::chrono::seconds(10);
-    // Requests that go in one turn of the loop; a server accepts the ones before the next turn.
-    static constexpr std::size_t kAtOnce = 2;
+    static constexpr Duration kGrowthDelay = std::chrono::milliseconds(100);
+    static constexpr Duration kDurationMax = std::chrono::seconds(10);
+    // Limits the requests released per loop turn, so that the server can accept them before the next turn.
+    static constexpr std::size_t kPerTurnMax = 2;
 
     bool active() const { return limit_ != 0; }
     void begin(Instant now) {
@@ -36,20 +40,21 @@ class Recovery {
     }
     void end() { limit_ = 0; }
 
-    // `latency`: from the attempt's begin to the answer's head.
-    void on_answer(Duration latency, Instant now) {
+    // `latency` counts from the start of the attempt to the response head.
+    void on_response(Duration latency, Instant now) {
         if (!active()) return;
         quickest_ = std::min(quickest_, latency);
         if (latency <= quickest_ * 3 / 2) ++limit_;
         grown_ = now;
     }
-    // New connections that may wait for their first answer; asked for when an endpoint is there. One that has answered was accepted, and takes requests freely.
+    // Returns how many new connections may await their first response. Call it only while an endpoint is
+    // available. A connection that has had a response was accepted, and is not limited.
     std::size_t limit(Instant now) {
         if (!back_since_) back_since_ = now;
-        if (now - *back_since_ >= kLongest) return std::numeric_limits<std::size_t>::max();
-        const Duration patience =
-            quickest_ == Duration::max() ? kPatience : std::max(kPatience, 4 * quickest_);
-        if (now - grown_ >= patience) {
+        if (now - *back_since_ >= kDurationMax) return std::numeric_limits<std::size_t>::max();
+        const Duration delay =
+            quickest_ == Duration::max() ? kGrowthDelay : std::max(kGrowthDelay, 4 * quickest_);
+        if (now - grown_ >= delay) {
             ++limit_;
             grown_ = now;
         }
@@ -60,7 +65,7 @@ class Recovery {
     std::size_t limit_ = 0;  // 0: not recovering
     Duration quickest_ = Duration::max();
     std::optional<Instant> back_since_;
-    Instant grown_{};  // or since an answer came
+    Instant grown_{};  // last growth or response
 };
 
 }  // namespace outrider::policy

@@ -20,7 +20,7 @@ bool listed(const RetryLimits& limits, const AttemptResult& result) {
     return false;
 }
 
-// How far the jitter reaches before the next attempt.
+// Returns the range of the jitter before the next attempt.
 Duration backoff_cap(const RetryLimits& limits, const RetrySituation& situation) {
     Duration cap = std::min(limits.backoff_base, limits.backoff_max);
     for (std::uint32_t n = 1; n < situation.attempts_made && cap > Duration::zero(); ++n) {
@@ -44,16 +44,16 @@ bool status_listed(const RetryLimits& limits, int status) {
 RetryDecision decide_retry(const RetryLimits& limits, const RetrySituation& situation,
                            const AttemptResult& result, RetryBudget& budget, Instant now, Random& random) {
     if (!listed(limits, result)) return refuse(RetryRefusal::kNotListed);
-    if (result.request_sent && !situation.safe_to_repeat) return refuse(RetryRefusal::kNotSafe);
+    if (result.request_sent && !situation.retryable) return refuse(RetryRefusal::kNotSafe);
     if (situation.attempts_made >= limits.attempts) return refuse(RetryRefusal::kAttemptsSpent);
-    if (!situation.body_kept) return refuse(RetryRefusal::kBodyGone);
+    if (!situation.body_replayable) return refuse(RetryRefusal::kBodyNotReplayable);
 
-    const Duration least = std::max(result.retry_after.value_or(Duration::zero()), Duration::zero());
-    if (least > std::max(limits.backoff_max, Duration::zero())) return refuse(RetryRefusal::kRetryAfter);
+    const Duration wait_min = std::max(result.retry_after.value_or(Duration::zero()), Duration::zero());
+    if (wait_min > std::max(limits.backoff_max, Duration::zero())) return refuse(RetryRefusal::kRetryAfter);
     const Duration cap = backoff_cap(limits, situation);
-    const Duration most =
-        cap < limits.backoff_max - least ? least + cap : std::max(limits.backoff_max, least);
-    const Duration wait = uniform(least, most, random);
+    const Duration wait_max =
+        cap < limits.backoff_max - wait_min ? wait_min + cap : std::max(limits.backoff_max, wait_min);
+    const Duration wait = uniform(wait_min, wait_max, random);
     if (situation.time_left && wait >= *situation.time_left) return refuse(RetryRefusal::kDeadline);
 
     if (!budget.try_retry(now)) return refuse(RetryRefusal::kBudget);
@@ -71,7 +71,7 @@ bool is_digit(char c) {
     return c >= '0' && c <= '9';
 }
 
-// Takes a date apart from its start. Once something does not fit, `ok` stays false and nothing more is taken.
+// Parses a date from left to right. After the first error `ok` stays false and nothing is consumed.
 struct DateReader {
     std::string_view rest;
     bool ok = true;
@@ -185,7 +185,7 @@ std::optional<Date> read_asctime(std::string_view text) {
     return in.ok && in.rest.empty() ? std::optional(date) : std::nullopt;
 }
 
-// nullopt: there is no such day or time. A leap second (60) is one.
+// Returns nullopt for an invalid day or time. A leap second (60) is valid.
 std::optional<std::int64_t> unix_seconds(const Date& date) {
     const std::chrono::year_month_day day(std::chrono::year(date.year), std::chrono::month(date.month),
                                           std::chrono::day(static_cast<unsigned>(date.day)));

@@ -1,4 +1,4 @@
-// Counts how many extra attempts a route may make: a share of its recent requests, with a small floor for quiet
+// Limits a route's extra attempts to a share of its recent requests, with a small floor for quiet
 // routes. Without it, three attempts each treble the load on an upstream at the moment it can bear it least;
 // with a ratio of 0.2 an outage of every endpoint costs the upstream 1.2 times the incoming load, whatever
 // the attempts limit. After linkerd's and Finagle's retry budget; a sliding window here instead of their
@@ -52,11 +52,12 @@ class RetryBudget {
     bool try_retry(Instant now);
     // Counts an extra attempt that was granted elsewhere, whatever the limits say.
     void count_retry(Instant now);
-    // A floor that several budgets share (a process's workers). Told of each extra attempt (`granted`), and asked for those
-    // that this budget refuses; so the floor adds nothing where the ratio allows as much.
+    // Sets a floor that several budgets share (a process's workers). The callback counts each `granted`
+    // attempt, and decides on those that this budget refuses. So the floor adds nothing while the ratio
+    // allows as much.
     void set_floor(std::function<bool(Instant now, bool granted)> floor) { floor_ = std::move(floor); }
 
-    // As try_retry counts them.
+    // These return the counts that try_retry() uses.
     std::uint64_t requests_in_window(Instant now);
     std::uint64_t retries_in_window(Instant now);
 
@@ -65,7 +66,7 @@ class RetryBudget {
         std::uint32_t requests = 0;
         std::uint32_t retries = 0;
     };
-    static constexpr std::size_t kRing = 64;  // power of two, more than the 51 buckets in use
+    static constexpr std::size_t kRing = 64;  // power of two, above 51
 
     Bucket& bucket(std::int64_t slot) { return ring_[static_cast<std::uint64_t>(slot) % kRing]; }
     void advance(Instant now);

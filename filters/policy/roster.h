@@ -1,12 +1,13 @@
-// Decides which instances of a service stay in a cluster, when the registry or gossip says who is there. Pure.
+// Decides which instances of a service stay in a cluster, given the list from the registry or gossip. Pure.
 //
-// An instance that says "not ready" leaves at once. An instance that vanishes while it is ready is *lost*: its registration expired, or
-// members took it for dead. When many are lost together, the messenger is more likely broken than the instances.
+// An instance that reports "not ready" is removed at once. An instance that vanishes while ready is *lost*:
+// its registration expired, or gossip declared it dead. When many are lost together, the discovery source is
+// more likely broken than the instances.
 //
 // Invariants:
-//   * Within a minute, losses alone remove at most half of the endpoints
-//   * The other lost endpoints stay until they fail, or until as many ready instances have taken their place
-//   * A lost endpoint that fails goes even if it is the last one: another service may get its address
+//   * Within a minute, losses alone remove at most half of the endpoints.
+//   * The other lost endpoints stay until they fail, or until as many ready instances have replaced them.
+//   * A lost endpoint that fails is removed even if it is the last one: another service may get its address.
 #pragma once
 
 #include <map>
@@ -23,9 +24,10 @@ using Instances = std::map<std::string, bool>;
 
 class Roster {
   public:
-    // `listed`: all instances that the source knows now. `failing`: the endpoints that this sidecar found unhealthy itself.
+    // `listed` holds all instances that the source knows now. `failing` holds the endpoints that this sidecar
+    // found unhealthy.
     void update(Instant now, const Instances& listed, const std::set<std::string>& failing);
-    // Sorted.
+    // Returns the endpoints in sorted order.
     std::vector<std::string> endpoints() const;
     // Counts the lost endpoints that are still in use.
     std::size_t spared() const;

@@ -7,8 +7,7 @@
 namespace outrider::policy {
 namespace {
 
-// With half of the weight usable, 16 draws miss once in 65,536; below that the exact pass is fair
-// to pay.
+// With half of the weight usable, 16 draws miss once in 65,536. With less, the exact pass is worth its cost.
 constexpr int kDrawsBeforePass = 16;
 
 }  // namespace

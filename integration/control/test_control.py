@@ -15,8 +15,8 @@ import time
 import pytest
 
 from harness import free_port, toml_table
-from harness.quorum import PATIENCE, ControlNode, Quorum, Refused, copied_data, raw, refused, text, wait_for
-from harness.sidecar import run, run_unprivileged
+from harness.quorum import TIMEOUT, ControlNode, Quorum, Refused, copied_data, raw, refused, text
+from harness.sidecar import run, run_unprivileged, wait_until
 
 
 @pytest.fixture(scope="module")
@@ -33,12 +33,12 @@ def quorum(quorum_of_module):
         assert node.alive(), f"{node.node_name} ended with {node.child.returncode}:\n{node.log()}"
 
 
-# ---- the key space over every node ----------------------------------------------------------------------------------
+# ---- the key space over every node -------------------------------------------------------------------------
 
-def test_what_one_node_has_answered_every_node_shows(quorum):
+def test_what_one_node_has_acknowledged_every_node_shows(quorum):
     for i, node in enumerate(quorum.nodes):
-        answer = node.put(f"each/{i}", f"value {i}")
-        assert set(answer["header"]) == {"cluster_id", "member_id", "revision", "raft_term"}
+        response = node.put(f"each/{i}", f"value {i}")
+        assert set(response["header"]) == {"cluster_id", "member_id", "revision", "raft_term"}
         for other in quorum.nodes:
             assert other.range(f"each/{i}") == {f"each/{i}": f"value {i}"}
 
@@ -47,13 +47,13 @@ def test_a_transaction_decides_once_for_all_nodes(quorum):
     key = text("lock")
     won = []
     for node in quorum.nodes:
-        answer = node.call("/kv/txn", {
+        response = node.call("/kv/txn", {
             "compare": [{"key": key, "target": "VERSION", "result": "EQUAL", "version": "0"}],
             "success": [{"request_put": {"key": key, "value": text(node.node_name)}}],
             "failure": [{"request_range": {"key": key}}]})
-        won.append(answer.get("succeeded", False))
+        won.append(response.get("succeeded", False))
         if not won[-1]:
-            assert raw(answer["responses"][0]["response_range"]["kvs"][0]["value"]) == b"core-0"
+            assert raw(response["responses"][0]["response_range"]["kvs"][0]["value"]) == b"core-0"
     assert won == [True, False, False]
 
 
@@ -65,8 +65,8 @@ def test_deletes_ranges_and_old_revisions(quorum):
     assert node.range("old/", range_end=text("old0")) == {"old/a": "2", "old/b": "3"}
     assert node.range("old/a", revision=str(first)) == {"old/a": "1"}
     assert node.range("old/a", serializable=True) == {"old/a": "2"}
-    answer = node.call("/kv/deleterange", {"key": text("old/"), "range_end": text("old0"), "prev_kv": True})
-    assert answer["deleted"] == "2" and len(answer["prev_kvs"]) == 2
+    response = node.call("/kv/deleterange", {"key": text("old/"), "range_end": text("old0"), "prev_kv": True})
+    assert response["deleted"] == "2" and len(response["prev_kvs"]) == 2
     assert node.range("old/", range_end=text("old0")) == {}
 
 
@@ -82,21 +82,23 @@ def test_compacted_and_future_revisions(quorum):
             400, "etcdserver: mvcc: required revision is a future revision", 11)
     assert refused(node.call, "/kv/compaction", {"revision": str(first)}) == (
         400, "etcdserver: mvcc: required revision has been compacted", 11)
-    with node.stream("/watch", {"create_request": {"key": text("gone"), "start_revision": str(first)}}) as stream:
+    with node.stream("/watch",
+                     {"create_request": {"key": text("gone"), "start_revision": str(first)}}) as stream:
         assert stream.next()["created"]
         cancelled = stream.next()
         assert cancelled["canceled"] and cancelled["compact_revision"] == str(last)
 
 
-# ---- leases ---------------------------------------------------------------------------------------------------------
+# ---- leases ------------------------------------------------------------------------------------------------
 
 def test_leases_are_the_same_at_every_node(quorum):
     lease = quorum.nodes[0].call("/lease/grant", {"TTL": "60", "ID": "4711"})
     assert (lease["ID"], lease["TTL"]) == ("4711", "60")
     quorum.nodes[1].put("leased", "x", lease="4711")
     for node in quorum.nodes:
-        told = node.call("/lease/timetolive", {"ID": "4711", "keys": True})
-        assert 50 <= int(told["TTL"]) <= 60 and told["grantedTTL"] == "60" and told["keys"] == [text("leased")]
+        observed = node.call("/lease/timetolive", {"ID": "4711", "keys": True})
+        assert (50 <= int(observed["TTL"]) <= 60 and observed["grantedTTL"] == "60"
+                and observed["keys"] == [text("leased")])
         assert {"ID": "4711"} in node.call("/kv/lease/leases")["leases"]
         with node.stream("/lease/keepalive", {"ID": "4711"}) as stream:
             assert stream.next()["TTL"] == "60"
@@ -116,7 +118,7 @@ def test_leases_are_the_same_at_every_node(quorum):
     assert quorum.nodes[1].call("/lease/timetolive", {"ID": "4711"})["TTL"] == "-1"
 
 
-def test_a_lease_that_nobody_renews_takes_its_keys_with_it(quorum):
+def test_an_expired_lease_takes_its_keys_with_it(quorum):
     node = quorum.followers()[0]
     lease = node.call("/lease/grant", {"TTL": "2"})["ID"]
     node.put("mortal", "x", lease=lease)
@@ -126,7 +128,7 @@ def test_a_lease_that_nobody_renews_takes_its_keys_with_it(quorum):
     assert node.range("mortal") == {}
 
 
-# ---- watches --------------------------------------------------------------------------------------------------------
+# ---- watches -----------------------------------------------------------------------------------------------
 
 def test_a_watch_sees_every_change_once_and_in_order(quorum):
     streams = [node.stream("/watch", {"create_request": {"key": text("w/"), "range_end": text("w0")}})
@@ -138,8 +140,9 @@ def test_a_watch_sees_every_change_once_and_in_order(quorum):
         events = stream.events(30)
         assert [raw(event["kv"]["value"]) for event in events] == [b"%d" % i for i in range(30)]
         stream.close()
-    with quorum.nodes[1].stream("/watch", {"create_request": {"key": text("w/"), "range_end": text("w0"),
-                                                              "start_revision": str(min(created) + 1)}}) as again:
+    with quorum.nodes[1].stream("/watch",
+                                {"create_request": {"key": text("w/"), "range_end": text("w0"),
+                                                    "start_revision": str(min(created) + 1)}}) as again:
         again.next()
         assert [raw(event["kv"]["value"]) for event in again.events(30)] == [b"%d" % i for i in range(30)]
 
@@ -156,8 +159,8 @@ def test_watches_of_one_stream_are_created_and_cancelled(quorum):
         quorum.nodes[1].put("q", "1")
         assert stream.next()["watch_id"] == "7"
         stream.send({"progress_request": {}})
-        told = stream.next()
-        assert told["watch_id"] == "-1" and int(told["header"]["revision"]) > 1
+        observed = stream.next()
+        assert observed["watch_id"] == "-1" and int(observed["header"]["revision"]) > 1
         stream.send({"cancel_request": {"watch_id": "7"}})
         assert stream.next()["canceled"]
         quorum.nodes[1].put("q", "2")
@@ -174,14 +177,15 @@ def test_a_stream_has_so_many_watches_and_no_more(quorum):
             assert all(stream.next()["created"] for _ in range(101))
         stream.send({"create_request": {"key": text("many")}})
         assert stream.next()["cancel_reason"] == "too many watches on this stream: open another"
-        # Asked for many times, told at least once, by one line.
+        # Many requests cause at least one log line.
         for _ in range(50):
             stream.send({"progress_request": {}})
         assert stream.next()["watch_id"] == "-1"
 
 
 def filled(node, name, count=24):
-    """Half a megabyte a revision, so that a watch of them is behind for a while. Returns the first and the last revision."""
+    """Half a megabyte a revision, so that a watch of them is behind for a while. Returns the first and the
+    last revision."""
     revisions = [int(node.put(name, f"{i:06}" + "y" * 500_000)["header"]["revision"]) for i in range(count)]
     return revisions[0], revisions[-1]
 
@@ -189,12 +193,13 @@ def filled(node, name, count=24):
 def test_a_watch_that_is_behind_tells_its_progress_when_it_has_caught_up(quorum):
     node = quorum.nodes[0]
     first, last = filled(node, "behind")
-    with node.stream("/watch", {"create_request": {"key": text("behind"), "start_revision": str(first)}}) as stream:
+    with node.stream("/watch",
+                     {"create_request": {"key": text("behind"), "start_revision": str(first)}}) as stream:
         stream.send({"progress_request": {}})
         assert stream.next()["created"]
         assert len(stream.events(24)) == 24
-        told = stream.next()
-        assert told["watch_id"] == "-1" and int(told["header"]["revision"]) >= last
+        observed = stream.next()
+        assert observed["watch_id"] == "-1" and int(observed["header"]["revision"]) >= last
     node.call("/kv/deleterange", {"key": text("behind")})
 
 
@@ -202,7 +207,8 @@ def test_a_cancelled_watch_owes_no_progress(quorum):
     node = quorum.nodes[0]
     first, _ = filled(node, "cancelled")
     with node.stream("/watch", {"create_request": {"key": text("idle")}}) as stream:
-        stream.send({"create_request": {"key": text("cancelled"), "watch_id": "7", "start_revision": str(first)}})
+        stream.send({"create_request": {"key": text("cancelled"), "watch_id": "7",
+                                        "start_revision": str(first)}})
         stream.send({"progress_request": {}})
         stream.send({"cancel_request": {"watch_id": "7"}})
         while not (message := stream.next()).get("canceled"):
@@ -212,7 +218,7 @@ def test_a_cancelled_watch_owes_no_progress(quorum):
 
 
 def test_a_client_that_asks_without_reading_is_no_longer_read(quorum):
-    """Or what it is answered would gather in memory."""
+    """Otherwise its responses would accumulate in memory."""
     node = quorum.nodes[1]
     message = b"17\r\n" + b'{"progress_request":{}}' + b"\r\n"
     with node.stream("/watch") as stream:
@@ -225,7 +231,7 @@ def test_a_client_that_asks_without_reading_is_no_longer_read(quorum):
             except TimeoutError:
                 break
         assert sent < bound, "everything was read"
-        stream.socket.settimeout(PATIENCE)
+        stream.socket.settimeout(TIMEOUT)
         cut = sent % len(message)
         rest = threading.Thread(target=stream.socket.sendall, args=(message[cut:] if cut else b"",))
         rest.start()
@@ -234,7 +240,7 @@ def test_a_client_that_asks_without_reading_is_no_longer_read(quorum):
         rest.join()
 
 
-def test_watchers_that_hang_up_harm_nobody(quorum):
+def test_watchers_that_hang_up_do_no_harm(quorum):
     node = quorum.nodes[0]
     for linger in (True, False):
         streams = [node.stream("/watch", {"create_request": {"key": text("hang")}}) for _ in range(20)]
@@ -255,7 +261,7 @@ def test_watchers_that_hang_up_harm_nobody(quorum):
             stream.close()
         stop.set()
         writer.join()
-    wait_for("no watchers", lambda: node.metric("outrider_control_watchers") == 0)
+    wait_until(lambda: node.metric("outrider_control_watchers") == 0, TIMEOUT, "no watchers")
 
 
 def test_a_watcher_that_does_not_read_gets_everything_when_it_reads_again(quorum):
@@ -268,7 +274,7 @@ def test_a_watcher_that_does_not_read_gets_everything_when_it_reads_again(quorum
     quorum.nodes[0].call("/kv/deleterange", {"key": text("slow")})
 
 
-# ---- bad input ------------------------------------------------------------------------------------------------------
+# ---- bad input ---------------------------------------------------------------------------------------------
 
 def test_what_is_too_large_is_refused(quorum):
     node = quorum.nodes[0]
@@ -283,30 +289,31 @@ def test_what_is_too_large_is_refused(quorum):
 
 @pytest.mark.parametrize("path,body,status", [
     ("/v3/kv/put", b"{", 400), ("/v3/kv/put", b"[]", 400), ("/v3/kv/put", b'{"key":7}', 400),
-    ("/v3/kv/put", b"{}", 400), ("/v3/nowhere", b"{}", 404), ("/v3/watch", b"}", 400), ("/v3/watch", b"[" * 1000, 400),
+    ("/v3/kv/put", b"{}", 400),
+    ("/v3/nowhere", b"{}", 404), ("/v3/watch", b"}", 400), ("/v3/watch", b"[" * 1000, 400),
     ("/v3/lease/keepalive", b'{"ID":"x"}', 400), ("/v3/kv/txn", b"[" * 100_000, 400)])
 def test_malformed_requests_are_refused(quorum, path, body, status):
     node = quorum.nodes[0]
-    with socket.create_connection(("127.0.0.1", node.port), PATIENCE) as connection:
+    with socket.create_connection(("127.0.0.1", node.port), TIMEOUT) as connection:
         connection.sendall(b"POST %s HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"
                            % (path.encode(), len(body), body))
         assert int(connection.makefile("rb").readline().split()[1]) == status
 
 
-def test_strangers_on_the_peer_port_harm_nobody(quorum):
+def test_strangers_on_the_peer_port_do_no_harm(quorum):
     node = quorum.nodes[0]
     for data in (b"GET / HTTP/1.1\r\n\r\n", b"\0" * 100, os.urandom(5000), struct.pack("<II", 1 << 30, 0),
                  struct.pack("<II", 1 << 20, 0),  # as long as a frame may be, but not the first
                  struct.pack("<II", 4, 0) + b"abcd"):
-        with socket.create_connection(("127.0.0.1", node.peer_port), PATIENCE) as connection:
+        with socket.create_connection(("127.0.0.1", node.peer_port), TIMEOUT) as connection:
             connection.sendall(data)
-            connection.settimeout(PATIENCE)
+            connection.settimeout(TIMEOUT)
             try:
                 while connection.recv(4096):
                     pass
             except ConnectionResetError:
                 pass
-    with socket.create_connection(("127.0.0.1", node.peer_port), PATIENCE) as slow:  # always something, never a greeting
+    with socket.create_connection(("127.0.0.1", node.peer_port), TIMEOUT) as slow:  # never a whole handshake
         slow.sendall(struct.pack("<II", 60_000, 0))
         slow.settimeout(0.05)
 
@@ -318,13 +325,15 @@ def test_strangers_on_the_peer_port_harm_nobody(quorum):
                 return False
             except OSError:
                 return True
-        wait_for("the end of one who never says who it is", ended)
-    idle = [socket.create_connection(("127.0.0.1", node.peer_port), PATIENCE) for _ in range(100)]
+        wait_until(ended, TIMEOUT, "the end of one who never says who it is")
+    idle = [socket.create_connection(("127.0.0.1", node.peer_port), TIMEOUT) for _ in range(100)]
     node.put("still", "here")
     for connection in idle:
         connection.close()
-    told = [line for line in node.log(None).splitlines() if "not an outrider node" in line]
-    assert len(told) == 1 and " warning control.peer_listen: closed the connection from 127.0.0.1:" in told[0], told  # one in 30 s
+    observed = [line for line in node.log(None).splitlines() if "not an outrider node" in line]
+    # One in 30 s.
+    assert (len(observed) == 1 and " warning control.peer_listen: closed the connection from 127.0.0.1:"
+            in observed[0]), observed
 
 
 def test_pages(quorum):
@@ -332,14 +341,15 @@ def test_pages(quorum):
     assert node.get("/health") == (200, b'{"health":"true"}')
     assert node.get("/ready")[0] == 200
     assert json.loads(node.get("/version")[1])["etcdcluster"] == "3.4.0"
-    for name in ("control_commit_index", "control_term", "control_apply_seconds_count", "wal_sync_seconds_count"):
+    for name in ("control_commit_index", "control_term", "control_apply_seconds_count",
+                 "wal_sync_seconds_count"):
         assert node.metric("outrider_" + name) > 0, name
     members = node.call("/cluster/member/list")["members"]
     assert sorted(member["name"] for member in members) == ["core-0", "core-1", "core-2"]
     assert all(member["clientURLs"] and member["peerURLs"] for member in members)
 
 
-# ---- failures -------------------------------------------------------------------------------------------------------
+# ---- failures ----------------------------------------------------------------------------------------------
 
 def test_a_killed_leader_is_replaced_and_comes_back(quorum):
     leader = quorum.leader()
@@ -352,7 +362,7 @@ def test_a_killed_leader_is_replaced_and_comes_back(quorum):
         node.put(f"meanwhile/{node.node_name}", "x")
         assert node.range("before") == {"before": "kept"}
     leader.start()
-    wait_for("the old leader to follow", lambda: leader.metric("outrider_control_has_leader") == 1)
+    wait_until(lambda: leader.metric("outrider_control_has_leader") == 1, TIMEOUT, "the old leader to follow")
     for node in others:
         assert leader.range(f"meanwhile/{node.node_name}") == {f"meanwhile/{node.node_name}": "x"}
 
@@ -366,7 +376,8 @@ def test_a_paused_leader_tells_nothing_old_when_it_goes_on(quorum):
     try:
         quorum.leader(among=others)
         others[0].put("paused", "new")
-        wait_for("the lease to expire", lambda: others[0].call("/lease/timetolive", {"ID": lease}).get("TTL") == "-1")
+        wait_until(lambda: others[0].call("/lease/timetolive", {"ID": lease}).get("TTL") == "-1", TIMEOUT,
+                   "the lease to expire")
         # They wait in its socket: it reads them before it knows how long it slept.
         early = [leader.stream("/lease/keepalive", {"ID": lease}) for _ in range(3)]
         reads = []
@@ -429,27 +440,26 @@ def test_a_node_that_missed_a_snapshot_is_sent_it():
         for i in range(400):
             others[0].put("many", "z" * 20_000 + str(i))
         behind.start()
-        wait_for("the node to catch up",
-                 lambda: behind.metric("outrider_control_applied_index") == others[0].metric(
-                     "outrider_control_applied_index"))
+        wait_until(lambda: behind.metric("outrider_control_applied_index") == others[0].metric(
+                     "outrider_control_applied_index"), TIMEOUT, "the node to catch up")
         assert behind.range("many", serializable=True)["many"].endswith("399")
         assert "installed the leader's snapshot of entry" in behind.log(None)
         names = os.listdir(behind.data)
         assert any(name.startswith("snapshot-") and name.endswith(".snap") for name in names), names
         behind.kill()
         behind.start()
-        wait_for("it to have it after a restart",
-                 lambda: behind.range("many", serializable=True).get("many", "").endswith("399"))
+        wait_until(lambda: behind.range("many", serializable=True).get("many", "").endswith("399"), TIMEOUT,
+                   "it to have it after a restart")
     finally:
         quorum.stop()
 
 
-# ---- what a node refuses to start with ------------------------------------------------------------------------------
+# ---- what a node refuses to start with ---------------------------------------------------------------------
 
 def refusal(node):
     node.command()
     done = subprocess.run([os.path.abspath(os.environ["OUTRIDER_BIN"]), "control", "-c", str(node.config)],
-                          capture_output=True, text=True, timeout=PATIENCE)
+                          capture_output=True, text=True, timeout=TIMEOUT)
     assert done.returncode == 1, done
     return done.stderr
 
@@ -467,7 +477,8 @@ def test_directories_that_are_not_its_own_are_refused():
 
         def copy(**settings):
             return refusal(ControlNode(settings.pop("name", "core-0"), free_port(), free_port(),
-                                       settings.pop("peers", quorum.peers), data=str(copied_data(first)), **settings))
+                                       settings.pop("peers", quorum.peers), data=str(copied_data(first)),
+                                       **settings))
 
         assert "holds the data of node core-0" in copy(name="core-1")
         assert "holds the data of the cluster" in copy(cluster="other")
@@ -478,8 +489,8 @@ def test_directories_that_are_not_its_own_are_refused():
         content = bytearray(segment.read_bytes())
         content[120] ^= 0xff
         segment.write_bytes(content)
-        told = refusal(ControlNode("core-0", free_port(), free_port(), quorum.peers, data=str(damaged)))
-        assert segment.name in told and "offset" in told
+        observed = refusal(ControlNode("core-0", free_port(), free_port(), quorum.peers, data=str(damaged)))
+        assert segment.name in observed and "offset" in observed
 
         for node in quorum.nodes:
             node.start()
@@ -495,10 +506,11 @@ def test_a_start_that_is_refused_founds_nothing():
         taken.bind(("127.0.0.1", 0))
         taken.listen()
         port = taken.getsockname()[1]
-        for api, peer, key in ((port, free_port(), "control.api_listen"), (free_port(), port, "control.peer_listen")):
+        for api, peer, key in ((port, free_port(), "control.api_listen"),
+                               (free_port(), port, "control.peer_listen")):
             node = ControlNode("x", api, peer, {"x": f"127.0.0.1:{peer}"})
-            told = refusal(node)
-            assert f"{key}: cannot listen on 127.0.0.1:{port}: address already in use" in told
+            observed = refusal(node)
+            assert f"{key}: cannot listen on 127.0.0.1:{port}: address already in use" in observed
             peer = free_port()  # another address: another cluster
             again = ControlNode("x", free_port(), peer, {"x": f"127.0.0.1:{peer}"}, data=str(node.data))
             again.start()
@@ -509,17 +521,19 @@ def test_a_start_that_is_refused_founds_nothing():
 def test_nodes_with_different_lists_refuse_each_other_and_say_why():
     ports = [free_port() for _ in range(4)]
     a = ControlNode("a", free_port(), ports[0], {"a": f"127.0.0.1:{ports[0]}", "b": f"127.0.0.1:{ports[1]}"})
-    b = ControlNode("b", free_port(), ports[1],
-                    {"a": f"127.0.0.1:{ports[0]}", "b": f"127.0.0.1:{ports[1]}", "c": f"127.0.0.1:{ports[2]}"})
+    b = ControlNode("b", free_port(), ports[1], {"a": f"127.0.0.1:{ports[0]}", "b": f"127.0.0.1:{ports[1]}",
+                                                 "c": f"127.0.0.1:{ports[2]}"})
     with a, b:
-        wait_for("a refusal in the log", lambda: "belongs to another cluster" in a.log(None) + b.log(None))
+        wait_until(lambda: "belongs to another cluster" in a.log(None) + b.log(None), TIMEOUT,
+                   "a refusal in the log")
         assert a.get("/health")[0] == 503
 
 
 def test_mistakes_in_the_file_are_named(tmp_path):
     file = tmp_path / "control.toml"
     file.write_text('[control]\ndata = "/tmp/x"\npears = {}\nheartbeat = "400ms"\n')
-    done = subprocess.run([os.environ["OUTRIDER_BIN"], "validate", "-c", str(file)], capture_output=True, text=True)
+    done = subprocess.run([os.environ["OUTRIDER_BIN"], "validate", "-c", str(file)], capture_output=True,
+                          text=True)
     assert done.returncode == 1
     assert "control.pears: unknown key (did you mean 'peers'" in done.stdout or "unknown key" in done.stdout
     assert "heartbeat may be at most half of election_timeout" in done.stdout
@@ -539,13 +553,15 @@ def test_data_that_may_not_be_written_is_named_with_its_reason():
         os.chmod(above, 0o755)  # root's, or without the right to write
         peer = free_port()
         config = pathlib.Path(above) / "control.toml"
-        config.write_text(toml_table("[control]", {"name": "x", "data": f"{above}/deeper/data", "peers": {"x": f"127.0.0.1:{peer}"},
-                                                   "peer_listen": f"127.0.0.1:{peer}", "api_listen": f"127.0.0.1:{free_port()}"}))
+        config.write_text(toml_table(
+            "[control]", {"name": "x", "data": f"{above}/deeper/data", "peers": {"x": f"127.0.0.1:{peer}"},
+                          "peer_listen": f"127.0.0.1:{peer}", "api_listen": f"127.0.0.1:{free_port()}"}))
         os.chmod(above, 0o555)
         done = run_unprivileged("control", "-c", config)
         os.chmod(above, 0o755)
     assert done.returncode == 1
-    assert f"control.data: cannot create the directory {above}/deeper/data: Permission denied. Let the user" in done.stderr
+    assert (f"control.data: cannot create the directory {above}/deeper/data: Permission denied. Let the user"
+            in done.stderr)
 
 
 def test_a_full_store_says_its_limit_and_is_emptied_as_it_says():
@@ -556,20 +572,24 @@ def test_a_full_store_says_its_limit_and_is_emptied_as_it_says():
             for i in range(100):
                 last = node.put(f"k{i}", "x" * 50_000)["header"]["revision"]
         assert caught.value.status == 429
-        assert caught.value.answer == {"error": "etcdserver: mvcc: database space exceeded", "code": 8, "message":
-                                       "etcdserver: mvcc: database space exceeded: control.max_store is 1MiB. Delete keys to make room"}
+        assert caught.value.response == {"error": "etcdserver: mvcc: database space exceeded", "code": 8,
+                                         "message": "etcdserver: mvcc: database space exceeded: "
+                                         "control.max_store is 1MiB. Delete keys to make room"}
         # A full store opens no session: ctl deletes without one.
         assert run("ctl", "--endpoints", f"127.0.0.1:{node.port}", "kv", "del", "k0").stdout == "1 deleted\n"
-        deleted = node.call("/kv/deleterange", {"key": text("k"), "range_end": text("l")})["header"]["revision"]
+        deleted = node.call("/kv/deleterange",
+                            {"key": text("k"), "range_end": text("l")})["header"]["revision"]
         assert int(deleted) == int(last) + 2
-        wait_for("the deletion to be compacted", lambda: node.metric("outrider_control_store_bytes") < 1 << 19)
+        wait_until(lambda: node.metric("outrider_control_store_bytes") < 1 << 19, TIMEOUT,
+                   "the deletion to be compacted")
         node.put("k", "there is room again")
     finally:
         node.stop()
 
 
 def test_history_does_not_fill_the_store():
-    """Five times max_store into one key: the oldest revisions go, the newest can still be read and watched."""
+    """Five times max_store into one key: the oldest revisions go, the newest can still be read and
+    watched."""
     quorum = Quorum(max_store="1MiB").start()
     try:
         node = quorum.followers()[0]
@@ -577,8 +597,10 @@ def test_history_does_not_fill_the_store():
         assert refused(node.range, "k", revision=str(revisions[0]))[0] == 400
         recent = revisions[-5]
         assert node.range("k", revision=str(recent)) == {"k": "00495" * 2000}
-        with node.stream("/watch", {"create_request": {"key": text("k"), "start_revision": str(recent)}}) as stream:
-            assert [event["kv"]["mod_revision"] for event in stream.events(5)] == [str(each) for each in revisions[-5:]]
+        with node.stream("/watch",
+                         {"create_request": {"key": text("k"), "start_revision": str(recent)}}) as stream:
+            assert [event["kv"]["mod_revision"]
+                    for event in stream.events(5)] == [str(each) for each in revisions[-5:]]
         for each in quorum.nodes:
             assert 0 < each.metric("outrider_control_history_bytes") < 1 << 20
     finally:
@@ -595,13 +617,14 @@ def test_history_is_kept_for_its_time_and_no_longer():
             try:
                 assert quorum.nodes[0].range("k", revision=first) == {"k": "1"}
             except Refused as refusal:
-                assert refusal.answer["error"] == "etcdserver: mvcc: required revision has been compacted"
+                assert refusal.response["error"] == "etcdserver: mvcc: required revision has been compacted"
                 break
             time.sleep(0.05)  # the pause of a poll, bounded by the loop
         assert 2 <= read - begun < 10
         for node in quorum.nodes:
             assert node.range("k") == {"k": "2"}
-            wait_for("the compaction", lambda node=node: node.metric("outrider_control_compacted_revision") == int(first) + 1)
+            wait_until(lambda node=node: node.metric("outrider_control_compacted_revision") == int(first) + 1,
+                       TIMEOUT, "the compaction")
     finally:
         quorum.stop()
 
@@ -613,7 +636,7 @@ def test_one_node_is_a_quorum():
         node.put("alone", "1")
         node.stop_keeping_data()
         node.start()
-        wait_for("a leader", lambda: node.metric("outrider_control_leader") == 1)
+        wait_until(lambda: node.metric("outrider_control_leader") == 1, TIMEOUT, "a leader")
         assert node.range("alone") == {"alone": "1"}
         assert node.status()["raftTerm"] != "1"
     finally:
@@ -627,7 +650,7 @@ def test_a_graceful_stop_hands_the_leadership_over(quorum):
     assert leader.wait() == 0
     leader._forget()
     assert "handing the leadership to" in leader.log(None)
-    assert time.monotonic() - begun < PATIENCE
+    assert time.monotonic() - begun < TIMEOUT
     quorum.nodes[0].start() if leader is quorum.nodes[0] else leader.start()
     quorum.leader()
 
@@ -639,14 +662,14 @@ def test_requests_in_receipt_are_bounded_together(quorum):
     held = []
     try:
         for _ in range(200):  # of 1.4 MB: 280 MB, of which 256 MiB are taken
-            client = socket.create_connection(("127.0.0.1", node.port), timeout=PATIENCE)
+            client = socket.create_connection(("127.0.0.1", node.port), timeout=TIMEOUT)
             held.append(client)
             client.sendall(head + b"x" * 1_400_000)
-        head_of_answer = select.select(held, [], [], PATIENCE)[0][0].recv(4096).decode()
-        assert head_of_answer.startswith("HTTP/1.1 429 ") and "etcdserver: too many requests" in head_of_answer
+        response_head = select.select(held, [], [], TIMEOUT)[0][0].recv(4096).decode()
+        assert response_head.startswith("HTTP/1.1 429 ") and "etcdserver: too many requests" in response_head
         node.put("k", "v")  # small ones find room
-        answered = select.select(held, [], [], 0)[0]
-        assert 1 <= len(answered) <= 200 - 190, len(answered)
+        responded = select.select(held, [], [], 0)[0]
+        assert 1 <= len(responded) <= 200 - 190, len(responded)
     finally:
         for client in held:
             client.close()
@@ -657,6 +680,7 @@ def test_the_metrics_of_a_node_are_those_of_the_documentation(quorum):
     """Its table in docs/metrics.md names each, and no other."""
     document = (pathlib.Path(__file__).parents[2] / "docs" / "metrics.md").read_text()
     section = re.search(r"^## A node of the control plane$(.*?)^## ", document, re.M | re.S).group(1)
-    told = dict(re.findall(r"^\| `(outrider_\w+)` \| (\w+) \|", section, re.M))
-    shown = dict(re.findall(r"^# TYPE (outrider_control_\w+) (\w+)$", quorum.nodes[0].get("/metrics")[1].decode(), re.M))
-    assert shown and told == shown
+    observed = dict(re.findall(r"^\| `(outrider_\w+)` \| (\w+) \|", section, re.M))
+    shown = dict(re.findall(r"^# TYPE (outrider_control_\w+) (\w+)$",
+                            quorum.nodes[0].get("/metrics")[1].decode(), re.M))
+    assert shown and observed == shown

@@ -1,12 +1,13 @@
-"""Nodes of the quorum that have lost their data: the others know it, and do not count them as what they were."""
+"""Nodes of the quorum that have lost their data: the others know it, and do not count them as what they
+were."""
 import os
 import shutil
 
 import pytest
 
 from harness import free_port
-from harness.quorum import ControlNode, Quorum, wait_for
-from harness.sidecar import run
+from harness.quorum import ControlNode, Quorum
+from harness.sidecar import run, wait_until
 
 
 @pytest.fixture
@@ -54,8 +55,8 @@ def restart(node):
 
 def caught_up(node, through):
     through.put("caught up?", node.node_name)
-    wait_for(f"{node.node_name} to catch up",
-             lambda: node.range("caught up?", serializable=True) == {"caught up?": node.node_name})
+    wait_until(lambda: node.range("caught up?", serializable=True) == {"caught up?": node.node_name}, 30,
+               f"{node.node_name} to catch up")
 
 
 @pytest.mark.parametrize("peers", ["went on", "were restarted"])
@@ -73,7 +74,8 @@ def test_a_founder_whose_disk_was_emptied_is_not_taken_back(quorum, peers):
     empty(lost)
     for _ in range(2):  # nor when it is tried again
         said = refused(lost)
-        assert "the node stops: core-" in said and f"refuses this node: node {lost.node_name} has a new log" in said
+        assert ("the node stops: core-" in said
+                and f"refuses this node: node {lost.node_name} has a new log" in said)
         assert "remove the member and add it again with an empty" in said
         assert "this node is" not in said  # neither candidate nor follower: it has taken no part
     quorum.nodes.remove(lost)
@@ -89,7 +91,7 @@ def test_a_founder_whose_disk_was_emptied_is_not_taken_back(quorum, peers):
     leader.call("/cluster/member/add", {"peerURLs": [f"http://127.0.0.1:{peer}"]})
     node.start()
     quorum.nodes.append(node)
-    wait_for("it to vote", lambda: "core-9" in voters(leader))
+    wait_until(lambda: "core-9" in voters(leader), 30, "it to vote")
     others[0].kill()  # the new one is needed now
     quorum.leader().put("with the new one", "3")
     assert node.range("kept") == {"kept": "1"}
@@ -97,7 +99,8 @@ def test_a_founder_whose_disk_was_emptied_is_not_taken_back(quorum, peers):
 
 
 def test_emptied_nodes_of_a_restored_cluster_found_no_other_beside_it(quorum, tmp_path):
-    """Its id comes from the backup: by their files alone they would be founders of a cluster that nobody has, and a majority of it."""
+    """Its id comes from the backup: by their files alone they would bootstrap a cluster that does not exist,
+    and form its majority."""
     quorum.start()
     quorum.nodes[0].put("kept", "1")
     file = tmp_path / "backup.snap"
@@ -114,7 +117,8 @@ def test_emptied_nodes_of_a_restored_cluster_found_no_other_beside_it(quorum, tm
     for node in lost:
         said = refused(node)
         assert "this node has no data, and the node at 127.0.0.1:" in said
-        assert "belongs to another cluster" in said and f"remove the member, delete {node.data}, and add the member again" in said
+        assert ("belongs to another cluster" in said
+                and f"remove the member, delete {node.data}, and add the member again" in said)
         assert "the leader is" not in said
         quorum.nodes.remove(node)
         shutil.rmtree(node.directory)
@@ -144,7 +148,7 @@ def test_a_founder_is_replaced_under_its_own_name_and_address(quorum, before):
     if before == "it was added again":
         start("yet: add it")
     through.call("/cluster/member/add", {"peerURLs": [f"http://127.0.0.1:{lost.peer_port}"]})
-    wait_for("it to vote", lambda: lost.node_name in voters(through))
+    wait_until(lambda: lost.node_name in voters(through), 30, "it to vote")
     assert identities(through)[lost.node_name] != identity
     others[0].kill()  # the new one is needed now
     quorum.leader().put("with the new one", "2")
@@ -170,7 +174,7 @@ def test_a_founder_that_starts_late_is_taken(quorum):
     quorum.leader().put("with it", "2")
 
 
-def test_an_emptied_founder_elects_nobody_with_one_that_never_met_it(quorum):
+def test_a_wiped_initial_member_elects_no_leader_with_one_that_never_met_it(quorum):
     """Those two would be a majority that lacks what the third has acknowledged."""
     first, lost, late = quorum.nodes
     first.start()
@@ -201,11 +205,12 @@ def test_a_disk_may_move_to_another_directory(quorum):
 def test_half_an_emptied_directory_is_refused_before_it_says_anything(quorum):
     quorum.start()
     lost = quorum.followers()[0]
-    wait_for("the others to be remembered", lambda: (lost.data / "peers").exists())
+    wait_until(lambda: (lost.data / "peers").exists(), 30, "the others to be remembered")
     lost.kill()
     shutil.rmtree(lost.data / "wal")
     said = refused(lost, code=1)
-    assert "wal is missing, but" in said and "peers exists: writes that this node acknowledged are lost" in said
+    assert ("wal is missing, but" in said
+            and "peers exists: writes that this node acknowledged are lost" in said)
     assert sorted(os.listdir(lost.data / "wal")) != []
 
 
@@ -225,9 +230,10 @@ def test_a_learner_whose_disk_was_emptied_is_not_taken_back(quorum):
     node.ready = lambda: "already had data" in node.log(None)
     node.start()
     del node.ready
-    wait_for("a member to say why", lambda: any("already had data" in one.log(None) for one in quorum.nodes))
+    wait_until(lambda: any("already had data" in one.log(None) for one in quorum.nodes), 30,
+               "a member to say why")
     through.call("/cluster/member/remove", {"ID": identity})
     through.call("/cluster/member/add", {"peerURLs": [f"http://127.0.0.1:{peer}"], "isLearner": True})
-    wait_for("it to serve", node.ready)
+    wait_until(node.ready, 30, "it to serve")
     caught_up(node, through)
     assert identities(through)["core-9"] != identity

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from harness.quorum import PATIENCE, Quorum, raw, text, wait_for
-from harness.sidecar import run
+from harness.quorum import TIMEOUT, Quorum, raw, text
+from harness.sidecar import run, wait_until
 
 KEYS = 1000
 AT_ONCE = 100  # puts of a transaction: etcd's bound is 128
@@ -33,7 +33,8 @@ def quorum():
 def test_all_of_a_history_that_fits_can_be_read(quorum):
     leader = quorum.leader()
     revisions = fill(leader, 20)
-    with leader.stream("/watch", {"create_request": {"key": text("h/00500"), "start_revision": "1"}}) as stream:
+    with leader.stream("/watch",
+                       {"create_request": {"key": text("h/00500"), "start_revision": "1"}}) as stream:
         values = [raw(event["kv"]["value"]).decode() for event in stream.events(20)]
     assert values == [f"{VALUE}{turn}" for turn in range(20)]
     old = quorum.followers()[0].range("h/", range_end=text("h0"), revision=str(revisions[99]))
@@ -46,8 +47,10 @@ def test_history_takes_at_most_64_mib_of_memory(quorum):
     large = "v" * (1 << 20)
     revisions = [int(leader.put("large", f"{large}{turn}")["header"]["revision"]) for turn in range(200)]
     for node in quorum.nodes:
-        wait_for("all of it", lambda node=node: node.metric("outrider_control_revision") == revisions[-1])
-        wait_for("the compaction", lambda node=node: node.metric("outrider_control_history_bytes") <= 64 << 20)
+        wait_until(lambda node=node: node.metric("outrider_control_revision") == revisions[-1], TIMEOUT,
+                   "all of it")
+        wait_until(lambda node=node: node.metric("outrider_control_history_bytes") <= 64 << 20, TIMEOUT,
+                   "the compaction")
     assert leader.range("large", revision=str(revisions[-20])) == {"large": f"{large}180"}
 
 
@@ -59,7 +62,8 @@ def test_hashes_backups_and_writes_beside_a_large_compaction(quorum, tmp_path):
     file = tmp_path / "beside.snap"
     with concurrent.futures.ThreadPoolExecutor() as pool:
         hashes = [pool.submit(node.call, "/maintenance/hash") for node in quorum.nodes for _ in range(3)]
-        saved = pool.submit(run, "ctl", "--endpoints", f"127.0.0.1:{leader.port}", "--json", "snapshot", "save", file)
+        saved = pool.submit(run, "ctl", "--endpoints", f"127.0.0.1:{leader.port}", "--json", "snapshot",
+                            "save", file)
         for i in range(50):
             leader.put("beside", str(i))
         assert all(int(done.result()["hash"]) > 0 for done in hashes)
@@ -69,9 +73,11 @@ def test_hashes_backups_and_writes_beside_a_large_compaction(quorum, tmp_path):
 
     def agreed():
         found = [node.call("/maintenance/hash") for node in quorum.nodes]
-        return {(each["header"]["revision"], each["hash"]) for each in found if each["header"]["revision"] == str(revision)}
+        return {(each["header"]["revision"], each["hash"])
+                for each in found if each["header"]["revision"] == str(revision)}
 
-    wait_for("one hash", lambda: len(agreed()) == 1, PATIENCE)
+    wait_until(lambda: len(agreed()) == 1, TIMEOUT, "one hash")
     for node in quorum.nodes:
-        wait_for("what was compacted to be gone", lambda: node.metric("outrider_control_store_bytes") < full / 20)
+        wait_until(lambda: node.metric("outrider_control_store_bytes") < full / 20, TIMEOUT,
+                   "what was compacted to be gone")
         assert node.range("h/00000", serializable=True) == {"h/00000": VALUE + "29"}

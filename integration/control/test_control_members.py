@@ -1,4 +1,5 @@
-"""Changes of members, rolling restarts and backups of the quorum, as an operator makes them, while clients write."""
+"""Changes of members, rolling restarts and backups of the quorum, as an operator makes them, while clients
+write."""
 import json
 import os
 import signal
@@ -10,7 +11,8 @@ import time
 import pytest
 
 from harness import accepts, free_port
-from harness.quorum import PATIENCE, ControlNode, Quorum, Refused, raw, refused, text, wait_for
+from harness.quorum import TIMEOUT, ControlNode, Quorum, Refused, raw, refused, text
+from harness.sidecar import wait_until
 
 BUMP = 1_000_000_000  # revisions that a restore leaves out
 
@@ -26,7 +28,7 @@ def quorum():
 
 def run(*arguments, expect=0):
     done = subprocess.run([os.environ["OUTRIDER_BIN"], *map(str, arguments)], capture_output=True, text=True,
-                          timeout=PATIENCE)
+                          timeout=TIMEOUT)
     assert done.returncode == expect, done
     return done
 
@@ -47,7 +49,8 @@ def applied(node):
 
 
 def join(quorum, node, through, learner=False):
-    through.call("/cluster/member/add", {"peerURLs": [f"http://127.0.0.1:{node.peer_port}"], "isLearner": learner})
+    through.call("/cluster/member/add",
+                 {"peerURLs": [f"http://127.0.0.1:{node.peer_port}"], "isLearner": learner})
     node.start()
     quorum.nodes.append(node)
 
@@ -57,17 +60,19 @@ def move(node, through):
     identity = members(through)[node.node_name]["ID"]
     node.stop_keeping_data()
     node.peer_port = free_port()
-    through.call("/cluster/member/update", {"ID": identity, "peerURLs": [f"http://127.0.0.1:{node.peer_port}"]})
+    through.call("/cluster/member/update",
+                 {"ID": identity, "peerURLs": [f"http://127.0.0.1:{node.peer_port}"]})
     node.settings["peer_listen"] = f"127.0.0.1:{node.peer_port}"
     node.start()
 
 
 def caught_up(node, leader):
-    wait_for(f"{node.node_name} to catch up", lambda: applied(node) == applied(leader))
+    wait_until(lambda: applied(node) == applied(leader), TIMEOUT, f"{node.node_name} to catch up")
 
 
 class Writer:
-    """Writes numbered values through every living node in turn until it is stopped; remembers what was acknowledged."""
+    """Writes numbered values through every living node in turn until it is stopped; remembers what was
+    acknowledged."""
 
     def __init__(self, quorum):
         self.quorum = quorum
@@ -106,7 +111,7 @@ class Writer:
 
     def wait_for_more(self, count=20):
         goal = len(self.acknowledged) + count
-        wait_for("more writes", lambda: len(self.acknowledged) >= goal)
+        wait_until(lambda: len(self.acknowledged) >= goal, TIMEOUT, "more writes")
 
 
 def test_a_learner_is_added_promoted_and_removed(quorum):
@@ -116,33 +121,33 @@ def test_a_learner_is_added_promoted_and_removed(quorum):
     join(quorum, node, through, learner=True)
     leader = quorum.leader()
     caught_up(node, leader)
-    wait_for("its name", lambda: "core-9" in members(through))  # which its connection tells
+    wait_until(lambda: "core-9" in members(through), TIMEOUT, "its name")  # which its connection tells
     assert members(through)["core-9"]["isLearner"]
     assert node.status()["isLearner"]
     assert node.range("before") == {"before": "1"}
     with pytest.raises(Refused) as twice:
         through.call("/cluster/member/add", {"peerURLs": [f"http://127.0.0.1:{node.peer_port}"]})
-    assert twice.value.answer["error"] == "etcdserver: Peer URLs already exists"
+    assert twice.value.response["error"] == "etcdserver: Peer URLs already exists"
     identity = members(through)["core-9"]["ID"]
-    answer = through.call("/cluster/member/promote", {"ID": identity})
-    assert len(answer["members"]) == 4
-    wait_for("it to vote", lambda: not members(node)["core-9"].get("isLearner"))
+    response = through.call("/cluster/member/promote", {"ID": identity})
+    assert len(response["members"]) == 4
+    wait_until(lambda: not members(node)["core-9"].get("isLearner"), TIMEOUT, "it to vote")
     with pytest.raises(Refused) as again:
         through.call("/cluster/member/promote", {"ID": identity})
-    assert again.value.answer["error"] == "etcdserver: can only promote a learner member"
+    assert again.value.response["error"] == "etcdserver: can only promote a learner member"
     node.put("written by the new one", "2")
     node.stop_keeping_data()
     node.start()  # its own data is enough now, `join` or not
     caught_up(node, quorum.leader())
     through.call("/cluster/member/remove", {"ID": identity})
-    wait_for("the removed node to end", lambda: not node.alive())
+    wait_until(lambda: not node.alive(), TIMEOUT, "the removed node to end")
     assert node.wait() == 3
     assert "was removed from the cluster" in node.log(None)
     assert "core-9" not in members(through)
     quorum.nodes.remove(node)
     with pytest.raises(Refused) as unknown:
         through.call("/cluster/member/remove", {"ID": identity})
-    assert (unknown.value.status, unknown.value.answer["error"]) == (404, "etcdserver: member not found")
+    assert (unknown.value.status, unknown.value.response["error"]) == (404, "etcdserver: member not found")
 
 
 def test_a_dead_node_is_replaced_while_clients_write(quorum):
@@ -156,12 +161,12 @@ def test_a_dead_node_is_replaced_while_clients_write(quorum):
         # Without this one there would be no majority of those that are left.
         with pytest.raises(Refused) as unsafe:
             through.call("/cluster/member/remove", {"ID": members(through)[through.node_name]["ID"]})
-        assert "not enough started members" in unsafe.value.answer["error"]
+        assert "not enough started members" in unsafe.value.response["error"]
         through.call("/cluster/member/remove", {"ID": identity})
         node = newcomer(quorum)
         join(quorum, node, through)
-        wait_for("it to vote", lambda: "core-9" in members(through) and
-                 not members(through)["core-9"].get("isLearner"))
+        wait_until(lambda: "core-9" in members(through) and not members(through)["core-9"].get("isLearner"),
+                   TIMEOUT, "it to vote")
         writer.wait_for_more()
         another = next(other for other in quorum.nodes if other is not node and other is not quorum.leader())
         another.kill()  # the new one is needed now
@@ -176,7 +181,7 @@ def test_the_leader_can_be_removed(quorum):
     others = quorum.followers()
     identity = members(leader)[leader.node_name]["ID"]
     others[0].call("/cluster/member/remove", {"ID": identity})
-    wait_for("the removed node to end", lambda: not leader.alive())
+    wait_until(lambda: not leader.alive(), TIMEOUT, "the removed node to end")
     assert leader.wait() == 3
     quorum.nodes.remove(leader)
     quorum.leader()
@@ -188,9 +193,9 @@ def test_the_leader_can_be_removed(quorum):
 def test_a_node_that_is_asked_to_remove_itself_says_that_it_did(quorum, role):
     node = quorum.leader() if role == "leader" else quorum.followers()[0]
     identity = members(node)[node.node_name]["ID"]
-    answer = node.call("/cluster/member/remove", {"ID": identity})
-    assert len(answer["members"]) == 2 and identity not in [member["ID"] for member in answer["members"]]
-    wait_for("the removed node to end", lambda: not node.alive())
+    response = node.call("/cluster/member/remove", {"ID": identity})
+    assert len(response["members"]) == 2 and identity not in [member["ID"] for member in response["members"]]
+    wait_until(lambda: not node.alive(), TIMEOUT, "the removed node to end")
     assert node.wait() == 3
     quorum.nodes.remove(node)
     assert node.node_name not in members(quorum.leader())
@@ -231,7 +236,7 @@ def test_a_rolling_restart_loses_no_write_and_little_time(quorum):
             writer.wait_for_more()
     for node in quorum.nodes:
         writer.check(node)
-    assert writer.longest < PATIENCE
+    assert writer.longest < TIMEOUT
 
 
 def test_a_backup_replaces_nothing_unasked(tmp_path):
@@ -243,7 +248,8 @@ def test_a_backup_replaces_nothing_unasked(tmp_path):
         endpoint = f"127.0.0.1:{quorum.nodes[0].port}"
 
         def save(*words, reason=None):
-            done = run("ctl", "--endpoints", endpoint, "snapshot", "save", *words, expect=0 if reason is None else 1)
+            done = run("ctl", "--endpoints", endpoint, "snapshot", "save", *words,
+                       expect=0 if reason is None else 1)
             if reason is not None:
                 assert done.stderr == f"outrider ctl: snapshot save: {reason}\n"
 
@@ -269,20 +275,24 @@ def test_a_backup_replaces_nothing_unasked(tmp_path):
             save(special, "--force", reason=f"{special} exists and is not a regular file")
         save("-", reason="a backup is not written to standard output: give a file's name")
         # What fails here is not the endpoint's doing.
-        save("/nonexistent/x.snap", reason="cannot create /nonexistent/x.snap.part: No such file or directory")
+        save("/nonexistent/x.snap",
+             reason="cannot create /nonexistent/x.snap.part: No such file or directory")
         odd = tmp_path / 'a "quoted" name'
-        assert json.loads(run("ctl", "--endpoints", endpoint, "snapshot", "save", odd, "--json").stdout)["file"] == str(odd)
+        assert json.loads(run("ctl", "--endpoints", endpoint, "snapshot", "save", odd,
+                              "--json").stdout)["file"] == str(odd)
         assert json.loads(run("ctl", "snapshot", "status", odd, "--json").stdout)["file"] == str(odd)
         run("ctl", "snapshot", "restore", odd, "--data", pipe, "--name", "n", expect=1)
     finally:
         quorum.stop()
-    nobody = f"127.0.0.1:{free_port()}"
-    refused = run("ctl", "--endpoints", f"{nobody},{endpoint}", "snapshot", "save", tmp_path / "b.snap", expect=1).stderr
-    assert nobody in refused and endpoint in refused
-    assert sorted(path.name for path in tmp_path.iterdir()) == ['a "quoted" name', "a.snap", "link", "lost", "pipe"]
+    unusable = f"127.0.0.1:{free_port()}"
+    refused = run("ctl", "--endpoints", f"{unusable},{endpoint}", "snapshot", "save", tmp_path / "b.snap",
+                  expect=1).stderr
+    assert unusable in refused and endpoint in refused
+    assert sorted(path.name
+                  for path in tmp_path.iterdir()) == ['a "quoted" name', "a.snap", "link", "lost", "pipe"]
 
 
-def test_a_restore_keeps_revisions_and_history_when_it_is_told_to(tmp_path):
+def test_a_restore_keeps_revisions_and_history_on_request(tmp_path):
     old, kept, bumped = Quorum(1), Quorum(1), Quorum(1)
     try:
         first = int(old.start().nodes[0].put("k", "1")["header"]["revision"])
@@ -292,7 +302,8 @@ def test_a_restore_keeps_revisions_and_history_when_it_is_told_to(tmp_path):
         for cluster, bump in ((kept, 0), (bumped, 50)):
             node = cluster.nodes[0]
             node.command()  # writes its file
-            said = run("ctl", "snapshot", "restore", file, "--config", node.config, "--bump-revision", str(bump)).stdout
+            said = run("ctl", "snapshot", "restore", file, "--config", node.config, "--bump-revision",
+                       str(bump)).stdout
             assert f"at revision {first + 1 + bump};" in said
             cluster.start()
             assert int(node.put("k", "3")["header"]["revision"]) == first + 2 + bump
@@ -312,8 +323,9 @@ def test_a_backup_becomes_a_new_cluster(quorum, tmp_path):
     revision = int(quorum.nodes[0].put("last", "1")["header"]["revision"])
     file = tmp_path / "backup.snap"
     source = quorum.followers()[0]
-    wait_for("all of it there", lambda: source.metric("outrider_control_revision") == revision)
-    saved = json.loads(run("ctl", "--endpoints", f"127.0.0.1:{source.port}", "--json", "snapshot", "save", file).stdout)
+    wait_until(lambda: source.metric("outrider_control_revision") == revision, TIMEOUT, "all of it there")
+    saved = json.loads(run("ctl", "--endpoints", f"127.0.0.1:{source.port}", "--json", "snapshot", "save",
+                           file).stdout)
     assert saved["revision"] == revision and saved["keys"] == 202 and saved["leases"] == 1
     quorum.nodes[0].put("too late", "x")
     assert json.loads(run("ctl", "--json", "snapshot", "status", file).stdout) == saved
@@ -331,8 +343,8 @@ def test_a_backup_becomes_a_new_cluster(quorum, tmp_path):
         for node in restored.nodes:
             node.command()  # writes its file
             run("ctl", "snapshot", "restore", file, "--config", node.config)
-        assert "already exists" in run("ctl", "snapshot", "restore", file, "--config", restored.nodes[0].config,
-                                         expect=1).stderr
+        assert "already exists" in run("ctl", "snapshot", "restore", file, "--config",
+                                       restored.nodes[0].config, expect=1).stderr
         restored.start()
         for node in restored.nodes:
             assert node.range("b/", range_end=text("b0")) == expected
@@ -340,17 +352,19 @@ def test_a_backup_becomes_a_new_cluster(quorum, tmp_path):
             assert int(node.call("/lease/timetolive", {"ID": lease})["TTL"]) > 900
         old, new = (cluster.nodes[0].status()["header"]["cluster_id"] for cluster in (quorum, restored))
         assert old != new
-        answer = restored.nodes[1].put("b/new", "y")
-        assert int(answer["header"]["revision"]) == revision + BUMP + 1
+        response = restored.nodes[1].put("b/new", "y")
+        assert int(response["header"]["revision"]) == revision + BUMP + 1
         # A client that has seen "too late" would otherwise wait for revisions that come much later, or never.
-        with restored.nodes[2].stream("/watch", {"create_request": {"key": text("b/new"), "start_revision": str(revision + 2)}}) as stream:
+        with restored.nodes[2].stream("/watch", {
+                "create_request": {"key": text("b/new"), "start_revision": str(revision + 2)}}) as stream:
             assert stream.next()["created"]
-            told = stream.next()
-            assert told["canceled"] and told["compact_revision"] == str(revision + BUMP)
+            observed = stream.next()
+            assert observed["canceled"] and observed["compact_revision"] == str(revision + BUMP)
         restored.nodes[0].kill()
         restored.leader()
         restored.nodes[0].start()
-        wait_for("it to follow", lambda: restored.nodes[0].range("b/new", serializable=True) == {"b/new": "y"})
+        wait_until(lambda: restored.nodes[0].range("b/new", serializable=True) == {"b/new": "y"}, TIMEOUT,
+                   "it to follow")
     finally:
         restored.stop()
 
@@ -386,7 +400,8 @@ def test_a_node_that_does_not_know_what_is_committed_makes_no_backup(quorum, tmp
     for i in range(10):
         quorum.nodes[0].put(f"k{i}", "v")
     one, *others = quorum.nodes
-    wait_for("all of it", lambda: len(one.range("k", range_end=text("l"), serializable=True)) == 10)
+    wait_until(lambda: len(one.range("k", range_end=text("l"), serializable=True)) == 10, TIMEOUT,
+               "all of it")
     for node in others:
         node.kill()
     file = tmp_path / "a.snap"
@@ -400,7 +415,8 @@ def test_a_node_that_does_not_know_what_is_committed_makes_no_backup(quorum, tmp
     assert "this node has not heard from a leader since its start" in said and file.read_bytes() == good
     others[0].start()
     quorum.leader(among=[one, others[0]])
-    wait_for("all of it", lambda: len(one.range("k", range_end=text("l"), serializable=True)) == 10)
+    wait_until(lambda: len(one.range("k", range_end=text("l"), serializable=True)) == 10, TIMEOUT,
+               "all of it")
     run(*save)
     others[1].start()
 
@@ -413,7 +429,7 @@ def test_half_a_backup_does_not_look_like_a_whole_one(quorum):
         stream.end_input()
         stream.next()  # and no more, so that most of it is still there when the node ends
         node.signal(signal.SIGTERM)
-        wait_for("the node to refuse new connections", lambda: not accepts(node.port))
+        wait_until(lambda: not accepts(node.port), TIMEOUT, "the node to refuse new connections")
         rest = b""
         try:
             while piece := stream.socket.recv(1 << 20):
@@ -432,10 +448,11 @@ def test_joining_waits_until_the_member_is_added(quorum):
     node.start()
     del node.ready
     quorum.nodes[0].call("/cluster/member/add", {"peerURLs": [f"127.0.0.1:{node.peer_port}"]})
-    wait_for("it to serve", node.ready)
+    wait_until(node.ready, TIMEOUT, "it to serve")
     quorum.nodes.append(node)
     caught_up(node, quorum.leader(among=quorum.nodes[:3]))
-    wait_for("it to vote", lambda: not members(quorum.nodes[0]).get("core-9", {"isLearner": True}).get("isLearner"))
+    wait_until(lambda: not members(quorum.nodes[0]).get("core-9", {"isLearner": True}).get("isLearner"),
+               TIMEOUT, "it to vote")
 
 
 def test_a_voter_whose_disk_was_emptied_is_not_taken_back(quorum):
@@ -448,13 +465,14 @@ def test_a_voter_whose_disk_was_emptied_is_not_taken_back(quorum):
     node.ready = lambda: "already had data" in node.log(None)
     node.start()
     del node.ready
-    wait_for("a member to say why", lambda: any("the member with this address votes" in one.log(None) for one in quorum.nodes))
+    wait_until(lambda: any("the member with this address votes" in one.log(None) for one in quorum.nodes),
+               TIMEOUT, "a member to say why")
     through = quorum.leader()
     through.call("/cluster/member/remove", {"ID": identity})
     through.call("/cluster/member/add", {"peerURLs": [f"127.0.0.1:{node.peer_port}"]})
-    wait_for("it to serve", node.ready)
+    wait_until(node.ready, TIMEOUT, "it to serve")
     quorum.nodes.append(node)
-    wait_for("its name", lambda: "core-9" in members(through))
+    wait_until(lambda: "core-9" in members(through), TIMEOUT, "its name")
     assert members(through)["core-9"]["ID"] != identity
 
 
@@ -464,10 +482,11 @@ def test_what_keeps_a_node_from_joining_is_said_once():
     peers = {name: f"127.0.0.1:{listener.getsockname()[1]}" for name, listener in listeners.items()}
     peer = free_port()
     node = ControlNode("x", free_port(), peer, {**peers, "x": f"127.0.0.1:{peer}"}, join=True)
-    with subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *node.command()], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as child:
+    with subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *node.command()], stdout=subprocess.PIPE,
+                          stderr=subprocess.STDOUT, text=True) as child:
         try:
             for listener in [*listeners.values()] * 3:  # three rounds, and the beginning of a fourth
-                listener.settimeout(PATIENCE)
+                listener.settimeout(TIMEOUT)
                 with listener.accept()[0] as question:
                     question.recv(1 << 16)  # what is not read would make the end a reset
             listeners["core-0"].accept()

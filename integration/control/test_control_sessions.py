@@ -1,4 +1,5 @@
-"""Sessions of the quorum's API: a write that is repeated with its session and sequence takes effect once, also over the death of leaders."""
+"""Sessions of the quorum's API: a write that is repeated with its session and sequence takes effect once,
+also over the death of leaders."""
 import concurrent.futures
 import http.client
 import itertools
@@ -7,9 +8,9 @@ import threading
 
 import pytest
 
-from harness.quorum import PATIENCE, Quorum, Refused, raw, refused, text, wait_for
+from harness.quorum import TIMEOUT, Quorum, Refused, raw, refused, text
 from harness.session_writers import versions, writing
-from harness.sidecar import run
+from harness.sidecar import run, wait_until
 
 UNKNOWN = (404, "the session is not open, or was idle for too long: the command took no effect now", 5)
 STALE = (412, "a later command of the session has been applied: this one took no effect now", 9)
@@ -38,29 +39,32 @@ def version(node, key):
     return int(kvs[0].get("version", 0))
 
 
-def without_member(answer):
-    """An answer's header also says who gives it."""
-    return {**answer, "header": answer["header"]["revision"]}
+def without_member(response):
+    """A response's header also names the responding node."""
+    return {**response, "header": response["header"]["revision"]}
 
 
-# ---- the API --------------------------------------------------------------------------------------------------------
+# ---- the API -----------------------------------------------------------------------------------------------
 
 
-def test_every_write_is_done_once_and_answered_alike_by_every_node(quorum):
+def test_every_write_is_done_once_with_the_same_response_at_every_node(quorum):
     key, lease = text("once/key"), "815"
     quorum.nodes[0].put("once/key", "before")
     session = opened(quorum.nodes[0])
     revision = quorum.nodes[0].put("once/other", "x")["header"]["revision"]
-    writes = [("/kv/put", {"key": key, "value": text("a"), "prev_kv": True}), ("/lease/grant", {"TTL": "60", "ID": lease}),
+    writes = [("/kv/put", {"key": key, "value": text("a"), "prev_kv": True}),
+              ("/lease/grant", {"TTL": "60", "ID": lease}),
               ("/kv/txn", {"success": [{"request_put": {"key": key, "value": text("b"), "prev_kv": True}}]}),
-              ("/kv/deleterange", {"key": key, "prev_kv": True}), ("/lease/revoke", {"ID": lease}), ("/kv/compaction", {"revision": revision})]
+              ("/kv/deleterange", {"key": key, "prev_kv": True}), ("/lease/revoke", {"ID": lease}),
+              ("/kv/compaction", {"revision": revision})]
     for sequence, (path, body) in enumerate(writes, 1):
-        answers = [without_member(node.call(path, body, session=(session, sequence))) for node in quorum.nodes * 2]
-        assert answers == [answers[0]] * 6, path
-    assert answers[0].keys() == {"header"}
+        responses = [without_member(node.call(path, body, session=(session, sequence)))
+                     for node in quorum.nodes * 2]
+        assert responses == [responses[0]] * 6, path
+    assert responses[0].keys() == {"header"}
     assert version(quorum.nodes[1], "once/key") == 0
     quorum.nodes[1].call("/session/close", {"session": session})
-    quorum.nodes[1].call("/session/close", {"session": session})  # as after an answer that was lost
+    quorum.nodes[1].call("/session/close", {"session": session})  # as after a response that was lost
     assert refused(quorum.nodes[2].call, *writes[0], session=(session, 9)) == UNKNOWN
 
 
@@ -73,10 +77,10 @@ def test_without_a_session_it_is_done_each_time(quorum):
 def test_a_refusal_is_repeated_too(quorum):
     session = opened(quorum.nodes[0])
     body = {"key": text("leased"), "value": text("x"), "lease": "4712"}
-    told = [refused(quorum.nodes[0].call, "/kv/put", body, session=(session, 1))]
+    observed = [refused(quorum.nodes[0].call, "/kv/put", body, session=(session, 1))]
     quorum.nodes[1].call("/lease/grant", {"TTL": "60", "ID": "4712"})  # now it would succeed
-    told.append(refused(quorum.nodes[2].call, "/kv/put", body, session=(session, 1)))
-    assert told == [(404, "etcdserver: requested lease not found", 5)] * 2
+    observed.append(refused(quorum.nodes[2].call, "/kv/put", body, session=(session, 1)))
+    assert observed == [(404, "etcdserver: requested lease not found", 5)] * 2
     assert version(quorum.nodes[0], "leased") == 0
 
 
@@ -91,7 +95,7 @@ def test_a_transaction_that_only_reads_is_remembered_too(quorum):
     assert raw(again["responses"][0]["response_range"]["kvs"][0]["value"]) == b"first"
 
 
-def test_an_answer_that_is_too_large_to_be_kept_is_told_from_one_that_never_was(quorum):
+def test_a_response_that_is_too_large_to_be_kept_is_distinguished_from_a_missing_one(quorum):
     session = opened(quorum.nodes[0])
     quorum.nodes[0].put("large", "x" * 5000)
     body = {"key": text("large"), "value": text("y"), "prev_kv": True}
@@ -114,21 +118,23 @@ def test_what_is_not_a_sessions_next_command_is_refused(quorum):
 
 @pytest.mark.parametrize("path, headers", [
     ("/kv/put", {"outrider-session": "1"}), ("/kv/put", {"outrider-sequence": "1"}),
-    ("/kv/put", {"outrider-session": "1", "outrider-sequence": "0"}), ("/kv/put", {"outrider-session": "x", "Outrider-Sequence": "1"}),
+    ("/kv/put", {"outrider-session": "1", "outrider-sequence": "0"}),
+    ("/kv/put", {"outrider-session": "x", "Outrider-Sequence": "1"}),
     *((path, {"outrider-session": "1", "outrider-sequence": "1"}) for path in (
-        "/kv/range", "/watch", "/lease/keepalive", "/lease/timetolive", "/session/open", "/session/close", "/cluster/member/add"))])
+        "/kv/range", "/watch", "/lease/keepalive", "/lease/timetolive", "/session/open", "/session/close",
+        "/cluster/member/add"))])
 def test_headers_that_cannot_be_kept_are_refused_before_anything_is_done(quorum, path, headers):
-    connection = http.client.HTTPConnection("127.0.0.1", quorum.nodes[0].port, timeout=PATIENCE)
+    connection = http.client.HTTPConnection("127.0.0.1", quorum.nodes[0].port, timeout=TIMEOUT)
     connection.request("POST", "/v3" + path, json.dumps({"key": text("never"), "value": text("x")}), headers)
     response = connection.getresponse()
-    answer = json.loads(response.read())
+    payload = json.loads(response.read())
     connection.close()
-    assert (response.status, answer["code"]) == (400, 3)
-    assert answer["error"] == answer["message"] and answer["error"].startswith("outrider-se")
+    assert (response.status, payload["code"]) == (400, 3)
+    assert payload["error"] == payload["message"] and payload["error"].startswith("outrider-se")
     assert version(quorum.nodes[1], "never") == 0
 
 
-# ---- leases and space -----------------------------------------------------------------------------------------------
+# ---- leases and space --------------------------------------------------------------------------------------
 
 
 def test_a_repeated_grant_does_not_bring_a_lease_back(quorum):
@@ -137,7 +143,7 @@ def test_a_repeated_grant_does_not_bring_a_lease_back(quorum):
     quorum.nodes[0].call(*grant, session=(session, 1))
     quorum.nodes[0].call("/lease/revoke", {"ID": "31"})
     for node in quorum.nodes:
-        assert node.call(*grant, session=(session, 1))["ID"] == "31"  # the answer of then
+        assert node.call(*grant, session=(session, 1))["ID"] == "31"  # the original response
     for node in quorum.nodes:
         with node.stream("/lease/keepalive", {"ID": "31"}) as stream:
             assert "TTL" not in stream.next()
@@ -151,21 +157,23 @@ def test_a_repeated_revocation_leaves_a_lease_of_the_same_id_its_end(quorum):
     quorum.nodes[0].put("ends", "x", lease="32")
     quorum.nodes[1].call("/lease/revoke", {"ID": "32"}, session=(session, 1))
     assert quorum.nodes[0].range("ends") == {"ends": "x"}
-    wait_for("the lease to end", lambda: not quorum.nodes[0].range("ends"))
+    wait_until(lambda: not quorum.nodes[0].range("ends"), TIMEOUT, "the lease to end")
 
 
-def test_what_filled_the_store_is_answered_as_done_when_it_is_repeated(quorum):
+def test_what_filled_the_store_is_reported_as_done_when_it_is_retried(quorum):
     session = opened(quorum.nodes[0])
     size = 256 * 1024
     bodies = [{"key": text(f"full/{i}"), "value": text("x" * size)} for i in range(8)]
-    answers = []
+    responses = []
     with pytest.raises(Refused) as caught:
         for sequence, body in enumerate(bodies, 1):
-            answers.append(quorum.nodes[0].call("/kv/put", body, session=(session, sequence)))
-    assert caught.value.answer["error"] == "etcdserver: mvcc: database space exceeded" and len(answers) >= 3
-    last = len(answers)
+            responses.append(quorum.nodes[0].call("/kv/put", body, session=(session, sequence)))
+    assert (caught.value.response["error"] == "etcdserver: mvcc: database space exceeded"
+            and len(responses) >= 3)
+    last = len(responses)
     for node in quorum.nodes:
-        assert without_member(node.call("/kv/put", bodies[last - 1], session=(session, last))) == without_member(answers[-1])
+        assert (without_member(node.call("/kv/put", bodies[last - 1], session=(session, last)))
+                == without_member(responses[-1]))
         assert refused(node.call, "/kv/put", bodies[0], session=(session, 1)) == STALE
         assert refused(node.call, "/kv/put", bodies[last], session=(session, last + 1))[0] == 429
     quorum.nodes[0].call("/kv/deleterange", {"key": text("full/"), "range_end": text("full0")})
@@ -177,11 +185,11 @@ def test_what_filled_the_store_is_answered_as_done_when_it_is_repeated(quorum):
         except Refused as refusal:
             assert refusal.status == 429
             return None
-    wait_for("room, since what was deleted is compacted", put)
+    wait_until(put, TIMEOUT, "room, since what was deleted is compacted")
 
 
 def test_a_restored_cluster_knows_no_session_of_the_old_one(tmp_path):
-    """Its log goes on where the backup's was: the same index could name a session there that is somebody else's."""
+    """Its log goes on where the backup's was: the same index could name another client's session there."""
     old, new = Quorum(1), Quorum(1)
     try:
         before = opened(old.start().nodes[0])
@@ -217,7 +225,7 @@ def test_a_session_is_opened_while_a_member_that_was_met_before_is_away():
         quorum.stop(check=False)
 
 
-# ---- over the death of leaders --------------------------------------------------------------------------------------
+# ---- over the death of leaders -----------------------------------------------------------------------------
 
 
 def test_each_write_takes_effect_once_while_leaders_are_killed():
@@ -226,19 +234,20 @@ def test_each_write_takes_effect_once_while_leaders_are_killed():
         with writing(quorum.nodes, 4) as writers:
             for _ in range(4):
                 done = sum(writer.done for writer in writers)
-                wait_for("writes", lambda n=done: sum(writer.done for writer in writers) > n + 50)
+                wait_until(lambda n=done: sum(writer.done for writer in writers) > n + 50, TIMEOUT, "writes")
                 leader = quorum.leader()
                 leader.kill()
                 done = sum(writer.done for writer in writers)
-                wait_for("writes without it", lambda n=done: sum(writer.done for writer in writers) > n + 20)
+                wait_until(lambda n=done: sum(writer.done for writer in writers) > n + 20, TIMEOUT,
+                           "writes without it")
                 leader.start()
         done = [writer.done for writer in writers]
         assert sum(writer.repeats for writer in writers) > 20, "nothing was repeated: it shows nothing"
         for node in quorum.nodes:
             assert versions(node, writers) == [*done, sum(done)]
-        # Each was told the revision of its one effect.
-        told = [revision for writer in writers for revision in writer.revisions]
-        assert len(set(told)) == len(told)
+        # Each writer received the revision of its one effect.
+        observed = [revision for writer in writers for revision in writer.revisions]
+        assert len(set(observed)) == len(observed)
     finally:
         quorum.stop()
 
@@ -253,7 +262,7 @@ def test_ctl_says_of_each_write_that_it_was_done_while_leaders_are_killed():
         for count in itertools.count():
             if over.is_set():
                 return count
-            done = run("ctl", "--endpoints", endpoints, "kv", "put", f"ctl/{writer}", str(count), patience=60)
+            done = run("ctl", "--endpoints", endpoints, "kv", "put", f"ctl/{writer}", str(count), timeout=60)
             assert done.returncode == 0, done.stderr
         return 0
 
@@ -264,7 +273,7 @@ def test_ctl_says_of_each_write_that_it_was_done_while_leaders_are_killed():
                 for _ in range(4):
                     leader = quorum.leader()
                     seen = version(leader, "ctl/0")
-                    wait_for("writes", lambda at=leader, n=seen: version(at, "ctl/0") > n + 2)
+                    wait_until(lambda at=leader, n=seen: version(at, "ctl/0") > n + 2, TIMEOUT, "writes")
                     leader.kill()
                     quorum.leader()
                     leader.start()
@@ -272,6 +281,7 @@ def test_ctl_says_of_each_write_that_it_was_done_while_leaders_are_killed():
                 over.set()
         for writer, count in enumerate(writers):
             assert version(quorum.leader(), f"ctl/{writer}") == count.result()
-        assert quorum.leader().metric("outrider_control_sessions") <= 8, "they are closed, but for those whose leader died"
+        assert quorum.leader().metric("outrider_control_sessions") <= 8, \
+               "they are closed, but for those whose leader died"
     finally:
         quorum.stop()

@@ -6,9 +6,12 @@ import subprocess
 
 import pytest
 
-from harness.pki import ADMIN, DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, client_context, tls_section
-from harness.quorum import ControlNode, Quorum, refused, text, wait_for
-from harness.sidecar import RawClient, app, ask, cluster, free_port, route, run, toml_table
+from harness import free_port, toml_table
+from harness.pki import (ADMIN, DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, client_context,
+                         tls_section)
+from harness.quorum import ControlNode, Quorum, refused, text
+from harness.sidecar import app, ask, cluster, route, run, wait_until
+from harness.wire import RawClient
 
 CORE = ROOT.issue(f"{DOMAIN}/core", "localhost", "127.0.0.1")
 DENIED = (403, "etcdserver: permission denied", 7)
@@ -23,10 +26,11 @@ class TlsNode(ControlNode):
         self.config.write_text(self.config.read_text() + tls_section(self.own.directory))
         return command
 
-    def connect(self, patience):
+    def connect(self, timeout):
         if self.settings["tls"] == "off":
-            return super().connect(patience)
-        return http.client.HTTPSConnection(self.host, self.port, timeout=patience, context=client_context(self.caller))
+            return super().connect(timeout)
+        return http.client.HTTPSConnection(self.host, self.port, timeout=timeout,
+                                           context=client_context(self.caller))
 
 
 @contextlib.contextmanager
@@ -66,7 +70,8 @@ def test_ctl(node, tmp_path):
 
 def test_etcdctl(node):
     def etcdctl(own, *arguments):
-        return subprocess.run(["etcdctl", "--endpoints", f"https://localhost:{node.port}", "--dial-timeout", "10s", *files_of(own), *arguments],
+        return subprocess.run(["etcdctl", "--endpoints", f"https://localhost:{node.port}",
+                               "--dial-timeout", "10s", *files_of(own), *arguments],
                               env={"PATH": os.environ["PATH"]}, capture_output=True, text=True, timeout=30)
     assert etcdctl(ADMIN, "put", "outrider/versions/etcdctl/1", "x").stdout == "OK\n"
     assert "permission denied" in etcdctl(WEB, "del", "--prefix", "outrider/").stderr
@@ -81,21 +86,27 @@ def test_only_operators_change_rollouts_and_members(node, monkeypatch):
     monkeypatch.setattr(node, "caller", WEB)
     assert refused(node.call, "/kv/txn", session=(session, 1)) == DENIED
     with TlsClient(node.port) as client:
-        assert b"permission denied" in ask(client, "/v3/lease/keepalive", method="POST", body=b'{"ID":"%s"}' % lease.encode()).body
-    node.call("/lease/revoke", {"ID": node.call("/lease/grant", {"TTL": 600})["ID"]}, session=(node.call("/session/open")["session"], 1))
-    for path, body in [("/kv/put", {"key": key}), ("/kv/put", {"key": text("outrider/versions/a/1")}), ("/kv/deleterange", {"key": key}),
-                       ("/kv/deleterange", {"key": text("\0"), "range_end": text("\0")}),
-                       ("/kv/deleterange", {"key": text("outrider/s"), "range_end": text("outrider/w")}),
-                       ("/kv/txn", {"failure": [{"request_txn": {"success": [{"request_put": {"key": key}}]}}]}),
-                       ("/lease/revoke", {"ID": lease}), ("/lock/unlock", {"key": key}), ("/lock/lock", {"name": text("outrider/versions")}),
-                       ("/election/proclaim", {"leader": {"key": key, "name": text("a"), "rev": 2, "lease": lease}, "value": text("2")}),
-                       ("/session/close", {"session": session}), ("/kv/compaction", {"revision": 1}), ("/maintenance/snapshot", {}),
-                       ("/cluster/member/add", {"peerURLs": ["https://web.internal:1"]})]:
+        assert b"permission denied" in ask(client, "/v3/lease/keepalive", method="POST",
+                                           body=b'{"ID":"%s"}' % lease.encode()).body
+    node.call("/lease/revoke", {"ID": node.call("/lease/grant", {"TTL": 600})["ID"]},
+              session=(node.call("/session/open")["session"], 1))
+    for path, body in [
+            ("/kv/put", {"key": key}),
+            ("/kv/put", {"key": text("outrider/versions/a/1")}), ("/kv/deleterange", {"key": key}),
+            ("/kv/deleterange", {"key": text("\0"), "range_end": text("\0")}),
+            ("/kv/deleterange", {"key": text("outrider/s"), "range_end": text("outrider/w")}),
+            ("/kv/txn", {"failure": [{"request_txn": {"success": [{"request_put": {"key": key}}]}}]}),
+            ("/lease/revoke", {"ID": lease}),
+            ("/lock/unlock", {"key": key}), ("/lock/lock", {"name": text("outrider/versions")}),
+            ("/election/proclaim",
+             {"leader": {"key": key, "name": text("a"), "rev": 2, "lease": lease}, "value": text("2")}),
+            ("/session/close", {"session": session}), ("/kv/compaction", {"revision": 1}),
+            ("/maintenance/snapshot", {}), ("/cluster/member/add", {"peerURLs": ["https://web.internal:1"]})]:
         assert refused(node.call, path, body)[1] == DENIED[1], path
     assert refused(node.put, "outrider/rollouts/a/next", "2") == DENIED
     node.put("outrider/registry/versions/a", "1")
-    node.call("/kv/txn", {"success": [{"request_range": {"key": key}},
-                                      {"request_delete_range": {"key": text("outrider/registry/"), "range_end": text("outrider/rollouts/")}}]})
+    node.call("/kv/txn", {"success": [{"request_range": {"key": key}}, {"request_delete_range": {
+        "key": text("outrider/registry/"), "range_end": text("outrider/rollouts/")}}]})
     assert node.range("outrider/rollouts/a/next") == {"outrider/rollouts/a/next": "1"}
 
 
@@ -106,15 +117,18 @@ def test_a_sidecar_writes_only_its_services_keys():
         return TlsSidecar(toml_table("[node]", {"name": "a", "service": service})
                           + toml_table("[control]", {"endpoints": [f"localhost:{one.port}"], "tls": "mutual"})
                           + toml_table(f"[leadership.{service}]", {"secret": "s" * 32, "backend": "control"})
-                          + route(cluster="app", leader_guard=service) + cluster("app", upstream.port, health={"timeout": "2s"}))
+                          + route(cluster="app", leader_guard=service)
+                          + cluster("app", upstream.port, health={"timeout": "2s"}))
 
     services = {"shop": [WEB.name, LEDGER.name], "shop0": [bank.name]}
-    with running(Quorum(1, TlsNode, tls="mutual", operators=[ADMIN.name], services=services)) as quorum, app() as upstream:
+    with running(Quorum(1, TlsNode, tls="mutual", operators=[ADMIN.name], services=services)) as quorum, \
+         app() as upstream:
         one = quorum.nodes[0]
         with sidecar_of("shop") as honest, sidecar_of("shop0") as impostor:
-            wait_for("a leader", lambda: honest.admin("/leader/shop").status == 200 and honest.json("/rollout")["registered"])
+            wait_until(lambda: honest.admin("/leader/shop").status == 200
+                       and honest.json("/rollout")["registered"], 30, "a leader")
             for words in ("cannot lead: ", "the quorum refuses: "):
-                wait_for("the refusal", lambda: words + DENIED[1] in impostor.log(None))
+                wait_until(lambda: words + DENIED[1] in impostor.log(None), 30, "the refusal")
             assert not [key for key in one.range("outrider/", range_end=text("p")) if "shop0" in key]
         one.caller = bank
         lease = one.call("/lease/grant", {"TTL": 600})["ID"]
@@ -124,12 +138,16 @@ def test_a_sidecar_writes_only_its_services_keys():
             for key in ("shop0/a", "unlisted/a", "shop", "/shop/a"):
                 assert refused(one.put, f"{folder}/{key}", "x") == DENIED, key
             for first, end in [("/shop/", folder + "/shop1"), ("/shop/", "\0"), ("", folder + "/shop0")]:
-                assert refused(one.call, "/kv/deleterange", {"key": text(folder + first), "range_end": text(end)}) == DENIED
+                assert refused(one.call, "/kv/deleterange",
+                               {"key": text(folder + first), "range_end": text(end)}) == DENIED
             assert refused(one.put, f"{folder}/shop/b", "x", lease=lease) == DENIED
-            assert refused(one.call, "/lock/lock", {"name": text(f"{folder}/shop"), "lease": lease})[1] == DENIED[1]
+            assert refused(one.call, "/lock/lock",
+                           {"name": text(f"{folder}/shop"), "lease": lease})[1] == DENIED[1]
             one.put(f"{folder}/shop/b", "x")
-            assert one.call("/kv/deleterange", {"key": text(f"{folder}/shop/"), "range_end": text(f"{folder}/shop0")})["deleted"]
-        assert refused(one.call, "/lease/revoke", {"ID": lease}) == refused(one.call, "/lease/leases", {}) == DENIED
+            assert one.call("/kv/deleterange",
+                            {"key": text(f"{folder}/shop/"), "range_end": text(f"{folder}/shop0")})["deleted"]
+        assert refused(one.call, "/lease/revoke",
+                       {"ID": lease}) == refused(one.call, "/lease/leases", {}) == DENIED
         one.caller = bank
         one.call("/lease/revoke", {"ID": lease})
 
@@ -140,10 +158,12 @@ def test_an_operators_session_survives_a_snapshot():
         session = (one.call("/session/open")["session"], 1)
         first = one.call("/kv/put", {"key": text("a")}, session=session)
         with TlsClient(one.port) as client:
-            wait_for("a snapshot", lambda: ask(client, "/v3/kv/put", method="POST", body=b'{"key":"Yg=="}') and list(one.data.rglob("*.snap")))
+            wait_until(lambda: ask(client, "/v3/kv/put", method="POST", body=b'{"key":"Yg=="}')
+                       and list(one.data.rglob("*.snap")), 30, "a snapshot")
         one.stop_keeping_data()
         quorum.start()
-        assert one.call("/kv/put", {"key": text("a")}, session=session)["header"]["revision"] == first["header"]["revision"]
+        assert one.call("/kv/put", {"key": text("a")},
+                        session=session)["header"]["revision"] == first["header"]["revision"]
 
 
 def test_an_operator_rolls_out_to_a_sidecar(node, tmp_path):
@@ -151,32 +171,34 @@ def test_an_operator_rolls_out_to_a_sidecar(node, tmp_path):
     with TlsSidecar(toml_table("[node]", {"name": "a", "service": "shop", "state": str(tmp_path / "state")})
                     + toml_table("[control]", {"endpoints": [f"localhost:{node.port}"], "tls": "mutual"})
                     + route(respond={"body": "own"})) as sidecar, TlsClient(sidecar.port) as client:
-        wait_for("its report", lambda: node.range("outrider/reports/shop/a"))
+        wait_until(lambda: node.range("outrider/reports/shop/a"), 30, "its report")
         words = ["rollout", "apply", version, "--now", "--service", "shop"]
         assert "permission denied" in ctl(node, *words, own=WEB).stdout
         assert ask(client).body == b"own"
         assert ctl(node, *words).returncode == 0
-        wait_for("the version", lambda: ask(client).body == b"new")
+        wait_until(lambda: ask(client).body == b"new", 30, "the version")
 
 
 def test_sidecars_elect_and_hand_over_by_tls(node):
     def member(name):
-        return TlsSidecar(toml_table("[node]", {"name": name})
-                          + toml_table("[control]", {"endpoints": [f"127.0.0.1:{node.port}"], "tls": "mutual", "server_name": CORE.name})
+        return TlsSidecar(toml_table("[node]", {"name": name}) + toml_table(
+            "[control]", {"endpoints": [f"127.0.0.1:{node.port}"], "tls": "mutual", "server_name": CORE.name})
                           + toml_table("[leadership.ledger]", {"secret": "s" * 32, "backend": "control"})
-                          + route(cluster="app", leader_guard="ledger") + cluster("app", upstream.port, health={"timeout": "2s"}))
+                          + route(cluster="app", leader_guard="ledger")
+                          + cluster("app", upstream.port, health={"timeout": "2s"}))
 
     with app() as upstream, member("a") as first:
-        wait_for("a leader", lambda: first.admin("/leader/ledger").status == 200)
+        wait_until(lambda: first.admin("/leader/ledger").status == 200, 30, "a leader")
         with member("b") as second, TlsClient(second.port) as client:
             assert ask(client).status == 200
-            wait_for("watches", lambda: node.metric("outrider_control_watchers") >= 2)
+            wait_until(lambda: node.metric("outrider_control_watchers") >= 2, 30, "watches")
             first.admin("/drain", "POST")
-            wait_for("the next leader", lambda: second.admin("/leader/ledger").status == 200)
+            wait_until(lambda: second.admin("/leader/ledger").status == 200, 30, "the next leader")
 
 
 def whole(quorum):
-    return all(node.metric("outrider_control_peers_connected") == len(quorum.nodes) - 1 for node in quorum.nodes)
+    return all(node.metric("outrider_control_peers_connected") == len(quorum.nodes) - 1
+               for node in quorum.nodes)
 
 
 def test_two_rolling_restarts_move_a_quorum():
@@ -186,26 +208,29 @@ def test_two_rolling_restarts_move_a_quorum():
                 one.stop_keeping_data()
                 one.settings["tls"] = mode
                 one.start()
-                wait_for("all connections", lambda: whole(quorum))
+                wait_until(lambda: whole(quorum), 30, "all connections")
                 one.put(f"{mode}/{one.node_name}", "x")
         assert len(quorum.leader().range("a", range_end=text("z"))) == 6
         with RawClient(quorum.nodes[0].port) as plain:
             assert ask(plain, "/health").status == 400
         port = free_port()
         assert ctl(quorum.leader(), "member", "add", f"https://127.0.0.1:{port}").returncode == 0
-        quorum.nodes.append(TlsNode("core-3", free_port(), port, {**quorum.peers, "core-3": f"127.0.0.1:{port}"}, join=True, tls="mutual"))
+        quorum.nodes.append(TlsNode("core-3", free_port(), port,
+                                    {**quorum.peers, "core-3": f"127.0.0.1:{port}"}, join=True, tls="mutual"))
         quorum.nodes[3].start()
-        wait_for("the new member", lambda: whole(quorum))
+        wait_until(lambda: whole(quorum), 30, "the new member")
 
 
 @pytest.mark.parametrize("name, accepted", [("core-0.shop.test", False), ("*.shop.test", True)])
 def test_a_wildcard_names_a_peer_only_if_this_node_has_it_too(name, accepted):
     peers = {f"core-{i}.shop.test": f"127.0.0.1:{free_port()}" for i in range(2)}
-    first, second = (TlsNode(key, free_port(), address.split(":")[1], peers, tls="mutual") for key, address in peers.items())
+    first, second = (TlsNode(key, free_port(), address.split(":")[1], peers, tls="mutual")
+                     for key, address in peers.items())
     first.own, second.own = ROOT.issue(name), ROOT.issue(WEB.name, "*.shop.test")
     with first, second:
-        words = ["joining consensus"] if accepted else ["neither this node's SPIFFE id", "not valid for the server's name"]
-        wait_for("the verdict", lambda: all(word in first.log(None) for word in words))
+        words = ["joining consensus"] if accepted else ["neither this node's SPIFFE id",
+                                                        "not valid for the server's name"]
+        wait_until(lambda: all(word in first.log(None) for word in words), 30, "the verdict")
 
 
 def test_a_service_cannot_be_a_peer():
@@ -215,10 +240,12 @@ def test_a_service_cannot_be_a_peer():
     impostor = quorum.nodes.pop()
     with running(quorum):
         quorum.nodes.append(impostor)
-        for own, mode, words in [(ROOT.issue(WEB.name, "127.0.0.1"), "mutual", ["neither this node's SPIFFE id", "not valid for the server's name"]),
+        for own, mode, words in [(ROOT.issue(WEB.name, "127.0.0.1"), "mutual",
+                                  ["neither this node's SPIFFE id", "not valid for the server's name"]),
                                  (CORE, "off", ["the client sent plain text"])]:
             impostor.own, impostor.settings["tls"] = own, mode
             impostor.start()
-            wait_for("refusals", lambda: all(word in quorum.nodes[0].log(None) for word in words))
-            assert [one.metric("outrider_control_peers_connected") for one in (quorum.nodes[0], impostor)] == [1, 0]
+            wait_until(lambda: all(word in quorum.nodes[0].log(None) for word in words), 30, "refusals")
+            assert [one.metric("outrider_control_peers_connected")
+                    for one in (quorum.nodes[0], impostor)] == [1, 0]
             impostor.kill()

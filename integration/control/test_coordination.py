@@ -1,7 +1,9 @@
-"""The API of the quorum, the same tests against Debian's etcd-server and against `outrider control`, three processes each.
+"""The API of the quorum, the same tests against Debian's etcd-server and against `outrider control`, three
+processes each.
 
-Requests go to the members in turn, so that each test also says that what one member acknowledged all others know. Every
-test has a prefix of its own and leaves the others' keys alone; revisions only rise, so that none depends on the order.
+Requests go to the members in turn, so that each test also says that what one member acknowledged all others
+know. Every test has a prefix of its own and leaves the others' keys alone; revisions only rise, so that none
+depends on the order.
 """
 import concurrent.futures
 import json
@@ -9,8 +11,8 @@ import uuid
 
 import pytest
 
-from harness.coordination import ALL, KINDS, Stream, WebSocket, b64, compare, key, plain, put, under
 from harness import not_applicable
+from harness.coordination import ALL, KINDS, Stream, WebSocket, b64, compare, key, plain, put, under
 from harness.sidecar import wait_until
 
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
@@ -34,18 +36,20 @@ def at():
     return uuid.uuid4().hex[:12] + "/"
 
 
-# ---- put and range -------------------------------------------------------------------------------------------------------------
+# ---- put and range -----------------------------------------------------------------------------------------
 
 
 def test_a_key_is_put_and_read_at_every_member(cluster, at):
     first = cluster.put(at, "1")
     second = cluster.put(at, "22")
     assert second == first + 1
-    kv = {"key": b64(at), "value": b64("22"), "create_revision": str(first), "mod_revision": str(second), "version": "2"}
+    kv = {"key": b64(at), "value": b64("22"), "create_revision": str(first), "mod_revision": str(second),
+          "version": "2"}
     for member in cluster.members:
         assert cluster.body("/v3/kv/range", key(at), member) == {"kvs": [kv], "count": "1"}
     for member in cluster.members:
-        wait_until(lambda m=member: cluster.body("/v3/kv/range", key(at, serializable=True), m).get("kvs") == [kv], 30, "it")
+        wait_until(lambda m=member: cluster.body("/v3/kv/range", key(at, serializable=True), m).get("kvs")
+                   == [kv], 30, "it")
 
 
 def test_what_is_zero_or_empty_is_left_out(cluster, at):
@@ -97,10 +101,10 @@ def test_ranges(cluster, at):
 def test_limit_says_that_there_is_more(cluster, at):
     for name in "abc":
         cluster.put(at + name, "x")
-    answer = cluster.body("/v3/kv/range", under(at, limit=2))
-    assert (len(answer["kvs"]), answer["more"], answer["count"]) == (2, True, "3")
-    answer = cluster.body("/v3/kv/range", under(at, limit=3))
-    assert len(answer["kvs"]) == 3 and "more" not in answer
+    response = cluster.body("/v3/kv/range", under(at, limit=2))
+    assert (len(response["kvs"]), response["more"], response["count"]) == (2, True, "3")
+    response = cluster.body("/v3/kv/range", under(at, limit=3))
+    assert len(response["kvs"]) == 3 and "more" not in response
 
 
 def test_keys_only_and_count_only(cluster, at):
@@ -110,7 +114,8 @@ def test_keys_only_and_count_only(cluster, at):
     assert cluster.body("/v3/kv/range", under(at, count_only=True)) == {"count": "2"}
 
 
-@pytest.mark.parametrize("target, expected", [("KEY", "abc"), ("VERSION", "acb"), ("CREATE", "bca"), ("MOD", "abc"), ("VALUE", "bac")])
+@pytest.mark.parametrize("target, expected", [("KEY", "abc"), ("VERSION", "acb"), ("CREATE", "bca"),
+                                              ("MOD", "abc"), ("VALUE", "bac")])
 def test_sorting(cluster, at, target, expected):
     # Versions 2, 3, 2: the order of those that are equal is that of their keys.
     for name, value in (("b", "old"), ("c", "9"), ("a", "2"), ("a", "5"), ("b", "2"), ("b", "1"), ("c", "9")):
@@ -126,7 +131,8 @@ def test_bounds_on_revisions_narrow_a_range(cluster, at):
     cluster.put(at + "a", "y")
     assert cluster.keys(under(at, min_mod_revision=revisions[2])) == [at + "a", at + "c"]
     assert cluster.keys(under(at, max_mod_revision=str(revisions[1]))) == [at + "b"]
-    assert cluster.keys(under(at, min_create_revision=revisions[1], max_create_revision=revisions[1])) == [at + "b"]
+    assert (cluster.keys(under(at, min_create_revision=revisions[1], max_create_revision=revisions[1]))
+            == [at + "b"])
 
 
 def test_the_past_can_be_read(cluster, at):
@@ -139,14 +145,12 @@ def test_the_past_can_be_read(cluster, at):
     cluster.refused("/v3/kv/range", key(at, revision=cluster.revision() + 1000), 400, 11, FUTURE)
 
 
-# ---- errors --------------------------------------------------------------------------------------------------------------------
+# ---- errors ------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("path, body, status, code, text", [
-    ("/v3/kv/put", put("", "x"), 400, 3, NO_KEY),
-    ("/v3/kv/put", "", 400, 3, NO_KEY),
-    ("/v3/kv/range", {}, 400, 3, NO_KEY),
-    ("/v3/kv/deleterange", {}, 400, 3, NO_KEY),
+    ("/v3/kv/put", put("", "x"), 400, 3, NO_KEY), ("/v3/kv/put", "", 400, 3, NO_KEY),
+    ("/v3/kv/range", {}, 400, 3, NO_KEY), ("/v3/kv/deleterange", {}, 400, 3, NO_KEY),
     ("/v3/kv/put", put("k", "x", lease=4711), 404, 5, NO_LEASE),
     ("/v3/kv/put", put("k", "x", ignore_value=True), 400, 3, "etcdserver: value is provided"),
     ("/v3/kv/put", put("never-there", ignore_value=True), 400, 3, "etcdserver: key not found"),
@@ -154,21 +158,23 @@ def test_the_past_can_be_read(cluster, at):
     ("/v3/kv/put", put("k", "v" * 1_600_000), 400, 3, "etcdserver: request is too large"),
     ("/v3/kv/txn", {"success": [{"request_put": put("k", "1")}, {"request_put": put("k", "2")}]}, 400, 3,
      "etcdserver: duplicate key given in txn request"),
-    ("/v3/kv/txn", {"success": [{"request_range": key("k")}] * 129}, 400, 3, "etcdserver: too many operations in txn request"),
+    ("/v3/kv/txn", {"success": [{"request_range": key("k")}] * 129},
+     400, 3, "etcdserver: too many operations in txn request"),
     ("/v3/kv/compaction", {"revision": "9223372036854775807"}, 400, 11, FUTURE),
     ("/v3/lease/revoke", {"ID": 4711}, 404, 5, NO_LEASE),
     ("/v3/lease/grant", {"TTL": 9_000_000_001}, 400, 11, "etcdserver: too large lease TTL"),
     ("/v3/cluster/member/remove", {"ID": 1}, 404, 5, "etcdserver: member not found"),
-    ("/v3/auth/authenticate", {"name": "root", "password": "secret"}, 412, 9, "etcdserver: authentication is not enabled"),
+    ("/v3/auth/authenticate",
+     {"name": "root", "password": "secret"}, 412, 9, "etcdserver: authentication is not enabled"),
 ])
 def test_refusals_have_etcds_status_code_and_words(cluster, path, body, status, code, text):
     cluster.refused(path, body, status, code, text)
 
 
 @pytest.mark.parametrize("path, body, method, statuses", [
-    ("/v3/kv/bogus", {}, "POST", (404,)), ("/v3/kv/range", {}, "GET", (405,)), ("/v3/kv/put", '{"key":', "POST", (400,)),
-    ("/v3/kv/put", {"key": "###"}, "POST", (400,)), ("/v3/kv/put", "[]", "POST", (400,)),
-    ("/v3/kv/range", {"key": "YQ==", "limit": 1.5}, "POST", (400,))])
+    ("/v3/kv/bogus", {}, "POST", (404,)), ("/v3/kv/range", {}, "GET", (405,)),
+    ("/v3/kv/put", '{"key":', "POST", (400,)), ("/v3/kv/put", {"key": "###"}, "POST", (400,)),
+    ("/v3/kv/put", "[]", "POST", (400,)), ("/v3/kv/range", {"key": "YQ==", "limit": 1.5}, "POST", (400,))])
 def test_what_is_no_call_is_refused(cluster, path, body, method, statuses):
     if method == "GET" and cluster.api_version >= (3, 5):
         statuses = (501,)
@@ -176,12 +182,12 @@ def test_what_is_no_call_is_refused(cluster, path, body, method, statuses):
     assert status in statuses
 
 
-# ---- transactions --------------------------------------------------------------------------------------------------------------
+# ---- transactions ------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("target, field, actual, value", [
-    ("VERSION", "version", 2, None), ("CREATE", "create_revision", "first", None), ("MOD", "mod_revision", "second", None),
-    ("LEASE", "lease", 0, None), ("VALUE", "value", None, "m")])
+    ("VERSION", "version", 2, None), ("CREATE", "create_revision", "first", None),
+    ("MOD", "mod_revision", "second", None), ("LEASE", "lease", 0, None), ("VALUE", "value", None, "m")])
 def test_comparisons(cluster, at, target, field, actual, value):
     first = cluster.put(at, "l")
     second = cluster.put(at, "m")
@@ -191,20 +197,23 @@ def test_comparisons(cluster, at, target, field, actual, value):
              "LESS": (False, False, True)}
     for result, expected in truth.items():
         for operand, holds in zip((lower, same, higher), expected):
-            # With a read inside: etcd answers a transaction of no operations from what the member happens to know.
-            answer = cluster.body("/v3/kv/txn", {"compare": [compare(at, target, result, **{field: operand})],
-                                                 "failure": [{"request_range": key(at)}]})
-            assert answer.get("succeeded", False) is holds, (target, result, operand)
+            # With a read inside: etcd serves a transaction of no operations from what the member happens to
+            # know.
+            response = cluster.body("/v3/kv/txn",
+                                    {"compare": [compare(at, target, result, **{field: operand})],
+                                     "failure": [{"request_range": key(at)}]})
+            assert response.get("succeeded", False) is holds, (target, result, operand)
 
 
 def test_a_key_that_is_not_there_compares_as_zeros(cluster, at):
-    create = {"compare": [compare(at, "VERSION", "EQUAL", version=0)], "success": [{"request_put": put(at, "me")}],
-              "failure": [{"request_range": key(at)}]}
+    create = {"compare": [compare(at, "VERSION", "EQUAL", version=0)],
+              "success": [{"request_put": put(at, "me")}], "failure": [{"request_range": key(at)}]}
     assert cluster.body("/v3/kv/txn", create)["succeeded"] is True
     lost = cluster.body("/v3/kv/txn", create)
     assert "succeeded" not in lost
     assert plain(lost["responses"][0]["response_range"]["kvs"][0]["value"]) == "me"
-    absent = {"compare": [compare(at + "none", "VALUE", "NOT_EQUAL", value=b64("x"))], "failure": [{"request_range": key(at)}]}
+    absent = {"compare": [compare(at + "none", "VALUE", "NOT_EQUAL", value=b64("x"))],
+              "failure": [{"request_range": key(at)}]}
     assert "succeeded" not in cluster.body("/v3/kv/txn", absent)
 
 
@@ -214,23 +223,24 @@ def test_a_comparison_of_a_range_holds_for_every_key(cluster, at):
     cluster.put(at + "b", "y")
     end = at + "c"
     for result, version, holds in (("GREATER", 0, True), ("EQUAL", 1, False), ("LESS", 3, True)):
-        answer = cluster.body("/v3/kv/txn", {"compare": [compare(at + "a", "VERSION", result, end=end, version=version)],
-                                             "failure": [{"request_range": key(at)}]})
-        assert answer.get("succeeded", False) is holds
+        response = cluster.body("/v3/kv/txn",
+                                {"compare": [compare(at + "a", "VERSION", result, end=end, version=version)],
+                                 "failure": [{"request_range": key(at)}]})
+        assert response.get("succeeded", False) is holds
 
 
 def test_a_transaction_is_one_revision_and_its_ranges_see_what_it_wrote(cluster, at):
     before = cluster.put(at + "old", "x")
-    answer = cluster.ok("/v3/kv/txn", {"success": [
+    response = cluster.ok("/v3/kv/txn", {"success": [
         {"request_put": put(at + "a", "1")}, {"request_range": under(at)},
         {"request_delete_range": key(at + "old", prev_kv=True)},
         {"request_txn": {"compare": [compare(at + "a", "VERSION", "EQUAL", version=0)],
                          "success": [{"request_put": put(at + "b", "absent")}],
                          "failure": [{"request_put": put(at + "b", "present")}]}},
         {"request_range": under(at, keys_only=True)}]})
-    revision = int(answer["header"]["revision"])
+    revision = int(response["header"]["revision"])
     assert revision == before + 1
-    put_, seen, deleted, nested, after = answer["responses"]
+    put_, seen, deleted, nested, after = response["responses"]
     assert put_["response_put"]["header"]["revision"] == str(revision)
     assert seen["response_range"]["count"] == "2"
     assert deleted["response_delete_range"]["deleted"] == "1"
@@ -238,7 +248,8 @@ def test_a_transaction_is_one_revision_and_its_ranges_see_what_it_wrote(cluster,
     assert nested["response_txn"]["succeeded"] is True  # comparisons see the state before
     assert [plain(kv["key"]) for kv in after["response_range"]["kvs"]] == [at + "a", at + "b"]
     kvs = cluster.body("/v3/kv/range", under(at))["kvs"]
-    assert [(kv["mod_revision"], plain(kv["value"])) for kv in kvs] == [(str(revision), "1"), (str(revision), "absent")]
+    assert [(kv["mod_revision"], plain(kv["value"]))
+            for kv in kvs] == [(str(revision), "1"), (str(revision), "absent")]
 
 
 def test_a_transaction_that_fails_changes_nothing(cluster, at):
@@ -252,18 +263,18 @@ def test_a_transaction_that_fails_changes_nothing(cluster, at):
 
 def test_a_transaction_that_only_reads_makes_no_revision(cluster, at):
     revision = cluster.put(at, "1")
-    answer = cluster.ok("/v3/kv/txn", {"success": [{"request_range": key(at)}]})
-    assert answer["header"]["revision"] == str(revision)
+    response = cluster.ok("/v3/kv/txn", {"success": [{"request_range": key(at)}]})
+    assert response["header"]["revision"] == str(revision)
 
 
-# ---- deletions -----------------------------------------------------------------------------------------------------------------
+# ---- deletions ---------------------------------------------------------------------------------------------
 
 
 def test_deletions(cluster, at):
     for name in "abc":
         cluster.put(at + name, name)
-    answer = cluster.body("/v3/kv/deleterange", key(at + "a", at + "c", prev_kv=True))
-    assert answer["deleted"] == "2" and [plain(kv["value"]) for kv in answer["prev_kvs"]] == ["a", "b"]
+    response = cluster.body("/v3/kv/deleterange", key(at + "a", at + "c", prev_kv=True))
+    assert response["deleted"] == "2" and [plain(kv["value"]) for kv in response["prev_kvs"]] == ["a", "b"]
     revision = cluster.revision()
     assert cluster.body("/v3/kv/deleterange", key(at + "a", at + "c")) == {}
     assert cluster.revision() == revision  # nothing was deleted
@@ -272,7 +283,7 @@ def test_deletions(cluster, at):
     assert (kv["create_revision"], kv["version"]) == (str(again), "1")
 
 
-# ---- leases --------------------------------------------------------------------------------------------------------------------
+# ---- leases ------------------------------------------------------------------------------------------------
 
 
 def test_leases(cluster, at):
@@ -287,7 +298,8 @@ def test_leases(cluster, at):
     assert sorted(plain(name) for name in left["keys"]) == [at + "a", at + "b"]
     assert "keys" not in cluster.body("/v3/lease/timetolive", {"ID": lease})
     # What a member knows by itself, it may know later.
-    wait_until(lambda: {"ID": lease} in cluster.body("/v3/lease/leases", {}).get("leases", []), 30, "every member to know it")
+    wait_until(lambda: {"ID": lease} in cluster.body("/v3/lease/leases", {}).get("leases", []), 30,
+               "every member to know it")
     cluster.put(at + "b", "free")  # without the lease it is detached
     cluster.put(at + "a", "kept", ignore_lease=True)
     assert cluster.body("/v3/kv/range", key(at + "a"))["kvs"][0]["lease"] == lease
@@ -297,10 +309,11 @@ def test_leases(cluster, at):
     cluster.refused("/v3/lease/revoke", {"ID": lease}, 404, 5, NO_LEASE)
 
 
-def test_keepalive_answers_each_message(cluster):
+def test_keepalive_responds_to_each_message(cluster):
     lease = cluster.body("/v3/lease/grant", {"TTL": 60})["ID"]
     for member in cluster.members:
-        with Stream(member.port, "/v3/lease/keepalive", json.dumps({"ID": lease}) + json.dumps({"ID": "4711"})) as stream:
+        with Stream(member.port, "/v3/lease/keepalive",
+                    json.dumps({"ID": lease}) + json.dumps({"ID": "4711"})) as stream:
             first, second = stream.line(), stream.line()
             assert (first["ID"], first["TTL"]) == (lease, "60")
             assert second["ID"] == "4711" and "TTL" not in second
@@ -327,7 +340,7 @@ def test_an_expired_lease_takes_its_keys_and_a_kept_one_stays(cluster, at):
     cluster.ok("/v3/lease/revoke", {"ID": kept["ID"]})
 
 
-# ---- watches -------------------------------------------------------------------------------------------------------------------
+# ---- watches -----------------------------------------------------------------------------------------------
 
 
 def test_a_watch_tells_the_past_and_goes_on_at_every_member(cluster, at):
@@ -404,7 +417,8 @@ def test_watches_of_one_stream_have_ids_and_can_be_cancelled(cluster, at):
 def test_a_watch_of_nothing_is_refused(cluster, at):
     with cluster.watch(key(at + "b", at + "a")) as watch:
         line = watch.line()
-        assert line["created"] and line["canceled"] and line["cancel_reason"] == "mvcc: watcher range is empty", line
+        assert (line["created"] and line["canceled"]
+                and line["cancel_reason"] == "mvcc: watcher range is empty"), line
 
 
 def test_a_watch_of_the_future_waits(cluster, at):
@@ -419,14 +433,15 @@ def test_a_watch_of_the_future_waits(cluster, at):
 
 def test_progress_can_be_asked_for(cluster, at):
     revision = cluster.put(at, "x")
-    cluster.ok("/v3/kv/range", key(at), cluster.members[0])  # so that it has applied this: progress is the member's
-    if cluster.api_version < (3, 5):  # later versions do not answer on a stream without watches
+    # So that it has applied this: progress is the member's.
+    cluster.ok("/v3/kv/range", key(at), cluster.members[0])
+    if cluster.api_version < (3, 5):  # later versions do not respond on a stream without watches
         with Stream(cluster.members[0].port, "/v3/watch", {"progress_request": {}}) as watch:
             assert int(watch.line()["header"]["revision"]) >= revision - 1
     with WebSocket(cluster.members[0].port, "/v3/watch") as watch:
         watch.send({"create_request": key(at)})
         assert watch.line()["created"]
-        # etcd 3.5 answers only when the store has reached the watch's first revision.
+        # etcd 3.5 responds only when the store has reached the watch's first revision.
         revision = int(cluster.ok("/v3/kv/put", put(at + "other"), cluster.members[0])["header"]["revision"])
         watch.send({"progress_request": {}})
         notice = watch.line()
@@ -468,8 +483,8 @@ def test_compaction(cluster, at):
     cluster.ok("/v3/kv/compaction", {"revision": str(second)})
     cluster.refused("/v3/kv/compaction", {"revision": second}, 400, 11, COMPACTED)
     for member in cluster.members:
-        status, answer = cluster.ask("/v3/kv/range", key(at, revision=first), member)
-        assert (status, answer["code"], answer["message"]) == (400, 11, COMPACTED)
+        status, response = cluster.ask("/v3/kv/range", key(at, revision=first), member)
+        assert (status, response["code"], response["message"]) == (400, 11, COMPACTED)
         assert plain(cluster.body("/v3/kv/range", key(at, revision=second), member)["kvs"][0]["value"]) == "2"
     with cluster.watch(key(at, start_revision=first)) as watch:
         assert watch.line()["created"]
@@ -480,7 +495,7 @@ def test_compaction(cluster, at):
         assert watch.events(1) == [("PUT", at, "2", second)]
 
 
-# ---- members and their failures ------------------------------------------------------------------------------------------------
+# ---- members and their failures ----------------------------------------------------------------------------
 
 
 def test_status_and_members(cluster):
@@ -506,7 +521,7 @@ def test_nothing_is_lost_when_a_member_is_killed_and_comes_back(cluster, at):
 
     def written():
         try:
-            return cluster.ask("/v3/kv/put", put(at + "1", "x"), others[0], patience=2)[0] == 200
+            return cluster.ask("/v3/kv/put", put(at + "1", "x"), others[0], timeout=2)[0] == 200
         except OSError:
             return False
 
@@ -517,11 +532,11 @@ def test_nothing_is_lost_when_a_member_is_killed_and_comes_back(cluster, at):
         assert keys == [at + "0", at + "1"]
 
 
-# ---- locks and elections -------------------------------------------------------------------------------------------------------
+# ---- locks and elections -----------------------------------------------------------------------------------
 
 
 def asking(pool, cluster, path, body, member):
-    """A call that waits: its answer comes later."""
+    """A call that waits: its response comes later."""
     return pool.submit(cluster.ok, path, body, member)
 
 
@@ -558,7 +573,7 @@ def test_who_goes_away_waits_no_more(cluster, at):
     held = cluster.ok("/v3/lock/lock", {"name": b64(at)})["key"]
     for path in ("/v3/lock/lock", "/v3/election/campaign"):
         with pytest.raises(TimeoutError):
-            cluster.ask(path, {"name": b64(at)}, patience=0.5)
+            cluster.ask(path, {"name": b64(at)}, timeout=0.5)
         wait_until(lambda: cluster.keys(under(at)) == [plain(held)], 30, "its key to go")
 
 
@@ -567,12 +582,15 @@ def test_an_election(cluster, at):
     name = {"name": b64(at)}
     cluster.refused("/v3/election/leader", name, 500, 2, "election: no leader")
     leader = cluster.ok("/v3/election/campaign", {**name, "value": b64("a"), "lease": leases[0]})["leader"]
-    assert leader == {**name, "key": b64(f"{at}/{int(leases[0]):x}"), "rev": leader["rev"], "lease": leases[0]}
+    assert leader == {**name, "key": b64(f"{at}/{int(leases[0]):x}"), "rev": leader["rev"],
+                      "lease": leases[0]}
     with Stream(cluster.members[0].port, "/v3/election/observe", name) as observer, \
             concurrent.futures.ThreadPoolExecutor() as pool:
-        told = observer.line()["kv"]
-        assert (told["key"], plain(told["value"]), told["create_revision"]) == (leader["key"], "a", leader["rev"])
-        other = asking(pool, cluster, "/v3/election/campaign", {**name, "value": b64("b"), "lease": leases[1]}, cluster.members[1])
+        observed = observer.line()["kv"]
+        assert (observed["key"], plain(observed["value"]),
+                observed["create_revision"]) == (leader["key"], "a", leader["rev"])
+        other = asking(pool, cluster, "/v3/election/campaign",
+                       {**name, "value": b64("b"), "lease": leases[1]}, cluster.members[1])
         wait_until(lambda: len(cluster.keys(under(at))) == 2, 30, "the other candidate")
         assert cluster.body("/v3/election/proclaim", {"leader": leader, "value": b64("c")}) == {}
         assert plain(observer.line()["kv"]["value"]) == "c"
@@ -581,7 +599,8 @@ def test_an_election(cluster, at):
         assert cluster.body("/v3/election/resign", {"leader": leader}) == {}
         assert other.result(30)["leader"]["lease"] == leases[1]
         assert plain(observer.line()["kv"]["value"]) == "b"
-    cluster.refused("/v3/election/proclaim", {"leader": leader, "value": b64("d")}, 500, 2, "election: not leader")
+    cluster.refused("/v3/election/proclaim", {"leader": leader, "value": b64("d")}, 500, 2,
+                    "election: not leader")
     assert cluster.body("/v3/election/resign", {"leader": leader}) == {}  # which it is not any more
     again = cluster.ok("/v3/election/campaign", {**name, "value": b64("e"), "lease": leases[1]})["leader"]
     assert again == other.result()["leader"]
@@ -591,23 +610,26 @@ def test_an_election(cluster, at):
 @pytest.mark.parametrize("path, body, text", [
     ("/v3/lock/lock", {"name": "YQ==", "lease": 4711}, NO_LEASE), ("/v3/lock/unlock", {}, NO_KEY),
     ("/v3/election/campaign", {"name": "YQ==", "lease": 4711}, NO_LEASE),
-    ("/v3/election/proclaim", {}, '"leader" field must be provided'), ("/v3/election/resign", {}, '"leader" field must be provided')])
+    ("/v3/election/proclaim", {}, '"leader" field must be provided'),
+    ("/v3/election/resign", {}, '"leader" field must be provided')])
 def test_refusals_of_locks_and_elections_have_no_code(cluster, path, body, text):
     cluster.refused(path, body, 500, 2, text)
 
 
-# ---- a client that others wrote --------------------------------------------------------------------------------------------------
+# ---- a client that others wrote ----------------------------------------------------------------------------
 
 
 def test_the_client_of_python3_etcd3gw_works(cluster, at):
-    etcd3gw = pytest.importorskip("etcd3gw.client", reason="python3-etcd3gw is not installed (scripts/setup test)")
+    etcd3gw = pytest.importorskip("etcd3gw.client",
+                                  reason="python3-etcd3gw is not installed (scripts/setup test)")
     clients = [etcd3gw.Etcd3Client(host="127.0.0.1", port=port, api_path="/v3/") for port in cluster.ports]
     one, other = clients[:2]
     assert one.status()["version"] and len(one.members()) == 3
     assert one.put(at + "k", "1") and other.get(at + "k") == [b"1"]
     assert one.replace(at + "k", "1", "2") and not other.replace(at + "k", "1", "3")
     assert one.create(at + "new", "x") and not other.create(at + "new", "y")
-    assert [value for value, _ in other.get_prefix(at, sort_order="descend", sort_target="key")] == [b"x", b"2"]
+    assert ([value for value, _ in other.get_prefix(at, sort_order="descend", sort_target="key")]
+            == [b"x", b"2"])
 
     events, stop = other.watch_prefix(at, start_revision=cluster.revision() + 1)
     one.put(at + "k", "3")

@@ -1,4 +1,5 @@
-"""`outrider ctl` against three etcd-servers and against three nodes of outrider: outputs, exit codes, fail-over."""
+"""`outrider ctl` against three etcd-servers and against three nodes of outrider: outputs, exit codes,
+fail-over."""
 import concurrent.futures
 import http.server
 import json
@@ -10,11 +11,12 @@ import uuid
 
 import pytest
 
-from harness.coordination import KINDS, b64, closed_port, ctl, plain
 from harness import not_applicable
+from harness.coordination import KINDS, b64, closed_port, ctl, plain
 from harness.sidecar import PROGRAM, run, wait_until
 
-GROUPS = {"kv": ["get", "put", "create", "cas", "del", "compact"], "lease": ["grant", "revoke", "keepalive", "ttl", "list"],
+GROUPS = {"kv": ["get", "put", "create", "cas", "del", "compact"],
+          "lease": ["grant", "revoke", "keepalive", "ttl", "list"],
           "member": ["list", "add", "remove", "promote", "update"], "leadership": ["list", "transfer"]}
 
 
@@ -50,7 +52,7 @@ def rows(text):
     return [dict(zip(names, re.split(r"  +", line))) for line in lines]
 
 
-# ---- usage ---------------------------------------------------------------------------------------------------------------------
+# ---- usage -------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("words", [[]] + [[group] for group in GROUPS] + [
@@ -65,7 +67,8 @@ def test_every_command_has_help(words):
     [], ["kv"], ["kv", "get"], ["kv", "frobnicate"], ["kv", "put", "k"], ["kv", "get", "k", "--limit", "-1"],
     ["kv", "get", "k", "z", "--prefix"], ["lease", "grant", "0"], ["lease", "revoke", "x"], ["lease", "ttl"],
     ["--timeout", "0s", "status"], ["--timeout", "soon", "status"], ["--endpoints", "nonsense", "status"],
-    ["--endpoints", "", "status"], ["--endpoints", "a:1,b", "status"], ["watch"], ["watch", "k", "--count", "0"],
+    ["--endpoints", "", "status"],
+    ["--endpoints", "a:1,b", "status"], ["watch"], ["watch", "k", "--count", "0"],
     ["kv", "get", "k", "--sort-by", "colour"], ["kv", "get", "k", "--count", "--keys-only"]])
 def test_usage_errors_exit_with_2_and_say_why(words):
     result = run("ctl", *words)
@@ -73,20 +76,25 @@ def test_usage_errors_exit_with_2_and_say_why(words):
 
 
 @pytest.mark.parametrize("words, said", [
-    (["frobnicate"], '"frobnicate" is not a command of outrider ctl; there are kv, watch, lease, member, status, rollout, snapshot, leadership, gossip\n'),
-    (["kv", "ls", "x", "--prefix"], '"ls" is not a command of outrider ctl kv; there are get, put, create, cas, del, compact\n'),
-    (["member", "rm"], '"rm" is not a command of outrider ctl member; there are list, add, remove, promote, update\n'),
+    (["frobnicate"], '"frobnicate" is not a command of outrider ctl; there are kv, watch, '
+     'lease, member, status, rollout, snapshot, leadership, gossip\n'),
+    (["kv", "ls", "x", "--prefix"],
+     '"ls" is not a command of outrider ctl kv; there are get, put, create, cas, del, compact\n'),
+    (["member", "rm"],
+     '"rm" is not a command of outrider ctl member; there are list, add, remove, promote, update\n'),
     (["lease", "grant", "60s"], 'ttl: "60s" is not a number of seconds, at least 1 and without a unit\n'),
     (["lease", "grant", "0"], 'ttl: "0" is not a number of seconds, at least 1 and without a unit\n'),
     (["watch", "k", "--count", "0"], '--count: "0" is not a whole number, at least 1\n'),
     (["kv", "get", "k", "--limit", "1.5"], '--limit: "1.5" is not a whole number, at least 0\n'),
-    (["--endpoints", "https://a:1", "--cert", "tls.crt", "status"], "--cert and --key need each other, and --cacert\n")])
+    (["--endpoints", "https://a:1", "--cert", "tls.crt", "status"],
+     "--cert and --key need each other, and --cacert\n")])
 def test_what_is_wrong_is_named(words, said):
     result = run("ctl", *words)
-    assert result.returncode == 2 and result.stderr.removesuffix("Run with --help for more information.\n") == said, result
+    assert (result.returncode == 2
+            and result.stderr.removesuffix("Run with --help for more information.\n") == said), result
 
 
-# ---- kv ------------------------------------------------------------------------------------------------------------------------
+# ---- kv ----------------------------------------------------------------------------------------------------
 
 
 def test_keys_are_put_and_read_as_tables_values_and_json(cluster, at):
@@ -97,16 +105,16 @@ def test_keys_are_put_and_read_as_tables_values_and_json(cluster, at):
         (at + "a", "größer", "1", "-"), (at + "b", "two\\x0alines", "1", "-")]
     assert done(ctl(cluster, "kv", "get", at + "b", "--value-only")) == "two\nlines\n"
     assert done(ctl(cluster, "kv", "get", at, "--prefix", "--count")) == "2\n"
-    answer = json.loads(done(ctl(cluster, "--json", "kv", "get", at, "--prefix")))
-    assert [plain(kv["key"]) for kv in answer["kvs"]] == [at + "a", at + "b"]
+    response = json.loads(done(ctl(cluster, "--json", "kv", "get", at, "--prefix")))
+    assert [plain(kv["key"]) for kv in response["kvs"]] == [at + "a", at + "b"]
     limited = done(ctl(cluster, "kv", "get", at, "--prefix", "--limit", "1", "--keys-only", "--descend"))
     assert at + "b" in limited and "… and 1 more" in limited and "VALUE" not in limited
     assert at + "b" not in done(ctl(cluster, "kv", "get", at + "a", at + "b"))
 
 
 def test_a_value_comes_from_standard_input(cluster, at):
-    result = subprocess.run([PROGRAM, "ctl", "--endpoints", cluster.endpoints, "kv", "put", at, "-"], input=b"\x00\xff\n",
-                            capture_output=True, check=False, timeout=20)
+    result = subprocess.run([PROGRAM, "ctl", "--endpoints", cluster.endpoints, "kv", "put", at, "-"],
+                            input=b"\x00\xff\n", capture_output=True, check=False, timeout=20)
     assert result.returncode == 0, result
     kvs = json.loads(done(ctl(cluster, "kv", "get", at, "--json")))["kvs"]
     assert kvs[0]["value"] == b64(b"\x00\xff\n")
@@ -115,7 +123,8 @@ def test_a_value_comes_from_standard_input(cluster, at):
 def test_a_key_that_is_too_long_is_refused_with_the_limit(cluster, at):
     limits = "(outrider's limits are 16 KiB a key and 1.5 MiB a request)"
     if cluster.kind == "outrider":
-        failed(ctl(cluster, "kv", "put", at + "k" * 17000, "x"), "etcdserver: request is too large " + re.escape(limits))
+        failed(ctl(cluster, "kv", "put", at + "k" * 17000, "x"),
+               "etcdserver: request is too large " + re.escape(limits))
 
 
 def test_a_key_that_is_not_there_is_a_failure_and_an_empty_range_is_not(cluster, at):
@@ -127,7 +136,7 @@ def test_a_key_that_is_not_there_is_a_failure_and_an_empty_range_is_not(cluster,
 
 def test_create_and_cas_say_whether_they_did(cluster, at):
     done(ctl(cluster, "kv", "create", at, "1"))
-    failed(ctl(cluster, "kv", "create", at, "2"), f"the key {at} is there")
+    failed(ctl(cluster, "kv", "create", at, "2"), f"the key {at} already exists")
     done(ctl(cluster, "kv", "cas", at, "1", "2"))
     failed(ctl(cluster, "kv", "cas", at, "1", "3"), f"the key {at} does not have that value")
     result = ctl(cluster, "kv", "cas", at, "1", "3", "--json")
@@ -148,10 +157,11 @@ def test_the_past_is_read_until_it_is_compacted(cluster, at):
     second = cluster.put(at, "2")
     assert done(ctl(cluster, "kv", "get", at, "--revision", first, "--value-only")) == "1\n"
     assert done(ctl(cluster, "kv", "compact", second)) == f"compacted to revision {second}\n"
-    failed(ctl(cluster, "kv", "get", at, "--revision", first), "etcdserver: mvcc: required revision has been compacted")
+    failed(ctl(cluster, "kv", "get", at, "--revision", first),
+           "etcdserver: mvcc: required revision has been compacted")
 
 
-# ---- watch ---------------------------------------------------------------------------------------------------------------------
+# ---- watch -------------------------------------------------------------------------------------------------
 
 
 class Watching:
@@ -167,7 +177,7 @@ class Watching:
         self.child.communicate()
 
 
-def test_a_watch_begins_where_it_is_told_and_ends_after_its_count(cluster, at):
+def test_a_watch_begins_at_the_given_revision_and_ends_after_its_count(cluster, at):
     first = cluster.put(at + "a", "1")
     second = cluster.put(at + "b", "2")
     cluster.ok("/v3/kv/deleterange", {"key": b64(at + "a")})
@@ -176,7 +186,8 @@ def test_a_watch_begins_where_it_is_told_and_ends_after_its_count(cluster, at):
         f"PUT    {first}  {at}a  1\nPUT    {second}  {at}b  2\nDELETE {second + 1}  {at}a  (before: 1)\n")
     events = [json.loads(line) for line in done(ctl(cluster, *arguments, "--json")).splitlines()]
     assert [event.get("type", "PUT") for event in events] == ["PUT", "PUT", "DELETE"]
-    assert done(ctl(cluster, "watch", at, "--prefix", "--state", "--count", "1")) == f"PUT    {second}  {at}b  2\n"
+    assert (done(ctl(cluster, "watch", at, "--prefix", "--state", "--count", "1"))
+            == f"PUT    {second}  {at}b  2\n")
 
 
 def test_a_watch_goes_on_until_it_is_interrupted(cluster, at):
@@ -189,15 +200,18 @@ def test_a_watch_goes_on_until_it_is_interrupted(cluster, at):
         assert watching.child.communicate(timeout=30) == ("", "") and watching.child.returncode == 0
 
 
-# ---- leases --------------------------------------------------------------------------------------------------------------------
+# ---- leases ------------------------------------------------------------------------------------------------
 
 
 def test_leases(cluster, at):
-    lease = re.fullmatch(r"lease (0x[0-9a-f]{16}) granted for 60 s\n", done(ctl(cluster, "lease", "grant", "60"))).group(1)
-    wait_until(lambda: {"LEASE": lease} in rows(done(ctl(cluster, "lease", "list"))), 30, "every member to know it")
+    lease = re.fullmatch(r"lease (0x[0-9a-f]{16}) granted for 60 s\n",
+                         done(ctl(cluster, "lease", "grant", "60"))).group(1)
+    wait_until(lambda: {"LEASE": lease} in rows(done(ctl(cluster, "lease", "list"))), 30,
+               "every member to know it")
     done(ctl(cluster, "kv", "put", at, "x", "--lease", lease))
     assert rows(done(ctl(cluster, "kv", "get", at)))[0]["LEASE"] == lease
-    assert re.fullmatch(rf"lease {lease} lasts \d+ s of 60 s\n{at}\n", done(ctl(cluster, "lease", "ttl", lease, "--keys")))
+    assert re.fullmatch(rf"lease {lease} lasts \d+ s of 60 s\n{at}\n",
+                        done(ctl(cluster, "lease", "ttl", lease, "--keys")))
     decimal = str(int(lease, 16))
     assert done(ctl(cluster, "lease", "keepalive", decimal, "--once")) == f"lease {lease} renewed for 60 s\n"
     assert json.loads(done(ctl(cluster, "lease", "ttl", decimal, "--json")))["ID"] == decimal
@@ -212,8 +226,8 @@ def test_leases(cluster, at):
 def test_a_lease_is_kept_until_interrupted(cluster):
     """Longer than it lasts by itself."""
     lease = cluster.ok("/v3/lease/grant", {"TTL": 4})["ID"]
-    with subprocess.Popen([PROGRAM, "ctl", "--endpoints", cluster.endpoints, "lease", "keepalive", lease], text=True,
-                          stdout=subprocess.PIPE, stderr=subprocess.PIPE) as keeping:
+    with subprocess.Popen([PROGRAM, "ctl", "--endpoints", cluster.endpoints, "lease", "keepalive", lease],
+                          text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as keeping:
         try:
             for _ in range(5):
                 assert "renewed for" in keeping.stdout.readline()
@@ -225,7 +239,7 @@ def test_a_lease_is_kept_until_interrupted(cluster):
     assert int(cluster.ok("/v3/lease/timetolive", {"ID": lease})["TTL"]) >= 0
 
 
-# ---- members, status, fail-over --------------------------------------------------------------------------------------------------
+# ---- members, status, fail-over ----------------------------------------------------------------------------
 
 
 def test_members_are_listed_added_and_removed(cluster):
@@ -233,12 +247,14 @@ def test_members_are_listed_added_and_removed(cluster):
     assert sorted(member["NAME"] for member in members) == ["m0", "m1", "m2"]
     assert {member["ROLE"] for member in members} == {"voter"}
     # etcd refuses until all have been connected for five seconds; ctl asks again meanwhile.
-    result = ctl(cluster, "--timeout", "20s", "member", "add", f"127.0.0.1:{closed_port()}", "--learner", patience=40)
+    result = ctl(cluster, "--timeout", "20s", "member", "add", f"127.0.0.1:{closed_port()}", "--learner",
+                 timeout=40)
     added = done(result)
     new = re.match(r"member (0x[0-9a-f]{16}) added\n", added).group(1)
     roles = {row["ID"]: row["ROLE"] for row in rows(added.split("\n", 1)[1])}
     assert roles[new] == "learner" and len(roles) == 4
-    failed(ctl(cluster, "member", "promote", new), "etcdserver: can only promote a learner member which is in sync with leader")
+    failed(ctl(cluster, "member", "promote", new),
+           "etcdserver: can only promote a learner member which is in sync with leader")
     assert done(ctl(cluster, "member", "remove", new)).startswith(f"member {new} removed\n")
     failed(ctl(cluster, "member", "remove", "nobody"), "there is no member nobody")
     assert len(json.loads(done(ctl(cluster, "member", "list", "--json")))["members"]) == 3
@@ -251,11 +267,12 @@ def test_status_asks_each_endpoint_for_itself(cluster):
     etcd = "etcd %d.%d." % cluster.api_version
     version = run("--version").stdout.split()[-1] if cluster.kind == "outrider" else etcd
     assert all(row["VERSION"].startswith(version) for row in table)
-    nobody = f"127.0.0.1:{closed_port()}"
-    result = ctl(cluster, "status", endpoints=f"{cluster.endpoints},{nobody}")
-    assert result.returncode == 1 and result.stderr == f"outrider ctl: {nobody}: cannot be reached\n"
+    unusable = f"127.0.0.1:{closed_port()}"
+    result = ctl(cluster, "status", endpoints=f"{cluster.endpoints},{unusable}")
+    assert result.returncode == 1 and result.stderr == f"outrider ctl: {unusable}: cannot be reached\n"
     assert len(rows(result.stdout)) == 4
-    lines = [json.loads(line) for line in ctl(cluster, "status", "--json", endpoints=f"{nobody},{cluster.endpoints}").stdout.splitlines()]
+    lines = [json.loads(line) for line in ctl(
+        cluster, "status", "--json", endpoints=f"{unusable},{cluster.endpoints}").stdout.splitlines()]
     assert "error" in lines[0] and lines[1]["status"]["leader"] == lines[2]["status"]["leader"]
 
 
@@ -286,20 +303,20 @@ def test_another_endpoint_is_asked_when_one_refuses_or_stops(cluster, at):
 
 
 def test_without_a_majority_it_tells_that_nothing_happened(cluster, at):
-    """The two that are gone cannot be reached, which says less than the third one's answer."""
+    """The two that are gone cannot be reached, which says less than the third one's response."""
     if cluster.kind == "etcd":
         pytest.skip(not_applicable("etcd leaves it open: request timed out"))
     for index in (1, 2):
         cluster.kill(index)
     try:
         # Until then it hands writes to the one it takes for the leader, and their outcome is unknown.
-        wait_until(lambda: int(cluster.ok("/v3/maintenance/status", {}, cluster.members[0]).get("leader", 0)) == 0, 30,
-                   "the third one to know no leader")
+        wait_until(lambda: int(cluster.ok("/v3/maintenance/status", {}, cluster.members[0]).get("leader", 0))
+                   == 0, 30, "the third one to know no leader")
         alone = f"127.0.0.1:{cluster.ports[0]}"
         with concurrent.futures.ThreadPoolExecutor() as threads:  # each of them waits for a leader
             results = threads.map(lambda call: ctl(cluster, *call[0], **call[1]), [
-                (["kv", "put", at, "x"], {}), (["kv", "get", at], {}), (["kv", "get", at, "--timeout", "12s"], {}),
-                (["kv", "put", at, "x"], {"endpoints": alone})])
+                (["kv", "put", at, "x"], {}), (["kv", "get", at], {}),
+                (["kv", "get", at, "--timeout", "12s"], {}), (["kv", "put", at, "x"], {"endpoints": alone})])
         for result in results:
             failed(result, f"no endpoint could serve it: {alone}: etcdserver: no leader")
     finally:
@@ -311,17 +328,18 @@ def test_without_a_majority_it_tells_that_nothing_happened(cluster, at):
 
 
 def test_a_server_of_something_else_is_named(at):
-    """Python's knows no POST: nothing was written, and who says so is told."""
+    """Python's server rejects POST. Nothing was written, and the error names the endpoint."""
     with http.server.HTTPServer(("127.0.0.1", 0), http.server.SimpleHTTPRequestHandler) as other:
         thread = threading.Thread(target=lambda: [other.handle_request() for _ in ("a session", "the write")])
         thread.start()
-        nobody = f"127.0.0.1:{other.server_port}"
-        failed(run("ctl", "--endpoints", nobody, "kv", "put", at, "x"), f"{nobody}: the endpoint answered with HTTP status 501")
+        unusable = f"127.0.0.1:{other.server_port}"
+        failed(run("ctl", "--endpoints", unusable, "kv", "put", at, "x"),
+               f"{unusable}: the endpoint responded with HTTP status 501")
         thread.join()
 
 
-def test_without_an_endpoint_that_answers_it_fails_in_time(at):
-    nobody = f"127.0.0.1:{closed_port()}"
+def test_without_a_responding_endpoint_it_fails_in_time(at):
+    unusable = f"127.0.0.1:{closed_port()}"
     for words in (["kv", "put", at, "x"], ["kv", "get", at], ["watch", at], ["lease", "keepalive", "1"]):
-        failed(run("ctl", "--endpoints", nobody, "--timeout", "300ms", *words),
-               f"no endpoint answered: {nobody}: cannot be reached.*")
+        failed(run("ctl", "--endpoints", unusable, "--timeout", "300ms", *words),
+               f"no endpoint responded: {unusable}: cannot be reached.*")

@@ -1,4 +1,5 @@
-"""etcd's own clients, which speak gRPC, against outrider's quorum: etcdctl, python3-etcd3, and grpcio for what no client sends."""
+"""etcd's own clients, which speak gRPC, against outrider's quorum: etcdctl, python3-etcd3, and grpcio for
+what no client sends."""
 import concurrent.futures
 import contextlib
 import json
@@ -15,8 +16,8 @@ import grpc
 import pytest
 from etcd3 import etcdrpc
 
-from harness.coordination import PATIENCE, EtcdCluster, OutriderCluster, closed_port, key
 from harness import node_environment
+from harness.coordination import TIMEOUT, EtcdCluster, OutriderCluster, closed_port, key
 from harness.sidecar import run, wait_until
 
 ETCDCTL = os.environ.get("OUTRIDER_ETCDCTL", "etcdctl")  # for another version than Debian's
@@ -32,11 +33,13 @@ def cluster():
 
 
 def command(endpoints, *words):
-    return [ETCDCTL, "--endpoints", endpoints, "--dial-timeout", "20s", "--command-timeout", "20s", *map(str, words)]
+    return [ETCDCTL, "--endpoints", endpoints, "--dial-timeout", "20s", "--command-timeout", "20s",
+            *map(str, words)]
 
 
 def etcdctl(endpoints, *words, text="", check=True):
-    done = subprocess.run(command(endpoints, *words), input=text, capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(command(endpoints, *words), input=text, capture_output=True, text=True, timeout=60,
+                          check=False)
     assert done.returncode == 0 or not check, done
     return done.stdout if done.returncode == 0 else done.stderr.splitlines()[-1]
 
@@ -58,14 +61,15 @@ def failure(call):
 def watch(connection, name, **options):
     """A stream whose client has no more to say."""
     request = etcdrpc.WatchRequest(create_request=etcdrpc.WatchCreateRequest(key=name))
-    stream = etcdrpc.WatchStub(connection).Watch(iter([request]), timeout=PATIENCE, **options)
+    stream = etcdrpc.WatchStub(connection).Watch(iter([request]), timeout=TIMEOUT, **options)
     assert next(stream).created
     return stream
 
 
 def test_etcdctl_prints_the_same_for_etcd_and_for_outrider():
-    script = ["put a 1", "put b 2", "put a 3 --prev-kv", "get a --rev 2", "get a --from-key --order DESCEND --limit 1", "txn", "txn",
-              "del b --prev-kv", "compaction 4", "get a --rev 2", "get a --rev 99", "put c 1 --lease 7b", "lease timetolive 7b",
+    script = ["put a 1", "put b 2", "put a 3 --prev-kv", "get a --rev 2",
+              "get a --from-key --order DESCEND --limit 1", "txn", "txn", "del b --prev-kv",
+              "compaction 4", "get a --rev 2", "get a --rev 99", "put c 1 --lease 7b", "lease timetolive 7b",
               "lease list", "alarm list", "get a --consistency s", "member remove 7b"]
     txn = 'value("a") = "3"\n\nput a 4\n\nget a\n\n'
     with EtcdCluster(1) as theirs, OutriderCluster(1) as ours:
@@ -88,14 +92,17 @@ def test_etcdctl_keeps_leases_and_locks(cluster):
 def test_etcdctl_operates_the_cluster(cluster):
     etcdctl(cluster.endpoints, "endpoint", "health")
     etcdctl(cluster.endpoints, "defrag")
-    wait_until(lambda: len({line.split(", ")[1] for line in etcdctl(cluster.endpoints, "endpoint", "hashkv").splitlines()}) == 1)
-    ids = {member["name"]: member["ID"] for member in json.loads(etcdctl(cluster.endpoints, "member", "list", "-w", "json"))["members"]}
+    wait_until(lambda: len({line.split(", ")[1]
+                            for line in etcdctl(cluster.endpoints, "endpoint", "hashkv").splitlines()}) == 1)
+    ids = {member["name"]: member["ID"]
+           for member in json.loads(etcdctl(cluster.endpoints, "member", "list", "-w", "json"))["members"]}
     assert sorted(ids) == ["m0", "m1", "m2"]
     target = (cluster.leader() + 1) % 3
     etcdctl(cluster.endpoints, "move-leader", f"{ids[f'm{target}']:x}")
     assert cluster.leader() == target
     assert "bad leader transferee" in etcdctl(cluster.endpoints, "move-leader", "7b", check=False)
-    added = etcdctl(cluster.endpoints, "member", "add", "m3", "--learner", "--peer-urls", f"http://127.0.0.1:{closed_port()}")
+    added = etcdctl(cluster.endpoints, "member", "add", "m3", "--learner", "--peer-urls",
+                    f"http://127.0.0.1:{closed_port()}")
     etcdctl(cluster.endpoints, "member", "remove", re.search(r"Member +(\w+) added", added)[1])
 
 
@@ -103,7 +110,8 @@ def test_a_backup_of_etcdctl_is_one_that_outrider_reads(cluster, tmp_path):
     revision = cluster.put("large", "x" * 900_000)
     cluster.ok("/v3/kv/range", key("x"), cluster.members[0])  # this node has the write now
     etcdctl(at(cluster.members[0]), "snapshot", "save", tmp_path / "backup")
-    assert json.loads(run("ctl", "--json", "snapshot", "status", tmp_path / "backup").stdout)["revision"] == revision
+    assert (json.loads(run("ctl", "--json", "snapshot", "status", tmp_path / "backup").stdout)["revision"]
+            == revision)
 
 
 def test_a_watch_of_etcdctl_misses_nothing_in_a_rolling_restart(cluster):
@@ -128,17 +136,19 @@ def test_npms_etcd3(cluster):
                                    timeout=60) == b"done\n"
 
 
-@pytest.mark.filterwarnings("ignore:Exception in thread etcd3_watch")  # the library's thread outlives its channel
+# The library's thread outlives its channel.
+@pytest.mark.filterwarnings("ignore:Exception in thread etcd3_watch")
 def test_python_etcd3_and_a_json_client_watch_the_same_key(cluster):
     member = cluster.members[0]
-    with etcd3.client("127.0.0.1", member.port, timeout=PATIENCE, grpc_options=[("grpc.enable_http_proxy", 0)]) as client, \
-            cluster.watch(key("both"), member=member) as lines:
+    with etcd3.client("127.0.0.1", member.port, timeout=TIMEOUT,
+                      grpc_options=[("grpc.enable_http_proxy", 0)]) as client, \
+         cluster.watch(key("both"), member=member) as lines:
         assert lines.line()["created"]
         responses = queue.Queue()
         client.add_watch_callback("both", responses.put)
         lease = client.lease(100)
         client.put("both", b"\xff\0", lease)
-        assert responses.get(timeout=PATIENCE).events[0].value == b"\xff\0"
+        assert responses.get(timeout=TIMEOUT).events[0].value == b"\xff\0"
         assert lines.events(1)[0][2] == "\xff\0"
         assert lease.refresh()[0].TTL == 100
         assert client.replace("both", b"\xff\0", "new") and not client.replace("both", "other", "newer")
@@ -149,9 +159,11 @@ def test_python_etcd3_and_a_json_client_watch_the_same_key(cluster):
 def test_other_services_and_malformed_messages_are_refused(cluster):
     with channel(cluster.members[0]) as connection:
         def code(path, *messages, **options):
-            return failure(lambda: list(connection.stream_stream(path)(iter(messages), timeout=PATIENCE, **options)))[0]
+            return failure(
+                lambda: list(connection.stream_stream(path)(iter(messages), timeout=TIMEOUT, **options)))[0]
 
-        for path in ("/etcdserverpb.Auth/UserList", "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign", "/v3/kv/range"):
+        for path in ("/etcdserverpb.Auth/UserList", "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign",
+                     "/v3/kv/range"):
             assert code(path, b"") == Code.UNIMPLEMENTED
         put = etcdrpc.PutRequest(key=b"never", value=b"x" * 1000).SerializeToString()
         for messages in ([b"\xff"], [], [put, put], [b"x" * (5 << 20)]):
@@ -164,12 +176,15 @@ def test_other_services_and_malformed_messages_are_refused(cluster):
 def test_calls_that_are_cancelled_at_any_time_do_no_harm(cluster):
     def client(seed):
         draw, done = random.Random(seed), threading.Event()
-        create = etcdrpc.WatchRequest(create_request=etcdrpc.WatchCreateRequest(key=b"mix")).SerializeToString()
-        calls = {"KV/Put": [etcdrpc.PutRequest(key=b"mix", value=b"x" * 30_000).SerializeToString()], "Watch/Watch": [create] * 5,
-                 "Lease/LeaseKeepAlive": [b""] * 20, "Maintenance/Snapshot": [b""], "Maintenance/HashKV": [b""]}
+        create = etcdrpc.WatchRequest(
+            create_request=etcdrpc.WatchCreateRequest(key=b"mix")).SerializeToString()
+        calls = {"KV/Put": [etcdrpc.PutRequest(key=b"mix", value=b"x" * 30_000).SerializeToString()],
+                 "Watch/Watch": [create] * 5, "Lease/LeaseKeepAlive": [b""] * 20,
+                 "Maintenance/Snapshot": [b""], "Maintenance/HashKV": [b""]}
         for _ in range(int(os.environ.get("OUTRIDER_GRPC_ROUNDS", "5"))):
             with channel(draw.choice(cluster.members)) as connection:
-                begun = [connection.stream_stream(f"/etcdserverpb.{name}")(iter(calls[name]), metadata=[("hasleader", "true")])
+                begun = [connection.stream_stream(f"/etcdserverpb.{name}")(iter(calls[name]),
+                                                                           metadata=[("hasleader", "true")])
                          for name in draw.choices(list(calls), k=8)]
                 for call in begun[:6]:  # the others end with their connection
                     done.wait(draw.uniform(0, 0.02))
@@ -178,25 +193,28 @@ def test_calls_that_are_cancelled_at_any_time_do_no_harm(cluster):
     with concurrent.futures.ThreadPoolExecutor(3) as pool:
         list(pool.map(client, range(3)))
     for member in cluster.members:
-        wait_until(lambda: cluster.serves(member), PATIENCE)
-        wait_until(lambda: re.search(r"^outrider_control_watchers 0$", cluster.ask("/metrics", "", member, "GET")[1], re.M), PATIENCE)
+        wait_until(lambda: cluster.serves(member), TIMEOUT)
+        wait_until(lambda: re.search(r"^outrider_control_watchers 0$",
+                                     cluster.ask("/metrics", "", member, "GET")[1], re.M), TIMEOUT)
 
 
 def test_without_a_leader_only_calls_that_require_one_end(cluster):
     required = {"metadata": [("hasleader", "true")]}
     with channel(cluster.members[0]) as connection, contextlib.ExitStack() as later:
         health = connection.unary_unary("/grpc.health.v1.Health/Check")
-        assert health(b"", timeout=PATIENCE) == b"\x08\x01"  # SERVING
+        assert health(b"", timeout=TIMEOUT) == b"\x08\x01"  # SERVING
         strict, patient = watch(connection, b"k", **required), watch(connection, b"k")
         for member in cluster.members[1:]:
             member.signal(signal.SIGSTOP)
             later.callback(member.signal, signal.SIGCONT)
         assert failure(lambda: next(strict)) == (Code.UNAVAILABLE, "etcdserver: no leader")
         status = connection.unary_unary("/etcdserverpb.Maintenance/Status")
-        assert failure(lambda: status(b"", timeout=PATIENCE, **required)) == (Code.UNAVAILABLE, "etcdserver: no leader")
-        late = watch(connection, b"k", **required)  # it may begin, since a leader usually comes within moments
+        assert (failure(lambda: status(b"", timeout=TIMEOUT, **required))
+                == (Code.UNAVAILABLE, "etcdserver: no leader"))
+        # It may begin, since a leader usually comes within moments.
+        late = watch(connection, b"k", **required)
         assert failure(lambda: next(late)) == (Code.UNAVAILABLE, "etcdserver: no leader")
-        assert health(b"", timeout=PATIENCE) == b"\x08\x02"  # NOT_SERVING
+        assert health(b"", timeout=TIMEOUT) == b"\x08\x02"  # NOT_SERVING
         later.close()
-        wait_until(lambda: cluster.ask("/v3/kv/put", key("k"))[0] == 200, PATIENCE)
+        wait_until(lambda: cluster.ask("/v3/kv/put", key("k"))[0] == 200, TIMEOUT)
         assert next(patient).events[0].kv.key == b"k"

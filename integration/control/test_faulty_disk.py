@@ -1,13 +1,16 @@
-"""The disk that quorum_view.py puts under nodes: what it knows is what is there, and what a power loss leaves is what was synced."""
+"""The disk that quorum_view.py puts under nodes: what it knows is what is there, and what a power loss leaves
+is what was synced."""
 import errno
 import random
 import subprocess
 
 import pytest
 
+from harness import free_port
 from harness.faulty_disk import RECORD, VirtualDisk
-from harness.quorum import Refused, free_port, wait_for
+from harness.quorum import Refused
 from harness.quorum_torture import Node
+from harness.sidecar import wait_until
 
 ROOT = "/d"
 
@@ -40,7 +43,8 @@ SYNC_TOP = [TOP, ("S", 3, 2), ("E", 3, 2)]
     (FILE + SYNC_TOP, {"a": b""}),
     (FILE + SYNC_FILE + SYNC_TOP, {"a": b"one"}),
     (FILE + SYNC_FILE[:1] + SYNC_TOP, {"a": b""}),  # the sync did not end
-    (FILE + SYNC_TOP + [("S", 4, 7), ("W", 4, 3, b"two"), ("E", 4, 7)], {"a": b"one"}),  # written beside the sync
+    # Written beside the sync.
+    (FILE + SYNC_TOP + [("S", 4, 7), ("W", 4, 3, b"two"), ("E", 4, 7)], {"a": b"one"}),
     (FILE + SYNC_FILE + SYNC_TOP + [("T", 4, 1)], {"a": b"one"}),
     (FILE + SYNC_FILE + SYNC_TOP + [("R", -1, 0, b"/d/a", b"/d/b")], {"a": b"one"}),
     (FILE + SYNC_FILE + [("R", -1, 0, b"/d/a", b"/d/b")] + SYNC_TOP, {"b": b"one"}),
@@ -57,7 +61,8 @@ def test_chance_may_spare_what_was_not_synced_in_pieces(rng):
     """Whatever is left: names in their order, and bytes that were there at some time."""
     found = set()
     for _ in range(300):
-        disk = disk_of(*FILE, *SYNC_FILE, *SYNC_TOP, ("W", 4, 0, b"2" * 1500), ("T", 4, 700), ("O", 5, 1, b"/d/b"), ("O", 6, 1, b"/d/c"))
+        disk = disk_of(*FILE, *SYNC_FILE, *SYNC_TOP, ("W", 4, 0, b"2" * 1500), ("T", 4, 700),
+                       ("O", 5, 1, b"/d/b"), ("O", 6, 1, b"/d/c"))
         disk.lose(rng)
         names = left(disk)
         assert sorted(names) in (["a"], ["a", "b"], ["a", "b", "c"])
@@ -72,8 +77,10 @@ def test_a_record_that_is_not_whole_is_left_out():
 
 
 def test_what_a_killed_process_did_not_write_down_is_the_next_ones_to_sync(tmp_path):
-    """It was killed behind an unlink, a rename, a write and before their records: another went on with the files, and synced."""
-    known = FILE + SYNC_FILE + SYNC_TOP + [("O", 5, 1, b"/d/b.tmp"), ("W", 5, 0, b"two"), ("S", 5, 3), ("E", 5, 3)] + SYNC_TOP
+    """It was killed behind an unlink, a rename, a write and before their records: another went on with the
+    files, and synced."""
+    known = FILE + SYNC_FILE + SYNC_TOP + [("O", 5, 1, b"/d/b.tmp"), ("W", 5, 0, b"two"), ("S", 5, 3),
+                                           ("E", 5, 3)] + SYNC_TOP
     for synced, durable in (False, {"a": b"one", "b.tmp": b"two"}), (True, {"b": b"two", "c": b"three"}):
         disk = disk_of(*known)
         disk.process_ended()
@@ -83,14 +90,16 @@ def test_what_a_killed_process_did_not_write_down_is_the_next_ones_to_sync(tmp_p
         (tmp_path / "c").write_bytes(b"three")
         disk.catch_up(tmp_path)
         if synced:
-            disk.replay(records(("O", 7, 0, b"/d/c"), ("S", 7, 1), ("E", 7, 1), *[(op, 3, *rest) for op, _, *rest in SYNC_TOP]))
+            disk.replay(records(("O", 7, 0, b"/d/c"), ("S", 7, 1), ("E", 7, 1),
+                                *[(op, 3, *rest) for op, _, *rest in SYNC_TOP]))
         disk.lose(random.Random(0), spare=False)
         assert left(disk) == durable
 
 
 def test_a_file_is_followed_to_what_it_is(rng):
     for _ in range(50):
-        disk = disk_of(*FILE, ("W", 4, 900, rng.randbytes(700)), *SYNC_FILE, *SYNC_TOP, ("W", 4, 0, rng.randbytes(rng.randrange(2000))))
+        disk = disk_of(*FILE, ("W", 4, 900, rng.randbytes(700)), *SYNC_FILE, *SYNC_TOP,
+                       ("W", 4, 0, rng.randbytes(rng.randrange(2000))))
         real = bytearray(disk.top.now["a"].bytes_now())
         for at in rng.sample(range(1600), 3):
             real[at:at + 1] = b"?"
@@ -102,7 +111,7 @@ def test_a_file_is_followed_to_what_it_is(rng):
         assert left(disk) == {"a": real}
 
 
-# ---- under a real node ----------------------------------------------------------------------------------------------
+# ---- under a real node -------------------------------------------------------------------------------------
 
 @pytest.fixture
 def node():
@@ -115,7 +124,7 @@ def node():
 
 def lead(node):
     node.start()
-    wait_for("a leader", lambda: node.metric("outrider_control_leader") == 1)
+    wait_until(lambda: node.metric("outrider_control_leader") == 1, 30, "a leader")
 
 
 def test_it_knows_what_the_files_hold(node, tmp_path):

@@ -10,11 +10,12 @@ import time
 
 import pytest
 
-from soak import mesh_scenes
+from harness import toml_table
 from harness.coordination import KINDS
 from harness.exposition import scrape
 from harness.gossip_group import KEY, Member, agree, running
-from harness.sidecar import app, cluster, route, run, toml_table, wait_until
+from harness.sidecar import app, cluster, route, run, wait_until
+from soak import mesh_scenes
 
 
 @pytest.fixture
@@ -38,7 +39,8 @@ def test_callers_follow_the_members_of_a_service(start):
     a, b, c = group(start, "abc", drain={"delay": "500ms"})
     caller = start(Member("caller", [f"localhost:{b.gossip_port}"], service="shop"))
     assert caller.reached() == ["a", "b", "c"]  # as soon as it is ready
-    assert caller.ctl("members").stdout.splitlines()[1].split() == ["a", "ledger", "alive", "yes", a.endpoint, a.gossip_at]
+    assert caller.ctl("members").stdout.splitlines()[1].split() == ["a", "ledger", "alive", "yes", a.endpoint,
+                                                                    a.gossip_at]
 
     b.admin("/health/fail", "POST")
     wait_until(lambda: b.endpoint not in caller.endpoints())
@@ -46,7 +48,8 @@ def test_callers_follow_the_members_of_a_service(start):
     wait_until(lambda: b.endpoint in caller.endpoints())
 
     a.kill()
-    wait_until(lambda: all(one.members("dead") == ["a"] and a.endpoint not in one.endpoints() for one in (b, c, caller)))
+    wait_until(lambda: all(one.members("dead") == ["a"] and a.endpoint not in one.endpoints()
+                           for one in (b, c, caller)))
     assert scrape(caller).value("outrider_gossip_members", state="dead") == 1
     a.start()  # it has no `join`: the others find it
     agree([a, b, c, caller])
@@ -89,14 +92,17 @@ def test_three_rolling_restarts_change_the_key(start):
     assert "cannot decrypt" not in a.log(None) + b.log(None)
     outsider = start(Member("outsider", [a]))
     assert a.members() == ["a", "b"] and outsider.members() == ["outsider"]
-    wait_until(lambda: f"cannot decrypt a datagram from {outsider.gossip_at}" in a.log() and "no member of gossip.join" in outsider.log())
-    assert new not in a.log(None) + a.admin("/config").body.decode() + a.admin("/config?format=toml").body.decode()
+    wait_until(lambda: f"cannot decrypt a datagram from {outsider.gossip_at}" in a.log()
+               and "no member of gossip.join" in outsider.log())
+    assert (new not in a.log(None) + a.admin("/config").body.decode()
+            + a.admin("/config?format=toml").body.decode())
 
 
 def test_two_sidecars_of_one_name_both_serve_and_say_so(start):
-    twins = group(start, "aa")
-    for one, other in (twins, twins[::-1]):
-        wait_until(lambda: f"two sidecars have the name a, at {one.gossip_at} and at {other.gossip_at}" in one.log())
+    duplicates = group(start, "aa")
+    for one, other in (duplicates, duplicates[::-1]):
+        wait_until(lambda: f"two sidecars have the name a, at {one.gossip_at} and at {other.gossip_at}"
+                   in one.log())
         wait_until(lambda: len(one.endpoints()) == 2)
 
 
@@ -114,14 +120,16 @@ def test_forged_repeated_cut_and_oversize_packets_change_nothing(start, rng):
             pass
         assert b"ledger" not in ack[0]
         forged = [ping[:at] + bytes([ping[at] ^ 1]) + ping[at + 1:] for at in range(len(ping))]
-        for reason, datagrams in (("repeated", [ping] * 3), ("reflected", [ack[0]]), ("not_decrypted", forged),
+        for reason, datagrams in (("repeated", [ping] * 3),
+                                  ("reflected", [ack[0]]), ("not_decrypted", forged),
                                   ("not_decrypted", [ping[:size] for size in range(len(ping))]),
                                   ("oversize", [ping.ljust(1201), rng.randbytes(60000)])):
             before = dropped(a, reason)
             for datagram in datagrams:
                 spy.sendto(datagram, to)
             wait_until(lambda: dropped(a, reason) == before + len(datagrams), what=reason)
-        for text in (b"GET / HTTP/1.1\r\n\r\n", b"\0\0", b"\0\x64" + rng.randbytes(100), len(ping).to_bytes(2, "big") + ping):
+        for text in (b"GET / HTTP/1.1\r\n\r\n", b"\0\0", b"\0\x64" + rng.randbytes(100),
+                     len(ping).to_bytes(2, "big") + ping):
             with socket.create_connection(to, 5) as connection:
                 connection.sendall(text)
                 assert connection.recv(1) == b""
@@ -154,7 +162,8 @@ def test_marks_take_endpoints_out_for_all_but_never_more_than_half(start):
         a.admin(f"/members/avoid?endpoint={one.endpoint}&for=500ms", "POST")
     wait_until(lambda: late.reached() == ["a", "b", "c"] and not late.marks())
 
-    for words, code in ((["ledger:80"], 2), ([c.endpoint, "--for", "soon"], 2), ([c.endpoint, "--for", "31d"], 1), (["[::1]:80"], 0)):
+    for words, code in ((["ledger:80"], 2), ([c.endpoint, "--for", "soon"], 2),
+                        ([c.endpoint, "--for", "31d"], 1), (["[::1]:80"], 0)):
         assert a.ctl("avoid", *words).returncode == code
     assert a.admin("/members/avoid", "POST").status == 400
 
@@ -162,7 +171,8 @@ def test_marks_take_endpoints_out_for_all_but_never_more_than_half(start):
 def test_the_oldest_mark_counts_and_none_while_all_others_are_unhealthy(start):
     with app() as one, app() as two:
         low, high = sorted((one, two), key=lambda upstream: str(upstream.port))
-        a = start(Member("a", more=cluster("app", one.port, two.port, health={"interval": "500ms", "unhealthy_after": 1})))
+        a = start(Member("a", more=cluster("app", one.port, two.port,
+                                           health={"interval": "500ms", "unhealthy_after": 1})))
         first, second = (f"127.0.0.1:{upstream.port}" for upstream in (high, low))
         assert not a.ctl("avoid", first).stderr
         assert "no effect" in a.ctl("avoid", second).stderr
@@ -184,11 +194,12 @@ def test_another_service_at_a_dead_members_address_gets_no_requests(start):
     wait_until(lambda: not caller.endpoints())
 
 
-def test_a_verdict_counts_only_for_the_same_check(start):
-    with app(script=lambda exchange: exchange.reply(200 if exchange.request.target == b"/well" else 404, body=b"")) as upstream:
+def test_a_check_result_counts_only_for_the_same_check(start):
+    with app(script=lambda exchange: exchange.reply(200 if exchange.request.target == b"/well" else 404,
+                                                    body=b"")) as upstream:
         health = {"path": "/well", "interval": "200ms", "timeout": "200ms", "prober": "emergent-leader"}
         _, b = group(start, "ab", more=cluster("app", upstream.port, health=health))
-        time.sleep(0.5)  # verdicts arrive
+        time.sleep(0.5)  # check results arrive
         assert b.reload(b.body.replace("/well", "/typo"))[0] == 200
         wait_until(lambda: set(b.endpoints("app").values()) == {"unhealthy"})
 
@@ -202,9 +213,12 @@ def test_a_text_comes_from_a_neighbour_and_else_from_the_quorum(tmp_path):
 
         a = member("a")
         file = tmp_path / "next.toml"
-        file.write_text(route(respond={"body": "new"}) + cluster("ledger", discover="gossip:ledger") + "# a long text\n" * 20000)
-        wait_until(lambda: run("ctl", "--endpoints", quorum.endpoints, "kv", "get", "outrider/registry/ledger/a").stdout.count("process"))
-        done = run("ctl", "--endpoints", quorum.endpoints, "rollout", "apply", file, "--service", "ledger", "--now")
+        file.write_text(route(respond={"body": "new"}) + cluster("ledger", discover="gossip:ledger")
+                        + "# a long text\n" * 20000)
+        wait_until(lambda: run("ctl", "--endpoints", quorum.endpoints, "kv", "get",
+                               "outrider/registry/ledger/a").stdout.count("process"))
+        done = run("ctl", "--endpoints", quorum.endpoints, "rollout", "apply", file, "--service", "ledger",
+                   "--now")
         assert done.returncode == 0, done.stdout + done.stderr
 
         def given():
@@ -221,7 +235,8 @@ def test_a_text_comes_from_a_neighbour_and_else_from_the_quorum(tmp_path):
 
 @pytest.mark.parametrize("section, change, said", [
     ("gossip", {"keys": ["short"]}, "must have 32 to 256"), ("gossip", {"keys": []}, "gossip.keys"),
-    ("node", {"address": "a.example"}, "needs the IP address"), ("gossip", {"join": ["10.0.0.1:7946"]}, "cannot reach this sidecar")])
+    ("node", {"address": "a.example"}, "needs the IP address"),
+    ("gossip", {"join": ["10.0.0.1:7946"]}, "cannot reach this sidecar")])
 def test_mistakes_in_the_file_are_named(section, change, said):
     member = Member("a")
     getattr(member, section).update(change)
@@ -232,7 +247,8 @@ def test_mistakes_in_the_file_are_named(section, change, said):
 
 def test_gossip_begins_with_a_start_and_needs_its_port(start):
     a = Member("a")
-    gossip, a.gossip, a.body = a.gossip, None, a.body.replace('discover = "gossip:ledger"', 'endpoints = ["127.0.0.1:1"]')
+    gossip, a.gossip, a.body = (a.gossip, None,
+                                a.body.replace('discover = "gossip:ledger"', 'endpoints = ["127.0.0.1:1"]'))
     start(a)
     for done in (a.ctl("members"), a.ctl("allow", "10.0.0.1:80")):
         assert done.returncode == 1 and "no [gossip]" in done.stderr
@@ -253,7 +269,8 @@ def test_a_random_mix_ends_in_agreement(start, rng):
     checked = cluster("checked", discover="gossip:ledger", health=health)
     members = group(start, "abcd", more=checked)
     for _ in range(int(os.environ.get("OUTRIDER_GOSSIP_STEPS", 20))):
-        one, step = rng.choice(members[1:]), rng.choice(["kill", "restart", "pause", "reload", "avoid", "allow"])
+        one, step = (rng.choice(members[1:]),
+                     rng.choice(["kill", "restart", "pause", "reload", "avoid", "allow"]))
         if not one.alive():
             assert one.child.returncode == -9
             one.start()
@@ -264,25 +281,27 @@ def test_a_random_mix_ends_in_agreement(start, rng):
             time.sleep(rng.expovariate(3))
             one.signal(signal.SIGCONT)
         elif step == "reload":
-            assert one.reload(one.body.replace(checked, "") if checked in one.body else one.body + checked)[0] == 200
+            assert one.reload(one.body.replace(checked, "")
+                              if checked in one.body else one.body + checked)[0] == 200
         else:
-            assert one.admin(f"/members/{step}?endpoint={rng.choice(members[1:]).endpoint}", "POST").status == 200
+            assert one.admin(f"/members/{step}?endpoint={rng.choice(members[1:]).endpoint}",
+                             "POST").status == 200
         assert members[0].get(host="call").status in (200, 502)
     for one in members:
         if one.child.poll() == -9:
             one.start()
     agree(members)
-    wait_until(lambda: all(len(one.endpoints()) == 4 and (one.marks(), one.endpoints()) == (members[0].marks(), members[0].endpoints())
-                           for one in members), 30)
+    wait_until(lambda: all(len(one.endpoints()) == 4 and (one.marks(), one.endpoints())
+                           == (members[0].marks(), members[0].endpoints()) for one in members), 30)
 
 
 @pytest.fixture(scope="module")
 def scenes():
     """They mostly wait, so they run side by side."""
     with contextlib.ExitStack() as stack:
-        started = {name: stack.enter_context(subprocess.Popen([sys.executable, "-B", "-m", mesh_scenes.__name__, name], text=True,
-                                                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT))
-                   for name in mesh_scenes.SCENES}
+        started = {name: stack.enter_context(subprocess.Popen(
+            [sys.executable, "-B", "-m", mesh_scenes.__name__, name], text=True,
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT)) for name in mesh_scenes.SCENES}
         for child in started.values():
             child.expect_exit()  # a later test checks its status
         yield started

@@ -1,8 +1,10 @@
 """Rollouts and the registry with real processes, on outrider's quorum and on Debian's etcd-server.
 
-Most scenes wait for a lease of 10 s. So several run at once, each with a quorum of its own. The full size runs them one by one:
+Most scenes wait for a lease of 10 s. So several run at once, each with a quorum of its own. The full size
+runs them one by one:
 
-    OUTRIDER_BIN=build/release/cli/outrider PYTHONPATH=integration python3 -m control.test_rollouts --sidecars 30 --namespaces [pytest's arguments]
+    OUTRIDER_BIN=build/release/cli/outrider PYTHONPATH=integration python3 -m control.test_rollouts --sidecars
+    30 --namespaces [pytest's arguments]
 
 OUTRIDER_LONG=1 makes the random mix long, and the crowd 2,000.
 """
@@ -22,18 +24,17 @@ import time
 
 import pytest
 
-from harness import links
+from harness import SEED, free_port, links, not_applicable
 from harness.coordination import KINDS
 from harness.crowd import Crowd
 from harness.dns_server import DnsServer
-from harness import SEED, not_applicable
-from harness.service import PATIENCE, Service, eventually, says
-from harness.sidecar import PROGRAM, cluster, free_port, keeps_what_it_frees, namespace_or_skip, route, run
+from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
+from harness.sidecar import PROGRAM, cluster, is_sanitized, namespace_or_skip, route, run, wait_until
 
 LONG = "OUTRIDER_LONG" in os.environ
 SCENES = {}
 # A sanitizer learns nothing new from the second kind of quorum, and its processes need several times the CPU.
-QUORUMS, SCENES_AT_ONCE = (["outrider"], 4) if keeps_what_it_frees() else (sorted(KINDS), 8)
+QUORUMS, SCENES_AT_ONCE = (["outrider"], 4) if is_sanitized() else (sorted(KINDS), 8)
 STORE = '[store.keys]\nkind = "memory"\n'
 KEYED = route("pay", match={"path": "/pay"}, cluster="app", idempotency={"store": "keys"}) + cluster("app", 9)
 CALLER = route(cluster="ledger") + cluster("ledger", discover="registry:ledger", limits={"hold": "0s"})
@@ -53,7 +54,7 @@ def a_killed_ctl_takes_its_check_or_trial_along(service):
     slow = service.start()[0]
     slow.signal(signal.SIGSTOP)
     command = service.apply(says("one"), "--now")
-    eventually(lambda: service.keys("rollouts"), "the proposal")
+    wait_until(lambda: service.keys("rollouts"), TIMEOUT, "the proposal", POLL_INTERVAL)
     command.kill()
     slow.signal(signal.SIGCONT)
     service.ctl("undo").ends(0, "version 1 is undone")
@@ -70,7 +71,8 @@ def a_canary_that_is_cut_off_goes_back_and_catches_up_later(service):
     command, canary = service.trial("one")
     canary.cut()
     command.ends(1, "undone", canary.member)
-    eventually(lambda: canary.log(None).count("serving version 0") == 2, "the way back")
+    wait_until(lambda: canary.log(None).count("serving version 0") == 2, TIMEOUT, "the way back",
+               POLL_INTERVAL)
     service.apply(says("two"), "--now").ends(0)
     service.heal()
     service.all_say("two")
@@ -81,20 +83,21 @@ def a_canary_that_is_cut_off_goes_back_and_catches_up_later(service):
 def a_silent_sidecar_stops_a_rollout_and_keeps_what_it_can_serve(service):
     service.start(says("own") + STORE)
     away = service.new("away").start()
-    eventually(lambda: "away" in service.keys("registry"), "its registration")
+    wait_until(lambda: "away" in service.keys("registry"), TIMEOUT, "its registration", POLL_INTERVAL)
     service.apply(says("one"), "--now").ends(0)
     away.signal(signal.SIGSTOP)
     service.apply(says("two"), "--now").ends(1, "away: silent", "--without away")
     service.apply(KEYED + says("three"), "--now", "--without", "away").ends(0)
     away.signal(signal.SIGCONT)
-    eventually(lambda: service.keys("reports").get("away", {}).get("why"), "its refusal")
+    wait_until(lambda: service.keys("reports").get("away", {}).get("why"), TIMEOUT, "its refusal",
+               POLL_INTERVAL)
     assert (away.word(), away.page("/ready")[0]) == ("one", 200)
     assert "does not serve the current version 3" in away.page("/overview")[1]
     assert re.search(r"away .* refuses version 3: .*no store named 'keys'", service.ctl("status").ends(0))
 
 
 @scene
-def everybody_goes_on_without_the_quorum(service):
+def all_sidecars_go_on_without_the_quorum(service):
     service.start()
     service.apply(says("one"), "--now").ends(0)
     command, canary = service.trial("two")
@@ -111,7 +114,7 @@ def everybody_goes_on_without_the_quorum(service):
     service.quorum.restart(0)
     service.registered()
     assert canary.word() == "one", "the quorum still has `next`, and the canary stays back"
-    eventually(lambda: fresh.word() == "one", "the version")
+    wait_until(lambda: fresh.word() == "one", TIMEOUT, "the version", POLL_INTERVAL)
     old.end()
     old.control = ""
     assert old.start().word() == "own"
@@ -121,15 +124,15 @@ def everybody_goes_on_without_the_quorum(service):
 def expired_registrations_never_empty_a_cluster(service):
     sidecars = service.start(size=max(4, service.size))
     caller = service.new("shop-0", CALLER, "shop").start()
-    eventually(lambda: endpoints(caller) == len(sidecars), "all endpoints")
+    wait_until(lambda: endpoints(caller) == len(sidecars), TIMEOUT, "all endpoints", POLL_INTERVAL)
     with service.traffic([caller]) as statuses:
         for sidecar in sidecars:
             sidecar.cut()
-        eventually(lambda: not service.keys("registry"), "the end of all leases")
+        wait_until(lambda: not service.keys("registry"), TIMEOUT, "the end of all leases", POLL_INTERVAL)
         caller.logs("lost more than half")
         assert endpoints(caller) == (len(sidecars) + 1) // 2
         service.heal()
-        eventually(lambda: endpoints(caller) == len(sidecars), "all endpoints again")
+        wait_until(lambda: endpoints(caller) == len(sidecars), TIMEOUT, "all endpoints again", POLL_INTERVAL)
     assert set(statuses) == {200}
 
 
@@ -155,7 +158,7 @@ def a_node_that_stands_still_silences_no_sidecar(service):
     used = max(range(3), key=lambda index: relays[index].requests)
     service.quorum.members[used].signal(signal.SIGSTOP)
     other = service.quorum.members[used - 1]
-    eventually(lambda: service.quorum.serves(other), "a leader")
+    wait_until(lambda: service.quorum.serves(other), TIMEOUT, "a leader", POLL_INTERVAL)
     service.apply(says("one"), "--now").ends(0, f"{service.size} of {service.size}")
 
 
@@ -163,7 +166,8 @@ def a_node_that_stands_still_silences_no_sidecar(service):
 def the_judge_undoes_a_version_that_fails_now_and_then(service):
     service.start()
     with service.traffic():
-        service.apply(says("one", fault={"percent": 15, "abort": 503})).ends(1, "three reports in a row (503 by outrider")
+        service.apply(says("one", fault={"percent": 15, "abort": 503})).ends(
+            1, "three reports in a row (503 by outrider")
     service.all_say("own")
 
 
@@ -174,7 +178,7 @@ def the_judge_undoes_a_broken_version_and_waits_for_requests(service):
         service.apply(says("one", match={"path": "/typo"})).ends(1, "404 by outrider: no route matched")
     service.all_say("own")
     command = service.apply(says("two"), "--watch", "1s")
-    eventually(lambda: "waiting for more" in command.log(), "the wait")
+    wait_until(lambda: "waiting for more" in command.log(), TIMEOUT, "the wait", POLL_INTERVAL)
     with service.traffic() as statuses:
         command.ends(0, "0.0% of", f"{service.size} sidecars serve version 2")
     assert set(statuses) == {200} and set(service.words()) == {"two"}
@@ -187,7 +191,8 @@ def a_restored_quorum_takes_no_sidecar_back(service):
     service.back_up()
     service.apply(says("two"), "--now").ends(0)
     service.restore()
-    eventually(lambda: [one["serves"] for one in service.keys("reports").values()] == [2] * service.size, "the reports")
+    wait_until(lambda: [one["serves"] for one in service.keys("reports").values()] == [2] * service.size,
+               TIMEOUT, "the reports", POLL_INTERVAL)
     first.end()
     first.start()
     service.registered()
@@ -227,9 +232,12 @@ def versions_come_and_go_without_a_lost_request(service):
 def bad_texts_change_nothing(service):
     service.apply(says("one")).ends(1, "no sidecar is registered")
     first = service.start()[0]
-    for text, reason in ((says("x") + "#" * 512 * 1024, "larger than 512 KiB"), ("[[route", "not valid TOML"), ("", "at least one [[route]]"),
-                         (says("x", listener="other"), "sidecar.toml:3:12: route[1].listener: there is no listener"),
-                         (KEYED, "no store named 'keys'"), (says("${SECRET}"), "may not read the environment variable SECRET")):
+    for text, reason in ((says("x") + "#" * 512 * 1024, "larger than 512 KiB"),
+                         ("[[route", "not valid TOML"), ("", "at least one [[route]]"),
+                         (says("x", listener="other"),
+                          "sidecar.toml:3:12: route[1].listener: there is no listener"),
+                         (KEYED, "no store named 'keys'"),
+                         (says("${SECRET}"), "may not read the environment variable SECRET")):
         assert "hunter2" not in service.apply(text).ends(1, reason)
     assert service.keys("rollouts") == {} and "outrider_config_generation 1\n" in first.page("/metrics")[1]
     for junk in ("\xff[", '{"version":-1,"canaries":7}', '{"version":1,"sha256":"../../x"}'):
@@ -253,11 +261,13 @@ def one_no_stops_all_also_that_of_a_newcomer(service):
     service.apply(KEYED + says("three"), "--now", "--without", "picky").ends(0, "picky: not on version 3")
     picky.end()
     assert picky.start().word() == "own"
-    eventually(lambda: "cannot serve version 3" in picky.page("/ready")[1], "the reason")
+    wait_until(lambda: "cannot serve version 3" in picky.page("/ready")[1], TIMEOUT, "the reason",
+               POLL_INTERVAL)
     picky.routes += STORE
     picky.write()
     picky.signal(signal.SIGHUP)
-    eventually(lambda: picky.word() == "three" and picky.page("/ready")[0] == 200, "the version")
+    wait_until(lambda: picky.word() == "three" and picky.page("/ready")[0] == 200, TIMEOUT, "the version",
+               POLL_INTERVAL)
     service.apply(says("four")).ends(1, "--now allows the change")
 
 
@@ -265,11 +275,12 @@ def one_no_stops_all_also_that_of_a_newcomer(service):
 def a_trial_has_one_operator_and_ends_with_ctrl_c_or_undo(service):
     service.start()
     rivals = {name: service.apply(says(name), "--by", name) for name in ("ann", "bob")}
-    winner = eventually(lambda: service.keys("rollouts").get("next"), "a proposal")["by"]
+    winner = wait_until(lambda: service.keys("rollouts").get("next"), TIMEOUT, "a proposal",
+                        POLL_INTERVAL)["by"]
     rivals["ann" if winner == "bob" else "bob"].ends(1, f"{winner} was first")
     canary = service.canary(winner)
     canary.signal(signal.SIGHUP)
-    canary.logs("reload refused: a rollout is under way")
+    canary.logs("reload refused: a rollout is in progress")
     rivals[winner].signal(signal.SIGINT)
     rivals[winner].ends(1, "interrupted")
     service.all_say("own")
@@ -289,7 +300,7 @@ def undo_ends_a_bad_text_also_after_two_applies_and_beside_another_undo(service)
     service.ctl("undo", "--to", 2).ends(1, "never in use")
     hung.signal(signal.SIGSTOP)
     first = service.ctl("undo")
-    eventually(lambda: "next" in service.keys("rollouts"), "the proposal")
+    wait_until(lambda: "next" in service.keys("rollouts"), TIMEOUT, "the proposal", POLL_INTERVAL)
     service.ctl("undo", "--without", hung.member).ends(0)
     hung.signal(signal.SIGCONT)
     first.ends(1)
@@ -335,7 +346,8 @@ def a_service_of_one_skips_the_trial_and_history_is_bounded(service):
 def a_name_belongs_to_its_newest_registration(service):
     older = service.start()[0]
     newer = service.new(older.member).start()
-    older.logs(f"this one at {older.host}:{older.port} stays out of the registry while the newer one at {newer.host}:{newer.port}")
+    older.logs(f"this one at {older.host}:{older.port} stays out of the registry while the newer one at "
+               f"{newer.host}:{newer.port}")
     service.apply(says("one"), "--now").ends(0)
     service.all_say("one")
     assert service.keys("registry")[older.member]["address"].endswith(f":{newer.port}")
@@ -347,45 +359,51 @@ def a_name_belongs_to_its_newest_registration(service):
 def callers_leave_a_sidecar_that_drains(service):
     first = service.start()[0]
     banks = [service.new(f"bank-{number}", says("bank"), "bank").start() for number in range(3)]
-    eventually(lambda: all(bank.view()["registered"] and bank.page("/ready")[0] == 200 for bank in banks), "the banks")
+    wait_until(lambda: all(bank.view()["registered"] and bank.page("/ready")[0] == 200 for bank in banks),
+               TIMEOUT, "the banks", POLL_INTERVAL)
     with service.traffic([first]) as statuses:
         service.apply(CALLER.replace("registry:ledger", "registry:bank"), "--now").ends(0)
-        eventually(lambda: endpoints(first) == 3, "the endpoints")
+        wait_until(lambda: endpoints(first) == 3, TIMEOUT, "the endpoints", POLL_INTERVAL)
     assert set(statuses) == {200} and first.word() == "bank"
     for remaining in (2, 1):
         banks[remaining].end()
-        eventually(lambda count=remaining: endpoints(first) == count, "one endpoint less")
+        wait_until(lambda count=remaining: endpoints(first) == count, TIMEOUT, "one endpoint less",
+                   POLL_INTERVAL)
 
 
 @scene
-def whatever_happens_nobody_serves_a_refused_version(service):
+def whatever_happens_no_sidecar_serves_a_refused_version(service):
     """Kills `ctl` at any step, beside restarts, reloads and the loss of one of three nodes."""
     print(f"OUTRIDER_SEED={SEED}")
     rng = random.Random(SEED)
     sidecars = service.start(says("own") + STORE)
     service.new("picky").start()
-    eventually(lambda: "picky" in service.keys("registry"), "its registration")
+    wait_until(lambda: "picky" in service.keys("registry"), TIMEOUT, "its registration", POLL_INTERVAL)
     refused = set()
     for turn in range(200 if LONG else 10):
         command = service.apply(rng.choice(("", "", KEYED)) + says(str(turn)), *rng.choice(((), ("--now",))))
         time.sleep(rng.uniform(0, 0.3))  # any moment
         victim, node = rng.choice(sidecars), rng.randrange(3)
-        rng.choice((victim.kill, victim.end, lambda one=victim: one.signal(signal.SIGHUP), service.quorum.members[node].kill))()
+        rng.choice((victim.kill, victim.end, lambda one=victim: one.signal(signal.SIGHUP),
+                    service.quorum.members[node].kill))()
         time.sleep(rng.uniform(0, 0.1))
         command.signal(rng.choice((signal.SIGKILL, signal.SIGINT)))
         if not victim.alive():
             victim.start()
         if not service.quorum.members[node].alive():
             service.quorum.restart(node)
-        assert command.wait(PATIENCE) in (0, 1, -signal.SIGKILL, -signal.SIGINT) and "Sanitizer" not in command.log(), command.log()
+        assert command.wait(TIMEOUT) in (0, 1, -signal.SIGKILL,
+                                         -signal.SIGINT) and "Sanitizer" not in command.log(), command.log()
         if "next" in service.keys("rollouts"):
-            service.ctl("undo").wait(PATIENCE)
+            service.ctl("undo").wait(TIMEOUT)
         refused |= {number for number, record in service.keys("versions").items() if KEYED in record["text"]}
-    eventually(lambda: "next" not in service.keys("rollouts"), "the end of the last proposal")
+    wait_until(lambda: "next" not in service.keys("rollouts"), TIMEOUT, "the end of the last proposal",
+               POLL_INTERVAL)
     service.registered()
     service.apply(says("last"), "--now").ends(0)
     service.all_say("last")
-    assert not refused & {number for one in sidecars for number in re.findall(r"serving version (\d+)", one.log(None))}, SEED
+    assert not refused & {number for one in sidecars
+                          for number in re.findall(r"serving version (\d+)", one.log(None))}, SEED
 
 
 def play(name, kind):
@@ -399,7 +417,8 @@ def play(name, kind):
 def plays(request):
     """Starts the selected scenes."""
     chosen = [item.callspec.params for item in request.session.items if item.function is test_scene]
-    with concurrent.futures.ThreadPoolExecutor(1 if Service.size > 3 or Service.network else SCENES_AT_ONCE) as pool:
+    with concurrent.futures.ThreadPoolExecutor(1 if Service.size > 3 or Service.network
+                                               else SCENES_AT_ONCE) as pool:
         yield {(one["name"], one["kind"]): pool.submit(play, **one) for one in chosen}
         pool.shutdown(cancel_futures=True)
 
@@ -412,7 +431,8 @@ def test_scene(plays, name, kind):
 
 @pytest.mark.parametrize("kind", QUORUMS)
 def test_a_large_text_arrives_whole(kind):
-    """It is no scene, because under a sanitizer it needs the cores for itself: the text costs each process seconds of CPU."""
+    """It is no scene, because under a sanitizer it needs the cores for itself: the text costs each process
+    seconds of CPU."""
     if missing := KINDS[kind].missing():
         pytest.skip(missing)
     large = says("large") + "#" + '"' * 500_000
@@ -430,8 +450,9 @@ def test_a_crowd_starts_at_once_and_takes_a_version():
 
     async def gather(service):
         crowd = Crowd(service.quorum.ports)
-        await asyncio.wait_for(crowd.start(count), PATIENCE)
-        await asyncio.to_thread(service.apply(says("one"), "--now").ends, 0, f"{count:,} sidecars serve version 1")
+        await asyncio.wait_for(crowd.start(count), TIMEOUT)
+        await asyncio.to_thread(service.apply(says("one"), "--now").ends, 0,
+                                f"{count:,} sidecars serve version 1")
         crowd.close()
 
     with Service(KINDS["outrider"](1)) as service:
@@ -441,42 +462,52 @@ def test_a_crowd_starts_at_once_and_takes_a_version():
 def test_new_names_are_looked_up_before_the_switch(tmp_path):
     (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.1\n")
     namespace = namespace_or_skip(pytest, files={"/etc/resolv.conf": tmp_path / "resolv.conf"})
-    with namespace.entered(), DnsServer({("app.test", "A"): (60, ["127.0.0.1"])}) as dns, Service(KINDS["outrider"](1)) as service:
+    with namespace.entered(), DnsServer({("app.test", "A"): (60, ["127.0.0.1"])}) as dns, \
+         Service(KINDS["outrider"](1)) as service:
         service.network = None
-        app, slow, sidecar = service.new("app", says("app"), "app"), service.new("slow"), service.new("ledger-0")
+        app, slow, sidecar = service.new("app", says("app"),
+                                         "app"), service.new("slow"), service.new("ledger-0")
         slow.prefix = sidecar.prefix = namespace.prefix
         service.sidecars = [slow.start(), sidecar.start()]
         app.start()
         service.registered()
         slow.signal(signal.SIGSTOP)
-        command = service.apply(route(cluster="app") + cluster("app", f"app.test:{app.port}", limits={"hold": "0s"})
+        command = service.apply(route(cluster="app")
+                                + cluster("app", f"app.test:{app.port}", limits={"hold": "0s"})
                                 + cluster("typo", "typo.test:80"), "--now")
-        eventually(lambda: sidecar.view()["checked"] == 1, "the vote")
+        wait_until(lambda: sidecar.view()["checked"] == 1, TIMEOUT, "the vote", POLL_INTERVAL)
         dns.failing = True
         slow.signal(signal.SIGCONT)
         command.ends(0, "typo.test:80: ")
         assert sidecar.word() == "app"
-        service.apply(route(cluster="app") + cluster("app", "typo.test:80", limits={"hold": "0s"}), "--now").ends(0)
+        service.apply(route(cluster="app") + cluster("app", "typo.test:80", limits={"hold": "0s"}),
+                      "--now").ends(0)
         assert sidecar.fetch("/", sidecar.port)[0] == 503, "the former endpoints must not hide a wrong name"
     namespace.close()
 
 
 def test_wrong_usage_ends_with_2():
-    for words in (["status"], ["apply", "/no/file", "--service", "a"], ["status", "--service", "a/b"], ["undo", "--service", "a", "--to", "x"],
-                  ["apply", __file__, "--service", "a", "--canary", "0%"], ["apply", __file__, "--service", "a", "--watch", "5"]):
+    for words in (["status"], ["apply", "/no/file", "--service", "a"],
+                  ["status", "--service", "a/b"], ["undo", "--service", "a", "--to", "x"],
+                  ["apply", __file__, "--service", "a", "--canary", "0%"],
+                  ["apply", __file__, "--service", "a", "--watch", "5"]):
         assert run("ctl", "rollout", *words).returncode == 2, words
 
 
 def test_the_first_rollout_of_the_docs(tmp_path):
-    """Runs the shell blocks on free ports. Each line of the output blocks must appear, apart from its numbers."""
+    """Runs the shell blocks on free ports. Each line of the output blocks must appear, apart from its
+    numbers."""
     page = (pathlib.Path(__file__).parents[2] / "docs" / "rollouts.md").read_text().split("\n## ")[1]
     ports = {}
-    script = re.sub(r"\b(23(79|80)|808\d|990\d)\b", lambda found: ports.setdefault(found[0], str(free_port())),
+    script = re.sub(r"\b(23(79|80)|808\d|990\d)\b",
+                    lambda found: ports.setdefault(found[0], str(free_port())),
                     "".join(re.findall(r"```sh\n(.*?)```", page, re.S)))
-    with subprocess.Popen(["bash", "-c", script], cwd=tmp_path, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, process_group=0,
-                          env={**os.environ, "PATH": f"{os.path.dirname(PROGRAM)}:{os.environ['PATH']}", "no_proxy": "*"}) as shell:
+    with subprocess.Popen(["bash", "-c", script], cwd=tmp_path, text=True,
+                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, process_group=0,
+                          env={**os.environ, "PATH": f"{os.path.dirname(PROGRAM)}:{os.environ['PATH']}",
+                               "no_proxy": "*"}) as shell:
         try:
-            output = shell.communicate(timeout=2 * PATIENCE)[0]
+            output = shell.communicate(timeout=2 * TIMEOUT)[0]
         except subprocess.TimeoutExpired:
             os.killpg(shell.pid, signal.SIGKILL)
             raise

@@ -1,14 +1,16 @@
-"""Processes under test: outrider, and haproxy and nginx as the peers it is compared with.
+"""Child processes for the tests: the base class, and haproxy and nginx as reference proxies.
 
-Every process has its own group, its own directory and ports, is waited for with a deadline and is ended by its pid.
-No process gets a session of its own. Linux shares the CPU evenly among sessions (sched(7), "The autogroup feature"), so thirty busy
-children would starve the one session that holds all clients and applications of the tests.
-Nothing here sleeps in the hope that something has happened: readiness is asked for until it is there.
+Each process has its own process group, directory and ports. Each wait has a deadline and polls for readiness;
+nothing sleeps for a fixed time.
+
+No process gets its own session. Linux shares the CPU evenly among sessions (sched(7), "The autogroup
+feature"), so thirty busy children would starve the one session that holds the tests' clients and
+applications.
 
   OUTRIDER_BIN   the program (ctest sets it)
   OUTRIDER_SEED  the seed of every random choice (1); .ci/nightly draws a new one for each run
-  OUTRIDER_AS    outrider (default) | haproxy | nginx: which proxy the tests are pointed at. The peers serve to check
-                 the harness and to see where they differ; many expectations are outrider's own.
+  OUTRIDER_AS    outrider (default), haproxy or nginx: the proxy under test. The other two check the
+                 harness and show differences; many expectations hold only for outrider.
 """
 import collections
 import json
@@ -23,23 +25,27 @@ import tempfile
 import time
 
 from harness import children
-from harness.upstream import ScriptedUpstream
-from harness.wire import LISTENER_PORTS, PATIENCE, ProtocolError, RawClient
+from harness.wire import LISTENER_PORTS, RawClient
 
-AS_PEER = os.environ.get("OUTRIDER_AS", "outrider") != "outrider"  # then any refusal is as good as outrider's own form
-START_PATIENCE = 20.0
-STOP_PATIENCE = 15.0
+# With another proxy, any form of refusal passes.
+AS_PEER = os.environ.get("OUTRIDER_AS", "outrider") != "outrider"
+START_TIMEOUT = 20.0
+STOP_TIMEOUT = 15.0
 SEED = int(os.environ.get("OUTRIDER_SEED") or 1)
 NOT_APPLICABLE = "not applicable: "
-RUNNING = []  # processes whose logs are worth reading when a test fails
+# A failing test prints the logs of these processes.
+RUNNING = []
 
 
 TAKEN = collections.deque(maxlen=500)
 
 
 def free_port():
-    """A port nobody listens on, below the range from which the kernel takes ports for outgoing connections. It is this process's until it
-    ends, or has asked for 500 more: other tests run beside it, and none may be given it before somebody listens there."""
+    """Reserves an unused port below the kernel's ephemeral range.
+
+    Other test processes run concurrently, so the port stays reserved until this process exits or reserves 500
+    more.
+    """
     while True:
         port = random.SystemRandom().randrange(10240, 32000)
         taken = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -59,7 +65,8 @@ def free_port():
 
 
 def node_environment(package):
-    """The environment in which `node` finds an npm package of scripts/setup. Skips the test without that package."""
+    """The environment in which `node` finds an npm package of scripts/setup. Skips the test without that
+    package."""
     import pytest  # scripts use this module without pytest
     modules = pathlib.Path("/usr/local/lib/outrider-tests/node_modules")
     if not (modules / package).is_dir():
@@ -68,12 +75,13 @@ def node_environment(package):
 
 
 def not_applicable(reason):
-    """The reason of a skip that no installation would cure. With CI set, every other skip fails (conftest.py)."""
+    """The reason of a skip that no installation would cure. With CI set, every other skip fails
+    (conftest.py)."""
     return NOT_APPLICABLE + reason
 
 
 def json_lines(path):
-    """What a log holds so far: a reader beside the writer may see a part of its last write, so only lines with their end."""
+    """Returns the complete lines of a JSON log. The last write may be only partly visible."""
     try:
         return [json.loads(line) for line in path.read_text().split("\n")[:-1]]
     except OSError:
@@ -97,7 +105,7 @@ def toml_table(header, values):
 
 
 class Process:
-    """One child. `command` and `ready` come from the kind of proxy."""
+    """One child process. Subclasses define `command` and `ready`."""
 
     name = "process"
 
@@ -114,13 +122,13 @@ class Process:
 
     def start(self):
         with open(self.log_path, "ab") as log:
-            # The child dies with the test, also when ctest kills that for its timeout.
+            # The child dies with the test, also when ctest kills the test on a timeout.
             command = ["setpriv", "--pdeathsig", "KILL", *self.command()]
             self.child = children.Child(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                                         cwd=self.directory, process_group=0)
         self.child.read_log = self.log
         RUNNING.append(self)
-        deadline = time.monotonic() + START_PATIENCE
+        deadline = time.monotonic() + START_TIMEOUT
         while not self.ready():
             if self.child.poll() is not None:
                 code = self.child.wait()
@@ -128,8 +136,8 @@ class Process:
                 raise RuntimeError(f"{self.name} ended with {code} at its start:\n{self.log()}")
             if time.monotonic() > deadline:
                 self.kill()
-                raise RuntimeError(f"{self.name} was not ready in {START_PATIENCE} s:\n{self.log()}")
-            time.sleep(0.01)  # the pause of a poll, bounded by the deadline
+                raise RuntimeError(f"{self.name} was not ready in {START_TIMEOUT} s:\n{self.log()}")
+            time.sleep(0.01)
         return self
 
     def alive(self):
@@ -138,8 +146,8 @@ class Process:
     def signal(self, number):
         self.child.send_signal(number)
 
-    def wait(self, patience=STOP_PATIENCE):
-        return self.child.wait(patience)
+    def wait(self, timeout=STOP_TIMEOUT):
+        return self.child.wait(timeout)
 
     def kill(self):
         if self.alive():
@@ -152,7 +160,7 @@ class Process:
             RUNNING.remove(self)
 
     def stop(self):
-        """SIGTERM, a bounded wait, exit code 0."""
+        """Sends SIGTERM and requires exit code 0 within STOP_TIMEOUT."""
         try:
             if self.alive():
                 self.signal(signal.SIGTERM)
@@ -160,7 +168,8 @@ class Process:
                 code = self.wait()
             except subprocess.TimeoutExpired:
                 self.kill()
-                raise AssertionError(f"{self.name} did not end {STOP_PATIENCE} s after SIGTERM:\n{self.log()}") from None
+                raise AssertionError(
+                    f"{self.name} did not end {STOP_TIMEOUT} s after SIGTERM:\n{self.log()}") from None
             assert code == 0, f"{self.name} ended with {code}:\n{self.log()}"
         finally:
             self._forget()
@@ -183,11 +192,11 @@ class Process:
         if kind is None:
             self.stop()
         else:
-            self.kill()  # the test's own error is the one to show
+            self.kill()  # keeps the test's error visible
 
 
 def accepts(port):
-    """A listener that is about to close drops SYNs: no answer counts as no."""
+    """Returns whether the port accepts connections. A closing listener drops SYNs, so a timeout means no."""
     try:
         socket.create_connection(("127.0.0.1", port), 0.2).close()
         return True
@@ -195,74 +204,13 @@ def accepts(port):
         return False
 
 
-class Outrider(Process):
-    """`listener`, `route`, `cluster`, `runtime` add keys to the usual file; `extra` is appended as it stands."""
-
-    name = "outrider"
-
-    def __init__(self, upstream_port, listener=None, route=None, cluster=None, runtime=None, extra="", access="json"):
-        super().__init__()
-        program = os.environ.get("OUTRIDER_BIN")
-        if not program:
-            raise RuntimeError("OUTRIDER_BIN is not set: it names the program to test")
-        self.program = os.path.abspath(program)
-        self.access_log = self.directory / "access.log"
-        self.parts = {"listener": listener or {}, "route": route or {}, "cluster": cluster or {}, "runtime": runtime or {}}
-        self.upstream_port = upstream_port
-        self.access = access
-        self.extra = extra
-
-    def write_config(self):
-        self.port = free_port()
-        LISTENER_PORTS.add(self.port)
-        self.admin_port = free_port()
-        self.config = self.directory / "outrider.toml"
-        self.config.write_text(
-            toml_table("[runtime]", {"workers": 1, **self.parts["runtime"]})
-            + toml_table("[admin]", {"listen": f"127.0.0.1:{self.admin_port}"})
-            + toml_table("[log]", {"level": "debug", "access": str(self.access_log), "access_format": self.access})
-            + toml_table("[drain]", {"delay": "0s", "timeout": "2s"})
-            + toml_table("[[listener]]", {"name": "inbound", "listen": f"127.0.0.1:{self.port}", **self.parts["listener"]})
-            + toml_table("[[route]]", {"name": "all", "listener": "inbound", "cluster": "app", **self.parts["route"]})
-            + toml_table("[[cluster]]", {"name": "app", "endpoints": [f"127.0.0.1:{self.upstream_port}"],
-                                         **self.parts["cluster"]})
-            + self.extra)
-
-    def command(self):
-        return [self.program, "run", "-c", str(self.config)]
-
-    def start(self):
-        """A port can be taken between choosing and binding it; then other ports are tried."""
-        for attempt in range(3):
-            self.write_config()
-            try:
-                return super().start()
-            except RuntimeError as error:
-                if attempt == 2 or "in use" not in str(error).lower():
-                    raise
-
-    def ready(self):
-        try:
-            return self.admin("/ready").status == 200 and accepts(self.port)
-        except (OSError, ProtocolError):
-            return False
-
-    def admin(self, path, method=b"GET"):
-        with RawClient(self.admin_port, patience=5) as client:
-            return client.request(b"%s %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
-                                  % (method, path.encode()))
-
-    def access_lines(self):
-        return json_lines(self.access_log)
-
-
 class Haproxy(Process):
     name = "haproxy"
 
-    def __init__(self, upstream_port, patience="3s", **_):
+    def __init__(self, upstream_port, timeout="3s", **_):
         super().__init__()
         self.upstream_port = upstream_port
-        self.patience = patience
+        self.timeout = timeout
         self.port = free_port()
 
     def command(self):
@@ -276,9 +224,9 @@ defaults
   option forwardfor
   retries 1
   timeout connect 2s
-  timeout client {self.patience}
+  timeout client {self.timeout}
   timeout server 10s
-  timeout http-request {self.patience}
+  timeout http-request {self.timeout}
 frontend inbound
   bind 127.0.0.1:{self.port}
   default_backend app
@@ -292,17 +240,17 @@ backend app
         return accepts(self.port)
 
     def stop(self):
-        self.kill()  # its exit code is its own matter
+        self.kill()  # its exit code is ignored
         shutil.rmtree(self.directory, ignore_errors=True)
 
 
 class Nginx(Process):
     name = "nginx"
 
-    def __init__(self, upstream_port, patience="3s", **_):
+    def __init__(self, upstream_port, timeout="3s", **_):
         super().__init__()
         self.upstream_port = upstream_port
-        self.patience = patience
+        self.timeout = timeout
         self.port = free_port()
 
     def command(self):
@@ -320,8 +268,8 @@ http {{
   fastcgi_temp_path {self.directory}/fastcgi;
   uwsgi_temp_path {self.directory}/uwsgi;
   scgi_temp_path {self.directory}/scgi;
-  client_header_timeout {self.patience};
-  client_body_timeout {self.patience};
+  client_header_timeout {self.timeout};
+  client_body_timeout {self.timeout};
   client_max_body_size 0;
   upstream app {{ server 127.0.0.1:{self.upstream_port}; keepalive 8; }}
   server {{
@@ -335,7 +283,8 @@ http {{
   }}
 }}
 """)
-        return [shutil.which("nginx", path=os.environ["PATH"] + ":/usr/sbin"), "-c", str(config), "-p", str(self.directory)]
+        return [shutil.which("nginx", path=os.environ["PATH"] + ":/usr/sbin"), "-c", str(config), "-p",
+                str(self.directory)]
 
     def ready(self):
         return accepts(self.port)
@@ -343,59 +292,3 @@ http {{
     def stop(self):
         self.kill()
         shutil.rmtree(self.directory, ignore_errors=True)
-
-
-def subject(upstream_port, **options):
-    """The proxy the tests are pointed at."""
-    kind = os.environ.get("OUTRIDER_AS", "outrider")
-    return {"outrider": Outrider, "haproxy": Haproxy, "nginx": Nginx}[kind](upstream_port, **options)
-
-
-class Bench:
-    """A subject with its upstream, kept over the tests of a module and started anew when a test has ended it."""
-
-    def __init__(self, **options):
-        self.options = options
-        self.upstream = ScriptedUpstream()
-        self.proxy = subject(self.upstream.port, **options)
-        try:
-            self.proxy.start()
-        except BaseException:
-            self.upstream.stop()
-            raise
-
-    def fresh(self):
-        """Before each test."""
-        self.upstream.clear()
-        if not self.proxy.alive():
-            self.proxy._forget()
-            self.proxy = subject(self.upstream.port, **self.options).start()
-        return self
-
-    def check(self):
-        """After each test."""
-        assert self.proxy.alive(), f"{self.proxy.name} ended with {self.proxy.child.returncode}:\n{self.proxy.log()}"
-
-    def fence(self):
-        """Sends one ordinary request on a connection of its own and waits until it has reached the upstream: what
-        the proxy was going to forward before is there by then (one worker, one order). Returns its target."""
-        target = b"/fence-%d" % random.SystemRandom().randrange(1 << 40)
-        with self.proxy.client() as client:
-            response = client.request(b"GET %s HTTP/1.1\r\nHost: fence.example\r\nConnection: close\r\n\r\n" % target)
-        assert response.status == 200, f"the fence got {response.status}: {response.body!r}"
-        assert response.body == target, f"the fence got another request's answer: {response.body[:200]!r}"
-        assert self.upstream.wait_for(self.upstream.settled, 5), "the scripted upstream is behind"
-        return target
-
-    def reached(self, fence):
-        """Complete requests at the upstream apart from the fence."""
-        return [request for request in self.upstream.requests if request.target != fence]
-
-    def stop(self):
-        try:
-            self.proxy.stop()
-        finally:
-            self.upstream.stop()
-
-
-__all__ = ["AS_PEER", "Bench", "Haproxy", "Nginx", "Outrider", "PATIENCE", "Process", "accepts", "free_port", "subject"]

@@ -1,4 +1,4 @@
-"""Debian's headless Chromium, steered by chromedriver over the W3C WebDriver protocol: no Python package is needed."""
+"""Debian's headless Chromium, driven by chromedriver over W3C WebDriver. It needs no Python package."""
 import base64
 import contextlib
 import json
@@ -24,21 +24,25 @@ class Browser:
     def __init__(self, width=1200, height=900, scripts=True, dark=False):
         self.port = free_port()
         self.home = tempfile.TemporaryDirectory(prefix="outrider-browser-", ignore_cleanup_errors=True)
-        self.driver = subprocess.Popen(["chromedriver", f"--port={self.port}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, process_group=0,
-                                       env={"HOME": self.home.name, "PATH": "/usr/bin:/bin", "TMPDIR": self.home.name})
+        self.driver = subprocess.Popen(
+            ["chromedriver", f"--port={self.port}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
+            process_group=0, env={"HOME": self.home.name, "PATH": "/usr/bin:/bin", "TMPDIR": self.home.name})
         self.session = ""
         try:
             wait_until(self._listens, 20, "chromedriver")
-            arguments = ["--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--disable-background-networking",
-                         "--disable-component-update", "--no-first-run", f"--user-data-dir={self.home.name}/profile",
-                         f"--window-size={width},{height}"]
-            options = {"args": arguments, "prefs": {} if scripts else {"profile.managed_default_content_settings.javascript": 2}}
+            arguments = ["--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
+                         "--disable-background-networking", "--disable-component-update", "--no-first-run",
+                         f"--user-data-dir={self.home.name}/profile", f"--window-size={width},{height}"]
+            options = {"args": arguments,
+                       "prefs": {} if scripts else {"profile.managed_default_content_settings.javascript": 2}}
             started = self._call("POST", "/session", {"capabilities": {"alwaysMatch": {
                 "goog:chromeOptions": options, "goog:loggingPrefs": {"browser": "ALL"}}}})
             self.session = f"/session/{started['sessionId']}"
-            # A window has a least width; a phone has not.
-            self.command("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=width < 500)
-            self.command("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": "dark" if dark else "light"}])
+            # A window has a minimum width, but an emulated phone does not.
+            self.command("Emulation.setDeviceMetricsOverride", width=width, height=height,
+                         deviceScaleFactor=1, mobile=width < 500)
+            self.command("Emulation.setEmulatedMedia",
+                         features=[{"name": "prefers-color-scheme", "value": "dark" if dark else "light"}])
         except BaseException:
             self.close()
             raise
@@ -53,7 +57,7 @@ class Browser:
         if self.session:
             with contextlib.suppress(OSError, AssertionError):
                 self._call("DELETE", self.session)
-        # The browser is of the driver's group; it would outlive a driver whose session never began.
+        # The browser is in the driver's process group. Without a session it would outlive the driver.
         os.killpg(self.driver.pid, signal.SIGKILL)
         self.driver.wait(10)
         self.home.cleanup()
@@ -63,8 +67,8 @@ class Browser:
                                          data=None if method != "POST" else json.dumps(body or {}).encode(),
                                          headers={"Content-Type": "application/json"})
         try:
-            with urllib.request.urlopen(request, timeout=120) as answer:
-                return json.load(answer)["value"]
+            with urllib.request.urlopen(request, timeout=120) as response:
+                return json.load(response)["value"]
         except urllib.error.HTTPError as error:
             raise AssertionError(json.load(error)["value"]["message"]) from None
 
@@ -75,13 +79,13 @@ class Browser:
             return False
 
     def command(self, name, **parameters):
-        """One of the DevTools protocol."""
+        """Runs a command of the DevTools protocol."""
         return self._call("POST", f"{self.session}/goog/cdp/execute", {"cmd": name, "params": parameters})
 
     def open(self, url):
-        """Complaints of the page before are forgotten."""
+        """Opens the URL and discards the previous page's console errors."""
         self._call("POST", f"{self.session}/url", {"url": "about:blank"})
-        self.complaints()
+        self.console_errors()
         self._call("POST", f"{self.session}/url", {"url": url})
 
     def run(self, script, *arguments):
@@ -93,14 +97,16 @@ class Browser:
 
     def press(self, *keys):
         actions = [{"type": kind, "value": KEYS[key]} for key in keys for kind in ("keyDown", "keyUp")]
-        self._call("POST", f"{self.session}/actions", {"actions": [{"type": "key", "id": "keys", "actions": actions}]})
+        self._call("POST", f"{self.session}/actions",
+                   {"actions": [{"type": "key", "id": "keys", "actions": actions}]})
 
-    def complaints(self):
-        """What the console says: errors of scripts, what the content policy refused."""
-        return [entry["message"] for entry in self._call("POST", f"{self.session}/se/log", {"type": "browser"})]
+    def console_errors(self):
+        """Returns the console's messages: script errors and Content-Security-Policy violations."""
+        return [entry["message"]
+                for entry in self._call("POST", f"{self.session}/se/log", {"type": "browser"})]
 
     def picture(self, path):
-        """The whole page, as high as it is."""
+        """Saves a screenshot of the whole page."""
         shot = self.command("Page.captureScreenshot", captureBeyondViewport=True)
         with open(path, "wb") as file:
             file.write(base64.b64decode(shot["data"]))

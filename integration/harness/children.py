@@ -3,10 +3,10 @@
 Importing this module replaces subprocess.Popen. `check` then fails for each of these:
 
   * A child died of a signal that means a crash, such as SIGSEGV or SIGABRT.
-  * A child ended, and the test had not announced that. A test announces an exit by waiting for it, by sending a
-    signal that ends the child, or with `expect_exit`.
-  * A sanitizer wrote a report. Reports go to files of this module, so it also sees those of grandchildren, and of
-    children whose output a test discards.
+  * A child ended, and the test had not announced that. A test announces an exit by waiting for it, by sending
+    a signal that ends the child, or with `expect_exit`.
+  * A sanitizer wrote a report. Reports go to files of this module, so it also sees those of grandchildren,
+    and of children whose output a test discards.
 
 conftest.py calls `check` after each test. A script that imports the harness gets the same check when it ends.
 """

@@ -1,24 +1,26 @@
-"""A collector of traces for tests: takes OTLP over HTTP and reads it by the field numbers of opentelemetry-proto.
+"""A trace collector for tests. It receives OTLP over HTTP and decodes it by opentelemetry-proto's numbers.
 
-A field that the schema does not have, one of another wire type, or a text that is not UTF-8 fails the test, as it would make a real
-collector refuse the batch.
+An unknown field, a wrong wire type or invalid UTF-8 fails the test, because a real collector would refuse the
+batch.
 """
 import struct
 
 from harness.sidecar import wait_until
 from harness.upstream import ScriptedUpstream
 
-# Message -> number -> (name, type). Types: varint, fixed32, fixed64, bytes, text, or a message; a list: repeated.
+# Message -> number -> (name, type). Types: varint, fixed32, fixed64, bytes, text, or a message; a list:
+# repeated.
 SCHEMA = {
     "ExportTraceServiceRequest": {1: ("resource_spans", ["ResourceSpans"])},
-    "ResourceSpans": {1: ("resource", "Resource"), 2: ("scope_spans", ["ScopeSpans"]), 3: ("schema_url", "text")},
+    "ResourceSpans": {1: ("resource", "Resource"),
+                      2: ("scope_spans", ["ScopeSpans"]), 3: ("schema_url", "text")},
     "Resource": {1: ("attributes", ["KeyValue"]), 2: ("dropped_attributes_count", "varint")},
     "ScopeSpans": {1: ("scope", "InstrumentationScope"), 2: ("spans", ["Span"]), 3: ("schema_url", "text")},
     "InstrumentationScope": {1: ("name", "text"), 2: ("version", "text"), 3: ("attributes", ["KeyValue"])},
-    "Span": {1: ("trace_id", "bytes"), 2: ("span_id", "bytes"), 3: ("trace_state", "text"), 4: ("parent_span_id", "bytes"),
-             5: ("name", "text"), 6: ("kind", "varint"), 7: ("start_time_unix_nano", "fixed64"),
-             8: ("end_time_unix_nano", "fixed64"), 9: ("attributes", ["KeyValue"]), 15: ("status", "Status"),
-             16: ("flags", "fixed32")},
+    "Span": {1: ("trace_id", "bytes"), 2: ("span_id", "bytes"), 3: ("trace_state", "text"),
+             4: ("parent_span_id", "bytes"), 5: ("name", "text"), 6: ("kind", "varint"),
+             7: ("start_time_unix_nano", "fixed64"), 8: ("end_time_unix_nano", "fixed64"),
+             9: ("attributes", ["KeyValue"]), 15: ("status", "Status"), 16: ("flags", "fixed32")},
     "Status": {2: ("message", "text"), 3: ("code", "varint")},
     "KeyValue": {1: ("key", "text"), 2: ("value", "AnyValue")},
     "AnyValue": {1: ("string", "text"), 2: ("bool", "varint"), 3: ("int", "varint")},
@@ -38,7 +40,7 @@ def varint(data, at):
 
 
 def decode(data, message):
-    """The message as a dictionary; fields that are not there are None or []."""
+    """Returns the message as a dictionary. Absent fields are None or []."""
     fields = SCHEMA[message]
     out = {name: [] if isinstance(kind, list) else None for name, kind in fields.values()}
     at = 0
@@ -66,7 +68,8 @@ def decode(data, message):
 
 
 def attributes(message):
-    pairs = {one["key"]: next(value for value in one["value"].values() if value is not None) for one in message["attributes"]}
+    pairs = {one["key"]: next(value for value in one["value"].values() if value is not None)
+             for one in message["attributes"]}
     assert len(pairs) == len(message["attributes"]), "an attribute is there twice"
     return pairs
 
@@ -90,17 +93,19 @@ class Span:
 
 
 class Collector(ScriptedUpstream):
-    """`spans`: all that came, those of each worker in order; `answer`: what is said to a request with spans."""
+    """`spans` lists all received spans, in order for each worker. `respond` is the script for exports."""
 
-    def __init__(self, answer=None, port=0):
+    def __init__(self, respond=None, port=0):
         self.spans = []
         self.resources = []
-        self.answer = answer or (lambda exchange: exchange.reply(fields=[(b"Content-Type", b"application/x-protobuf")], body=b""))
+        self.respond = respond or (
+            lambda exchange: exchange.reply(fields=[(b"Content-Type", b"application/x-protobuf")], body=b""))
         super().__init__(self._take, port)
 
     def _take(self, exchange):
         request, body = exchange.request, exchange.read_body()
-        self.answer(exchange)  # first: a slow test program is no slow collector
+        # Responding first keeps a slow test from looking like a slow collector.
+        self.respond(exchange)
         try:
             assert (request.method, request.target) == (b"POST", b"/v1/traces")
             assert request.one("content-type") == b"application/x-protobuf"
@@ -112,7 +117,7 @@ class Collector(ScriptedUpstream):
             raise
 
     def of(self, path):
-        """The span of the only request for this path, and those of its attempts by their beginning."""
+        """Returns the span of the only request for this path, and its attempts' spans by start time."""
         def requests():
             assert not self.errors, self.errors
             return [span for span in self.spans if span.kind == SERVER and span["url.path"] == path]

@@ -1,7 +1,7 @@
-"""Clusters that speak etcd v3's API over HTTP, and a client of it that is plain http.client and json.
+"""Clusters that serve etcd's v3 API over HTTP, and a client built on http.client.
 
-EtcdCluster is Debian's etcd-server, OutriderCluster is `outrider control`; both are three processes on free ports of the
-loopback. What is said of one must hold for the other, so tests take a cluster and do not ask which it is.
+EtcdCluster runs Debian's etcd-server and OutriderCluster runs `outrider control`, each as three processes on
+loopback. Both must behave alike, so tests take either one.
 """
 import base64
 import functools
@@ -18,7 +18,7 @@ from email.utils import parsedate_to_datetime
 from harness import Process, free_port
 from harness.sidecar import PROGRAM, run, wait_until
 
-PATIENCE = 30.0
+TIMEOUT = 30.0
 ALL = b"\0"
 
 
@@ -35,7 +35,7 @@ def prefix_end(prefix):
 
 
 def key(name, end=None, **more):
-    """The part of a request that names a key or a range."""
+    """Returns the part of a request that names a key or a range."""
     return {"key": b64(name), **({} if end is None else {"range_end": b64(end)}), **more}
 
 
@@ -52,41 +52,43 @@ def compare(name, target, result, end=None, **union):
 
 
 class Stream:
-    """The answer to a request whose lines go on."""
+    """A streaming response with one JSON message a line."""
 
-    def __init__(self, port, path, body, patience=PATIENCE):
+    def __init__(self, port, path, body, timeout=TIMEOUT):
         text = body if isinstance(body, str) else json.dumps(body)
-        self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=patience)
+        self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
         self.connection.connect()
-        self.socket = self.connection.sock  # which http.client forgets when the stream is the connection's last answer
+        # http.client drops its socket when the response is the connection's last.
+        self.socket = self.connection.sock
         self.connection.request("POST", path, body=text)
         self.response = self.connection.getresponse()
         assert self.response.status == 200, self.response.read()
 
     def line(self):
-        """The next message, without its wrapping; None at the stream's end."""
+        """Returns the next message's result, or None at the end of the stream."""
         text = self.response.readline()
         return json.loads(text)["result"] if text else None
 
     def events(self, count):
-        """As (type, key, value, mod_revision), from as many messages as it takes."""
+        """Reads `count` events and returns them as (type, key, value, mod_revision)."""
         found = []
         while len(found) < count:
             for event in self.line().get("events", ()):
                 kv = event["kv"]
-                found.append((event.get("type", "PUT"), plain(kv["key"]), plain(kv.get("value", "")), int(kv["mod_revision"])))
+                found.append((event.get("type", "PUT"), plain(kv["key"]), plain(kv.get("value", "")),
+                              int(kv["mod_revision"])))
         assert len(found) == count, found
         return found
 
-    def silent(self, patience=0.3):
-        """Nothing comes in this time: for what must never come, so a slow machine cannot make it fail."""
-        self.socket.settimeout(patience)
+    def silent(self, timeout=0.3):
+        """Returns True if nothing arrives within the timeout. A slow machine cannot make this fail."""
+        self.socket.settimeout(timeout)
         try:
             return self.response.readline() == b"never"
         except TimeoutError:
             return True
         finally:
-            self.socket.settimeout(PATIENCE)
+            self.socket.settimeout(TIMEOUT)
 
     def close(self):
         self.response.close()
@@ -100,7 +102,7 @@ class Stream:
 
 
 class Member(Process):
-    """One process of a cluster; the cluster says how it is started."""
+    """One process of a cluster. The cluster supplies its command line."""
 
     def __init__(self, name, cluster):
         self.name = f"{cluster.kind}-{name}"
@@ -114,16 +116,17 @@ class Member(Process):
         return self.cluster.member_command(self)
 
     def ready(self):
-        return True  # a member serves when there is a majority: the cluster waits
+        return True  # Cluster.start waits for a majority
 
 
 class WebSocket:
-    """A stream of the API as a browser has it: a message each way is one JSON object. No client of this kind comes with Debian's Python."""
+    """An API stream over WebSocket, with one JSON object a message. Debian's Python has no such client."""
 
     def __init__(self, port, path, fields=""):
-        self.socket = socket.create_connection(("127.0.0.1", port), PATIENCE)
+        self.socket = socket.create_connection(("127.0.0.1", port), TIMEOUT)
         self.file = self.socket.makefile("rb")
-        self.socket.sendall(f"GET {path} HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
+        self.socket.sendall(f"GET {path} HTTP/1.1\r\nHost: x\r\n"
+                            "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
                             f"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n{fields}\r\n".encode())
         head = b"".join(iter(self.file.readline, b"\r\n")).decode()
         assert head.startswith("HTTP/1.1 101 ") and "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=" in head, head
@@ -131,10 +134,11 @@ class WebSocket:
     def send(self, message, kind=1):
         data, mask = json.dumps(message).encode() if kind == 1 else message, b"\x01\x02\x03\x04"
         size = bytes([0x80 | len(data)]) if len(data) < 126 else b"\xfe" + len(data).to_bytes(2, "big")
-        self.socket.sendall(bytes([0x80 | kind]) + size + mask + bytes(byte ^ mask[i % 4] for i, byte in enumerate(data)))
+        self.socket.sendall(bytes([0x80 | kind]) + size + mask
+                            + bytes(byte ^ mask[i % 4] for i, byte in enumerate(data)))
 
     def frame(self):
-        """Its kind and its payload."""
+        """Returns the next frame's opcode and payload."""
         first, size = self.file.read(2)
         if size > 125:
             size = int.from_bytes(self.file.read(2 if size == 126 else 8), "big")
@@ -155,7 +159,7 @@ class WebSocket:
 
 class Cluster:
     kind = "none"
-    api_version = (3, 4)  # the etcd whose JSON gateway it answers like
+    api_version = (3, 4)  # matching etcd gateway version
 
     def __init__(self, size=3):
         self.members = [Member(f"m{i}", self) for i in range(size)]
@@ -168,7 +172,7 @@ class Cluster:
         for member in self.members:
             member.start()
         for member in self.members:
-            wait_until(functools.partial(self.serves, member), PATIENCE, f"{member.name} serving")
+            wait_until(functools.partial(self.serves, member), TIMEOUT, f"{member.name} serving")
         return self
 
     def serves(self, member):
@@ -198,20 +202,21 @@ class Cluster:
         return ",".join(f"127.0.0.1:{port}" for port in self.ports)
 
     def next_member(self):
-        """Another one each time: what is written at one is read at another."""
+        """Returns the members in rotation, so that a write and the next read meet different ones."""
         self.turn += 1
         return self.members[self.turn % len(self.members)]
 
-    def ask(self, path, body, member=None, method="POST", patience=PATIENCE):
-        """The status and the parsed answer (text when it is no JSON)."""
+    def ask(self, path, body, member=None, method="POST", timeout=TIMEOUT):
+        """Returns the status and the body, parsed if it is JSON."""
         text = body if isinstance(body, str) else json.dumps(body)
-        connection = http.client.HTTPConnection("127.0.0.1", (member or self.next_member()).port, timeout=patience)
+        connection = http.client.HTTPConnection("127.0.0.1", (member or self.next_member()).port,
+                                                timeout=timeout)
         try:
             connection.request(method, path, body=text)
             response = connection.getresponse()
             assert parsedate_to_datetime(response.headers["Date"]), path
             raw = response.read().decode()
-            # http.client takes etcd's trailers behind an error's body for text.
+            # http.client reads etcd's trailers as part of an error's body.
             raw = raw.split("Grpc-Trailer-", 1)[0]
             kind = response.headers.get("Content-Type", "")
             return response.status, json.loads(raw) if kind.startswith("application/json") else raw
@@ -219,24 +224,24 @@ class Cluster:
             connection.close()
 
     def ok(self, path, body, member=None):
-        """The answer to a call that must succeed."""
-        status, answer = self.ask(path, body, member)
-        assert status == 200, (path, body, status, answer)
-        return answer
+        """Returns the response to a call that must succeed."""
+        status, response = self.ask(path, body, member)
+        assert status == 200, (path, body, status, response)
+        return response
 
     def body(self, path, body, member=None):
-        """… without its header, which must be whole: numbers as strings, none of them zero."""
-        answer = self.ok(path, body, member)
-        header = answer.pop("header")
+        """Like `ok`, but checks and removes the header, whose numbers must be positive and strings."""
+        response = self.ok(path, body, member)
+        header = response.pop("header")
         for name in ("cluster_id", "member_id", "revision", "raft_term"):
             assert isinstance(header[name], str) and int(header[name]) > 0, header
-        return answer
+        return response
 
     def revision(self):
         return int(self.ok("/v3/kv/range", key("x", count_only=True))["header"]["revision"])
 
     def put(self, name, value="", **more):
-        """The revision at which it was written."""
+        """Returns the revision of the write."""
         return int(self.ok("/v3/kv/put", put(name, value, **more))["header"]["revision"])
 
     def get(self, name):
@@ -247,35 +252,36 @@ class Cluster:
         return [plain(kv["key"]) for kv in self.ok("/v3/kv/range", body).get("kvs", [])]
 
     def refused(self, path, body, status, code, text):
-        """A refusal in the gateway's form, with etcd's words."""
-        answer = self.ask(path, body)
+        """Asserts that the call fails with etcd's message, in the JSON gateway's format."""
+        response = self.ask(path, body)
         expected = (status, {"error": text, "message": text, "code": code})
         if self.api_version >= (3, 5):
-            # The newer gateway has no member "error", and answers FAILED_PRECONDITION with 400.
+            # The newer gateway has no member "error", and maps FAILED_PRECONDITION to 400.
             expected = (400 if status == 412 else status, {"message": text, "code": code})
-        assert answer == expected, (path, body, answer)
+        assert response == expected, (path, body, response)
 
     def watch(self, create, *more, member=None):
-        """`more`: further messages in the same request."""
+        """Opens a watch. `more` holds further messages for the same request."""
         text = json.dumps({"create_request": create}) + "".join(json.dumps(message) for message in more)
         return Stream((member or self.next_member()).port, "/v3/watch", text)
 
     def leader(self):
-        """The index of the member that leads."""
+        """Returns the leader's index."""
         def leads(member):
             status = self.ok("/v3/maintenance/status", {}, member)
             return status.get("leader") == status["header"]["member_id"]
-        return wait_until(lambda: [i for i, member in enumerate(self.members) if member.alive() and leads(member)], PATIENCE, "a leader")[0]
+        return wait_until(lambda: [i for i, member in enumerate(self.members)
+                                   if member.alive() and leads(member)], TIMEOUT, "a leader")[0]
 
     def kill(self, index):
         member = self.members[index]
         os.killpg(member.child.pid, signal.SIGKILL)
-        member.child.wait(PATIENCE)
+        member.child.wait(TIMEOUT)
 
     def restart(self, index):
         member = self.members[index]
         member.start()
-        wait_until(functools.partial(self.serves, member), PATIENCE, f"{member.name} serving again")
+        wait_until(functools.partial(self.serves, member), TIMEOUT, f"{member.name} serving again")
 
 
 class EtcdCluster(Cluster):
@@ -288,7 +294,7 @@ class EtcdCluster(Cluster):
 
     @staticmethod
     def missing():
-        """Why it cannot be had; empty when it can."""
+        """Returns why this kind of cluster is unavailable, or an empty string."""
         return "" if shutil.which("etcd") else "Debian's etcd-server is not installed (scripts/setup test)"
 
     def member_command(self, member):
@@ -305,7 +311,8 @@ class OutriderCluster(Cluster):
 
     @staticmethod
     def missing():
-        text = subprocess.run([PROGRAM, "--help"], capture_output=True, text=True, check=True, timeout=30).stdout
+        text = subprocess.run([PROGRAM, "--help"], capture_output=True, text=True, check=True,
+                              timeout=30).stdout
         return "" if "\n  control " in text else "this outrider has no command `control`"
 
     def member_command(self, member):
@@ -326,7 +333,7 @@ KINDS = {kind.kind: kind for kind in (EtcdCluster, OutriderCluster)}
 
 
 def closed_port():
-    """A port that refuses."""
+    """Returns a port that refuses connections."""
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         return taken.getsockname()[1]

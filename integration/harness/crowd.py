@@ -1,6 +1,7 @@
-"""Thousands of stand-ins for sidecars in one process. Each has a sidecar's three connections and sends the quorum a sidecar's requests.
+"""Thousands of simulated sidecars in one process, each with a real sidecar's three quorum connections.
 
-They register, renew their leases, watch, fetch texts, accept every version and report it. They serve nothing.
+They register, renew their leases, watch, fetch configurations, and accept and report every version. They
+serve no traffic.
 """
 import asyncio
 import json
@@ -52,22 +53,25 @@ class Crowd:
             async with turn:
                 body = json.dumps(request)
                 self.requests += 1
-                writer.write(f"POST /v3/{path} HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+                writer.write(f"POST /v3/{path} HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
+                             f"{body}".encode())
                 head = (await reader.readuntil(b"\r\n\r\n")).lower()
                 assert head.startswith(b"http/1.1 200"), head + await reader.read(500)
                 if path == "watch":
                     return None
                 if b"chunked" not in head:
-                    return json.loads(await reader.readexactly(int(head.partition(b"content-length:")[2].split()[0])))
-                return json.loads(b"".join((await reader.readuntil(b"\r\n\r\n")).partition(b"\r\n0\r\n")[0].split(b"\r\n")[1::2]))
+                    return json.loads(
+                        await reader.readexactly(int(head.partition(b"content-length:")[2].split()[0])))
+                return json.loads(b"".join(
+                    (await reader.readuntil(b"\r\n\r\n")).partition(b"\r\n0\r\n")[0].split(b"\r\n")[1::2]))
         return call, reader
 
     def _every(self, seconds, call, path, request):
         async def repeat():
             await asyncio.sleep(random.uniform(0, seconds))
             while True:
-                answer = await call(path, request)
-                assert "result" not in answer or "TTL" in answer["result"], "a lease has expired"
+                response = await call(path, request)
+                assert "result" not in response or "TTL" in response["result"], "a lease has expired"
                 await asyncio.sleep(seconds)
         self.tasks.append(asyncio.create_task(repeat()))
 
@@ -80,14 +84,19 @@ class Crowd:
 
         async def transact(values):
             """Returns the numbers of `current` and `next`."""
-            txn = {"success": [{"request_put": put(name, json.dumps(value), lease=lease)} for name, value in values.items()] + reads}
+            txn = {"success": [{"request_put": put(name, json.dumps(value), lease=lease)}
+                               for name, value in values.items()] + reads}
             if values:
                 txn["failure"] = reads
-                txn["compare"] = [compare(name, "MOD", "EQUAL", mod_revision=known.get(name, {}).get("mod_revision", 0)) for name in (registry, reports)]
-            answer = await main("kv/txn", txn)
+                txn["compare"] = [compare(name, "MOD",
+                                          "EQUAL", mod_revision=known.get(name, {}).get("mod_revision", 0))
+                                  for name in (registry, reports)]
+            response = await main("kv/txn", txn)
             known.clear()
-            known.update({plain(kv["key"]): kv for part in answer["responses"] for kv in part.get("response_range", {}).get("kvs", ())})
-            return [json.loads(plain(known[name]["value"]))["version"] if name in known else 0 for name in (ROLLOUTS + "current", ROLLOUTS + "next")]
+            known.update({plain(kv["key"]): kv for part in response["responses"]
+                          for kv in part.get("response_range", {}).get("kvs", ())})
+            return [json.loads(plain(known[name]["value"]))["version"] if name in known else 0
+                    for name in (ROLLOUTS + "current", ROLLOUTS + "next")]
 
         report["serves"], _ = await transact({})
         lease = (await leases("lease/grant", {"TTL": 10}))["ID"]

@@ -1,4 +1,4 @@
-"""A name server for tests: answers over UDP what `zone` holds at that moment, NXDOMAIN for the rest, and counts."""
+"""A UDP name server for tests. It serves the current `zone`, or NXDOMAIN, and records the queries."""
 import socket
 import struct
 import threading
@@ -20,7 +20,10 @@ def encode_record(kind, value):
 
 
 class DnsServer:
-    """zone: {(name, "A"|"AAAA"|"SRV"): (ttl, [values])}; a name of which another type exists answers empty, not NXDOMAIN."""
+    """`zone` maps (name, type) to (ttl, [values]). The types are "A", "AAAA" and "SRV".
+
+    A name that exists only with another type gets an empty response, not NXDOMAIN.
+    """
 
     def __init__(self, zone, port=53):
         self.zone = dict(zone)
@@ -61,9 +64,9 @@ class DnsServer:
             question = query[12:at + 5]
             self.asked.append((name, kind))
             if not self.silent:
-                self._sock.sendto(self._answer(query[:2], question, name, kind), peer)
+                self._sock.sendto(self._response_to(query[:2], question, name, kind), peer)
 
-    def _answer(self, identity, question, name, kind):
+    def _response_to(self, identity, question, name, kind):
         ttl, values = self.zone.get((name, kind), (0, []))
         known = any(have == name for have, _ in self.zone)
         code = 2 if self.failing else 0 if known else 3

@@ -1,4 +1,4 @@
-"""Strict readers of Prometheus text 0.0.4 and OpenMetrics 1.0.0: what a scraper would refuse, they refuse."""
+"""Strict parsers for Prometheus text 0.0.4 and OpenMetrics 1.0.0. They refuse what a scraper refuses."""
 import math
 import re
 
@@ -54,7 +54,8 @@ class Exposition:
         assert len({key for key, _ in pairs}) == len(pairs), f"a label twice: {line}"
         suffixes = SUFFIXES[self._kind] if not (self._kind == "counter" and not self.open_metrics) else [""]
         assert name in [self._family + suffix for suffix in suffixes], f"{line} under {self._family}"
-        unescaped = frozenset((key, re.sub(r'\\(.)', lambda m: {"n": "\n"}.get(m[1], m[1]), value)) for key, value in pairs)
+        unescaped = frozenset((key, re.sub(r'\\(.)', lambda m: {"n": "\n"}.get(m[1], m[1]), value))
+                              for key, value in pairs)
         assert (name, unescaped) not in self.samples, f"twice: {line}"
         value = float(match.groups()[-1])
         assert not math.isnan(value) or self._kind == "gauge"
@@ -67,7 +68,8 @@ class Exposition:
         for name, labels, value in self.order:
             if name.endswith("_bucket") and self.types.get(name[:-7]) == "histogram":
                 rest = frozenset((k, v) for k, v in labels.items() if k != "le")
-                series.setdefault((name[:-7], rest), []).append((float(labels["le"].replace("Inf", "inf")), value))
+                series.setdefault((name[:-7], rest),
+                                  []).append((float(labels["le"].replace("Inf", "inf")), value))
         for (family, rest), buckets in series.items():
             bounds = [bound for bound, _ in buckets]
             counts = [count for _, count in buckets]
@@ -86,11 +88,11 @@ class Exposition:
 
 
 def scrape(sidecar, accept=None, port=None):
-    """Asks for the metrics and reads them strictly in the format that the answer claims."""
-    answer = sidecar.admin("/metrics", fields=[("Accept", accept)] if accept else (), port=port)
-    assert answer.status == 200
-    kind = answer.one("content-type")
+    """Fetches /metrics and parses it strictly, in the format that the response declares."""
+    response = sidecar.admin("/metrics", fields=[("Accept", accept)] if accept else (), port=port)
+    assert response.status == 200
+    kind = response.one("content-type")
     if kind == b"application/openmetrics-text; version=1.0.0; charset=utf-8":
-        return Exposition(answer.body.decode(), open_metrics=True)
+        return Exposition(response.body.decode(), open_metrics=True)
     assert kind == b"text/plain; version=0.0.4; charset=utf-8", kind
-    return Exposition(answer.body.decode(), open_metrics=False)
+    return Exposition(response.body.decode(), open_metrics=False)

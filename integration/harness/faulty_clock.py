@@ -1,4 +1,7 @@
-"""The clocks of a node that is started with libfaulty_clock.so (tests/faulty_clock): a wall clock that jumps, a monotonic one that is fast or slow."""
+"""Controls the clocks of a node that runs with libfaulty_clock.so (tests/faulty_clock).
+
+The wall clock can jump, and the monotonic clock can run fast or slow.
+"""
 import mmap
 import os
 import pathlib
@@ -12,7 +15,7 @@ def library():
 
 
 class FaultyClock:
-    """Of one node."""
+    """The clocks of one node."""
 
     def __init__(self, beside):
         self.switches = pathlib.Path(beside) / "clock.control"
@@ -24,14 +27,14 @@ class FaultyClock:
         return {"FAULTY_CLOCK_CONTROL": str(self.switches)}
 
     def set_wall(self, seconds):
-        """So far from the machine's, from now on."""
+        """Sets the wall clock's offset from the machine's, with immediate effect."""
         struct.pack_into("<q", self.control, 0, round(seconds * 1e9))
 
     def wall(self):
         return CONTROL.unpack(self.control[:])[0] / 1e9
 
     def set_rate(self, error):
-        """0.05: 5 % fast. From the next start of the node on."""
+        """Sets the rate error (0.05 is 5 % fast). It takes effect at the node's next start."""
         struct.pack_into("<q", self.control, 8, round(error * 1e6))
 
     def wall_reads(self):

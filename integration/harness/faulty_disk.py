@@ -1,11 +1,11 @@
-"""The disk under a node that is started with libfaulty_disk.so (tests/faulty_disk): errors on demand, and power losses.
+"""Injects disk errors and power losses into a node that runs with libfaulty_disk.so (tests/faulty_disk).
 
-The library writes down what the node does to its files. From that a VirtualDisk knows what has been synced; a power loss makes the
-directory anew from it, and from what chance lets survive of the rest:
-  * names (created, renamed, deleted, made directories): those since the last fsync of their directory, up to some point in their order.
-    Which is what journalling file systems give; a file that was synced may still be lost with its name
-  * bytes and sizes: those since the file's last fdatasync, up to some write, or beyond that page by page or sector by sector in any order,
-    with the old bytes between
+The library journals the node's file operations, from which a VirtualDisk knows what is synced. A power loss
+rebuilds the directory from the synced state and a random part of the rest:
+  * Name changes since the directory's last fsync survive up to some point in their order, as on journalling
+    file systems. A synced file may still be lost with its name.
+  * Data and sizes since the file's last fdatasync survive up to some write. Later writes survive page by page
+    or sector by sector in any order, with the old bytes between.
 """
 import errno
 import mmap
@@ -25,7 +25,7 @@ def library():
 
 
 class Inode:
-    """A file's bytes or a directory's names: as they are on the disk, and what has been done since."""
+    """A file's bytes or a directory's names: the durable state and the pending operations."""
 
     def __init__(self, directory=False):
         self.directory = directory
@@ -44,23 +44,23 @@ class Inode:
         del self.pending[:count]
         self.done += count
 
-
     def bytes_now(self):
-        """A file's, as the process sees them."""
+        """Returns a file's bytes as the process sees them."""
         found = bytearray(self.durable)
         for operation in self.pending:
             apply(found, operation)
         return bytes(found)
 
     def follow(self, real):
-        """The file is `real`: what leads there is pending."""
+        """Adds the pending operations that turn the file into `real`."""
         now = self.bytes_now()
         if now == real:
             return
         if len(now) != len(real):
             self.pending.append(("truncate", len(real)))
             now = now[:len(real)].ljust(len(real), b"\0")
-        at = next((at for at in range(0, len(real), SECTOR) if now[at:at + SECTOR] != real[at:at + SECTOR]), len(real))
+        at = next((at for at in range(0, len(real), SECTOR) if now[at:at + SECTOR] != real[at:at + SECTOR]),
+                  len(real))
         if at < len(real):
             self.pending.append(("write", at, real[at:]))
 
@@ -89,7 +89,7 @@ def apply(state, operation):
 
 
 class VirtualDisk:
-    """What the journal tells, without any file: replay() takes records, lose() decides what a power loss leaves."""
+    """An in-memory model of the journal. replay() reads records, and lose() simulates a power loss."""
 
     def __init__(self, root):
         self.root = str(root)
@@ -98,7 +98,7 @@ class VirtualDisk:
         self.syncs = {}
 
     def _find(self, path):
-        """The directory and the name in it."""
+        """Returns the parent directory and the name in it."""
         if path == self.root:
             return self.top, None
         inode = self.top
@@ -112,7 +112,7 @@ class VirtualDisk:
         apply(directory.now, operation)
 
     def replay(self, text):
-        """How many bytes of it are whole records: a killed process may leave a part of its last."""
+        """Replays whole records and returns their size. A killed process may leave a partial record."""
         at = 0
         while at + RECORD.size <= len(text):
             operation, fd, number, first, second = RECORD.unpack_from(text, at)
@@ -143,7 +143,8 @@ class VirtualDisk:
         else:
             directory, name = self._find(first.decode())
             if name is not None:
-                self._change(directory, ("link", name, Inode(directory=True)) if operation == "M" else ("unlink", name))
+                self._change(directory,
+                             ("link", name, Inode(directory=True)) if operation == "M" else ("unlink", name))
 
     def _open(self, fd, flags, path):
         directory, name = self._find(path)
@@ -161,8 +162,10 @@ class VirtualDisk:
         self.syncs.clear()
 
     def catch_up(self, path, inode=None):
-        """Another process goes on with the files at `path`: what the last one did and had no time to write down, since it was killed, has
-        been done, and is durable when this one syncs it."""
+        """Adopts the files at `path` before a new process starts.
+
+        A killed process may have made changes that it did not journal. They become pending operations.
+        """
         inode = inode or self.top
         there = {entry.name: entry for entry in pathlib.Path(path).iterdir()}
         for name in sorted(set(there) - set(inode.now)):
@@ -170,8 +173,8 @@ class VirtualDisk:
                 self._change(inode, ("link", name, Inode(directory=True)))
                 continue
             content = there[name].read_bytes()
-            origin = next((old for old, child in inode.now.items()
-                           if old not in there and not child.directory and child.bytes_now() == content), None)
+            origin = next((old for old, child in inode.now.items() if old not in there and not child.directory
+                           and child.bytes_now() == content), None)
             self._change(inode, ("rename", origin, name) if origin else ("link", name, Inode()))
         for name in sorted(set(inode.now) - set(there)):
             self._change(inode, ("unlink", name))
@@ -182,14 +185,14 @@ class VirtualDisk:
                 child.follow(there[name].read_bytes())
 
     def sync_all(self, inode=None):
-        """As if all of it had been synced."""
+        """Makes every pending operation durable."""
         inode = inode or self.top
         inode.commit(inode.mark())
         for child in inode.durable.values() if inode.directory else ():
             self.sync_all(child)
 
     def lose(self, rng, spare=True):
-        """The power fails: what was not synced is gone, or (`spare`) not, as chance has it. What is left counts as synced."""
+        """Simulates a power loss. With `spare`, some unsynced data survives and counts as synced."""
         self._lose(self.top, rng, spare, set())
 
     def _lose(self, inode, rng, spare, seen):
@@ -214,7 +217,7 @@ class VirtualDisk:
                 self._lose(child, rng, spare, seen)
 
     def write_to(self, path, inode=None):
-        """The durable state as files."""
+        """Writes the durable state as files."""
         inode = inode or self.top
         for name, child in inode.durable.items():
             where = pathlib.Path(path) / name
@@ -227,7 +230,7 @@ class VirtualDisk:
 
 
 def mixed(old, first, beyond, rng):
-    """`first`, with pieces of what came before and after it."""
+    """Returns `first`, mixed with pieces of the earlier and later versions."""
     how = rng.choice(["none", "tail", "pages", "sectors"])
     if how == "none":
         return first
@@ -237,7 +240,7 @@ def mixed(old, first, beyond, rng):
         versions = [version[at:at + piece] for version in (old, first, beyond)]
         if versions[0] == versions[1] == versions[2]:
             continue
-        # The tail of a torn write: its beginning is there.
+        # A torn write keeps its beginning.
         chosen = versions[2] if how == "tail" and rng.random() < 0.8 else rng.choice(versions)
         out[at:at + piece] = (chosen + bytes(piece))[:len(out[at:at + piece])]
         if how == "tail" and chosen is not versions[2]:
@@ -247,7 +250,7 @@ def mixed(old, first, beyond, rng):
 
 
 class FaultyDisk:
-    """Of one node: its directory, the library's journal and its switches."""
+    """One node's data directory, with the library's journal and control file."""
 
     def __init__(self, root, beside):
         self.root = pathlib.Path(root)
@@ -259,22 +262,23 @@ class FaultyDisk:
         self.virtual = VirtualDisk(self.root)
 
     def environment(self):
-        """Of a program on this disk, beside the library in LD_PRELOAD."""
-        return {"FAULTY_DISK_ROOT": str(self.root), "FAULTY_DISK_JOURNAL": str(self.journal), "FAULTY_DISK_CONTROL": str(self.switches)}
+        """Returns the variables that a program on this disk needs, besides LD_PRELOAD."""
+        return {"FAULTY_DISK_ROOT": str(self.root), "FAULTY_DISK_JOURNAL": str(self.journal),
+                "FAULTY_DISK_CONTROL": str(self.switches)}
 
-    # Each switch is written alone: the node counts in the same file.
+    # Each field is written separately, because the node keeps counters in the same file.
     def fail_syncs(self, error=errno.EIO):
         struct.pack_into("<i", self.control, 0, error)
 
     def lie(self, on=True):
-        """Syncs succeed and do nothing, as on a disk with a volatile cache that says otherwise."""
+        """Makes syncs succeed without effect, like a disk with a volatile write cache."""
         struct.pack_into("<i", self.control, 4, int(on))
 
     def room(self, size):
         struct.pack_into("<q", self.control, 8, size)
 
     def delay_syncs(self, seconds):
-        """Each takes so much longer."""
+        """Adds this delay to each sync."""
         struct.pack_into("<I", self.control, 24, round(seconds * 1e3))
 
     def heal(self):
@@ -286,11 +290,11 @@ class FaultyDisk:
         return CONTROL.unpack(self.control[:])[3]
 
     def delayed(self):
-        """Syncs that took longer."""
+        """Returns the number of delayed syncs."""
         return CONTROL.unpack(self.control[:])[5]
 
     def absorb(self):
-        """The process has ended: what it wrote to the journal is known from now on."""
+        """Replays the journal of a process that has exited."""
         if self.journal.exists():
             self.virtual.replay(self.journal.read_bytes())
             self.journal.write_bytes(b"")
@@ -302,7 +306,7 @@ class FaultyDisk:
             self.virtual.catch_up(self.root)
 
     def power_loss(self, rng, spare=True):
-        """The process has been killed."""
+        """Simulates a power loss. The caller must have killed the process."""
         self.absorb()
         self.virtual.lose(rng, spare)
         shutil.rmtree(self.root, ignore_errors=True)

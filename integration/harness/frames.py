@@ -1,4 +1,4 @@
-"""HTTP/2 as frames: a client that sends exactly what it is told, and notes every frame that comes (RFC 9113 section 4.1)."""
+"""A frame-level HTTP/2 client (RFC 9113 section 4.1). It sends frames verbatim and records all replies."""
 import collections
 import dataclasses
 import socket
@@ -7,10 +7,11 @@ import struct
 import hpack
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(10)
+DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = (
+    range(10))
 END_STREAM, ACK, END_HEADERS, PADDED, WITH_PRIORITY = 1, 1, 4, 8, 32
-(NO_ERROR, PROTOCOL_ERROR, INTERNAL_ERROR, FLOW_CONTROL_ERROR, SETTINGS_TIMEOUT, STREAM_CLOSED, FRAME_SIZE_ERROR, REFUSED_STREAM, CANCEL,
- COMPRESSION_ERROR, CONNECT_ERROR, ENHANCE_YOUR_CALM) = range(12)
+(NO_ERROR, PROTOCOL_ERROR, INTERNAL_ERROR, FLOW_CONTROL_ERROR, SETTINGS_TIMEOUT, STREAM_CLOSED,
+ FRAME_SIZE_ERROR, REFUSED_STREAM, CANCEL, COMPRESSION_ERROR, CONNECT_ERROR, ENHANCE_YOUR_CALM) = range(12)
 ENABLE_PUSH, MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_FRAME_SIZE, MAX_HEADER_LIST_SIZE = 2, 3, 4, 5, 6
 NO_RFC7540_PRIORITIES = 9
 HIGHEST = 2**31 - 1
@@ -46,7 +47,7 @@ def literal(text):
 
 
 def block(fields):
-    """HPACK without its table, so that blocks can be sent in any order."""
+    """Encodes HPACK without the dynamic table, so that blocks can be sent in any order."""
     return b"".join(b"\0" + literal(name) + literal(value) for name, value in fields)
 
 
@@ -61,17 +62,19 @@ def cut(payload):
 
 def headers(stream, fields, end=True):
     parts = cut(fields if isinstance(fields, bytes) else block(fields))
-    return b"".join(frame(CONTINUATION if n else HEADERS, stream, part, (end and n == 0) | END_HEADERS * (n == len(parts) - 1))
+    return b"".join(frame(CONTINUATION if n else HEADERS,
+                          stream, part, (end and n == 0) | END_HEADERS * (n == len(parts) - 1))
                     for n, part in enumerate(parts))
 
 
 def data(stream, payload, end=False):
     parts = cut(payload)
-    return b"".join(frame(DATA, stream, part, int(end and n == len(parts) - 1)) for n, part in enumerate(parts))
+    return b"".join(frame(DATA, stream, part, int(end and n == len(parts) - 1))
+                    for n, part in enumerate(parts))
 
 
 class Reader:
-    """Cuts a server's bytes into frames. A head and its CONTINUATIONs are one frame, with `fields`."""
+    """Splits a server's bytes into frames. HEADERS and its CONTINUATIONs become one frame with `fields`."""
 
     def __init__(self):
         self.buffer = bytearray()
@@ -84,11 +87,13 @@ class Reader:
             one = Frame(*struct.unpack(">BBI", self.buffer[3:9]), bytes(self.buffer[9:9 + size]), None)
             del self.buffer[:9 + size]
             if one.kind == CONTINUATION:
-                one = self.begun._replace(payload=self.begun.payload + one.payload, flags=self.begun.flags | one.flags)
+                one = self.begun._replace(payload=self.begun.payload + one.payload,
+                                          flags=self.begun.flags | one.flags)
             if one.kind != HEADERS:
                 yield one
             elif one.flags & END_HEADERS:
-                yield one._replace(fields=[(bytes(name), bytes(value)) for name, value in self.decoder.decode(one.payload, raw=True)])
+                yield one._replace(fields=[(bytes(name), bytes(value))
+                                           for name, value in self.decoder.decode(one.payload, raw=True)])
             else:
                 self.begun = one
 
@@ -112,9 +117,10 @@ class Stream:
 
 
 class FrameClient:
-    """Stream 0 stands for the connection. `stream_window`: how much the server may send on a stream without further word."""
+    """Stream 0 stands for the connection. `stream_window` is each stream's initial receive window."""
 
-    def __init__(self, port, stream_window=HIGHEST, greet=True, acknowledge=True, receive_buffer=None, wrap=None):
+    def __init__(self, port, stream_window=HIGHEST, send_preface=True, acknowledge=True, receive_buffer=None,
+                 wrap=None):
         self.sock = socket.socket()
         if receive_buffer:
             self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
@@ -131,7 +137,7 @@ class FrameClient:
         self.pongs = 0
         self.closed = False
         self.next_id = 1
-        if greet:
+        if send_preface:
             self.send(PREFACE + setting(INITIAL_WINDOW_SIZE, stream_window) + window(0, HIGHEST - WINDOW))
             self.until(lambda: self.settings)
 
@@ -142,7 +148,7 @@ class FrameClient:
         self.sock.close()
 
     def send(self, frames):
-        """False when the server has closed."""
+        """Returns False when the server has closed the connection."""
         try:
             self.sock.sendall(frames)
             return True
@@ -185,7 +191,7 @@ class FrameClient:
         self.until(lambda: self.pongs > before)
 
     def end(self):
-        """Waits for the server to close; the code of its last GOAWAY."""
+        """Waits for the server to close, and returns the code of its last GOAWAY."""
         self.until(lambda: self.closed)
         return self.goaways[-1][1] if self.goaways else None
 

@@ -1,15 +1,15 @@
-"""Members of gossip for tests and measurements: on loopback, or each on a machine of links.py."""
+"""Gossip members for tests and benchmarks, on loopback or each in a namespace of links.py."""
 import contextlib
 import json
 
-from harness import links
-from harness.sidecar import Sidecar, cluster, free_port, listener, route, run, toml_table, wait_until
+from harness import free_port, links, toml_table
+from harness.sidecar import Sidecar, cluster, listener, route, run, wait_until
 
 KEY = "a key for tests, with more than 32 characters"
 
 
 class OnMachine(Sidecar):
-    """A sidecar in the namespace of a links.Port; with None in that of the test."""
+    """A sidecar in the namespace of a links.Port, or in the test's own if `machine` is None."""
 
     def __init__(self, body, machine, **options):
         super().__init__(body, prefix=machine.prefix() if machine else (), **options)
@@ -27,11 +27,15 @@ class OnMachine(Sidecar):
 
 
 class Member(OnMachine):
-    """Answers with its name, and sends the host `call` to the members of `ledger`. `join`: members or addresses. `more`: further sections."""
+    """Responds with its name, and routes the host `call` to the members of `ledger`.
+
+    `join` holds members or addresses. `more` holds further sections of the configuration.
+    """
 
     def __init__(self, name, join=(), service="ledger", keys=(KEY,), machine=None, more="", **options):
         host = links.address(machine.number) if machine else "127.0.0.1"
-        super().__init__(route("call", match={"host": "call"}, cluster="ledger", rewrite={"host": "a"}) + route(respond={"body": name})
+        super().__init__(route("call", match={"host": "call"}, cluster="ledger", rewrite={"host": "a"})
+                         + route(respond={"body": name})
                          + cluster("ledger", discover="gossip:ledger", balance="round-robin") + more,
                          machine, listeners=lambda this: listener(this.port, host=host), **options)
         self.member, self.host, self.gossip_port = name, host, 7946 if machine else free_port()
@@ -45,7 +49,8 @@ class Member(OnMachine):
         return f"{self.host}:{self.port}"
 
     def text(self):
-        return toml_table("[node]", self.node) + (toml_table("[gossip]", self.gossip) if self.gossip else "") + super().text()
+        return toml_table("[node]", self.node) + (toml_table("[gossip]", self.gossip)
+                                                  if self.gossip else "") + super().text()
 
     def members(self, state="alive"):
         return sorted(one["name"] for one in self.json("/members")["members"] if one["state"] == state)
@@ -59,9 +64,9 @@ class Member(OnMachine):
         return {one["endpoint"]: one.get("state") for one in found["endpoints"]}
 
     def reached(self):
-        answers = [self.get(host="call") for _ in range(8)]
-        assert all(answer.status == 200 for answer in answers), answers
-        return sorted({answer.body.decode() for answer in answers})
+        responses = [self.get(host="call") for _ in range(8)]
+        assert all(response.status == 200 for response in responses), responses
+        return sorted({response.body.decode() for response in responses})
 
     def ctl(self, *words):
         return run("ctl", "gossip", *words, "--admin", f"127.0.0.1:{self.admin_port}")
@@ -75,7 +80,7 @@ class Member(OnMachine):
 
 @contextlib.contextmanager
 def running():
-    """Gives a function that starts a sidecar. Those that were not killed must end in order."""
+    """Yields a function that starts a sidecar. Each sidecar that was not killed must exit cleanly."""
     with contextlib.ExitStack() as stack:
         def start(sidecar):
             stack.push(lambda *failure: None if sidecar.child.poll() == -9 else sidecar.__exit__(*failure))
@@ -83,15 +88,16 @@ def running():
         yield start
 
 
-def agree(members, patience=30):
-    """Waits until each of them knows exactly these processes as alive and ready."""
+def agree(members, timeout=30):
+    """Waits until every member sees exactly these members as alive and ready."""
     def view(member):
         return [one for one in member.json("/members")["members"] if one["state"] == "alive"]
 
     def agreed():
         first = view(members[0])
-        return len(first) == len(members) and all(one["ready"] for one in first) and all(view(other) == first for other in members[1:])
-    wait_until(agreed, patience, f"the agreement of {json.dumps([member.member for member in members])}")
+        return (len(first) == len(members) and all(one["ready"] for one in first)
+                and all(view(other) == first for other in members[1:]))
+    wait_until(agreed, timeout, f"the agreement of {json.dumps([member.member for member in members])}")
 
 
 def cut(network, some, others):

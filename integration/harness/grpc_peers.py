@@ -16,7 +16,7 @@ def echo(requests, context):
 
 
 def fails(code, **trailers):
-    """Answers Trailers-Only."""
+    """Returns a script that sends a Trailers-Only response."""
     def script(requests, context):
         list(requests)
         context.set_trailing_metadata(metadata(trailers))
@@ -29,13 +29,16 @@ def metadata(keys):
 
 
 class GrpcServer(grpc.GenericRpcHandler):
-    """Script n serves the n-th call, and the last one all further calls. `health`: the serving status of each service."""
+    """Script n serves the n-th call, and the last one all further calls. `health`: the serving status of each
+    service."""
 
     def __init__(self, *scripts, credentials=None, options=()):
         self.scripts, self.calls, self.health = scripts or (echo,), [], {"": 1}
-        self.server = grpc.server(concurrent.futures.ThreadPoolExecutor(32), handlers=[self], options=[("grpc.so_reuseport", 0), *options])
+        self.server = grpc.server(concurrent.futures.ThreadPoolExecutor(32), handlers=[self],
+                                  options=[("grpc.so_reuseport", 0), *options])
         address = "127.0.0.1:0"
-        self.port = self.server.add_secure_port(address, credentials) if credentials else self.server.add_insecure_port(address)
+        self.port = (self.server.add_secure_port(address, credentials)
+                     if credentials else self.server.add_insecure_port(address))
         self.server.start()
 
     def service(self, details):
@@ -43,7 +46,8 @@ class GrpcServer(grpc.GenericRpcHandler):
             return grpc.unary_unary_rpc_method_handler(self.check)
 
         def serve(requests, context):
-            self.calls.append(Seen(details.method, dict(details.invocation_metadata), context.time_remaining()))
+            self.calls.append(Seen(details.method, dict(details.invocation_metadata),
+                                   context.time_remaining()))
             return self.scripts[min(len(self.calls), len(self.scripts)) - 1](requests, context)
         return grpc.stream_stream_rpc_method_handler(serve)
 
@@ -63,12 +67,15 @@ class GrpcServer(grpc.GenericRpcHandler):
 
 
 def channel(port):
-    return grpc.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1),
-                                                       ("grpc.initial_reconnect_backoff_ms", 100), ("grpc.max_reconnect_backoff_ms", 100)])
+    return grpc.insecure_channel(f"127.0.0.1:{port}",
+                                 [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1),
+                                  ("grpc.initial_reconnect_backoff_ms", 100),
+                                  ("grpc.max_reconnect_backoff_ms", 100)])
 
 
 def begin(through, message=b"x", method="/t.T/M", timeout=20, wait_for_ready=False, **keys):
-    return through.unary_stream(method)(message, timeout=timeout, wait_for_ready=wait_for_ready, metadata=metadata(keys))
+    return through.unary_stream(method)(message, timeout=timeout, wait_for_ready=wait_for_ready,
+                                        metadata=metadata(keys))
 
 
 def result(running):
@@ -78,11 +85,11 @@ def result(running):
             messages.append(message)
     except grpc.RpcError:
         pass
-    return Result(running.code().value[0], messages, running.details(), dict(running.initial_metadata() or ()),
-                  dict(running.trailing_metadata() or ()))
+    return Result(running.code().value[0], messages, running.details(),
+                  dict(running.initial_metadata() or ()), dict(running.trailing_metadata() or ()))
 
 
 def call(sidecar, *arguments, **keys):
-    """One call on a connection of its own."""
+    """Makes one call on a new connection."""
     with channel(sidecar.port) as through:
         return result(begin(through, *arguments, **keys))

@@ -1,4 +1,5 @@
-"""An HTTP/2 upstream that a test scripts frame by frame. It keeps no state of streams, so it can break any rule."""
+"""An HTTP/2 upstream that a test scripts frame by frame. It keeps no state of streams, so it can break any
+rule."""
 import contextlib
 import socket
 import threading
@@ -64,7 +65,7 @@ class Connection:
     def serve(self):
         with contextlib.suppress(OSError), self.sock, self.sock.makefile("rb") as source:
             source.read(24)
-            self.server.greet.wait()
+            self.server.settings_allowed.wait()
             self.send(frames.SettingsFrame(0, self.server.settings))
             while len(head := source.read(9)) == 9:
                 frame, size = frames.Frame.parse_frame_header(memoryview(head))
@@ -101,13 +102,16 @@ class Connection:
 
 
 class Http2Upstream:
-    """`script(stream)` runs when a request has ended or, with `early`, when it begins. SETTINGS wait while `greet` is clear."""
+    """Calls `script(stream)` when a request ends or, with `early`, when it begins.
+
+    A connection sends its SETTINGS only when `settings_allowed` is set.
+    """
 
     def __init__(self, script=Stream.reply, settings=None, early=False):
         self.script, self.settings, self.early = script, settings or {}, early
         self.connections, self.streams = [], []
-        self.greet = threading.Event()
-        self.greet.set()
+        self.settings_allowed = threading.Event()
+        self.settings_allowed.set()
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port = self.listener.getsockname()[1]
         threading.Thread(target=self.accept, daemon=True).start()
@@ -126,6 +130,6 @@ class Http2Upstream:
     def __exit__(self, *_):
         self.listener.shutdown(socket.SHUT_RDWR)
         self.listener.close()
-        self.greet.set()
+        self.settings_allowed.set()
         for connection in self.connections:
             connection.close()

@@ -1,7 +1,7 @@
-"""What the tests of the idempotent receiver share: stores to choose from, requests with keys, and where a key stands.
+"""Helpers for the idempotency tests: stores, requests with keys, and the state of a key.
 
-Nothing here waits for time to pass: a request is known to be at the application because the scripted upstream holds it,
-and known to be parked because the admin endpoint counts it.
+No helper sleeps. The scripted upstream shows that a request has arrived, and the admin endpoint counts the
+waiting duplicates.
 """
 import contextlib
 import hashlib
@@ -16,9 +16,9 @@ import tempfile
 
 import pytest
 
-from harness import toml_table
+from harness import accepts, free_port, toml_table
 from harness.resilience import Subject
-from harness.sidecar import Sidecar, accepts, cluster, free_port, request_bytes, route, wait_until
+from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient
 
 KINDS = ("log", "memory", "redis")
@@ -29,15 +29,15 @@ _run = random.SystemRandom().randrange(1 << 48)
 
 
 def fresh_key(name="key"):
-    """One that no other test and no earlier run used."""
+    """Returns a key that no other test and no earlier run used."""
     return f"{name}-{_run:012x}-{next(_numbers)}"
 
 
-# ---- Redis -----------------------------------------------------------------------------------------------------------------
+# ---- Redis -------------------------------------------------------------------------------------------------
 
 
 class Redis:
-    """redis-server on a port and directory of its own; what it acknowledged is on disk before it says so."""
+    """A redis-server with its own port and directory. It syncs each write before acknowledging it."""
 
     def __init__(self):
         if REDIS is None:
@@ -52,21 +52,22 @@ class Redis:
 
     def start(self):
         self.child = subprocess.Popen(
-            ["setpriv", "--pdeathsig", "KILL", REDIS, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.directory,
-             "--save", "", "--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"],
+            ["setpriv", "--pdeathsig", "KILL", REDIS, "--port",
+             str(self.port), "--bind", "127.0.0.1", "--dir", self.directory, "--save", "",
+             "--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, process_group=0)
-        wait_until(self.answers, 20, "the start of Redis")
+        wait_until(self.responds, 20, "the start of Redis")
         return self
 
     def ask(self, *words):
-        """The first line of the answer."""
-        with RawClient(self.port, patience=5) as client:
+        """Sends a command and returns the first line of the reply."""
+        with RawClient(self.port, timeout=5) as client:
             words = [word if isinstance(word, bytes) else word.encode() for word in words]
             client.send(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words))
             return client.wire.line()
 
-    def answers(self):
-        """Loaded: a server that still reads its file refuses commands."""
+    def responds(self):
+        """Returns whether PING succeeds. A server that is still loading its file refuses commands."""
         try:
             return accepts(self.port) and self.ask("PING") == b"+PONG"
         except (OSError, AssertionError):
@@ -88,11 +89,11 @@ class Redis:
         shutil.rmtree(self.directory, ignore_errors=True)
 
 
-# ---- stores ----------------------------------------------------------------------------------------------------------------
+# ---- stores ------------------------------------------------------------------------------------------------
 
 
 class StoreKind:
-    """A [store.keys] of one kind and what it stands on."""
+    """A [store.keys] of one kind, with its directory or Redis server."""
 
     def __init__(self, kind, **keys):
         self.kind = kind
@@ -120,30 +121,35 @@ class StoreKind:
     def table(self, name="keys", **more):
         where = {"log": {"path": str(self.directory)}, "memory": {}, "redis": {}}[self.kind]
         if self.redis:
-            # A loaded machine is not a store that fails.
+            # The long timeout keeps a busy machine from looking like a failing store.
             where = {"url": self.redis.url, "operation_timeout": "2s"}
         return toml_table(f"[store.{name}]", {"kind": self.kind, **where, **self.keys, **more})
 
 
 def warm_up_body():
-    """A route whose requests claim a key and never leave: they tell whether the store answers, and leave nothing behind."""
-    return (route("warm-up", match={"path_prefix": "/warm-up"}, cluster="nowhere", idempotency={"store": "keys"})
-            + cluster("nowhere", 1, limits={"hold": "0s"}))
+    """Returns a route whose requests claim a key and reach no upstream, so they leave no record."""
+    return (route("warm-up", match={"path_prefix": "/warm-up"}, cluster="nowhere",
+                  idempotency={"store": "keys"}) + cluster("nowhere", 1, limits={"hold": "0s"}))
 
 
 def wait_for_store(sidecar):
-    """Until every worker has its connection to the store: twenty connections in a row meet all workers but once in a million."""
-    def all_answer():
-        answers = (sidecar.get("/warm-up", fields=[("Idempotency-Key", fresh_key("warm"))], method="POST", body=b"") for _ in range(20))
-        return all(answer.status == 502 or b"no usable endpoint" in answer.one("proxy-status") for answer in answers)
+    """Waits until every worker is connected to the store.
 
-    wait_until(all_answer, 20, "the store's answers to every worker")
+    Twenty connections in a row miss a worker only once in a million times.
+    """
+    def all_connected():
+        responses = (sidecar.get("/warm-up", fields=[("Idempotency-Key", fresh_key("warm"))], method="POST",
+                                 body=b"") for _ in range(20))
+        return all(response.status == 502 or b"no usable endpoint" in response.one("proxy-status")
+                   for response in responses)
+
+    wait_until(all_connected, 20, "every worker's connection to the store")
     return sidecar
 
 
 @contextlib.contextmanager
 def sidecar_with(store, body, **options):
-    """A process of the test's own."""
+    """Yields a sidecar for one test."""
     sidecar = Sidecar((warm_up_body() if store.redis else "") + body + store.table(), **options)
     sidecar.start()
     if store.redis:
@@ -156,7 +162,7 @@ def sidecar_with(store, body, **options):
 
 
 class KeyedSubject(Subject):
-    """One process for the tests of a file, over one store; each test gives the route another [route.idempotency]."""
+    """One sidecar and one store for a file's tests. Each test sets its own [route.idempotency]."""
 
     def __init__(self, store, workers=2, **options):
         super().__init__(workers=workers, **options)
@@ -176,9 +182,11 @@ class KeyedSubject(Subject):
         return super().serve(*ports, more=more + self.store.table(), **keys)
 
     def outcomes(self, route="all"):
-        """How often each outcome has been counted since serve()."""
-        known = {dict(pairs)["outcome"] for (name, pairs) in self.counts() if name == "outrider_idempotency_requests_total"}
-        counted = {name: self.counted("outrider_idempotency_requests_total", route=route, outcome=name) for name in known}
+        """Returns the count of each outcome since serve()."""
+        known = {dict(pairs)["outcome"]
+                 for (name, pairs) in self.counts() if name == "outrider_idempotency_requests_total"}
+        counted = {name: self.counted("outrider_idempotency_requests_total", route=route, outcome=name)
+                   for name in known}
         return {name: count for name, count in counted.items() if count}
 
     def wait_for_outcomes(self, **wanted):
@@ -193,7 +201,7 @@ def keyed_body(port, idempotency=None, **keys):
     return keyed_route(idempotency=idempotency, **keys) + cluster("app", port)
 
 
-# ---- requests --------------------------------------------------------------------------------------------------------------
+# ---- requests ----------------------------------------------------------------------------------------------
 
 
 def key_fields(key, fields=()):
@@ -202,7 +210,7 @@ def key_fields(key, fields=()):
 
 
 def post(sidecar, key=None, target="/pay", body=b"amount=1", method="POST", fields=(), port=None):
-    """One request on a connection of its own and its answer."""
+    """Sends one request on a new connection and returns the response."""
     return sidecar.get(target, fields=key_fields(key, fields), method=method, body=body, port=port)
 
 
@@ -212,40 +220,40 @@ def post_bytes(key=None, target="/pay", body=b"amount=1", method="POST", fields=
 
 @contextlib.contextmanager
 def posted(sidecar, *arguments, **options):
-    """A client that has sent the request and not read the answer."""
+    """Yields a client that has sent the request and has not read the response."""
     with RawClient(sidecar.port) as client:
         client.send(post_bytes(*arguments, **options))
         yield client
 
 
-def problem_of(answer, status, kind):
-    """The problem's members, which must be of this kind."""
-    assert answer.status == status, (answer.status, answer.body)
-    assert answer.one("content-type") == b"application/problem+json"
-    problem = json.loads(answer.body)
+def problem_of(response, status, kind):
+    """Asserts that the response is a problem of this kind, and returns its members."""
+    assert response.status == status, (response.status, response.body)
+    assert response.one("content-type") == b"application/problem+json"
+    problem = json.loads(response.body)
     assert problem["type"] == URN + kind, problem
     assert problem["status"] == status
     assert problem["detail"] and problem["title"], problem
-    assert answer.one("proxy-status"), "outrider says that it made this itself"
-    assert answer.one("link"), "where the promise is published"
-    assert not answer.all("idempotent-replayed")
+    assert response.one("proxy-status"), "outrider says that it made this itself"
+    assert response.one("link"), "where the promise is published"
+    assert not response.all("idempotent-replayed")
     return problem
 
 
-def own_fields(answer):
-    """The fields of the application's answer, in order: without those that belong to one connection or one exchange."""
+def own_fields(response):
+    """Returns the application's response fields in order, without per-connection and per-request fields."""
     own = (b"connection", b"via", b"x-request-id", b"date", b"idempotent-replayed", b"keep-alive")
-    return [(name.lower(), value) for name, value in answer.fields if name.lower() not in own]
+    return [(name.lower(), value) for name, value in response.fields if name.lower() not in own]
 
 
-def assert_replay(answer, first):
-    assert answer.one("idempotent-replayed") == b"true", answer
+def assert_replay(response, first):
+    assert response.one("idempotent-replayed") == b"true", response
     assert first.one("idempotent-replayed") is None, first
-    assert (answer.status, answer.body) == (first.status, first.body)
-    assert own_fields(answer) == own_fields(first)
+    assert (response.status, response.body) == (first.status, first.body)
+    assert own_fields(response) == own_fields(first)
 
 
-# ---- where a key stands ------------------------------------------------------------------------------------------------------
+# ---- where a key stands ------------------------------------------------------------------------------------
 
 
 def store_page(sidecar, name="keys"):
@@ -258,14 +266,15 @@ def waiting(sidecar):
 
 
 def key_path(key, route="all", host="test", scope=()):
-    return f"/idempotency/keys/{key}?route={route}&host={host}" + "".join(f"&scope={value}" for value in scope)
+    return (f"/idempotency/keys/{key}?route={route}&host={host}"
+            + "".join(f"&scope={value}" for value in scope))
 
 
 def look(sidecar, key, **where):
-    """What the store has of it; the state is "absent" also when it was never there."""
-    answer = sidecar.admin(key_path(key, **where))
-    assert answer.status in (200, 404), answer
-    return json.loads(answer.body)
+    """Returns the store's record of a key. The state of an unknown key is "absent"."""
+    response = sidecar.admin(key_path(key, **where))
+    assert response.status in (200, 404), response
+    return json.loads(response.body)
 
 
 def state_of(sidecar, key, **where):
@@ -277,7 +286,7 @@ def forget(sidecar, digest, method="POST"):
 
 
 def digest_of(key, route="all", host="test", scope=(("credentials", None),)):
-    """The key's digest as the header of filters/idempotency/rules/key.h lays it out, computed anew."""
+    """Computes the key's digest independently, as filters/idempotency/rules/key.h specifies it."""
     def part(text):
         return len(text).to_bytes(8, "little") + text.encode()
 
@@ -286,8 +295,3 @@ def digest_of(key, route="all", host="test", scope=(("credentials", None),)):
     for name, value in scope:
         out += part(name) + (b"0" if value is None else b"1" + part(value))
     return hashlib.sha256(out + part(route) + part(key)).hexdigest()
-
-
-__all__ = ["KINDS", "URN", "KeyedSubject", "Redis", "StoreKind", "assert_replay", "digest_of", "forget", "fresh_key", "key_fields",
-           "key_path", "keyed_body", "keyed_route", "look", "own_fields", "post", "post_bytes", "posted", "problem_of", "sidecar_with",
-           "state_of", "store_page", "wait_for_store", "waiting"]

@@ -1,4 +1,5 @@
-"""A group of [leadership] for tests and measurements: three sidecars, a ledger behind each, and clients that write."""
+"""A group of [leadership] for tests and measurements: three sidecars, a ledger behind each, and clients that
+write."""
 import concurrent.futures
 import contextlib
 import pathlib
@@ -8,7 +9,8 @@ import threading
 import time
 import uuid
 
-from harness.sidecar import Sidecar, ask, cluster, free_port, route, toml_table, wait_until
+from harness import free_port, toml_table
+from harness.sidecar import Sidecar, ask, cluster, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import ProtocolError, RawClient, Truncated
 
@@ -18,20 +20,22 @@ SECRET = "a secret for tests, with more than 32 characters"
 
 
 class Ledger(ScriptedUpstream):
-    """Appends what it is sent. `writes`: (token, body) in the order of their arrival; `everywhere`: those of all ledgers."""
+    """Records each write as (token, body): its own in `writes`, and all ledgers' in `everywhere`."""
 
     def __init__(self):
         self.writes = []
         self.partitions = []  # (partition, token) of each write, in a group that has partitions
-        self.well = True
-        self.knows = None  # the highest token, which each response then tells
-        self.large = None  # the body of each response, instead of the request's
+        self.healthy = True
+        # If set, each response reports this as the highest token.
+        self.knows = None
+        # If set, this replaces the echoed body.
+        self.large = None
         super().__init__(self.serve)
 
     def serve(self, exchange):
         body = exchange.read_body()
         if exchange.request.target == b"/healthz":
-            exchange.reply(200 if self.well else 503, body=b"")
+            exchange.reply(200 if self.healthy else 503, body=b"")
             return
         if exchange.request.all("upgrade"):
             exchange.send(b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: echo\r\nConnection: Upgrade\r\n\r\n")
@@ -44,17 +48,20 @@ class Ledger(ScriptedUpstream):
         write = (token, body)
         self.writes.append(write)
         self.everywhere.append(write)
-        exchange.reply(body=self.large or body, fields=[(b"Outrider-Fencing-Token", b"%d" % self.knows)] if self.knows else [])
+        exchange.reply(body=self.large or body,
+                       fields=[(b"Outrider-Fencing-Token", b"%d" % self.knows)] if self.knows else [])
 
 
 class Group:
-    """`kind`: of the applications. `leadership`: further keys of [leadership.ledger]."""
-    quorum = None  # the cluster of coordination.py that keeps the leases; None: the members vote
+    """`kind` is the applications' class. `leadership` holds further keys of [leadership.ledger]."""
+    # A cluster of coordination.py may keep the leases. With None, the members vote.
+    quorum = None
 
     def __init__(self, lease=LEASE, hold="2s", prefix=(), kind=Ledger, **leadership):
         self.ledgers = [kind() for _ in NAMES]
         self.written, self.partitions = [], []
-        self.keys = f"{uuid.uuid4()}/"  # the prefix in a quorum that earlier groups have used
+        # Earlier groups may have used the same quorum, so each group has its own prefix.
+        self.keys = f"{uuid.uuid4()}/"
         for ledger in self.ledgers:
             ledger.everywhere = self.written
             ledger.all_partitions = self.partitions
@@ -62,20 +69,23 @@ class Group:
         self.sidecars = []
         for name, ledger in zip(NAMES, self.ledgers):
             sidecar = Sidecar("", workers=2, prefix=prefix)
-            sidecar.member, sidecar.heard_at = name, members[name].partition(":")[2]
+            sidecar.member, sidecar.peer_port = name, members[name].partition(":")[2]
             sidecar.ledger = ledger
             agreement = {"backend": "control"} if self.quorum else {"members": members}
             sidecar.body = (
                 toml_table("[node]", {"name": name, "state": str(sidecar.directory / "state")})
-                + (toml_table("[control]", {"endpoints": self.quorum.endpoints.split(","), "prefix": self.keys}) if self.quorum else "")
-                + toml_table("[leadership.ledger]", {"secret": SECRET, "lease": f"{lease:g}s", "hold": hold, **leadership, **agreement})
+                + (toml_table("[control]", {"endpoints": self.quorum.endpoints.split(","),
+                                            "prefix": self.keys}) if self.quorum else "")
+                + toml_table("[leadership.ledger]", {"secret": SECRET, "lease": f"{lease:g}s",
+                                                     "hold": hold, **leadership, **agreement})
                 + route("ledger", cluster="app", leader_guard="ledger")
-                + cluster("app", ledger.port, health={"path": "/healthz", "interval": "200ms", "timeout": "200ms", "healthy_after": 1,
-                                                     "unhealthy_after": 5}))
+                + cluster("app", ledger.port,
+                          health={"path": "/healthz", "interval": "200ms", "timeout": "200ms",
+                                  "healthy_after": 1, "unhealthy_after": 5}))
             self.sidecars.append(sidecar)
 
     def __enter__(self):
-        # A process ends with the thread that started it: these stay until the end.
+        # A child dies with the thread that started it, so these threads outlive the sidecars.
         self.starters = concurrent.futures.ThreadPoolExecutor(len(NAMES))
         list(self.starters.map(Sidecar.start, self.sidecars))
         return self
@@ -92,7 +102,7 @@ class Group:
                     stack.callback(sidecar.__exit__, *failure)
 
     def leader(self, besides=()):
-        """The sidecar that leads."""
+        """Waits for a leader and returns its sidecar."""
         def leading():
             for sidecar in self.sidecars:
                 with contextlib.suppress(OSError, ProtocolError, Truncated):
@@ -104,7 +114,8 @@ class Group:
         self.starters.submit(sidecar.start).result()
 
     def check(self, acknowledged=()):
-        """Tokens never fall, whatever application got them, and what was acknowledged is there, once."""
+        """Asserts that tokens never decrease across all ledgers, and that each acknowledged write ran
+        once."""
         tokens = [token for token, _ in self.written]
         assert tokens == sorted(tokens)
         bodies = [body for _, body in self.written]
@@ -113,7 +124,8 @@ class Group:
 
 
 # epoll, poll and futex, by their numbers.
-WAITING_CALLS = {"x86_64": {"232", "281", "7", "202"}, "aarch64": {"22", "73", "98"}}.get(platform.machine(), set())
+WAITING_CALLS = {"x86_64": {"232", "281", "7", "202"},
+                 "aarch64": {"22", "73", "98"}}.get(platform.machine(), set())
 
 
 def freeze(sidecar):
@@ -125,11 +137,16 @@ def freeze(sidecar):
 
 
 def freeze_between_events(sidecar):
-    """A thread that stops between its look at the clock and its write sends that write when it wakes. No process can prevent this
-    (docs/leadership.md), and `bench/failover --how stop` counts it. Anywhere else a stop must let no write through."""
-    with contextlib.suppress(OSError):  # the kernel does not tell
+    """Stops the sidecar while all its threads wait for events.
+
+    A thread that stops between its clock check and its write sends that write when it wakes. No process can
+    prevent this (docs/leadership.md), and `bench/failover --how stop` counts it. A stop anywhere else must
+    let no write through.
+    """
+    with contextlib.suppress(OSError):  # /proc may be unreadable
         for _ in range(100):
-            if all((thread / "syscall").read_text().split()[0] in WAITING_CALLS for thread in freeze(sidecar)):
+            if all((thread / "syscall").read_text().split()[0] in WAITING_CALLS
+                   for thread in freeze(sidecar)):
                 return
             sidecar.signal(signal.SIGCONT)
             time.sleep(0.002)
@@ -141,11 +158,11 @@ def post(sidecar, body, **keys):
 
 
 class Writers:
-    """Clients that write through every sidecar, each write once. `answers`: (time, status, body)."""
+    """Clients that write through every sidecar without retries. `responses` lists (time, status, body)."""
 
     def __init__(self, group, each=1, pause=0):
         self.pause = pause  # seconds after each write
-        self.answers, self.stopping = [], threading.Event()
+        self.responses, self.stopping = [], threading.Event()
         self.threads = [threading.Thread(target=self.write, args=(sidecar, number))
                         for sidecar in group.sidecars for number in range(each)]
 
@@ -153,14 +170,14 @@ class Writers:
         number = 0
         while not self.stopping.is_set():
             try:
-                with RawClient(sidecar.port, patience=30) as client:
+                with RawClient(sidecar.port, timeout=30) as client:
                     while not self.stopping.is_set():
                         number += 1
                         body = f"{sidecar.member} {writer} {number}".encode()
-                        answer = ask(client, "/append", method="POST", body=body)
-                        self.answers.append((time.monotonic(), answer.status, body))
+                        response = ask(client, "/append", method="POST", body=body)
+                        self.responses.append((time.monotonic(), response.status, body))
                         self.stopping.wait(self.pause)
-            except (OSError, ProtocolError, Truncated):  # its sidecar is gone, or was
+            except (OSError, ProtocolError, Truncated):  # the sidecar was down
                 self.stopping.wait(0.05)
 
     def __enter__(self):
@@ -174,11 +191,11 @@ class Writers:
             thread.join()
 
     def acknowledged(self):
-        return [body for _, status, body in self.answers if status == 200]
+        return [body for _, status, body in self.responses if status == 200]
 
     def refused(self):
-        return [answer for answer in self.answers if answer[1] != 200]
+        return [response for response in self.responses if response[1] != 200]
 
     def longest_gap(self):
-        times = sorted(time for time, status, _ in self.answers if status == 200)
+        times = sorted(time for time, status, _ in self.responses if status == 200)
         return max(later - earlier for earlier, later in zip(times, times[1:]))

@@ -1,14 +1,14 @@
-"""A network for the nodes of a quorum: each in a network namespace of its own, all plugged into one switch, which loses what it is told to.
+"""A lossy network for a quorum: each node has its own network namespace, and one switch connects them.
 
-What peer_relay.py cannot show happens here: packets vanish, so that nobody is told that a connection has ended, TCP sends again and waits
-longer each time, ARP finds nobody, an interface goes down. The switch is a process that forwards the frames of TAP devices: the kernel's own
-loss and delay (tc netem) are not on every machine.
+Unlike peer_relay.py, it drops packets silently: connections do not close, TCP backs off, ARP fails, and
+interfaces go down. The switch is a process that forwards frames between TAP devices, because some machines
+lack tc netem.
 
-Needs no rights but those of a user namespace of its own: enter() starts the program again in one. Where that is not permitted
-(containers mostly, some hardened kernels) Unavailable says why.
+It needs only a user namespace, in which enter() restarts the program. Most containers and some hardened
+kernels forbid that; Unavailable then gives the reason.
 
-The switch is told on its stdin, and answers `done`: `cut FROM TO`, `loss SHARE`, `delay SECONDS`, `heal`. Port 0 is that of the clients, which
-is never harmed. It ends with its stdin.
+The switch reads these commands on stdin and replies `done`: `cut FROM TO`, `loss SHARE`, `delay SECONDS`,
+`heal`. Port 0 belongs to the clients and gets no loss or delay. The switch exits when stdin closes.
 """
 import ctypes
 import fcntl
@@ -22,7 +22,7 @@ import subprocess
 import sys
 import time
 
-INSIDE = "OUTRIDER_LINKS"  # the environment says that this is the namespace
+INSIDE = "OUTRIDER_LINKS"  # set inside the namespace
 CLONE_NEWNET = 0x40000000
 TUNSETIFF = 0x400454CA
 IFF_TAP, IFF_NO_PI = 0x0002, 0x1000
@@ -30,7 +30,7 @@ DEVICE = "eth0"
 
 
 class Unavailable(Exception):
-    """There are no such networks here, and why."""
+    """This machine cannot create the namespaces. The message gives the reason."""
 
 
 def own_namespace():
@@ -38,10 +38,11 @@ def own_namespace():
 
 
 def check_available():
-    """Tries it, in a process of its own."""
+    """Raises Unavailable unless a child process can create a Port."""
     probe = [*own_namespace(), sys.executable, "-B", "-c", "import links; links.Port(1).close()"]
     try:
-        done = subprocess.run(probe, capture_output=True, text=True, timeout=20, cwd=os.path.dirname(os.path.abspath(__file__)))
+        done = subprocess.run(probe, capture_output=True, text=True, timeout=20,
+                              cwd=os.path.dirname(os.path.abspath(__file__)))
     except OSError as error:
         raise Unavailable(f"no network namespaces: {error}") from None
     if done.returncode != 0:
@@ -49,7 +50,7 @@ def check_available():
 
 
 def enter():
-    """This program once more, in a network of its own; returns in there."""
+    """Restarts this program in a new network namespace. Returns only inside that namespace."""
     if INSIDE in os.environ:
         return
     check_available()
@@ -74,7 +75,10 @@ def hardware_address(number):
 
 
 class Port:
-    """A namespace with one interface, whose other end is `tap`. Port 0: the namespace that the program is in. Before any thread is started."""
+    """A namespace with one interface, whose other end is `tap`. Port 0 is the program's own namespace.
+
+    Create all ports before any thread starts.
+    """
 
     def __init__(self, number):
         self.number = number
@@ -85,7 +89,8 @@ class Port:
             self.namespace = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
             self.tap = os.open("/dev/net/tun", os.O_RDWR | os.O_CLOEXEC | os.O_NONBLOCK)
             fcntl.ioctl(self.tap, TUNSETIFF, struct.pack("16sH22x", DEVICE.encode(), IFF_TAP | IFF_NO_PI))
-            for words in (["set", "lo", "up"], ["set", DEVICE, "address", hardware_address(number)], ["set", DEVICE, "up"]):
+            for words in (["set", "lo", "up"], ["set", DEVICE, "address", hardware_address(number)],
+                          ["set", DEVICE, "up"]):
                 subprocess.run(["ip", "link", *words], check=True)
             subprocess.run(["ip", "address", "add", f"{address(number)}/24", "dev", DEVICE], check=True)
         finally:
@@ -93,12 +98,16 @@ class Port:
             os.close(home)
 
     def prefix(self):
-        """What runs a program in there."""
+        """Returns the command prefix that runs a program in this namespace."""
         return ["nsenter", f"--net=/proc/{os.getpid()}/fd/{self.namespace}", "--"]
 
     def know(self, ports):
-        """Spares it ARP until its interface goes down. All namespaces share one table of 1,024 learnt neighbours, which 32 machines fill."""
-        lines = "".join(f"neigh replace {address(port.number)} lladdr {hardware_address(port.number)} dev {DEVICE}\n" for port in ports)
+        """Adds static ARP entries, which last until the interface goes down.
+
+        All namespaces share one table of 1,024 learnt neighbours, which 32 machines would fill.
+        """
+        lines = "".join(f"neigh replace {address(port.number)} lladdr {hardware_address(port.number)} dev "
+                        f"{DEVICE}\n" for port in ports)
         subprocess.run([*self.prefix(), "ip", "-batch", "-"], input=lines, text=True, check=True)
 
     def set_up(self, up):
@@ -110,7 +119,7 @@ class Port:
 
 
 class Switch:
-    """The process. Ports are numbered as in Port."""
+    """The switch process. Its ports have the numbers of Port."""
 
     def __init__(self, taps, seed):
         self.taps = taps
@@ -129,8 +138,8 @@ class Switch:
 
     def run(self):
         while True:
-            patience = max(0.0, self.late[0][0] - time.monotonic()) if self.late else None
-            for key, _ in self.selector.select(patience):
+            timeout = max(0.0, self.late[0][0] - time.monotonic()) if self.late else None
+            for key, _ in self.selector.select(timeout):
                 if key.data is None:
                     self._command()
                 else:
@@ -159,7 +168,7 @@ class Switch:
             print("done", flush=True)
 
     def _read(self, source):
-        for _ in range(64):  # the others have their turns
+        for _ in range(64):  # keeps the ports fair
             try:
                 frame = os.read(self.taps[source], 1 << 16)
             except BlockingIOError:
@@ -178,7 +187,7 @@ class Switch:
         if (source, target) in self.cut or (between_nodes and self.rng.random() < self.loss):
             return
         if between_nodes and self.delay:
-            # In order, as one cable would: a frame is never overtaken.
+            # Frames stay in order, as on a cable.
             self.order += 1
             heapq.heappush(self.late, (time.monotonic() + self.delay, self.order, target, frame))
         else:
@@ -187,19 +196,20 @@ class Switch:
     def _write(self, port, frame):
         try:
             os.write(self.taps[port], frame)
-        except OSError:  # full, or down: it is lost
+        except OSError:  # full or down: dropped
             pass
 
 
 class Network:
-    """The namespaces and the switch, from the test's side. Nodes are numbered from 1 on."""
+    """The test's handle on the namespaces and the switch. Nodes are numbered from 1."""
 
     def __init__(self, nodes, seed=0):
         assert INSIDE in os.environ, "enter() first"
         self.ports = [Port(number) for number in range(nodes + 1)]
         taps = [port.tap for port in self.ports]
-        self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", sys.executable, "-B", __file__, json.dumps([taps, seed])],
-                                      stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, pass_fds=taps, process_group=0)
+        self.child = subprocess.Popen(
+            ["setpriv", "--pdeathsig", "KILL", sys.executable, "-B", __file__, json.dumps([taps, seed])],
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, pass_fds=taps, process_group=0)
 
     def _say(self, line):
         self.child.stdin.write(line + "\n")
@@ -207,11 +217,11 @@ class Network:
         assert self.child.stdout.readline() == "done\n", "the switch has ended"
 
     def cut(self, sender, receiver):
-        """Numbers; 0: the clients."""
+        """Drops all packets from one port number to another. Port 0 belongs to the clients."""
         self._say(f"cut {sender} {receiver}")
 
     def degrade(self, loss, delay):
-        """Of all that goes from node to node."""
+        """Sets the loss and delay of all traffic between nodes."""
         self._say(f"loss {loss}")
         self._say(f"delay {delay}")
 

@@ -1,7 +1,8 @@
-"""Sidecars with something wrong, for the tests of what people on call see."""
+"""Sidecars with faults, for the tests of the operator's pages."""
 import contextlib
 
-from harness.sidecar import Sidecar, app, cluster, free_port, route, wait_until
+from harness import free_port
+from harness.sidecar import Sidecar, app, cluster, route, wait_until
 
 EVIL = "</script><img src=x onerror=alert(1)>"
 
@@ -12,8 +13,8 @@ def fails(exchange):
 
 
 @contextlib.contextmanager
-def half_well():
-    """A sidecar before one endpoint that is well and one that fails every request."""
+def half_healthy():
+    """Yields a sidecar with one healthy endpoint and one that fails every request."""
     with app() as good, app(script=fails) as bad:
         body = (route("pay", match={"path_prefix": "/pay"}, cluster="app") + route("all", cluster="app")
                 + cluster("app", good.port, bad.port, outlier={"consecutive_failures": 3, "ejection": "60s"}))
@@ -23,14 +24,15 @@ def half_well():
 
 
 def eject(sidecar):
-    """Three requests fail; then the endpoint gets nothing more. Which endpoint a request meets is the balancer's choice."""
+    """Sends requests until three failures have ejected the bad endpoint."""
     wait_until(lambda: sidecar.get("/pay/1?card=4111").status == 500 and
-               any(e["state"] == "ejected" for e in sidecar.json("/clusters")["clusters"][0]["endpoints"]), 20, "the ejection")
+               any(e["state"] == "ejected" for e in sidecar.json("/clusters")["clusters"][0]["endpoints"]),
+               20, "the ejection")
 
 
 @contextlib.contextmanager
 def evil_sidecar():
-    """Markup in all that others can bring to the page: the path of a request, its id, a word of a rejected configuration."""
+    """Yields a sidecar with markup in each untrusted input: a path, a request id, a rejected key."""
     with Sidecar(route("all", cluster="app") + cluster("app", free_port(), limits={"hold": "0s"})) as sidecar:
         sidecar.get("/" + EVIL.replace(" ", "+"), fields=[("X-Request-Id", EVIL)])
         sidecar.reload(f'"{EVIL}" = 1\n' + sidecar.body)

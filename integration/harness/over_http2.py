@@ -1,7 +1,8 @@
-"""Lets the tests of HTTP/1.1 run over HTTP/2: with OUTRIDER_CLIENT=http2, a RawClient to a listener gets this socket.
+"""Runs the HTTP/1.1 tests over HTTP/2. With OUTRIDER_CLIENT=http2, a RawClient to a listener uses this.
 
-The test writes and reads HTTP/1.1, and the wire carries HTTP/2. Each request is a stream. A reset before a response's end reads as the
-connection's end, and a GOAWAY as `Connection: close`. The client's windows never close, so one that does not read fills the socket.
+The test writes and reads HTTP/1.1, and the wire carries one HTTP/2 stream for each request. A reset within a
+response reads as a closed connection, and a GOAWAY as `Connection: close`. The client's windows never close,
+so a client that does not read fills the socket.
 """
 import collections
 import http.client
@@ -28,10 +29,10 @@ def lines_of(fields):
 class Exchange:
     def __init__(self, method, last):
         self.method = method
-        self.last = last  # the connection ends behind it
+        self.last = last  # the connection closes afterwards
         self.text = bytearray()
         self.window = f.WINDOW
-        self.answered = self.chunked = self.over = False
+        self.responded = self.chunked = self.over = False
 
 
 class Http2Socket:
@@ -47,7 +48,8 @@ class Http2Socket:
         self.going_away = self.ended = False
         self.written = bytearray()
         self.parser = self._parse()
-        self._write(f.PREFACE + f.setting(f.INITIAL_WINDOW_SIZE, f.HIGHEST) + f.window(0, f.HIGHEST - f.WINDOW))
+        self._write(f.PREFACE + f.setting(f.INITIAL_WINDOW_SIZE, f.HIGHEST)
+                    + f.window(0, f.HIGHEST - f.WINDOW))
 
     def __getattr__(self, name):
         return getattr(self.sock, name)
@@ -85,8 +87,10 @@ class Http2Socket:
             exchange = self.exchanges[stream] = Exchange(method, named.get(b"connection") == b"close")
             self.unread.append(exchange)
             Http2Socket.requests += 1
-            fields = f.head(target, method, [pair for pair in fields if pair[0] not in NOT_SENT], named.get(b"host"))
-            yield from self._payload(stream, length, True, f.headers(stream, fields, end=not length and not chunked))
+            fields = f.head(target, method, [pair for pair in fields if pair[0] not in NOT_SENT],
+                            named.get(b"host"))
+            yield from self._payload(stream, length, True,
+                                     f.headers(stream, fields, end=not length and not chunked))
             while chunked and (size := int((yield from self._line()).split(b";")[0], 16)):
                 yield from self._payload(stream, size, False)
                 yield from self._line()
@@ -98,7 +102,8 @@ class Http2Socket:
         exchange = self.exchanges[stream]
         while size or frames:
             with self.reading:
-                piece = bytes(self.written[:size if exchange.over else min(size, self.window, exchange.window)])
+                piece = bytes(self.written[:size
+                                           if exchange.over else min(size, self.window, exchange.window)])
                 del self.written[:len(piece)]
                 size -= len(piece)
                 if piece and not exchange.over:
@@ -117,8 +122,8 @@ class Http2Socket:
     # ---- responses
 
     def _wait(self, condition):
-        patience = self.sock.gettimeout()
-        deadline = time.monotonic() + (3600 if patience is None else patience)
+        timeout = self.sock.gettimeout()
+        deadline = time.monotonic() + (3600 if timeout is None else timeout)
         while not condition() and not self.ended:
             if not self._read():
                 if time.monotonic() >= deadline:
@@ -147,7 +152,7 @@ class Http2Socket:
             try:
                 self._write(f.frame(one.kind, 0, one.payload if one.kind == f.PING else b"", f.ACK))
             except OSError:
-                pass  # the next read tells
+                pass  # the next read reports it
 
     def _on_stream(self, one, exchange):
         if one.kind == f.WINDOW_UPDATE:
@@ -160,7 +165,7 @@ class Http2Socket:
         if one.kind == f.DATA:
             chunk = exchange.chunked and one.payload
             exchange.text += b"%x\r\n%s\r\n" % (len(one.payload), one.payload) if chunk else one.payload
-        elif exchange.answered:
+        elif exchange.responded:
             trailers = lines_of(one.fields)
         else:
             self._on_head(one.fields, exchange, end)
@@ -170,17 +175,19 @@ class Http2Socket:
 
     def _on_head(self, fields, exchange, end):
         status = int(fields[0][1])
-        exchange.answered = status >= 200
-        if exchange.answered and b"content-length" not in dict(fields) and status not in (204, 304) and exchange.method != b"HEAD":
+        exchange.responded = status >= 200
+        if (exchange.responded and b"content-length" not in dict(fields) and status not in (204, 304)
+                and exchange.method != b"HEAD"):
             exchange.chunked = not end
             fields.append((b"content-length", b"0") if end else (b"transfer-encoding", b"chunked"))
         exchange.last |= self.going_away and exchange is self.unread[-1]
-        if exchange.answered and exchange.last:
+        if exchange.responded and exchange.last:
             fields.append((b"connection", b"close"))
-        exchange.text += b"HTTP/1.1 %d %s\r\n%s\r\n" % (status, http.client.responses.get(status, "").encode(), lines_of(fields))
+        exchange.text += (b"HTTP/1.1 %d %s\r\n%s\r\n"
+                          % (status, http.client.responses.get(status, "").encode(), lines_of(fields)))
 
     def _front(self):
-        """The exchange that has something to tell: text, or the connection's end."""
+        """Returns the first exchange if it has bytes or a close to deliver."""
         with self.reading:
             while self.unread and self.unread[0].over and not self.unread[0].text and not self.unread[0].last:
                 self.unread.popleft()
@@ -196,7 +203,7 @@ class Http2Socket:
             return taken
 
     def readable(self):
-        """What select() would say in HTTP/1.1. Without a request, a GOAWAY is as good as the end."""
+        """Returns what select() would in HTTP/1.1. On an idle connection, a GOAWAY counts as a close."""
         while self._read():
             pass
         return bool(self._front()) or self.ended or (self.going_away and not self.unread)

@@ -1,15 +1,14 @@
-"""Between the nodes of a quorum: a relay for each, through which the others reach it, so that a test can cut any direction alone.
+"""Relays between the nodes of a quorum, so that a test can cut each direction separately.
 
-It is a process of its own (the tests' threads must not slow down an election) and needs no rights: CI runs it on the loopback. Who
-calls is read from the greeting, since all nodes of a cluster are given the same list of peers.
+The relays run in their own process, so that the tests' threads cannot delay an election. They need no
+privileges. All nodes share one list of peers, so a relay reads the caller's name from the handshake.
 
-A direction that is held is a network that drops its packets: what a node sends that way stays where it is, even that it has ended, and
-arrives when the partition heals, as TCP would send it again; connections and greetings get no answer. (In a real network a connection
-whose acknowledgements are lost stalls in the other direction too, sooner or later; here that direction goes on.)
+A held direction acts like a network that drops packets. Data and closes wait until the partition heals, as
+with TCP's retransmissions, and handshakes get no reply. Unlike in a real network, the opposite direction
+never stalls. A delay applies to all directions.
 
-What passes may also be delayed, in all directions alike: a network whose other end is far away.
-
-On stdin `hold FROM TO`, `delay MILLISECONDS`, `heal` (which ends both); each is answered with `done` when it is in force. Ends with its stdin.
+The process reads `hold FROM TO`, `delay MILLISECONDS` and `heal` (which ends both) on stdin. It replies
+`done` when the command is in force, and exits when stdin closes.
 """
 import json
 import os
@@ -36,7 +35,7 @@ def varint(data, at):
 
 
 def fields(data):
-    """Number and value of each field of a protobuf message that has but varints and strings."""
+    """Yields the number and value of each field. The protobuf message may hold only varints and strings."""
     at = 0
     while at < len(data):
         tag, at = varint(data, at)
@@ -47,7 +46,10 @@ def fields(data):
 
 
 def caller(data):
-    """The name in the greeting that a connection begins with; None: it is not all there. control/node/peers/frame.h, node.proto."""
+    """Returns the name in a connection's handshake, or None if the handshake is incomplete.
+
+    See control/node/peers/frame.h and node.proto.
+    """
     if len(data) < 8 or len(data) < 8 + struct.unpack_from("<I", data)[0]:
         return None
     payload = bytes(data[8:8 + struct.unpack_from("<I", data)[0]])
@@ -58,17 +60,17 @@ def caller(data):
 
 
 class End:
-    """One socket of a pair: what was read from it, until it has gone to the other."""
+    """One socket of a pair, with the bytes that were read from it and not yet forwarded."""
 
     def __init__(self, pair, sock):
         self.pair = pair
         self.sock = sock
         self.other = None
         self.data = bytearray()
-        self.late = deque()  # behind data: what is still under way, with when it arrives
+        self.late = deque()  # delayed (due time, bytes)
         self.ended = False
-        self.name = None  # of the node behind it
-        self.told = False  # something of it has reached the other
+        self.name = None  # the connected node's name
+        self.delivered = False  # some bytes were forwarded
         self.interest = 0
 
 
@@ -86,7 +88,8 @@ class Relay:
             listener = socket.create_server(("127.0.0.1", 0))
             listener.setblocking(False)
             self.ports[name] = listener.getsockname()[1]
-            self.selector.register(listener, selectors.EVENT_READ, lambda mask, l=listener, n=name, p=port: self._accept(l, n, p))
+            self.selector.register(listener, selectors.EVENT_READ,
+                                   lambda mask, s=listener, n=name, p=port: self._accept(s, n, p))
 
     def run(self):
         while True:
@@ -94,7 +97,7 @@ class Relay:
                 key.data(mask)
 
     def _arrive(self):
-        """In how many seconds what is under way arrives next."""
+        """Releases the delayed data that is due, and returns the seconds until the next is due."""
         now = time.monotonic()
         for pair in list(self.pairs):
             due = [end for end in pair if end.late and end.late[0][0] <= now]
@@ -121,8 +124,8 @@ class Relay:
             else:
                 self.held.clear()
                 self.delay = 0
-                # What did not come to be a connection does not become one later: its packets are gone.
-                for pair in [pair for pair in self.pairs if not all(end.told for end in pair)]:
+                # An unfinished connection does not complete later, because its packets were lost.
+                for pair in [pair for pair in self.pairs if not all(end.delivered for end in pair)]:
                     self._close(pair)
             for pair in list(self.pairs):
                 self._settle(pair)
@@ -148,13 +151,13 @@ class Relay:
         self._settle(pair)
 
     def _blocked(self, end):
-        """What comes from it may not go on: that direction is held, or it has not said who it is."""
+        """Returns whether this end's data must wait: its direction is held, or its name is unknown."""
         if end.other.name is None:
-            return bool(self.held)  # an answer to nobody known yet
+            return bool(self.held)  # the caller is still unknown
         return end.name is None or (end.name, end.other.name) in self.held
 
     def _settle(self, pair):
-        """Moves what may move, and waits for what may come."""
+        """Closes a finished pair, or updates the events that its sockets wait for."""
         for end in pair:
             if end.name is None:
                 end.name = caller(end.data)
@@ -170,7 +173,7 @@ class Relay:
             if end.other.data and not self._blocked(end.other) and not end.ended:
                 interest |= selectors.EVENT_WRITE
             if end.ended and not self._blocked(end.other):
-                end.other.data.clear()  # nobody is there to take it
+                end.other.data.clear()  # the receiver has closed
                 end.other.late.clear()
             self._wait(end, interest)
 
@@ -190,7 +193,7 @@ class Relay:
             if mask & selectors.EVENT_WRITE and end.other.data:
                 sent = end.sock.send(end.other.data)
                 del end.other.data[:sent]
-                end.other.told = True
+                end.other.delivered = True
             if mask & selectors.EVENT_READ and end.interest & selectors.EVENT_READ:
                 data = end.sock.recv(1 << 16)
                 if self.delay or end.late:
@@ -215,11 +218,13 @@ class Relay:
 
 
 class PeerRelay:
-    """The process, from the test's side. `targets`: where each node listens; `peers`: what all are told instead."""
+    """The test's handle on the process. `targets` holds the nodes' ports, and `peers` the relays'
+    addresses."""
 
     def __init__(self, targets):
-        self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", sys.executable, "-B", __file__, json.dumps(targets)],
-                                      stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, process_group=0)
+        self.child = subprocess.Popen(
+            ["setpriv", "--pdeathsig", "KILL", sys.executable, "-B", __file__, json.dumps(targets)],
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, process_group=0)
         ports = json.loads(self.child.stdout.readline())
         self.peers = {name: f"127.0.0.1:{port}" for name, port in ports.items()}
 

@@ -11,8 +11,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from harness.exposition import scrape
 from harness import toml_table
+from harness.exposition import scrape
 from harness.sidecar import Sidecar, ask
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
@@ -31,7 +31,8 @@ def general_name(name):
 
 
 class Certificate:
-    """Three files in a directory. Without an issuer it is a root. `begins` and `lasts` are seconds from now."""
+    """Three files in a directory. Without an issuer it is a root. `begins` and `lasts` are seconds from
+    now."""
 
     def __init__(self, *names, issuer=None, signs=False, begins=-60, lasts=86400, usage=None):
         self.serial = next(NUMBERS)
@@ -40,23 +41,27 @@ class Certificate:
         self.subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, f"number-{self.serial}")])
         self.expires = int(time.time() + lasts)
         signer, signs = issuer or self, signs or not issuer
-        moments = [datetime.datetime.fromtimestamp(at, datetime.timezone.utc) for at in (time.time() + begins, self.expires)]
-        builder = (x509.CertificateBuilder().subject_name(self.subject).issuer_name(signer.subject).serial_number(self.serial)
-                   .public_key(self.private.public_key()).not_valid_before(moments[0]).not_valid_after(moments[1])
+        moments = [datetime.datetime.fromtimestamp(at, datetime.timezone.utc)
+                   for at in (time.time() + begins, self.expires)]
+        builder = (x509.CertificateBuilder().subject_name(self.subject).issuer_name(signer.subject)
+                   .serial_number(self.serial).public_key(self.private.public_key())
+                   .not_valid_before(moments[0]).not_valid_after(moments[1])
                    .add_extension(x509.BasicConstraints(signs, None), True))
         if names:
-            builder = builder.add_extension(x509.SubjectAlternativeName([general_name(name) for name in names]), False)
+            builder = builder.add_extension(
+                x509.SubjectAlternativeName([general_name(name) for name in names]), False)
         if usage:
             builder = builder.add_extension(x509.ExtendedKeyUsage([usage]), False)
         pem = builder.sign(signer.private, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
         self.chain, self.root = (pem + issuer.chain, issuer.root) if issuer else (b"", pem)
         self.directory = pathlib.Path(DIRECTORY.name, str(self.serial))
         self.directory.mkdir()
-        self.certificate, self.key, self.ca = (self.directory / name for name in ("tls.crt", "tls.key", "ca.crt"))
+        self.certificate, self.key, self.ca = (self.directory / name
+                                               for name in ("tls.crt", "tls.key", "ca.crt"))
         self.certificate.write_bytes(self.chain)
         self.ca.write_bytes(self.root)
-        self.key.write_bytes(self.private.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8,
-                                                        serialization.NoEncryption()))
+        self.key.write_bytes(self.private.private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
 
     def issue(self, *names, **keys):
         return Certificate(*names, issuer=self, **keys)
@@ -70,7 +75,8 @@ ADMIN = ROOT.issue(f"{DOMAIN}/ops/admin")
 
 
 def tls_section(directory):
-    return toml_table("[tls]", {"certificate": f"{directory}/tls.crt", "key": f"{directory}/tls.key", "ca": f"{directory}/ca.crt"})
+    return toml_table("[tls]", {"certificate": f"{directory}/tls.crt", "key": f"{directory}/tls.key",
+                                "ca": f"{directory}/ca.crt"})
 
 
 def client_context(own=None, version=None, alpn=None):
@@ -96,11 +102,12 @@ def server_context(own, asks=True):
 
 
 class TlsClient(RawClient):
-    """An end without close_notify counts as a reset."""
+    """A TLS client that treats a close without close_notify as a reset."""
 
     def __init__(self, port, own=WEB, version=None, alpn=None, **options):
         super().__init__(port, **options)
-        self.sock = self.wire.sock = client_context(own, version, alpn).wrap_socket(self.sock, suppress_ragged_eofs=False)
+        self.sock = self.wire.sock = client_context(own, version,
+                                                    alpn).wrap_socket(self.sock, suppress_ragged_eofs=False)
 
     def serial(self):
         return int(self.sock.getpeercert()["serialNumber"], 16)
@@ -132,7 +139,8 @@ class TlsUpstream(ScriptedUpstream):
 
     def _serve(self, connection):
         try:
-            connection.sock = connection.wire.sock = self.context.wrap_socket(connection.sock, server_side=True)
+            connection.sock = connection.wire.sock = self.context.wrap_socket(connection.sock,
+                                                                              server_side=True)
             connection.peer = connection.sock.getpeercert()
         except OSError:
             return

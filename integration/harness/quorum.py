@@ -12,8 +12,9 @@ import tempfile
 import time
 
 from harness import Process, free_port, toml_table
+from harness.sidecar import wait_until
 
-PATIENCE = 30.0
+TIMEOUT = 30.0
 
 
 def text(value):
@@ -25,33 +26,23 @@ def raw(value):
 
 
 class Refused(Exception):
-    """An answer other than 200."""
+    """A response with a status other than 200."""
 
     def __init__(self, status, body):
         super().__init__(f"{status}: {body!r}")
         self.status = status
         self.body = body
         with contextlib.suppress(ValueError):
-            self.answer = json.loads(body)
+            self.response = json.loads(body)
 
 
 def refused(call, *arguments, **more):
-    """What the call was refused with: status, text, code."""
+    """Asserts that the call is refused, and returns the status, message and code."""
     try:
         call(*arguments, **more)
     except Refused as refusal:
-        return refusal.status, refusal.answer["error"], refusal.answer["code"]
+        return refusal.status, refusal.response["error"], refusal.response["code"]
     raise AssertionError(f"{arguments} was not refused")
-
-
-def wait_for(what, condition, patience=PATIENCE):
-    deadline = time.monotonic() + patience
-    while True:
-        found = condition()
-        if found:
-            return found
-        assert time.monotonic() < deadline, f"not there after {patience} s: {what}"
-        time.sleep(0.01)  # the pause of a poll, bounded by the deadline
 
 
 class ControlNode(Process):
@@ -74,7 +65,8 @@ class ControlNode(Process):
         self.config = self.directory / "control.toml"
 
     def command(self):
-        self.config.write_text(toml_table("[control]", self.settings) + toml_table("[log]", {"level": "debug"}))
+        self.config.write_text(toml_table("[control]", self.settings)
+                               + toml_table("[log]", {"level": "debug"}))
         return [os.path.abspath(os.environ["OUTRIDER_BIN"]), "control", "-c", str(self.config)]
 
     def ready(self):
@@ -83,11 +75,11 @@ class ControlNode(Process):
         except OSError:
             return False
 
-    def connect(self, patience):
-        return http.client.HTTPConnection(self.host, self.port, timeout=patience)
+    def connect(self, timeout):
+        return http.client.HTTPConnection(self.host, self.port, timeout=timeout)
 
-    def get(self, path, patience=5):
-        connection = self.connect(patience)
+    def get(self, path, timeout=5):
+        connection = self.connect(timeout)
         try:
             connection.request("GET", path)
             response = connection.getresponse()
@@ -97,25 +89,25 @@ class ControlNode(Process):
         finally:
             connection.close()
 
-    def call(self, path, body=None, patience=PATIENCE, session=None):
-        """`session`: its id and the sequence of this command in it."""
+    def call(self, path, body=None, timeout=TIMEOUT, session=None):
+        """Makes an API call. `session` is the session's id and this command's sequence number."""
         headers = {"outrider-session": session[0], "outrider-sequence": str(session[1])} if session else {}
-        connection = self.connect(patience)
+        connection = self.connect(timeout)
         try:
             connection.request("POST", "/v3" + path, json.dumps(body or {}), headers)
             response = connection.getresponse()
-            answer = response.read()
+            payload = response.read()
         except http.client.HTTPException as error:
             raise OSError(str(error)) from error
         finally:
             connection.close()
         if response.status != 200:
-            raise Refused(response.status, answer)
-        return json.loads(answer)
+            raise Refused(response.status, payload)
+        return json.loads(payload)
 
     def put(self, key, value, **more):
-        """Once more when the leader changed meanwhile, which it may at any time on a busy machine."""
-        deadline = time.monotonic() + PATIENCE
+        """Writes a key, and retries after a leader change, which a busy machine can cause at any time."""
+        deadline = time.monotonic() + TIMEOUT
         while True:
             try:
                 return self.call("/kv/put", {"key": text(key), "value": text(value), **more})
@@ -124,8 +116,8 @@ class ControlNode(Process):
                     raise
 
     def range(self, key, **more):
-        answer = self.call("/kv/range", {"key": text(key), **more})
-        return {raw(kv["key"]).decode(): raw(kv.get("value", "")).decode() for kv in answer.get("kvs", [])}
+        response = self.call("/kv/range", {"key": text(key), **more})
+        return {raw(kv["key"]).decode(): raw(kv.get("value", "")).decode() for kv in response.get("kvs", [])}
 
     def status(self):
         return self.call("/maintenance/status")
@@ -146,7 +138,7 @@ class ControlNode(Process):
         self.signal(signal.SIGCONT)
 
     def stop_keeping_data(self):
-        """SIGTERM and exit code 0; the directory stays."""
+        """Sends SIGTERM, requires exit code 0, and keeps the directory."""
         self.signal(signal.SIGTERM)
         code = self.wait()
         assert code == 0, f"{self.node_name} ended with {code}:\n{self.log()}"
@@ -154,11 +146,12 @@ class ControlNode(Process):
 
 
 class Stream:
-    """A streaming call: messages out in chunks, one JSON object a line in."""
+    """A streaming call. It sends messages as chunks and reads one JSON object a line."""
 
     def __init__(self, port, path, first=None, host="127.0.0.1"):
-        self.socket = socket.create_connection((host, port), PATIENCE)
-        self.socket.sendall(f"POST /v3{path} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n".encode())
+        self.socket = socket.create_connection((host, port), TIMEOUT)
+        self.socket.sendall(
+            f"POST /v3{path} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n".encode())
         self.file = None
         if first is not None:
             self.send(first)
@@ -188,7 +181,7 @@ class Stream:
         return line
 
     def next(self):
-        """The next message's result; None at the end of the stream."""
+        """Returns the next message's result, or None at the end of the stream."""
         line = self._line()
         return None if line is None else json.loads(line).get("result", json.loads(line))
 
@@ -213,7 +206,7 @@ class Stream:
 
 
 class Quorum:
-    """Nodes that found a cluster together."""
+    """Nodes that bootstrap a cluster together."""
 
     def __init__(self, count=3, kind=ControlNode, **settings):
         names = [f"core-{i}" for i in range(count)]
@@ -222,7 +215,7 @@ class Quorum:
         self.nodes = [kind(name, *ports[name], self.peers, **settings) for name in names]
 
     def addresses(self, ports):
-        """Where the nodes reach each other."""
+        """Returns the addresses at which the nodes reach each other."""
         return {name: f"127.0.0.1:{port}" for name, port in ports.items()}
 
     def start(self):
@@ -235,19 +228,20 @@ class Quorum:
         return [node for node in self.nodes if node.alive()]
 
     def leader(self, among=None):
-        """A node that all living ones hold to be the leader."""
+        """Waits until all live nodes agree on a leader, and returns it."""
         def agreed():
-            told = set()
+            observed = set()
             for node in among or self.alive():
                 try:
-                    told.add((node.status().get("leader"), node.status().get("raftTerm")))
+                    observed.add((node.status().get("leader"), node.status().get("raftTerm")))
                 except (OSError, Refused):
                     return None
-            if len(told) != 1 or None in next(iter(told)):
+            if len(observed) != 1 or None in next(iter(observed)):
                 return None
-            leader = next(iter(told))[0]
-            return next((node for node in among or self.alive() if node.status()["header"]["member_id"] == leader), None)
-        return wait_for("one leader", agreed)
+            leader = next(iter(observed))[0]
+            return next((node for node in among or self.alive()
+                         if node.status()["header"]["member_id"] == leader), None)
+        return wait_until(agreed, TIMEOUT, "one leader")
 
     def followers(self):
         leader = self.leader()
@@ -265,7 +259,7 @@ class Quorum:
 
 
 def copied_data(node):
-    """A copy of a stopped node's data directory."""
+    """Returns a copy of a stopped node's data directory."""
     target = pathlib.Path(tempfile.mkdtemp(prefix="control-copy-")) / "data"
     shutil.copytree(node.data, target)
     return target

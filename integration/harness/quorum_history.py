@@ -1,18 +1,18 @@
-"""What clients saw of a key space with revisions, and whether one order of all writes explains it. Pure.
+"""Checks that one order of all writes explains what clients saw of a key space with revisions. Pure.
 
-The order is what the cluster itself tells at the end: a watch from the first revision on. It is the witness of a linearization, and
-everything any client was ever told must agree with it:
+The order comes from the cluster itself: a watch from the first revision. It is the witness of a
+linearization, and every response must agree with it:
 
-  * a write that was acknowledged with revision r is revision r, with these changes, and no value is there twice
-  * a write that was refused for good is not there; of one without an answer either is allowed
-  * what a read returned is the state as of the revision that its answer names, whole ranges included
-  * a transaction that compared decided by the state before it
-  * real time: nobody's revision is below what anybody had been told before his call began (for a write: nor equal). That holds
-    for acknowledged writes and linearizable reads, and for writes without an answer that took effect after all; a serializable
-    read and a watch may be behind, but what they tell has happened, and binds all that begins later
-  * a watch told each revision once, in order, with all its changes
+  * A write that was acknowledged with revision r is revision r, with these changes. No value appears twice.
+  * A write that was definitely refused does not appear. A write without a response may appear.
+  * A read returns the state at the revision that its response names, including whole ranges.
+  * A comparison in a transaction uses the state before that transaction.
+  * A call's revision is not below any revision observed before the call began; a write's is above. This holds
+    for linearizable reads and for all writes that took effect. Serializable reads and watches may lag, but
+    what they show binds all later calls.
+  * A watch delivers each revision once, in order, with all its changes.
 
-With revisions there is nothing to search: checking takes the time of sorting.
+Revisions make a search unnecessary, so the check costs about as much as a sort.
 """
 import bisect
 import collections
@@ -44,12 +44,16 @@ class Call:
     error: str = ""
 
     def text(self, zero=0.0):
-        what = {"write": f"writes {self.changes}", "cas": f"writes {self.changes} if {self.asked} is of revision {self.expected}",
-                "read": f"reads {self.asked or 'all'}", "serializable": f"reads {self.asked or 'all'} as {self.node} has it"}[self.kind]
-        told = f"{self.outcome}, revision {self.revision}" if self.revision else f"{self.outcome} {self.error}"
+        what = {"write": f"writes {self.changes}",
+                "cas": f"writes {self.changes} if {self.asked} is of revision {self.expected}",
+                "read": f"reads {self.asked or 'all'}",
+                "serializable": f"reads {self.asked or 'all'} as {self.node} has it"}[self.kind]
+        observed = (f"{self.outcome}, revision {self.revision}"
+                    if self.revision else f"{self.outcome} {self.error}")
         seen = "" if self.seen is None else f", {self.seen}"
         until = "-" if self.ended is None else f"{self.ended - zero:.4f}"
-        return f"{self.begun - zero:.4f} to {until} client {self.client} at {self.node} {what}: {told}{seen}"
+        return (f"{self.begun - zero:.4f} to {until} client {self.client} at {self.node} {what}: "
+                f"{observed}{seen}")
 
 
 class States:
@@ -77,12 +81,12 @@ class States:
 
 
 class Floor:
-    """The highest revision of which anybody had been told by a time."""
+    """The highest revision that any client had observed by a given time."""
 
-    def __init__(self, told):
+    def __init__(self, observed):
         self.times = []
         self.highest = []
-        for time, revision in sorted(told):
+        for time, revision in sorted(observed):
             self.times.append(time)
             self.highest.append(max(revision, self.highest[-1] if self.highest else 0))
 
@@ -92,8 +96,10 @@ class Floor:
 
 
 def effects_of(calls, order, others):
-    """id of a call -> the revision at which it took effect, and what is wrong with that. A deletion without an answer has no value
-    by which it could be recognised; it may explain as many deletions as there were such calls."""
+    """Returns the revision at which each call took effect (by id), and the violations found.
+
+    A deletion without a response has no value that identifies it, so each such call may explain one deletion.
+    """
     wrong = []
     effects = {}
     by_value = collections.defaultdict(list)
@@ -106,7 +112,7 @@ def effects_of(calls, order, others):
                 deletions.add((revision, key))
             else:
                 by_value[value].append((revision, key))
-    unanswered = collections.Counter()
+    unacknowledged = collections.Counter()
     for call in calls:
         if call.kind not in WRITES:
             continue
@@ -116,7 +122,8 @@ def effects_of(calls, order, others):
             wrong.append((call, f"took effect {len(found)} times, at {found}"))
         if call.outcome == "ok":
             if order.get(call.revision) != call.changes:
-                wrong.append((call, f"was acknowledged, and revision {call.revision} is {order.get(call.revision)}"))
+                wrong.append(
+                    (call, f"was acknowledged, and revision {call.revision} is {order.get(call.revision)}"))
             effects[id(call)] = call.revision
             deletions -= {(call.revision, key) for key in call.changes}
         elif found and call.outcome in ("refused", "compared"):
@@ -126,19 +133,21 @@ def effects_of(calls, order, others):
             if order[found[0]] != call.changes:
                 wrong.append((call, f"took effect in part: revision {found[0]} is {order[found[0]]}"))
         elif call.outcome == "unknown" and not values:
-            unanswered.update(call.changes.keys())
+            unacknowledged.update(call.changes.keys())
     for value, places in by_value.items():
-        wrong.append((None, f"the value {value} at {places} was written by nobody"))
+        wrong.append((None, f"the value {value} at {places} was written by no client"))
     for key, count in collections.Counter(key for _, key in deletions).items():
-        if count > unanswered[key]:
-            wrong.append((None, f"{key} was deleted {count} times by calls without an answer, of which there are {unanswered[key]}"))
+        if count > unacknowledged[key]:
+            wrong.append((None, f"{key} was deleted {count} times by calls without a response, "
+                          f"of which there are {unacknowledged[key]}"))
     return effects, wrong
 
 
 def check_call(call, states, floor, effect):
-    """What is wrong with one call, its effect apart."""
+    """Yields the violations of one call, except those that effects_of finds."""
     if effect is not None and effect <= floor.before(call.begun):
-        yield f"took effect at revision {effect}, and before it began revision {floor.before(call.begun)} had been told"
+        yield (f"took effect at revision {effect}, and before it began "
+               f"revision {floor.before(call.begun)} had been observed")
     if call.kind == "cas" and effect is not None:
         had = states.at(call.asked, effect - 1)
         if (had[1] if had else 0) != call.expected:
@@ -146,19 +155,21 @@ def check_call(call, states, floor, effect):
     if call.seen is None:
         return
     if call.kind != "serializable" and call.revision < floor.before(call.begun):
-        yield f"read revision {call.revision}, and before it began revision {floor.before(call.begun)} had been told"
+        yield (f"read revision {call.revision}, and before it began "
+               f"revision {floor.before(call.begun)} had been observed")
     was = states.all_at(call.revision) if call.asked is None else {
         call.asked: states.at(call.asked, call.revision)} if states.at(call.asked, call.revision) else {}
     if call.seen != was:
         yield f"read what revision {call.revision} was not: {was}"
     if call.kind == "cas" and (was[call.asked][1] if was else 0) == call.expected:
-        yield "was told that the comparison failed, and it holds"
+        yield "reported a failed comparison, but the comparison holds"
 
 
-def check_watch(name, told, order):
-    """`told`: (time, revision, key, value) as they came."""
-    want = [(revision, key, value) for revision in sorted(order) for key, value in sorted(order[revision].items())]
-    got = [(revision, key, value) for _, revision, key, value in told]
+def check_watch(name, observed, order):
+    """Yields a watch's violations. `observed` lists (time, revision, key, value) in arrival order."""
+    want = [(revision, key, value) for revision in sorted(order)
+            for key, value in sorted(order[revision].items())]
+    got = [(revision, key, value) for _, revision, key, value in observed]
     ordered = all(a[0] <= b[0] for a, b in zip(got, got[1:]))
     if ordered and sorted(got, key=lambda event: event[:2]) == want:
         return
@@ -166,24 +177,28 @@ def check_watch(name, told, order):
     missing = [event for event in want if event not in counts]
     extra = [event for event, count in (counts - collections.Counter(want)).items() if count]
     backwards = next(((a, b) for a, b in zip(got, got[1:]) if a[0] > b[0]), None)
-    yield (f"the watch at {name} told {len(got)} changes of {len(want)}; missing {missing[:5]}, repeated or invented {extra[:5]}, "
-           f"backwards {backwards}")
+    yield (f"the watch at {name} delivered {len(got)} changes of {len(want)}; missing {missing[:5]}, "
+           f"repeated or invented {extra[:5]}, backwards {backwards}")
 
 
 def violations(calls, order, watches, others=()):
-    """Sentences; empty when all is well. `order`: revision -> changes. `watches`: name -> what it told. `others`: what keys begin with
-    that are written by others than these calls."""
+    """Returns the violations as sentences.
+
+    `order` maps revisions to changes, and `watches` maps names to events. `others` lists the key prefixes
+    that other writers use.
+    """
     out = []
     gaps = sorted(set(range(FIRST_REVISION, max(order, default=1) + 1)) - set(order))
     if gaps:
         out.append(f"revisions without a change: {gaps[:5]}")
     states = States(order)
     effects, wrong = effects_of(calls, order, tuple(others))
-    told = [(call.ended, call.revision) for call in calls if call.ended is not None and call.revision is not None]
+    observed = [(call.ended, call.revision)
+                for call in calls if call.ended is not None and call.revision is not None]
     for name, events in watches.items():
-        told += [(time, revision) for time, revision, _, _ in events]
+        observed += [(time, revision) for time, revision, _, _ in events]
         out += check_watch(name, events, order)
-    floor = Floor(told)
+    floor = Floor(observed)
     for call in calls:
         wrong += [(call, sentence) for sentence in check_call(call, states, floor, effects.get(id(call)))]
     zero = min((call.begun for call in calls), default=0.0)

@@ -1,8 +1,8 @@
-"""Leases under torture: holders that keep one alive for a while and leave it, and what that says about when its key may go.
+"""Lease holders for a quorum under faults, and a check that no lease expires early.
 
-A lease lives at least its TTL from the beginning of any renewal that was acknowledged: the leader began it anew later than that. Killed
-leaders, paused ones, clocks of new leaders and wall clocks that jump must not shorten it; a leader's monotonic clock that runs fast does, by as
-much as it is wrong. That it ends at all is asked at the end.
+A lease lives at least its TTL from the start of any acknowledged renewal, because the leader restarted it
+later. Killed, paused and new leaders and wall clock jumps must not shorten it. A leader's fast monotonic
+clock shortens it by the clock's error. quorum_view.py checks that every lease ends.
 """
 import dataclasses
 import http.client
@@ -20,11 +20,12 @@ TTL = 2
 @dataclasses.dataclass
 class Lease:
     key: str
-    renewals: list = dataclasses.field(default_factory=list)  # (begun, ended) of those acknowledged, with the grant
+    # This lists (begun, ended) of the grant and of each acknowledged renewal.
+    renewals: list = dataclasses.field(default_factory=list)
 
 
 class Holder:
-    """One thread: grants a lease, gives it a key, renews it at any node, leaves it, and does so again."""
+    """A thread that repeatedly grants a lease, attaches a key, renews it at any node, and abandons it."""
 
     def __init__(self, nodes, number, seed, stop):
         self.nodes = nodes
@@ -39,7 +40,7 @@ class Holder:
         try:
             while not self.stop.is_set():
                 self._hold(Lease(f"{PREFIX}{self.number}.{len(self.leases)}"))
-        except BaseException as error:  # said by the main thread
+        except BaseException as error:  # the main thread raises it
             self.error = error
 
     def _hold(self, lease):
@@ -47,7 +48,8 @@ class Holder:
         if granted is None:
             return
         self.leases.append(lease)
-        if self._call("/kv/put", {"key": text(lease.key), "value": text(lease.key), "lease": granted["ID"]}) is None:
+        if self._call("/kv/put",
+                      {"key": text(lease.key), "value": text(lease.key), "lease": granted["ID"]}) is None:
             return
         for _ in range(self.rng.randrange(12)):
             if self.stop.wait(self.rng.uniform(0, TTL / 3)):
@@ -56,37 +58,40 @@ class Holder:
 
     def _ask(self, lease, path, body):
         begun = time.monotonic()
-        answer = self._call(path, body)
-        if answer is None or int(answer.get("TTL", "0")) <= 0:
+        response = self._call(path, body)
+        if response is None or int(response.get("TTL", "0")) <= 0:
             return None
         lease.renewals.append((begun, time.monotonic()))
-        return answer
+        return response
 
     def _call(self, path, body):
-        """The answer, at some node; nothing when there is none."""
+        """Calls a random node and returns the response, or None on failure."""
         node = self.rng.choice(self.nodes)
         connection = http.client.HTTPConnection(node.host, node.port, timeout=2)
         try:
             connection.request("POST", "/v3" + path, json.dumps(body))
             response = connection.getresponse()
-            answer = json.loads(response.readline())
-            return answer.get("result", answer) if response.status == 200 else None
+            payload = json.loads(response.readline())
+            return payload.get("result", payload) if response.status == 200 else None
         except (OSError, http.client.HTTPException, ValueError):
-            self.stop.wait(self.rng.uniform(0, 0.1))  # a client's backoff: no test waits for it
+            self.stop.wait(self.rng.uniform(0, 0.1))  # backoff
             return None
         finally:
             connection.close()
 
 
 def check_leases(leases, watches, fast=0.0):
-    """`watches` as in quorum_history: a change was told after it was made, so what was told too early was made too early. `fast`: by which
-    share of its own a leader's clock may run too fast."""
+    """Yields a sentence for each lease that expired early. `watches` is as in quorum_history.
+
+    A watch delivers a change after it happened, so an early event proves an early expiry. `fast` is the
+    fraction by which a leader's clock may run fast.
+    """
     of_key = {lease.key: lease for lease in leases}
     for name, events in watches.items():
-        for told, revision, key, value in events:
+        for observed, revision, key, value in events:
             if value is not None or key not in of_key:
                 continue
             begun = max(begun for begun, _ in of_key[key].renewals)
-            if told < begun + TTL / (1 + fast):
-                yield (f"the lease of {key} ended at revision {revision}, told at {name} {told - begun:.3f} s after the beginning "
-                       f"of a renewal by {TTL} s")
+            if observed < begun + TTL / (1 + fast):
+                yield (f"the lease of {key} ended at revision {revision}, observed at {name} "
+                       f"{observed - begun:.3f} s after the beginning of a renewal by {TTL} s")

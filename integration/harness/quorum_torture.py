@@ -1,5 +1,6 @@
-"""A quorum of real nodes and what is done to it: kill -9, SIGSTOP, partitions, power losses, broken, full and slow disks, wrong clocks, bad links.
-One failure at a time, each on the main thread: the processes are to die with it.
+"""Injects faults into a real quorum: kills, pauses, partitions, power losses, bad disks, clocks and links.
+
+Faults run one at a time on the main thread, because a child dies with the thread that started it.
 """
 import contextlib
 import errno
@@ -7,22 +8,21 @@ import random
 import shutil
 import time
 
-from harness import faulty_clock
-from harness import faulty_disk
-from harness import links
+from harness import faulty_clock, faulty_disk, links
 from harness.faulty_clock import FaultyClock
 from harness.faulty_disk import FaultyDisk
 from harness.peer_relay import PeerRelay
-from harness.quorum import ControlNode, Quorum, wait_for
+from harness.quorum import ControlNode, Quorum
+from harness.sidecar import wait_until
 
-PATIENCE = 60.0
+TIMEOUT = 60.0
 FAULTS = ("kill", "pause", "partition", "power", "disk", "slow", "clock", "link")
 ON_DISK = ("power", "disk", "slow")
-RATE_ERROR = 0.05  # of monotonic clocks, where clocks are wrong
+RATE_ERROR = 0.05  # drift of monotonic clocks
 
 
 class Node(ControlNode):
-    """A node, perhaps on a disk that can fail, with a clock that can be wrong, behind a link of its own."""
+    """A node with an optional faulty disk, faulty clock and network link."""
 
     election_timeout = "300ms"  # its faults are meant to cause elections
     disk = None
@@ -38,14 +38,17 @@ class Node(ControlNode):
     def put_behind(self, link):
         self.link = link
         self.host = links.address(link.number)
-        self.settings.update(api_listen=f"{self.host}:{self.port}", peer_listen=f"{self.host}:{self.peer_port}")
+        self.settings.update(api_listen=f"{self.host}:{self.port}",
+                             peer_listen=f"{self.host}:{self.peer_port}")
 
     def command(self):
-        libraries = [*([faulty_disk.library()] if self.disk else ()), *([faulty_clock.library()] if self.clock else ())]
+        libraries = [*([faulty_disk.library()] if self.disk else ()),
+                     *([faulty_clock.library()] if self.clock else ())]
         environment = {"LD_PRELOAD": ":".join(libraries)} if libraries else {}
         for part in filter(None, (self.disk, self.clock)):
             environment.update(part.environment())
-        return [*(self.link.prefix() if self.link else ()), "env", *(f"{name}={value}" for name, value in environment.items()), *super().command()]
+        return [*(self.link.prefix() if self.link else ()), "env",
+                *(f"{name}={value}" for name, value in environment.items()), *super().command()]
 
     def start(self):
         if self.disk:
@@ -64,7 +67,7 @@ class RelayedQuorum(Quorum):
 
 
 class LinkedQuorum(Quorum):
-    """Its nodes have a network between them. In a namespace of its own (links.enter)."""
+    """Its nodes are connected by a links.Network. Call links.enter first."""
 
     def __init__(self, count=3, **settings):
         self.network = links.Network(count)
@@ -73,11 +76,12 @@ class LinkedQuorum(Quorum):
             node.put_behind(port)
 
     def addresses(self, ports):
-        return {name: f"{links.address(number)}:{port}" for number, (name, port) in enumerate(ports.items(), 1)}
+        return {name: f"{links.address(number)}:{port}"
+                for number, (name, port) in enumerate(ports.items(), 1)}
 
 
 class World:
-    """The nodes, and those that ended by themselves."""
+    """The nodes, and the record of their unexpected exits."""
 
     def __init__(self, faults, seed):
         kind = RelayedQuorum if "partition" in faults else LinkedQuorum if "link" in faults else Quorum
@@ -119,12 +123,13 @@ class World:
     def check_alive(self):
         for node in self.nodes:
             if not node.alive():
-                self.ended.append(f"{node.node_name} ended by itself with {node.child.returncode}:\n{node.log()}")
+                self.ended.append(
+                    f"{node.node_name} ended by itself with {node.child.returncode}:\n{node.log()}")
                 node._forget()
                 node.start()
 
     def leader(self):
-        """A node that says that it leads; nothing when none does."""
+        """Returns a node that claims to lead, or None."""
         for node in self.nodes:
             try:
                 if node.metric("outrider_control_leader") == 1:
@@ -135,7 +140,7 @@ class World:
 
 
 class Killer:
-    """Failures one after the other, each kind once before chance decides."""
+    """Injects faults in sequence: first each kind once, then at random."""
 
     def __init__(self, world, history, options):
         self.world = world
@@ -163,20 +168,21 @@ class Killer:
             self._pause(0.3)
 
     def _pause(self, most):
-        time.sleep(self.rng.uniform(0, most))  # between two failures; nothing is waited for
+        time.sleep(self.rng.uniform(0, most))  # pause between faults
 
     def progress(self):
-        """A write that was begun after this is acknowledged: one of each client may have been on its way."""
+        """Waits for a new write to be acknowledged. Each client may already have one in flight."""
         goal = self.history.acknowledged + self.clients + 1
-        wait_for("another acknowledged write", lambda: self.history.acknowledged >= goal, PATIENCE)
+        wait_until(lambda: self.history.acknowledged >= goal, TIMEOUT, "another acknowledged write")
 
     def during(self, history):
-        """What was being done, or just had been, in the longest time without a write."""
+        """Returns the fault during, or just before, the longest time without a write."""
         begun = history.longest_until - history.longest
-        return next((what for began, ended, what in reversed(self.done) if began < history.longest_until and ended > begun - 1), "calm")
+        return next((what for began, ended, what in reversed(self.done)
+                     if began < history.longest_until and ended > begun - 1), "calm")
 
     def victims(self):
-        """One node, the leader more often than chance would have it; sometimes two, or all."""
+        """Chooses one node, with a bias towards the leader, or sometimes two or all."""
         chance = self.rng.random()
         nodes = self.world.nodes
         leader = self.world.leader() if chance < 0.35 else None
@@ -204,16 +210,16 @@ class Killer:
         return names(victims)
 
     def partition(self):
-        """Some node hears nothing, is heard by nobody, both, or two do not hear each other: there is a majority in which each hears
-        each, so that writing goes on. Or nobody hears anybody."""
+        """Cuts some links of one node, so that a connected majority remains, or cuts all links."""
         relay = self.world.quorum.relay
         one, *others = self.rng.sample(self.world.nodes, 3)
         if self.rng.random() < 0.4 and (leader := self.world.leader()) is not None:
             one, others = leader, [node for node in self.world.nodes if node is not leader]
         out, into = [(one, other) for other in others], [(other, one) for other in others]
         between = [tuple(others), tuple(others[::-1])]
-        cuts = {"is deaf": into, "is mute": out, "is alone": into + out, "does not hear one": into[:1], "is not heard by one": out[:1],
-                "and one do not hear each other": into[:1] + out[:1], "and all others are alone": into + out + between}
+        cuts = {"is deaf": into, "is mute": out, "is alone": into + out, "does not hear one": into[:1],
+                "is not heard by one": out[:1], "and one do not hear each other": into[:1] + out[:1],
+                "and all others are alone": into + out + between}
         how = self.rng.choice(list(cuts))
         for sender, receiver in cuts[how]:
             relay.hold(sender.node_name, receiver.node_name)
@@ -224,7 +230,7 @@ class Killer:
         return f"{one.node_name} {how}"
 
     def power(self):
-        """Of one node, or of the room."""
+        """Cuts the power of some or all nodes."""
         victims = self.victims() if self.rng.random() < 0.5 and not self.lying else self.world.nodes
         for node in victims:
             node.kill()
@@ -237,33 +243,34 @@ class Killer:
         return names(victims)
 
     def disk(self):
-        """One disk fails or is full: its node ends, says so, and goes on with what it had when the disk is well again."""
+        """Breaks or fills one disk. Its node must exit with the reason, and recover when the disk heals."""
         node = self.victims()[0]
         full = self.rng.random() < 0.5
         node.child.expect_exit()
-        self._make_sick(node, full)
+        self._break_disk(node, full)
         reason = "No space left on device" if full else "Input/output error"
-        wait_for(f"{node.node_name} to end: {reason}", lambda: not node.alive(), PATIENCE)
+        wait_until(lambda: not node.alive(), TIMEOUT, f"{node.node_name} to end: {reason}")
         node._forget()
         said = node.log(1000)
         if node.child.returncode != 1 or "the node stops: " not in said or reason not in said:
-            self.world.ended.append(f"{node.node_name} ended with {node.child.returncode} without saying {reason}:\n{said}")
+            self.world.ended.append(
+                f"{node.node_name} ended with {node.child.returncode} without saying {reason}:\n{said}")
         if self.rng.random() < 0.5:
-            self._start_sick(node, reason)
+            self._start_on_broken_disk(node, reason)
         if self.rng.random() < 0.3:
             node.disk.power_loss(self.rng)
         node.disk.heal()
         node.start()
         return f"{node.node_name}: {reason}"
 
-    def _make_sick(self, node, full):
+    def _break_disk(self, node, full):
         if full:
             node.disk.room(self.rng.randrange(20_000))
         else:
             node.disk.fail_syncs(errno.EIO)
 
-    def _start_sick(self, node, reason):
-        """It may refuse, and then says why; or it starts, when it has nothing to write yet."""
+    def _start_on_broken_disk(self, node, reason):
+        """The node may fail with the reason, or start if it has nothing to write yet."""
         try:
             node.start()
         except RuntimeError as error:
@@ -274,8 +281,10 @@ class Killer:
             node.kill()
 
     def slow(self):
-        """Syncs take long, at one node or at all, longer than an election timeout too; sometimes the leader is killed just then. Writing
-        goes on, and what was acknowledged is there."""
+        """Delays syncs at one node or all, even beyond the election timeout, and may kill the leader.
+
+        Writes must continue, and acknowledged writes must survive.
+        """
         everywhere = self.rng.random() < 0.5
         victims = self.world.nodes if everywhere else self.victims()[:1]
         seconds = self.rng.choice([0.05, 0.4, 0.8] if everywhere else [0.05, 0.4, 2.0])
@@ -288,33 +297,37 @@ class Killer:
             leader.start()
             killed = f", {leader.node_name} killed"
         self.progress()
-        wait_for("a sync that is slow", lambda: sum(node.disk.delayed() for node in victims) > before, PATIENCE)
+        wait_until(lambda: sum(node.disk.delayed() for node in victims) > before, TIMEOUT,
+                   "a sync that is slow")
         self._pause(1)
         for node in victims:
             node.disk.heal()
         return f"{names(victims)}: {seconds} s{killed}"
 
     def clock(self):
-        """Wall clocks jump, by seconds or by days, either way. (Their monotonic clocks run at different rates all the time.)"""
+        """Moves wall clocks by seconds or days, either way. Monotonic clocks drift during the whole run."""
         jumps = []
         for node in self.victims():
             jump = self.rng.choice([-1, 1]) * 10 ** self.rng.uniform(0.5, 6)
             node.clock.set_wall(node.clock.wall() + jump)
             reads = node.clock.wall_reads()
-            wait_for(f"{node.node_name} to see the time", lambda n=node, r=reads: n.clock.wall_reads() > r + 1, PATIENCE)
+            wait_until(lambda n=node, r=reads: n.clock.wall_reads() > r + 1, TIMEOUT,
+                       f"{node.node_name} to see the time")
             jumps.append(f"{node.node_name} {jump:+.0f} s")
         self._pause(1)
         return ", ".join(jumps)
 
     def link(self):
-        """A cable is pulled, in one direction or both; an interface goes down; all links lose and delay. Nobody is told."""
+        """Silently cuts a link in one or both directions, takes an interface down, or degrades all links."""
         network = self.world.quorum.network
         one, *others = self.rng.sample(self.world.nodes, 3)
         if self.rng.random() < 0.5 and (leader := self.world.leader()) is not None:
             one, others = leader, [node for node in self.world.nodes if node is not leader]
         number = one.link.number
-        out, into = [(number, other.link.number) for other in others], [(other.link.number, number) for other in others]
-        cuts = {"is deaf": into, "is mute": out, "is alone": into + out, "and one are cut": into[:1] + out[:1],
+        out, into = [(number, other.link.number)
+                     for other in others], [(other.link.number, number) for other in others]
+        cuts = {"is deaf": into,
+                "is mute": out, "is alone": into + out, "and one are cut": into[:1] + out[:1],
                 "is unplugged": into + out + [(0, number), (number, 0)]}
         how = self.rng.choice([*cuts, "has its interface down", "and all lose and delay"])
         for sender, receiver in cuts.get(how, ()):

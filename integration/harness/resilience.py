@@ -1,7 +1,7 @@
-"""What the tests of retries, hedges, health and limits share: upstreams that misbehave in turn, and checks that all is over.
+"""Helpers for the tests of retries, hedging, health checks and limits: faulty upstreams and idle checks.
 
-`Turns` decides by the order in which attempts arrive, whichever endpoint they arrive at: so a test says "the first attempt
-is reset, the second answered" without knowing what the balancer does.
+`Turns` chooses a script by the order in which attempts arrive at any endpoint. A test can thus reset the
+first attempt and serve the second, whatever the balancer picks.
 """
 import contextlib
 import threading
@@ -12,11 +12,11 @@ from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 
-# A budget and a backoff that never stand in the way of what is tested.
-AMPLE = {"backoff": {"base": "1ms", "max": "2ms"}, "budget": {"ratio": 1.0, "min_per_second": 1000}}
+# This retry budget and backoff never limit a test.
+GENEROUS_RETRY = {"backoff": {"base": "1ms", "max": "2ms"}, "budget": {"ratio": 1.0, "min_per_second": 1000}}
 
 
-# ---- scripts ---------------------------------------------------------------------------------------------------------------
+# ---- scripts -----------------------------------------------------------------------------------------------
 
 
 def echo(exchange):
@@ -25,11 +25,11 @@ def echo(exchange):
 
 
 def status(code, body=b"from the upstream", fields=()):
-    def answer(exchange):
+    def respond(exchange):
         exchange.read_body()
         exchange.reply(status=code, body=body, fields=fields)
 
-    return answer
+    return respond
 
 
 def resets(exchange):
@@ -43,13 +43,13 @@ def closes(exchange):
 
 
 def silent(exchange):
-    """Takes the request and never answers."""
+    """Reads the request and never responds."""
     exchange.read_body()
     exchange.connection.wait_closed(30)
 
 
 class Turns:
-    """Script n for the n-th attempt, the last one for all further ones. `times`: when each arrived."""
+    """Runs script n for the n-th attempt, and the last script for later ones. `times` lists the arrivals."""
 
     def __init__(self, *scripts):
         self.scripts = scripts
@@ -67,7 +67,7 @@ class Turns:
 
 
 class PerTarget:
-    """Turns of its own for each request target."""
+    """Keeps a separate Turns for each request target."""
 
     def __init__(self, *scripts):
         self.scripts = scripts
@@ -81,7 +81,7 @@ class PerTarget:
 
 
 class Gate:
-    """A script that waits for open(), then does what the other one does. `waiting`: how many are at it."""
+    """A script that waits for open() and then runs `script`. `waiting` counts the requests that arrived."""
 
     def __init__(self, script=echo):
         self.script = script
@@ -94,7 +94,7 @@ class Gate:
     def __call__(self, exchange):
         exchange.read_body()
         self.waiting += 1
-        assert self.event.wait(20), "nobody opened the gate"
+        assert self.event.wait(20), "the test did not open the gate"
         self.script(exchange)
 
 
@@ -113,11 +113,11 @@ def heads(*group):
     return sum(len(one.heads) for one in group)
 
 
-# ---- the sidecar -----------------------------------------------------------------------------------------------------------
+# ---- the sidecar -------------------------------------------------------------------------------------------
 
 
 class Subject:
-    """One process for the tests of a file, with another configuration for each."""
+    """One sidecar for a file's tests. Each test loads its own configuration."""
 
     def __init__(self, workers=1, **options):
         self.sidecar = Sidecar(route("none", respond={"body": "x"}), workers=workers, **options)
@@ -128,8 +128,8 @@ class Subject:
         keys = {"balance": "round-robin", **(cluster_keys or {})}
         name = keys.pop("name", "app")
         body = route(route_name, cluster=name, **route_keys) + cluster(name, *ports, **keys) + more
-        code, answer = self.sidecar.reload(body)
-        assert code == 200, answer
+        code, response = self.sidecar.reload(body)
+        assert code == 200, response
         self.base = self.counts()
         return self.sidecar
 
@@ -137,7 +137,7 @@ class Subject:
         return dict(scrape(self.sidecar).samples)
 
     def counted(self, name, **labels):
-        """How much a counter has grown since serve()."""
+        """Returns a counter's growth since serve()."""
         wanted = set(labels.items())
         now = self.counts()
 
@@ -147,8 +147,8 @@ class Subject:
         return total(now) - total(self.base)
 
 
-def calm(sidecar):
-    """Every exchange has ended and no gauge has drifted."""
+def wait_until_idle(sidecar):
+    """Waits until every exchange has ended, and asserts that no gauge has drifted."""
     names = ("outrider_upstream_in_flight", "outrider_upstream_pending", "outrider_concurrency_in_flight",
              "outrider_http_downstream_connections")
 
@@ -172,12 +172,12 @@ def calm(sidecar):
         assert all(endpoint["in_flight"] == 0 for endpoint in one["endpoints"]), one
 
 
-def line_of(sidecar, path, patience=5):
-    """The access log's line of the only request for this path; flags as a string, also without any."""
+def line_of(sidecar, path, timeout=5):
+    """Returns the access log line of the only request for this path. Its flags are always a string."""
     def lines():
         return [line for line in sidecar.access_lines() if line["path"] == path]
 
-    wait_until(lines, patience, f"the log's line of {path}")
+    wait_until(lines, timeout, f"the log's line of {path}")
     (line,) = lines()
     return {**line, "flags": line["flags"] or ""}
 
@@ -191,16 +191,18 @@ def cluster_of(sidecar, name="app"):
 
 
 def endpoint_of(sidecar, port, name="app"):
-    return next(one for one in cluster_of(sidecar, name)["endpoints"] if one["endpoint"] == f"127.0.0.1:{port}")
+    return next(one
+                for one in cluster_of(sidecar, name)["endpoints"] if one["endpoint"] == f"127.0.0.1:{port}")
 
 
-def wait_for_state(sidecar, port, state, patience=5):
-    """The endpoint as /clusters shows it once it is in this state."""
-    return wait_until(lambda: (one := endpoint_of(sidecar, port))["state"] == state and one, patience, f"{port} being {state}")
+def wait_for_state(sidecar, port, state, timeout=5):
+    """Waits until the endpoint has this state, and returns its entry in /clusters."""
+    return wait_until(lambda: (one := endpoint_of(sidecar, port))["state"] == state and one, timeout,
+                      f"{port} being {state}")
 
 
 class Waiting:
-    """Requests sent on connections of their own, answers read later."""
+    """Sends each request on its own connection, and reads the responses later."""
 
     def __init__(self, port):
         self.port = port
@@ -220,11 +222,7 @@ class Waiting:
         return client
 
     @staticmethod
-    def answer(client):
-        """Its answer; closed at once, so that nobody lingers for it."""
+    def response(client):
+        """Reads the client's response and closes at once, so that the sidecar does not linger."""
         with client:
             return client.response()
-
-
-__all__ = ["AMPLE", "Gate", "PerTarget", "Subject", "Turns", "Waiting", "calm", "closes", "cluster_of", "echo", "endpoint_of", "endpoints",
-           "flags_of", "heads", "line_of", "ports", "resets", "scrape", "silent", "status", "wait_for_state"]

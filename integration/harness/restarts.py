@@ -1,7 +1,7 @@
-"""An application as many people write it, killed and started again under load: what its clients see.
+"""Kills and restarts a typical application under load, and records what its clients see.
 
-The application is Python's own http.server, whose accept queue holds 5 connections. Clients do not retry. bench/restart compares
-proxies with this; test_restarts.py holds outrider to it.
+The application is Python's http.server, whose accept queue holds 5 connections. Clients do not retry.
+bench/restart compares proxies with this module, and test_restarts.py tests outrider.
 """
 import collections
 import http.client
@@ -11,12 +11,14 @@ import sys
 import threading
 import time
 
-from harness.sidecar import ask, accepts, free_port, wait_until
+from harness import accepts, free_port
+from harness.sidecar import ask, wait_until
 from harness.wire import OVER_HTTP2, ProtocolError, RawClient
 
 APPLICATION = """
 import http.server, signal, socket, sys, threading, time
-kind, port, keep_alive, service = sys.argv[1], int(sys.argv[2]), sys.argv[3] == "keep-alive", float(sys.argv[4])
+kind, port = sys.argv[1], int(sys.argv[2])
+keep_alive, service = sys.argv[3] == "keep-alive", float(sys.argv[4])
 class Handler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1" if keep_alive else "HTTP/1.0"
     disable_nagle_algorithm = True
@@ -36,14 +38,14 @@ server.serve_forever()
 
 
 class Application:
-    """`threads`: a thread for each connection, else one request at a time."""
+    """With `threads`, each connection has a thread. Otherwise it serves one request at a time."""
 
     def __init__(self, threads=True, keep_alive=True, service=0.002):
         self.port = free_port()
         self.arguments = ["ThreadingHTTPServer" if threads else "HTTPServer", str(self.port),
                           "keep-alive" if keep_alive else "close", str(service)]
         self.child = None
-        self.ends = []  # each: when it got the signal, when it was gone
+        self.ends = []  # (signal time, exit time)
 
     def __enter__(self):
         self.start()
@@ -54,8 +56,9 @@ class Application:
         self.kill()
 
     def start(self):
-        self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", sys.executable, "-S", "-c", APPLICATION, *self.arguments],
-                                      stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.child = subprocess.Popen(
+            ["setpriv", "--pdeathsig", "KILL", sys.executable, "-S", "-c", APPLICATION, *self.arguments],
+            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
     def kill(self, number=signal.SIGKILL):
         signalled = time.monotonic()
@@ -65,7 +68,7 @@ class Application:
         self.ends.append((signalled, time.monotonic()))
 
     def was_executing(self, failure):
-        """The request was under way when the application ended."""
+        """Returns whether the request was in flight when the application exited."""
         return any(failure.began < gone and failure.ended >= signalled for signalled, gone in self.ends)
 
 
@@ -73,7 +76,7 @@ Failure = collections.namedtuple("Failure", "number method outcome began ended")
 
 
 class Requests:
-    """`count` requests at `rate` a second, every other one a POST, each on a connection of its own and sent once."""
+    """Sends `count` requests at `rate` a second, each once on a new connection. Every other one is a POST."""
 
     def __init__(self, port, count=120, rate=50):
         self.port, self.count, self.rate = port, count, rate
@@ -89,13 +92,13 @@ class Requests:
         try:
             body = b"hello" if number % 2 else None
             if OVER_HTTP2:
-                with RawClient(self.port, patience=30) as client:
-                    answer = ask(client, f"/{number}", method=method, body=body)
+                with RawClient(self.port, timeout=30) as client:
+                    response = ask(client, f"/{number}", method=method, body=body)
             else:
                 connection.request(method, f"/{number}", body)
-                answer = connection.getresponse()
-                answer.read()
-            outcome = answer.status
+                response = connection.getresponse()
+                response.read()
+            outcome = response.status
         except (OSError, ProtocolError, http.client.HTTPException) as error:
             outcome = type(error).__name__
         finally:
@@ -108,7 +111,7 @@ class Requests:
                 self.failed.append(Failure(number, method, outcome, began, ended))
 
     def run(self, events=()):
-        """`events`: (seconds after the start, what is done then), in order."""
+        """Sends the requests. `events` lists (seconds after the start, function) in order."""
         threads = []
         events = collections.deque(events)
         self.began = time.monotonic()
@@ -116,7 +119,7 @@ class Requests:
             due = self.began + number / self.rate
             while events and events[0][0] <= number / self.rate:
                 events.popleft()[1]()
-            time.sleep(max(0.0, due - time.monotonic()))  # the load's own clock
+            time.sleep(max(0.0, due - time.monotonic()))  # paces the load
             threads.append(threading.Thread(target=self.one, args=(number,)))
             threads[-1].start()
         for _, event in events:
@@ -127,11 +130,13 @@ class Requests:
 
 
 def kill_and_start(port, application):
-    """kill -9 after 0.2 s, back 2 s later, 120 requests meanwhile."""
+    """Sends 120 requests, kills the application after 0.2 s, and restarts it 2 s later."""
     return Requests(port).run([(0.2, application.kill), (2.2, application.start)])
 
 
 def lost(requests, *applications):
-    """A POST that an application was executing when it ended is nobody's to repeat."""
+    """Returns the avoidable failures. A POST that was executing when its application died must not be
+    retried."""
     return [one for one in requests.failed
-            if not (one.method == "POST" and one.outcome in (502, "ConnectionResetError") and any(a.was_executing(one) for a in applications))]
+            if not (one.method == "POST" and one.outcome in (502, "ConnectionResetError")
+                    and any(a.was_executing(one) for a in applications))]

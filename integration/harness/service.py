@@ -1,7 +1,7 @@
 """A service of real sidecars around a quorum, for the tests and the bench of rollouts.
 
-Each sidecar reaches the quorum through relays of its own, which a test can stop. With a links.Network each sidecar lives in a network
-namespace, and a cut drops its packets instead.
+Each sidecar reaches the quorum through relays of its own, which a test can stop. With a links.Network each
+sidecar lives in a network namespace, and a cut drops its packets instead.
 """
 import collections
 import contextlib
@@ -15,25 +15,17 @@ import tempfile
 import threading
 import time
 
-from harness import links
+from harness import Process, links, toml_table
 from harness.coordination import plain, under
-from harness import Process, toml_table
-from harness.sidecar import PROGRAM, Sidecar, listener, route
+from harness.sidecar import PROGRAM, Sidecar, listener, route, wait_until
 
-PATIENCE = 60.0
-
-
-def eventually(condition, what):
-    """Returns the condition's first true value. It asks seldom, since many services run at once."""
-    deadline = time.monotonic() + PATIENCE
-    while not (value := condition()):
-        assert time.monotonic() < deadline, f"{what} did not happen"
-        time.sleep(0.1)  # the pause of a poll
-    return value
+TIMEOUT = 60.0
+# Many services run at once, so their tests poll seldom.
+POLL_INTERVAL = 0.1
 
 
 def says(word, **keys):
-    """Returns a version that answers every request with this word."""
+    """Returns a configuration that responds to every request with this word."""
     return route(respond={"body": word}, **keys)
 
 
@@ -74,16 +66,19 @@ class Instance(Sidecar):
     """One sidecar. `routes` and `control` are parts of its file that a test may change."""
 
     def __init__(self, owner, member, routes, service):
-        self.network, self.number = owner.network, len(owner.everybody) + 1
+        self.network, self.number = owner.network, len(owner.all_sidecars) + 1
         self.host = links.address(self.number) if self.network else "127.0.0.1"
         inside = self.network.ports[self.number].prefix() if self.network else []
-        super().__init__("", log={"access": "off"}, prefix=[*inside, "env", f"NAME={member}", "SECRET=hunter2"],
+        super().__init__("",
+                         log={"access": "off"}, prefix=[*inside, "env", f"NAME={member}", "SECRET=hunter2"],
                          listeners=lambda one: listener(one.port, host=one.host))
         self.member, self.routes, self.state = member, routes, self.directory / "state"
         self.passing = threading.Event()
         self.passing.set()
-        self.relays = [Relay(links.address(0) if self.network else self.host, port, self.passing) for port in owner.quorum.ports]
-        self.node = toml_table("[node]", {"name": member, "service": service, "address": self.host, "state": str(self.state)})
+        self.relays = [Relay(links.address(0) if self.network else self.host, port, self.passing)
+                       for port in owner.quorum.ports]
+        self.node = toml_table("[node]", {"name": member, "service": service, "address": self.host,
+                                          "state": str(self.state)})
         self.control = toml_table("[control]", {"endpoints": [relay.address for relay in self.relays]})
 
     def text(self):
@@ -91,7 +86,7 @@ class Instance(Sidecar):
         return super().text() + self.node + self.control + self.routes
 
     def fetch(self, path, port):
-        with contextlib.closing(http.client.HTTPConnection(self.host, port, timeout=PATIENCE)) as connection:
+        with contextlib.closing(http.client.HTTPConnection(self.host, port, timeout=TIMEOUT)) as connection:
             connection.request("GET", path)
             response = connection.getresponse()
             return response.status, response.read().decode()
@@ -112,12 +107,13 @@ class Instance(Sidecar):
         return json.loads(self.page("/rollout")[1])
 
     def logs(self, text):
-        eventually(lambda: text in self.log(None), f"{text!r} in the log of {self.member}")
+        wait_until(lambda: text in self.log(None), TIMEOUT, f"{text!r} in the log of {self.member}",
+                   POLL_INTERVAL)
 
     def end(self):
-        """Ends in order, and keeps its directory."""
+        """Stops the sidecar gracefully and keeps its directory."""
         self.child.terminate()
-        assert self.wait(PATIENCE) == 0, self.log()
+        assert self.wait(TIMEOUT) == 0, self.log()
         self.kill()
 
     def cut(self):
@@ -144,7 +140,7 @@ class Command(Process):
         return True
 
     def ends(self, code, *texts):
-        ended, output = self.wait(2 * PATIENCE), self.log(None)
+        ended, output = self.wait(2 * TIMEOUT), self.log(None)
         self.kill()
         assert ended == code and all(text in output for text in texts), (ended, output)
         return output
@@ -158,7 +154,7 @@ class Service:
 
     def __init__(self, quorum):
         self.quorum = quorum
-        self.sidecars, self.everybody, self.commands = [], [], []
+        self.sidecars, self.all_sidecars, self.commands = [], [], []
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix="service-"))
 
     def __enter__(self):
@@ -168,11 +164,11 @@ class Service:
     def __exit__(self, kind, error, _):
         self.heal()
         try:
-            for sidecar in [] if kind else self.everybody:
+            for sidecar in [] if kind else self.all_sidecars:
                 if sidecar.alive():
                     sidecar.end()
         finally:
-            for process in self.everybody + self.commands:
+            for process in self.all_sidecars + self.commands:
                 if kind:
                     error.add_note(f"--- {getattr(process, 'member', 'ctl')}\n{process.log(1000)}")
                 process.kill()
@@ -183,8 +179,8 @@ class Service:
             shutil.rmtree(self.directory)
 
     def new(self, name, routes=says("own"), service="ledger"):
-        self.everybody.append(Instance(self, name, routes, service))
-        return self.everybody[-1]
+        self.all_sidecars.append(Instance(self, name, routes, service))
+        return self.all_sidecars[-1]
 
     def start(self, routes=says("own"), size=None):
         self.sidecars = [self.new(f"ledger-{number}", routes).start() for number in range(size or self.size)]
@@ -196,13 +192,14 @@ class Service:
         for sidecar in filter(Instance.alive, self.sidecars):
             def known(one=sidecar):
                 view = one.view()
-                return view["registered"] and view["connected"] and self.keys("registry").get(one.member, {}).get("ready")
-            eventually(known, f"the registration of {sidecar.member}")
+                return (view["registered"] and view["connected"]
+                        and self.keys("registry").get(one.member, {}).get("ready"))
+            wait_until(known, TIMEOUT, f"the registration of {sidecar.member}", POLL_INTERVAL)
 
     def heal(self):
         if self.network:
             self.network.heal()
-        for sidecar in self.everybody:
+        for sidecar in self.all_sidecars:
             sidecar.passing.set()
 
     def keys(self, folder):
@@ -210,7 +207,8 @@ class Service:
         return {plain(kv["key"]).rpartition("/")[2]: json.loads(plain(kv["value"])) for kv in found}
 
     def ctl(self, *words):
-        self.commands.append(Command([PROGRAM, "ctl", "--endpoints", self.quorum.endpoints, "rollout", *map(str, words), "--service", "ledger"]))
+        self.commands.append(Command([PROGRAM, "ctl", "--endpoints", self.quorum.endpoints, "rollout",
+                                      *map(str, words), "--service", "ledger"]))
         return self.commands[-1].start()
 
     def apply(self, text, *words):
@@ -222,7 +220,7 @@ class Service:
         return collections.Counter(sidecar.word() for sidecar in self.sidecars if sidecar.alive())
 
     def all_say(self, word):
-        eventually(lambda: set(self.words()) == {word}, f"all saying {word}")
+        wait_until(lambda: set(self.words()) == {word}, TIMEOUT, f"all saying {word}", POLL_INTERVAL)
 
     def trial(self, word, *words):
         """Returns the command and its one canary. Without traffic the trial never ends by itself."""
@@ -231,8 +229,9 @@ class Service:
     def canary(self, word):
         def find():
             names = self.keys("rollouts").get("next", {}).get("canaries", [])
-            return next((one for one in self.sidecars if one.member in names and one.alive() and one.word() == word), None)
-        return eventually(find, "a canary")
+            return next((one for one in self.sidecars
+                         if one.member in names and one.alive() and one.word() == word), None)
+        return wait_until(find, TIMEOUT, "a canary", POLL_INTERVAL)
 
     @contextlib.contextmanager
     def traffic(self, sidecars=None):
@@ -240,7 +239,8 @@ class Service:
         statuses, over = collections.Counter(), threading.Event()
 
         def send(sidecar):
-            with contextlib.closing(http.client.HTTPConnection(sidecar.host, sidecar.port, timeout=5)) as connection:
+            with contextlib.closing(http.client.HTTPConnection(sidecar.host, sidecar.port,
+                                                               timeout=5)) as connection:
                 due = time.monotonic()
                 while not over.wait((due := due + 0.05) - time.monotonic()):
                     try:
@@ -266,18 +266,19 @@ class Service:
         self._tool("save", "--endpoints", self.quorum.endpoints)
 
     def restore(self):
-        """Replaces the quorum's one node by its backup, with the tool of its makers."""
+        """Restores the quorum's only node from the backup, with that quorum's own tool."""
         node = self.quorum.members[0]
         node.kill()
         shutil.rmtree(node.directory / "data")
         peer = f"http://127.0.0.1:{node.peer_port}"
         if self.quorum.kind == "etcd":
-            self._tool("restore", "--data-dir", node.directory / "data", "--name", "m0", "--initial-cluster", f"m0={peer}",
-                       "--initial-advertise-peer-urls", peer)
+            self._tool("restore", "--data-dir", node.directory / "data", "--name", "m0", "--initial-cluster",
+                       f"m0={peer}", "--initial-advertise-peer-urls", peer)
         else:
             self._tool("restore", "--config", node.directory / "control.toml")
         self.quorum.restart(0)
 
     def _tool(self, verb, *words):
         tool = ["etcdctl"] if self.quorum.kind == "etcd" else [PROGRAM, "ctl"]
-        subprocess.run([*tool, "snapshot", verb, self.directory / "backup", *words], check=True, stdout=subprocess.DEVNULL, timeout=PATIENCE)
+        subprocess.run([*tool, "snapshot", verb, self.directory / "backup", *words], check=True,
+                       stdout=subprocess.DEVNULL, timeout=TIMEOUT)

@@ -1,5 +1,6 @@
-"""Writers that repeat each write, at any node, until they are told that it was done. What they write is not idempotent: puts without a guard,
-which the versions of keys count.
+"""Writers that retry each write at any node until it is acknowledged.
+
+The writes are unconditional puts, so a key's version counts every execution.
 """
 import contextlib
 import http.client
@@ -7,15 +8,16 @@ import itertools
 import random
 import threading
 
-from harness.quorum import Refused, text, wait_for
+from harness.quorum import Refused, text
+from harness.sidecar import wait_until
 
 SHARED = "count/shared"
-# A refusal that leaves open whether the write took effect, or says that it did not: it is sent again.
+# These statuses mean that the write failed or may have failed, so it is retried.
 AGAIN = (503,)
 
 
 class Writer:
-    """One thread with a session of its own; each write counts its key and the one that all share."""
+    """A thread with its own session. Each write updates the writer's key and the shared key."""
 
     def __init__(self, nodes, number, stop, sessions=True):
         self.nodes = nodes
@@ -33,23 +35,25 @@ class Writer:
     def _run(self):
         try:
             if self.sessions:
-                self.session = self._until_told(lambda node: node.call("/session/open", patience=5))["session"]
+                self.session = self._retry(lambda node: node.call("/session/open", timeout=5))["session"]
             for sequence in itertools.count(1):
                 if self.stop.is_set():
                     return
-                answer = self._until_told(lambda node, n=sequence: self._write(node, n))
-                self.revisions.append(int(answer["header"]["revision"]))
+                response = self._retry(lambda node, n=sequence: self._write(node, n))
+                self.revisions.append(int(response["header"]["revision"]))
                 self.done += 1
-        except BaseException as error:  # said by the main thread
+        except BaseException as error:  # the main thread raises it
             self.error = error
 
     def _write(self, node, sequence):
-        puts = [{"request_put": {"key": text(key), "value": text(str(sequence))}} for key in (self.key, SHARED)]
-        # Often without the patience that an answer needs, so that what is repeated has often been done.
-        patience = self.rng.choice([0.004, 0.05, 2.0])
-        return node.call("/kv/txn", {"success": puts}, patience=patience, session=(self.session, sequence) if self.session else None)
+        puts = [{"request_put": {"key": text(key), "value": text(str(sequence))}}
+                for key in (self.key, SHARED)]
+        # The timeout is often too short, so that many retried writes have already taken effect.
+        timeout = self.rng.choice([0.004, 0.05, 2.0])
+        return node.call("/kv/txn", {"success": puts}, timeout=timeout,
+                         session=(self.session, sequence) if self.session else None)
 
-    def _until_told(self, ask):
+    def _retry(self, ask):
         while True:
             try:
                 return ask(self.rng.choice(self.nodes))
@@ -62,16 +66,17 @@ class Writer:
 
 
 def versions(node, writers):
-    """Of the writers' keys and of the one they share, when the node knows all that was answered before."""
+    """Returns the versions of the writers' keys and of the shared key, read linearizably."""
     def read():
         with contextlib.suppress(OSError, Refused):
-            return [int(node.call("/kv/range", {"key": text(key)})["kvs"][0]["version"]) for key in [w.key for w in writers] + [SHARED]]
-    return wait_for(f"{node.node_name} to be read", read)
+            return [int(node.call("/kv/range", {"key": text(key)})["kvs"][0]["version"])
+                    for key in [w.key for w in writers] + [SHARED]]
+    return wait_until(read, 30, f"{node.node_name} to be read")
 
 
 @contextlib.contextmanager
 def writing(nodes, count, sessions=True):
-    """The writers, at work within the block and at rest behind it."""
+    """Yields writers that run until the block ends."""
     stop = threading.Event()
     writers = [Writer(nodes, number, stop, sessions) for number in range(count)]
     for writer in writers:
@@ -83,6 +88,6 @@ def writing(nodes, count, sessions=True):
         for writer in writers:
             writer.thread.join(60)
     for writer in writers:
-        assert not writer.thread.is_alive(), f"{writer.key} is never told"
+        assert not writer.thread.is_alive(), f"{writer.key} was never acknowledged"
         if writer.error:
             raise writer.error

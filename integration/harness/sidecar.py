@@ -1,7 +1,7 @@
-"""What the tests of operations share: a sidecar whose whole file the test writes, small applications, load, namespaces.
+"""A sidecar under test, with small applications, a load generator and network namespaces.
 
-A Sidecar's file has a fixed top (ports, logs, drain) and a body of listeners, routes and clusters that a test gives as
-text and may change while the process runs. Waiting is asking until a deadline, never a sleep in good faith.
+A Sidecar's configuration has a fixed top (ports, logs, drain) and a body of listeners, routes and clusters. A
+test gives the body as text and may change it while the process runs.
 """
 import contextlib
 import ctypes
@@ -10,35 +10,33 @@ import mmap
 import os
 import select
 import shutil
-import socket
 import subprocess
 import threading
 import time
 
-from harness import Process, accepts, free_port, json_lines, toml_table
+from harness import Process, free_port, json_lines, toml_table
 from harness.upstream import ScriptedUpstream
 from harness.wire import LISTENER_PORTS, ProtocolError, RawClient, Truncated
 
 PROGRAM = os.path.abspath(os.environ.get("OUTRIDER_BIN", "outrider"))
-CHUNK = 0.01
 
 
-def keeps_what_it_frees():
-    """AddressSanitizer does, to find who uses it: memory says nothing then."""
+def is_sanitized():
+    """Returns whether the program has ASan or TSan, which make its memory use meaningless."""
     with open(PROGRAM, "rb") as program, mmap.mmap(program.fileno(), 0, access=mmap.ACCESS_READ) as content:
         return content.find(b"__asan_init") >= 0 or content.find(b"__tsan_init") >= 0
 
 
-def wait_until(condition, patience=10.0, what="it"):
-    """The condition's first true value."""
-    deadline = time.monotonic() + patience
+def wait_until(condition, timeout=10.0, what="the condition", interval=0.01):
+    """Polls the condition and returns its first true value. Fails after `timeout` seconds."""
+    deadline = time.monotonic() + timeout
     while True:
         value = condition()
         if value:
             return value
         if time.monotonic() > deadline:
-            raise AssertionError(f"{what} did not happen within {patience} s")
-        time.sleep(CHUNK)  # the pause of a poll, bounded by the deadline
+            raise AssertionError(f"timed out after {timeout} s waiting for: {what}")
+        time.sleep(interval)
 
 
 def listener(port, name="inbound", host="127.0.0.1", **keys):
@@ -51,25 +49,31 @@ def route(name="all", **keys):
 
 
 def cluster(name, *ports, **keys):
-    """Endpoints are ports of loopback, or whole addresses."""
+    """Returns a [[cluster]] table. Each endpoint is a loopback port or a whole address."""
     endpoints = [port if isinstance(port, str) else f"127.0.0.1:{port}" for port in ports]
-    return toml_table("[[cluster]]", {"name": name, **({"endpoints": endpoints} if endpoints else {}), **keys})
+    return toml_table("[[cluster]]",
+                      {"name": name, **({"endpoints": endpoints} if endpoints else {}), **keys})
 
 
 class Sidecar(Process):
-    """`body` holds routes and clusters; `listeners` replaces the one listener `inbound` (text, or a function of self)."""
+    """One `outrider run` process.
+
+    `body` holds routes and clusters. `listeners` replaces the default listener `inbound`; it is text, or a
+    function of the sidecar.
+    """
 
     name = "outrider"
 
-    def __init__(self, body, workers=1, runtime=None, admin=None, log=None, drain=None, inbound=None, listeners=None,
-                 prefix=(), environment=None):
+    def __init__(self, body, workers=1, runtime=None, admin=None, log=None, drain=None, inbound=None,
+                 listeners=None, prefix=(), environment=None):
         super().__init__()
         self.program = PROGRAM
         self.body = body
         self.access_log = self.directory / "access.log"
         self.runtime = {"workers": workers, **(runtime or {})}
         self.admin_keys = admin or {}
-        self.log_keys = {"level": "info", "access": str(self.access_log), "access_format": "json", **(log or {})}
+        self.log_keys = {"level": "info", "access": str(self.access_log), "access_format": "json",
+                         **(log or {})}
         self.drain_keys = {"delay": "0s", "timeout": "5s", **(drain or {})}
         self.inbound = inbound or {}
         self.listeners = listeners
@@ -91,7 +95,7 @@ class Sidecar(Process):
                 + self.body)
 
     def write(self, text=None):
-        """In one step, as a config map is swapped: nobody reads half a file."""
+        """Replaces the file atomically, as Kubernetes swaps a ConfigMap."""
         fresh = self.directory / "next.toml"
         fresh.write_text(self.text() if text is None else text)
         fresh.replace(self.config)
@@ -117,7 +121,7 @@ class Sidecar(Process):
             return False
 
     def admin(self, path, method="GET", fields=(), port=None, body=b""):
-        with RawClient(port or self.admin_port, patience=10) as client:
+        with RawClient(port or self.admin_port, timeout=10) as client:
             head = f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n"
             head += "".join(f"{name}: {value}\r\n" for name, value in fields)
             if method not in ("GET", "HEAD"):
@@ -125,9 +129,9 @@ class Sidecar(Process):
             return client.request(head.encode() + b"\r\n" + body)
 
     def json(self, path, method="GET"):
-        answer = self.admin(path, method)
-        assert answer.one("content-type") == b"application/json", answer
-        return json.loads(answer.body)
+        response = self.admin(path, method)
+        assert response.one("content-type") == b"application/json", response
+        return json.loads(response.body)
 
     def generation(self):
         return self.json("/server_info")["config"]["generation"]
@@ -136,12 +140,12 @@ class Sidecar(Process):
         return self.json("/server_info")["config"]["rejected"]
 
     def reload(self, body=None):
-        """Writes the file anew and has it read; the answer of POST /reload."""
+        """Rewrites the file and returns the status and JSON body of POST /reload."""
         if body is not None:
             self.body = body
         self.write()
-        answer = self.admin("/reload", "POST")
-        return answer.status, json.loads(answer.body)
+        response = self.admin("/reload", "POST")
+        return response.status, json.loads(response.body)
 
     def get(self, target="/", host="test", fields=(), method="GET", body=None, port=None):
         with RawClient(port or self.port) as client:
@@ -179,41 +183,41 @@ def ask(client, target="/", host="test", fields=(), method="GET", body=None, las
     return client.request(request_bytes(target, host, fields, method, body, last), method.encode())
 
 
-# ---- applications --------------------------------------------------------------------------------------------------------
+# ---- applications ------------------------------------------------------------------------------------------
 
 
 def app(name=b"app", script=None):
-    """An upstream whose answers carry its name."""
+    """Returns an upstream whose responses carry its name."""
 
-    def answer(exchange):
+    def respond(exchange):
         exchange.read_body()
         exchange.reply(body=exchange.request.body or exchange.request.target, fields=[(b"X-App", name)])
 
-    upstream = ScriptedUpstream(script or answer)
+    upstream = ScriptedUpstream(script or respond)
     upstream.label = name
     return upstream
 
 
 @contextlib.contextmanager
 def apps(*names):
-    """Several of them, ended together."""
+    """Yields one upstream for each name, and stops them together."""
     with contextlib.ExitStack() as stack:
         yield [stack.enter_context(app(name.encode())) for name in names]
 
 
-# ---- load ----------------------------------------------------------------------------------------------------------------
+# ---- load --------------------------------------------------------------------------------------------------
 
 
-def closed_already(sock):
-    """True when the other side has closed a connection on which nothing is outstanding."""
+def is_closed(sock):
+    """Returns whether the peer has closed an idle connection."""
     return sock.readable() if hasattr(sock, "readable") else bool(select.select([sock], [], [], 0)[0])
 
 
 class Load:
-    """Clients that keep their connections and send one request after the other, GET and POST by turns.
+    """Clients on persistent connections that send GET and POST requests alternately.
 
-    A request counts as lost when it was sent and no whole answer came. A connection that was closed before anything was
-    sent on it is not a loss; the client opens another. Refused connections end a client when `until_refused` is set.
+    A request is lost when it was sent and no complete response came. An idle connection that closes is no
+    loss: the client opens another. With `until_refused`, a refused connection ends the client.
     """
 
     def __init__(self, port, clients=8, until_refused=False, check=None, requests_per_connection=0):
@@ -223,14 +227,15 @@ class Load:
         self.check = check or self.echoed
         self.stopping = threading.Event()
         self.lock = threading.Lock()
-        self.answers = 0
+        self.responses = 0
         self.by_status = {}
-        self.closes = 0   # answers with Connection: close, and GOAWAYs
+        self.closes = 0   # responses with Connection: close, and GOAWAYs
         self.connections = 0
         self.lost = []
         self.wrong = []
         self.refused = 0
-        self.threads = [threading.Thread(target=self._client, args=(number,), daemon=True) for number in range(clients)]
+        self.threads = [threading.Thread(target=self._client, args=(number,), daemon=True)
+                        for number in range(clients)]
 
     def __enter__(self):
         for thread in self.threads:
@@ -244,19 +249,20 @@ class Load:
         self.stopping.set()
         self.join(20)
 
-    def join(self, patience):
-        deadline = time.monotonic() + patience
+    def join(self, timeout):
+        deadline = time.monotonic() + timeout
         for thread in self.threads:
             thread.join(max(0, deadline - time.monotonic()))
         assert not any(thread.is_alive() for thread in self.threads), "a client hangs"
 
-    def wait_for_answers(self, more, patience=20):
-        target = self.answers + more
-        wait_until(lambda: self.answers >= target, patience, f"{more} more answers (lost: {self.lost[:3]})")
+    def wait_for_responses(self, more, timeout=20):
+        target = self.responses + more
+        wait_until(lambda: self.responses >= target, timeout,
+                   f"{more} more responses (lost: {self.lost[:3]})")
 
     @staticmethod
-    def echoed(answer, target, body):
-        return answer.status == 200 and answer.body == (body or target.encode())
+    def echoed(response, target, body):
+        return response.status == 200 and response.body == (body or target.encode())
 
     def _client(self, number):
         count = 0
@@ -281,7 +287,7 @@ class Load:
     def _connection(self, client, number, count):
         served = 0
         while not self.stopping.is_set():
-            if closed_already(client.sock):
+            if is_closed(client.sock):
                 with self.lock:
                     self.closes += getattr(client.sock, "going_away", False)
                 return count
@@ -291,39 +297,41 @@ class Load:
             body = None if count % 2 else (b"%d:%d " % (number, count)) * (1 if count % 4 else 2000)
             last = served == self.requests_per_connection
             try:
-                answer = ask(client, target, method="POST" if body else "GET", body=body, last=last)
+                response = ask(client, target, method="POST" if body else "GET", body=body, last=last)
             except Truncated as error:
-                self.lost.append(f"request {served} of a connection, {target}: {error}; send: {client.send_error!r}")
+                self.lost.append(
+                    f"request {served} of a connection, {target}: {error}; send: {client.send_error!r}")
                 return -1
             except ProtocolError as error:
                 self.lost.append(f"{target}: {error}")
                 return -1
             with self.lock:
-                self.answers += 1
-                self.by_status[answer.status] = self.by_status.get(answer.status, 0) + 1
-                self.closes += answer.closes
-            if not self.check(answer, target, body):
-                self.wrong.append(f"{target}: {answer.status} {answer.body[:200]!r}")
-            if answer.closes:
+                self.responses += 1
+                self.by_status[response.status] = self.by_status.get(response.status, 0) + 1
+                self.closes += response.closes
+            if not self.check(response, target, body):
+                self.wrong.append(f"{target}: {response.status} {response.body[:200]!r}")
+            if response.closes:
                 client.assert_closed()
                 return count
         return count
 
-    def verdict(self):
-        assert not self.lost, f"{len(self.lost)} lost of {self.answers}: {self.lost[:5]}"
-        assert not self.wrong, f"{len(self.wrong)} wrong of {self.answers}: {self.wrong[:5]}"
+    def assert_no_failures(self):
+        assert not self.lost, f"{len(self.lost)} lost of {self.responses}: {self.lost[:5]}"
+        assert not self.wrong, f"{len(self.wrong)} wrong of {self.responses}: {self.wrong[:5]}"
 
 
-# ---- namespaces ------------------------------------------------------------------------------------------------------------
+# ---- namespaces --------------------------------------------------------------------------------------------
 
 CLONE_NEWNET = 0x40000000
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Namespace:
-    """A network and mount namespace with loopback, more addresses on it, and files of its own over the machine's.
+    """A network and mount namespace with extra loopback addresses and bind-mounted files.
 
-    `entered()` moves the calling thread's network there (threads begun meanwhile inherit it); `prefix` starts a program in both.
+    `entered()` moves the calling thread, and the threads it starts, into the network namespace. `prefix`
+    starts a program in both namespaces.
     """
 
     def __init__(self, addresses=(), files=None):
@@ -360,7 +368,7 @@ class Namespace:
 
 
 def namespace_or_skip(pytest, **options):
-    """A namespace, or the test is skipped with the reason."""
+    """Returns a Namespace, or skips the test with the reason."""
     for tool in ("unshare", "nsenter", "ip"):
         if not shutil.which(tool):
             pytest.skip(f"no {tool} on this machine")
@@ -371,9 +379,9 @@ def namespace_or_skip(pytest, **options):
     return namespace
 
 
-def run(*arguments, patience=20, **options):
-    """The program with these arguments, to its end."""
-    return subprocess.run([PROGRAM, *map(str, arguments)], capture_output=True, text=True, timeout=patience,
+def run(*arguments, timeout=20, **options):
+    """Runs outrider with these arguments until it exits."""
+    return subprocess.run([PROGRAM, *map(str, arguments)], capture_output=True, text=True, timeout=timeout,
                           stdin=subprocess.DEVNULL, **options)
 
 
@@ -383,9 +391,5 @@ def run_unprivileged(*arguments):
         return run(*arguments)
     # That user may be unable to enter the folder of the clone, so the program starts from an open descriptor.
     with open(PROGRAM, "rb") as program:
-        return run(*arguments, executable=f"/proc/self/fd/{program.fileno()}", pass_fds=[program.fileno()], cwd="/",
-                   user=65534, group=65534, extra_groups=[])
-
-
-__all__ = ["CHUNK", "Load", "Namespace", "PROGRAM", "RawClient", "Sidecar", "accepts", "app", "apps", "ask", "closed_already", "cluster",
-           "free_port", "listener", "namespace_or_skip", "request_bytes", "route", "run", "socket", "wait_until"]
+        return run(*arguments, executable=f"/proc/self/fd/{program.fileno()}", pass_fds=[program.fileno()],
+                   cwd="/", user=65534, group=65534, extra_groups=[])

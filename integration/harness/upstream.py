@@ -1,7 +1,7 @@
-"""An upstream that does what a script says and remembers every byte it was sent.
+"""A scripted upstream that records every byte it receives.
 
-One thread accepts, one serves each connection. A script is a function of an Exchange; it is called when a request's
-head is complete, so it can answer early, cut the connection, or read the body first (`read_body`).
+One thread accepts, and one serves each connection. A script is a function of an Exchange, called when a
+request's head is complete. It can respond early, close the connection, or call `read_body` first.
 """
 import array
 import fcntl
@@ -12,22 +12,23 @@ import termios
 import threading
 import time
 
-from harness.wire import PATIENCE, ProtocolError, Truncated, Wire, chunked
+from harness.wire import TIMEOUT, ProtocolError, Truncated, Wire, chunked
 
 
 class UpstreamConnection:
     def __init__(self, sock, number):
         self.sock = sock
         self.number = number
-        self.wire = Wire(sock, patience=60, keep=True)
+        self.wire = Wire(sock, timeout=60, keep=True)
         self.closed_by_proxy = threading.Event()
         self.closed_here = False
         self.requests = []  # heads, in order
         self.state = "idle"  # idle: between messages | head: reading one | script
-        self.replied = False  # the script has begun its answer: the proxy may send the next request before we look for it
+        # Once the response has begun, the proxy may send the next request before the script returns.
+        self.replied = False
 
     def next_head(self):
-        """The next request's head, None at the end. The first byte is only looked at until the state says `head`."""
+        """Returns the next request's head, or None at the end. It consumes no byte in state `idle`."""
         self.state = "idle"
         self.replied = False
         if not self.wire.buffer:
@@ -44,7 +45,7 @@ class UpstreamConnection:
         return request
 
     def settled(self):
-        """True when it has no bytes before it that nobody has looked at yet."""
+        """Returns whether all received bytes have been examined."""
         if self.closed_here or self.closed_by_proxy.is_set() or (self.state == "script" and not self.replied):
             return True
         pending = array.array("i", [0])
@@ -63,7 +64,7 @@ class UpstreamConnection:
         self.sock.sendall(data)
 
     def close(self):
-        """FIN in both directions. Unread bytes are drained first so that the kernel does not make it a reset."""
+        """Closes with a FIN. It drains unread bytes first, or the kernel would send a reset."""
         self.closed_here = True
         try:
             self.sock.setblocking(False)
@@ -81,9 +82,9 @@ class UpstreamConnection:
     def half_close(self):
         self.sock.shutdown(socket.SHUT_WR)
 
-    def wait_closed(self, patience=PATIENCE):
-        """Reads (and keeps) until the proxy closes; False when it does not in time."""
-        self.wire.patience = patience
+    def wait_closed(self, timeout=TIMEOUT):
+        """Reads and records until the proxy closes. Returns False on a timeout."""
+        self.wire.timeout = timeout
         try:
             while self.wire.fill():
                 pass
@@ -112,8 +113,9 @@ class Exchange:
     def send(self, data):
         self.connection.send(data)
 
-    def reply(self, status=200, body=b"ok", fields=(), framing="length", trailers=(), rng=None, version=b"HTTP/1.1"):
-        """A well-formed answer in the framing asked for: length | chunked | close | none."""
+    def reply(self, status=200, body=b"ok", fields=(), framing="length", trailers=(), rng=None,
+              version=b"HTTP/1.1"):
+        """Sends a well-formed response. `framing` is length, chunked, close or none."""
         self.connection.replied = True
         head = b"%s %d Reason\r\n" % (version, status)
         head += b"".join(b"%s: %s\r\n" % pair for pair in fields)
@@ -136,16 +138,17 @@ class Exchange:
             self.connection.close()
 
 
-def answer_ok(exchange):
-    """The default script: read the whole request, answer 200 with what was asked for."""
+def respond_ok(exchange):
+    """The default script. It reads the request and responds with 200 and the request's target."""
     exchange.read_body()
     exchange.reply(body=exchange.request.target)
 
 
 class ScriptedUpstream:
-    """Invariants: `requests` holds only requests that arrived whole; `errors` everything that was not HTTP/1.1."""
+    """Invariants: `requests` holds only requests that arrived whole; `errors` everything that was not
+    HTTP/1.1."""
 
-    def __init__(self, script=answer_ok, port=0, host="127.0.0.1"):
+    def __init__(self, script=respond_ok, port=0, host="127.0.0.1"):
         self.script = script
         self.requests = []   # complete
         self.heads = []      # every head, complete or not
@@ -185,17 +188,18 @@ class ScriptedUpstream:
         for connection in self.connections:
             connection.sock.close()
 
-    def clear(self, script=answer_ok):
-        """A fresh start for the next test: script and records, not the connections that are open."""
+    def clear(self, script=respond_ok):
+        """Resets the script and the records for the next test, and keeps open connections."""
         with self._changed:
             self.script = script
             for record in (self.requests, self.heads, self.truncated, self.errors):
                 record.clear()
-            self.connections = [c for c in self.connections if not c.closed_by_proxy.is_set() and not c.closed_here]
+            self.connections = [c for c in self.connections
+                                if not c.closed_by_proxy.is_set() and not c.closed_here]
 
-    def wait_for(self, condition, patience=PATIENCE):
-        """Waits until condition() holds; it is asked again after every change of the records."""
-        deadline = time.monotonic() + patience
+    def wait_for(self, condition, timeout=TIMEOUT):
+        """Waits until condition() holds, and returns False on a timeout. Each new record wakes it."""
+        deadline = time.monotonic() + timeout
         with self._changed:
             while not condition():
                 left = deadline - time.monotonic()
@@ -210,7 +214,7 @@ class ScriptedUpstream:
             self._changed.notify_all()
 
     def settled(self):
-        """True when every byte that has arrived has been looked at: the records are up to date."""
+        """Returns whether the records cover every byte that has arrived."""
         if self._accepting or select.select([self._listener], [], [], 0)[0]:
             return False
         return all(connection.settled() for connection in list(self.connections))

@@ -1,8 +1,8 @@
-"""HTTP/1.1 as bytes: a strict parser for both directions and a client that sends exactly what it is told.
+"""HTTP/1.1 as bytes: a strict parser for both directions, and a client that sends bytes verbatim.
 
-The parser is the judge of these tests, so it is stricter than RFC 9112 asks a recipient to be: every line ends in
-CRLF, every name is a token, no value holds a control byte, framing is stated once, chunks carry no extensions
-(a proxy that re-frames has none to relay). Whatever it refuses raises ProtocolError with the offending bytes.
+The parser checks the proxy's output, so it is stricter than RFC 9112 requires of a recipient. Lines end in
+CRLF, names are tokens, values hold no control bytes, framing is stated once, and chunks have no extensions. A
+violation raises ProtocolError with the offending bytes.
 """
 import array
 import dataclasses
@@ -21,7 +21,8 @@ STATUS_LINE = re.compile(rb"(HTTP/1\.[01]) ([1-9][0-9][0-9]) ([\t\x20-\x7e\x80-\
 REQUEST_LINE = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([\x21-\x7e\x80-\xff]+) (HTTP/1\.[01])\Z")
 CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,15}\Z")
 LINE_MAX = 1 << 20
-PATIENCE = 10.0  # seconds a single read may wait before the test calls it a hang
+# A read that waits this many seconds counts as a hang.
+TIMEOUT = 10.0
 OVER_HTTP2 = os.environ.get("OUTRIDER_CLIENT") == "http2"  # see over_http2.py
 LISTENER_PORTS = set()  # admin ports and applications keep HTTP/1.1
 
@@ -60,7 +61,8 @@ class Message:
         return values[0] if values else None
 
     def tokens(self, name):
-        return [item.strip().lower() for value in self.all(name) for item in value.split(b",") if item.strip()]
+        return [item.strip().lower() for value in self.all(name)
+                for item in value.split(b",") if item.strip()]
 
 
 @dataclasses.dataclass
@@ -73,7 +75,7 @@ class Request(Message):
 class Response(Message):
     status: int = 0
     reason: bytes = b""
-    interim: list = dataclasses.field(default_factory=list)  # the 1xx answers before this one
+    interim: list = dataclasses.field(default_factory=list)  # the 1xx responses before this one
 
     @property
     def closes(self):
@@ -81,11 +83,11 @@ class Response(Message):
 
 
 class Wire:
-    """A buffered reader over one socket. `received` keeps every byte when asked to."""
+    """A buffered reader over one socket. With `keep`, `received` holds every byte."""
 
-    def __init__(self, sock, patience=PATIENCE, keep=False):
+    def __init__(self, sock, timeout=TIMEOUT, keep=False):
         self.sock = sock
-        self.patience = patience
+        self.timeout = timeout
         self.buffer = bytearray()
         self.received = bytearray() if keep else None
         self.ended = None  # None | "eof" | "reset"
@@ -94,11 +96,12 @@ class Wire:
         """Reads once; False at the end of the stream."""
         if self.ended:
             return False
-        self.sock.settimeout(self.patience)
+        self.sock.settimeout(self.timeout)
         try:
             data = self.sock.recv(1 << 17)
         except (TimeoutError, BlockingIOError):
-            raise TimedOut(f"no byte in {self.patience} s; held so far: {bytes(self.buffer[:300])!r}") from None
+            raise TimedOut(
+                f"no byte in {self.timeout} s; held so far: {bytes(self.buffer[:300])!r}") from None
         except (ConnectionError, OSError):
             self.ended = "reset"
             return False
@@ -132,7 +135,7 @@ class Wire:
         return data
 
     def rest(self):
-        """Everything until the other side closes."""
+        """Returns all bytes until the peer closes."""
         while self.fill():
             pass
         data = bytes(self.buffer)
@@ -226,7 +229,8 @@ class Wire:
         return Response(version=match[1], status=int(match[2]), reason=match[3], fields=self.field_lines())
 
     def response(self, method=b"GET"):
-        """The next final answer with its body; 1xx before it are in `interim`. A truncated one is attached to the error."""
+        """Reads the next final response; `interim` holds the 1xx before it. An error carries the partial
+        response."""
         interim = []
         while True:
             response = self.response_head()
@@ -236,7 +240,8 @@ class Wire:
                 raise ProtocolError(f"framing fields in a {response.status}")
             interim.append(response)
         response.interim = interim
-        if response.status in (101, 204) and (response.all("content-length") or response.all("transfer-encoding")):
+        if response.status in (101,
+                               204) and (response.all("content-length") or response.all("transfer-encoding")):
             raise ProtocolError(f"framing fields in a {response.status}")
         try:
             if method == b"HEAD" or response.status in (101, 204, 304):
@@ -248,8 +253,8 @@ class Wire:
             raise
 
 
-def spelled(name):
-    """A field's name after it has passed between client and proxy: HTTP/2 has no capitals."""
+def wire_name(name):
+    """Returns a field's name as it appears between client and proxy. HTTP/2 uses lower case."""
     return name.lower() if OVER_HTTP2 else name
 
 
@@ -273,17 +278,18 @@ def pieces(data, rng):
 class RawClient:
     """One TCP connection to the proxy."""
 
-    def __init__(self, port, patience=PATIENCE, rng=None, receive_buffer=None):
+    def __init__(self, port, timeout=TIMEOUT, rng=None, receive_buffer=None):
         self.sock = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
         if receive_buffer:
             self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
-        self.sock.settimeout(patience)
+        self.sock.settimeout(timeout)
         self.sock.connect(("127.0.0.1", port))
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if OVER_HTTP2 and port in LISTENER_PORTS:
-            from harness.over_http2 import Http2Socket  # the benchmarks use this file without python3-h2
+            # The benchmarks use this file without python3-h2.
+            from harness.over_http2 import Http2Socket
             self.sock = Http2Socket(self.sock)
-        self.wire = Wire(self.sock, patience)
+        self.wire = Wire(self.sock, timeout)
         self.rng = rng
         self.send_error = None
         self._sender = None
@@ -314,9 +320,9 @@ class RawClient:
         self._sender = threading.Thread(target=self.send, args=(data,), daemon=True)
         self._sender.start()
 
-    def sent(self, patience=PATIENCE):
+    def sent(self, timeout=TIMEOUT):
         """Waits for the background send; True when it ended."""
-        self._sender.join(patience)
+        self._sender.join(timeout)
         return not self._sender.is_alive()
 
     def half_close(self):
@@ -339,12 +345,12 @@ class RawClient:
     def assert_closed(self):
         """The proxy must end the connection, and send nothing more before it does."""
         left = self.wire.rest()
-        assert left == b"", f"bytes after the last answer: {left[:500]!r}"
+        assert left == b"", f"bytes after the last response: {left[:500]!r}"
 
     def close(self):
         self.sock.close()
         if self._sender:
-            self._sender.join(PATIENCE)
+            self._sender.join(TIMEOUT)
 
 
 def chunked(body, rng=None, trailers=(), extension=b""):

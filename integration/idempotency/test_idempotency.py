@@ -1,16 +1,20 @@
 """The idempotent receiver over real processes: each row of its contract, with each kind of store.
 
-What must be in flight is held at the scripted upstream until the test lets it go. What happens to stores themselves (kill -9,
-full disks, a Redis that hangs) is in test_idempotency_stores.py, messages of unusual shapes in test_idempotency_wire.py.
+What must be in flight is held at the scripted upstream until the test lets it go. What happens to stores
+themselves (kill -9, full disks, a Redis that hangs) is in test_idempotency_stores.py, messages of unusual
+shapes in test_idempotency_wire.py.
 """
 import json
 
 import pytest
 
-from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, digest_of, forget, fresh_key, key_path, look, post, post_bytes,
-                   posted, problem_of, state_of, store_page, waiting)
-from harness.resilience import AMPLE, Gate, Turns, calm, closes, echo, endpoints, flags_of, heads, line_of, ports, resets, silent, status
-from harness.sidecar import free_port, wait_until
+from harness import free_port
+from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, digest_of, forget, fresh_key,
+                           key_path, look, post, post_bytes, posted, problem_of, state_of, store_page,
+                           waiting)
+from harness.resilience import (GENEROUS_RETRY, Gate, Turns, closes, echo, endpoints, flags_of, heads,
+                                line_of, ports, resets, silent, status, wait_until_idle)
+from harness.sidecar import wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 
@@ -27,22 +31,22 @@ def process(request):
 def subject(process):
     yield process
     assert process.sidecar.alive(), process.sidecar.log()
-    calm(process.sidecar)
+    wait_until_idle(process.sidecar)
     wait_until(lambda: waiting(process.sidecar) == 0, 10, "the end of all that was parked")
 
 
 def numbered(**options):
-    """Answers that differ: a second execution is seen in the body."""
+    """Responses that differ: a second execution is seen in the body."""
     count = iter(range(1, 1 << 30))
 
-    def answer(exchange):
+    def respond(exchange):
         exchange.read_body()
         exchange.reply(body=b"execution %d" % next(count), **options)
 
-    return answer
+    return respond
 
 
-# ---- the key's field -------------------------------------------------------------------------------------------------------
+# ---- the key's field ---------------------------------------------------------------------------------------
 
 
 def test_a_required_key_is_missed(subject):
@@ -59,9 +63,10 @@ def test_a_required_key_is_missed(subject):
 
 
 MALFORMED = {
-    "empty": "", "empty string": '""', "two words": "two words", "a list": "a,b", "half quoted": '"half', "quoted inside": 'a"b',
-    "backslash": "a\\b", "not ASCII": "schl\u00fcssel", "after the string": '"a" b', "too long": "k" * 256,
-    "too long quoted": '"' + "k" * 256 + '"', "parameters of a bare one": "a;v=1", "number parameter without a name": '"a";=1',
+    "empty": "", "empty string": '""', "two words": "two words", "a list": "a,b",
+    "half quoted": '"half', "quoted inside": 'a"b', "backslash": "a\\b", "not ASCII": "schl\u00fcssel",
+    "after the string": '"a" b', "too long": "k" * 256, "too long quoted": '"' + "k" * 256 + '"',
+    "parameters of a bare one": "a;v=1", "number parameter without a name": '"a";=1',
 }
 
 
@@ -71,21 +76,23 @@ def test_malformed_keys(subject, syntax, value):
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port, idempotency={"syntax": syntax})
         with RawClient(sidecar.port) as client:
-            head = "POST /m HTTP/1.1\r\nHost: t\r\nContent-Length: 1\r\nConnection: close\r\nIdempotency-Key: %s\r\n\r\nx" % value
-            answer = client.request(head.encode())
-        problem_of(answer, 400, "malformed")
+            head = ("POST /m HTTP/1.1\r\nHost: t\r\nContent-Length: 1\r\nConnection: close\r\n"
+                    "Idempotency-Key: %s\r\n\r\nx" % value)
+            response = client.request(head.encode())
+        problem_of(response, 400, "malformed")
         assert heads(app) == 0
         subject.wait_for_outcomes(malformed=1)
 
 
 @pytest.mark.parametrize("syntax, value, good", [
-    ("lenient", "{}", True), ("lenient", '"{}"', True), ("lenient", '"{}";v=1', True), ("lenient", '"{} with a space"', True),
-    ("strict", "{}", False), ("strict", '"{}"', True), ("strict", '"{}";v=1', True), ("strict", "'{}'", False), ("strict", ":{}:", False)])
+    ("lenient", "{}", True), ("lenient", '"{}"', True), ("lenient", '"{}";v=1', True),
+    ("lenient", '"{} with a space"', True), ("strict", "{}", False), ("strict", '"{}"', True),
+    ("strict", '"{}";v=1', True), ("strict", "'{}'", False), ("strict", ":{}:", False)])
 def test_syntaxes(subject, syntax, value, good):
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port, idempotency={"syntax": syntax})
-        answer = post(sidecar, value.format(fresh_key()))
-        assert answer.status == (200 if good else 400), answer.body
+        response = post(sidecar, value.format(fresh_key()))
+        assert response.status == (200 if good else 400), response.body
         assert heads(app) == (1 if good else 0)
 
 
@@ -115,12 +122,12 @@ def test_another_header(subject):
         assert post(sidecar, key).body == b"execution 2", "the usual header is an ordinary one here"
 
 
-# ---- what makes two requests the same --------------------------------------------------------------------------------------
+# ---- what makes two requests the same ----------------------------------------------------------------------
 
 
 def test_a_first_request_and_its_replay(subject):
-    fields = [(b"Content-Type", b"application/json"), (b"Set-Cookie", b"a=1"), (b"Set-Cookie", b"b=2"), (b"Location", b"/payments/7"),
-              (b"X-Odd", b"\xe4 \t x"), (b"ETag", b'"v1"')]
+    fields = [(b"Content-Type", b"application/json"), (b"Set-Cookie", b"a=1"), (b"Set-Cookie", b"b=2"),
+              (b"Location", b"/payments/7"), (b"X-Odd", b"\xe4 \t x"), (b"ETag", b'"v1"')]
     with endpoints(numbered(status=201, fields=fields)) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
@@ -141,7 +148,8 @@ def test_the_access_log_tells_a_replay(subject):
         key, target = fresh_key(), "/" + fresh_key("line")
         post(sidecar, key, target)
         post(sidecar, key, target)
-        lines = wait_until(lambda: len(found := [one for one in sidecar.access_lines() if one["path"] == target]) == 2 and found, 20)
+        lines = wait_until(lambda: len(found := [one for one in sidecar.access_lines()
+                                                 if one["path"] == target]) == 2 and found, 20)
         lines.sort(key=lambda line: line["idempotency"])
         assert [line["idempotency"] for line in lines] == ["first", "replayed"]
         assert [line["flags"] or "" for line in lines] == ["", "IR"]
@@ -154,9 +162,9 @@ def test_without_a_key_nothing_is_changed(subject):
         assert [post(sidecar).body for _ in range(3)] == [b"execution 1", b"execution 2", b"execution 3"]
         key = fresh_key()
         for number in (4, 5):  # a method that is none of the route's
-            answer = sidecar.get("/read", fields=[("Idempotency-Key", key)])
-            assert answer.body == b"execution %d" % number
-            assert not answer.all("idempotent-replayed")
+            response = sidecar.get("/read", fields=[("Idempotency-Key", key)])
+            assert response.body == b"execution %d" % number
+            assert not response.all("idempotent-replayed")
         for number in (6, 7):
             assert post(sidecar, key, method="PUT").body == b"execution %d" % number
         assert subject.outcomes() == {}
@@ -177,7 +185,8 @@ def test_who_the_caller_is_is_part_of_the_key(subject):
     with endpoints(numbered()) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
-        callers = [[], [("Authorization", "Bearer a")], [("Authorization", "Bearer b")], [("Authorization", "")]]
+        callers = [[], [("Authorization", "Bearer a")], [("Authorization", "Bearer b")],
+                   [("Authorization", "")]]
         firsts = [post(sidecar, key, fields=fields, body=str(fields).encode()) for fields in callers]
         assert [first.body for first in firsts] == [b"execution %d" % n for n in (1, 2, 3, 4)]
         for fields, first in zip(callers, firsts):
@@ -207,7 +216,8 @@ def test_scopes_of_header_query_and_source(subject):
         sidecar = subject.serve(app.port, idempotency={"scope": ["header:X-Tenant", "query:shop", "source"]})
         key = fresh_key()
         first = post(sidecar, key, "/pay?shop=1", fields=[("X-Tenant", "t")])
-        assert_replay(post(sidecar, key, "/pay?shop=1", fields=[("X-Tenant", "t"), ("Authorization", "anybody")]), first)
+        assert_replay(post(sidecar, key, "/pay?shop=1",
+                           fields=[("X-Tenant", "t"), ("Authorization", "anybody")]), first)
         assert post(sidecar, key, "/pay?shop=2", fields=[("X-Tenant", "t")]).body == b"execution 2"
         assert post(sidecar, key, "/pay?shop=1", fields=[("X-Tenant", "u")]).body == b"execution 3"
 
@@ -215,14 +225,15 @@ def test_scopes_of_header_query_and_source(subject):
 def test_a_key_belongs_to_its_route(subject):
     with endpoints(numbered()) as (app,):
         key = fresh_key()
-        answers = [post(subject.serve(app.port, route_name=name), key) for name in ("all", "other")]
-        assert [answer.body for answer in answers] == [b"execution 1", b"execution 2"]
-        assert_replay(post(subject.serve(app.port), key), answers[0])
+        responses = [post(subject.serve(app.port, route_name=name), key) for name in ("all", "other")]
+        assert [response.body for response in responses] == [b"execution 1", b"execution 2"]
+        assert_replay(post(subject.serve(app.port), key), responses[0])
 
 
 OTHER = {
-    "method": {"method": "PATCH"}, "path": {"target": "/pay2"}, "query": {"target": "/pay?n=2"}, "body": {"body": b"amount=2"},
-    "a longer body": {"body": b"amount=1 "}, "no body": {"body": b""}, "content type": {"fields": [("Content-Type", "text/plain")]},
+    "method": {"method": "PATCH"}, "path": {"target": "/pay2"},
+    "query": {"target": "/pay?n=2"}, "body": {"body": b"amount=2"}, "a longer body": {"body": b"amount=1 "},
+    "no body": {"body": b""}, "content type": {"fields": [("Content-Type", "text/plain")]},
 }
 
 
@@ -239,7 +250,7 @@ def test_a_key_with_another_request(subject, change):
         subject.wait_for_outcomes(first=1, mismatch=1, replayed=1)
 
 
-def test_another_request_is_told_so_while_the_first_is_in_flight(subject):
+def test_a_different_request_is_refused_while_the_first_is_in_flight(subject):
     gate = Gate(numbered())
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port)
@@ -252,7 +263,7 @@ def test_another_request_is_told_so_while_the_first_is_in_flight(subject):
             assert client.response().status == 200
 
 
-# ---- in flight -------------------------------------------------------------------------------------------------------------
+# ---- in flight ---------------------------------------------------------------------------------------------
 
 
 def test_duplicates_wait_for_the_first(subject):
@@ -287,9 +298,9 @@ def test_who_waited_too_long(subject):
         key, target = fresh_key(), "/" + fresh_key("line")
         with posted(sidecar, key, target) as client:
             wait_until(lambda: gate.waiting == 1)
-            answer = post(sidecar, key, target)
-            problem_of(answer, 409, "in-flight")
-            assert int(answer.one("retry-after")) >= 1
+            response = post(sidecar, key, target)
+            problem_of(response, 409, "in-flight")
+            assert int(response.one("retry-after")) >= 1
             line = line_of(sidecar, target)  # the first one's is not written yet
             assert (line["idempotency"], line["flags"]) == ("conflict", "IC")
             gate.open()
@@ -305,9 +316,9 @@ def test_conflict(subject):
         key = fresh_key()
         with posted(sidecar, key) as client:
             wait_until(lambda: gate.waiting == 1)
-            answer = post(sidecar, key)
-            assert problem_of(answer, 409, "in-flight")["key"] == digest_of(key)
-            assert int(answer.one("retry-after")) >= 1
+            response = post(sidecar, key)
+            assert problem_of(response, 409, "in-flight")["key"] == digest_of(key)
+            assert int(response.one("retry-after")) >= 1
             gate.open()
             first = client.response()
         assert_replay(post(sidecar, key), first)
@@ -331,15 +342,15 @@ def test_a_duplicate_that_waits_may_leave(subject):
         assert_replay(post(sidecar, key), first)
 
 
-# ---- it never left ---------------------------------------------------------------------------------------------------------
+# ---- it never left -----------------------------------------------------------------------------------------
 
 
 def test_a_refused_connection_releases_the_key(subject):
     port = free_port()
     sidecar = subject.serve(port)
     key = fresh_key()
-    answer = post(sidecar, key)
-    assert answer.status == 502 and b"refused" in answer.one("proxy-status")
+    response = post(sidecar, key)
+    assert response.status == 502 and b"refused" in response.one("proxy-status")
     assert state_of(sidecar, key) == "absent"
     with ScriptedUpstream(numbered(), port):
         first = post(sidecar, key)
@@ -348,14 +359,17 @@ def test_a_refused_connection_releases_the_key(subject):
 
 
 def test_the_duplicate_of_one_that_never_left_runs(subject):
-    """The first one waits for an endpoint until its caller's deadline, the duplicate for the first one, then for the endpoint."""
+    """The first one waits for an endpoint until its caller's deadline, the duplicate for the first one, then
+    for the endpoint."""
     port = free_port()
-    health = {"path": "/healthz", "interval": "100ms", "timeout": "100ms", "unhealthy_after": 1, "healthy_after": 1}
+    health = {"path": "/healthz", "interval": "100ms", "timeout": "100ms", "unhealthy_after": 1,
+              "healthy_after": 1}
     sidecar = subject.serve(port, cluster_keys={"health": health, "limits": {"hold": "20s"}}, timeout="20s",
                             idempotency={"wait_timeout": "20s"})
     wait_until(lambda: sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["state"] == "unhealthy")
     key = fresh_key()
-    with posted(sidecar, key, fields=[("Outrider-Deadline-Ms", "2000")]) as client, RawClient(sidecar.port) as second:
+    with posted(sidecar, key, fields=[("Outrider-Deadline-Ms", "2000")]) as client, \
+         RawClient(sidecar.port) as second:
         wait_until(lambda: state_of(sidecar, key) == "in_flight")
         second.send(post_bytes(key))
         wait_until(lambda: waiting(sidecar) == 1)
@@ -363,10 +377,11 @@ def test_the_duplicate_of_one_that_never_left_runs(subject):
         wait_until(lambda: waiting(sidecar) == 0)
         assert state_of(sidecar, key) == "in_flight", "the duplicate owns it now"
         with ScriptedUpstream(echo, port) as app:
-            answer = second.response()
-            assert (answer.status, answer.body, answer.all("idempotent-replayed")) == (200, b"amount=1", [])
+            response = second.response()
+            assert (response.status, response.body,
+                    response.all("idempotent-replayed")) == (200, b"amount=1", [])
             assert [request.method for request in app.requests if request.method == b"POST"] == [b"POST"]
-            assert_replay(post(sidecar, key), answer)
+            assert_replay(post(sidecar, key), response)
 
 
 def test_the_rate_limit_comes_before_the_key(subject):
@@ -387,8 +402,8 @@ def test_who_is_shed_has_left_no_key(subject):
         key = fresh_key()
         with posted(sidecar, fresh_key()) as client:
             wait_until(lambda: gate.waiting == 1)
-            answer = post(sidecar, key)
-            assert answer.status == 503 and b"connection_limit_reached" in answer.one("proxy-status")
+            response = post(sidecar, key)
+            assert response.status == 503 and b"connection_limit_reached" in response.one("proxy-status")
             assert state_of(sidecar, key) == "absent"
             gate.open()
             assert client.response().body == b"execution 1"
@@ -428,7 +443,7 @@ def test_the_adaptive_limit_sheds_after_the_claim(subject):
                 client.close()
 
 
-# ---- nobody knows ----------------------------------------------------------------------------------------------------------
+# ---- unknown outcomes --------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("ends", [closes, resets], ids=["closed", "reset"])
@@ -436,8 +451,8 @@ def test_a_cut_leaves_the_outcome_unknown(subject, ends):
     with endpoints(Turns(ends, numbered())) as (app,):
         sidecar = subject.serve(app.port)
         key, target = fresh_key(), "/" + fresh_key("line")
-        answer = post(sidecar, key)
-        assert answer.status == 502 and b"connection_terminated" in answer.one("proxy-status")
+        response = post(sidecar, key)
+        assert response.status == 502 and b"connection_terminated" in response.one("proxy-status")
         problem = problem_of(post(sidecar, key, target="/pay"), 409, "unknown")
         assert "broke off" in problem["detail"] and problem["key"] == digest_of(key)
         seen = look(sidecar, key)
@@ -451,7 +466,7 @@ def test_a_cut_leaves_the_outcome_unknown(subject, ends):
         assert_replay(post(sidecar, key), first)
 
 
-def test_an_answer_that_broke_off(subject):
+def test_a_response_that_broke_off(subject):
     def half(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf")
@@ -462,12 +477,13 @@ def test_an_answer_that_broke_off(subject):
         key, target = fresh_key(), "/" + fresh_key("line")
         assert post(sidecar, key, target).status == 502
         problem_of(post(sidecar, key, target), 409, "unknown")
-        lines = wait_until(lambda: len(found := [one for one in sidecar.access_lines() if one["path"] == target]) == 2 and found, 20)
+        lines = wait_until(lambda: len(found := [one for one in sidecar.access_lines()
+                                                 if one["path"] == target]) == 2 and found, 20)
         assert {line["idempotency"]: line["flags"] for line in lines} == {"first": "UC", "unknown": "IC"}
         subject.wait_for_outcomes(first=1, unknown=1)
 
 
-def test_no_answer_in_the_routes_time(subject):
+def test_no_response_in_the_routes_time(subject):
     with endpoints(silent) as (app,):
         sidecar = subject.serve(app.port, timeout="100ms")
         key = fresh_key()
@@ -504,11 +520,11 @@ def test_reexecution_of_an_unknown_outcome(subject):
         assert look(sidecar, key)["generation"] > 1
 
 
-# ---- what is recorded ------------------------------------------------------------------------------------------------------
+# ---- what is recorded --------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("code", [200, 201, 302, 400, 408, 409, 422, 500, 503])
-def test_an_answer_that_is_not_listed_as_not_executed_is_recorded(subject, code):
+def test_a_response_that_is_not_listed_as_not_executed_is_recorded(subject, code):
     with endpoints(numbered(status=code)) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
@@ -519,7 +535,7 @@ def test_an_answer_that_is_not_listed_as_not_executed_is_recorded(subject, code)
         assert (seen["state"], seen["status"], seen["replayable"]) == ("done", code, True)
 
 
-def test_answers_above_499_need_not_be_recorded(subject):
+def test_responses_above_499_need_not_be_recorded(subject):
     with endpoints(Turns(status(503), status(500), status(404, body=b"no such account"))) as (app,):
         sidecar = subject.serve(app.port, idempotency={"not_executed": ["5xx"]})
         key = fresh_key()
@@ -559,19 +575,21 @@ def test_header_rules_are_those_of_the_replay(subject):
         first = post(sidecar, key)
         assert (first.one("x-rule"), first.one("x-secret")) == (b"old", b"2")
         assert_replay(post(sidecar, key), first)
-        sidecar = subject.serve(app.port, headers={"response": {"set": {"X-Rule": "new"}, "remove": ["X-Secret"]}})
+        sidecar = subject.serve(app.port,
+                                headers={"response": {"set": {"X-Rule": "new"}, "remove": ["X-Secret"]}})
         again = post(sidecar, key)
         assert (again.one("x-rule"), again.one("x-secret"), again.one("x-app")) == (b"new", None, b"1")
         assert (again.body, again.one("idempotent-replayed")) == (first.body, b"true")
 
 
-# ---- retries and hedges ----------------------------------------------------------------------------------------------------
+# ---- retries and hedges ------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("keyed", [True, False], ids=["with a key", "without a key"])
 def test_a_reset_is_repeated_only_under_a_key(subject, keyed):
     with endpoints(Turns(resets, numbered())) as (app,):
-        sidecar = subject.serve(app.port, upstream_deduplicates=True, retry={**AMPLE, "on": ["reset"]})
+        sidecar = subject.serve(app.port, upstream_deduplicates=True,
+                                retry={**GENEROUS_RETRY, "on": ["reset"]})
         key = fresh_key() if keyed else None
         first = post(sidecar, key)
         if keyed:
@@ -585,14 +603,16 @@ def test_a_reset_is_repeated_only_under_a_key(subject, keyed):
 
 @pytest.mark.parametrize("fields", [[], [("Content-Length", "0")]], ids=["no length", "length 0"])
 def test_a_kept_connection_that_is_reset_repeats_nothing_unasked(subject, fields):
-    """Without a body a GET is sent once more (RFC 9112 section 9.3.1). What a key is for is not: it may have taken effect."""
+    """Without a body a GET is sent once more (RFC 9112 section 9.3.1). What a key is for is not: it may have
+    taken effect."""
     with endpoints(Turns(echo, resets, numbered())) as (app,):
         sidecar = subject.serve(app.port)
         with RawClient(sidecar.port) as client:
-            assert client.request(post_bytes(body=b"x")).status == 200  # the upstream's connection is kept, by this worker
+            # The upstream's connection is kept, by this worker.
+            assert client.request(post_bytes(body=b"x")).status == 200
             key = fresh_key()
-            answer = client.request(post_bytes(key, body=None, fields=fields, last=True))
-            assert (answer.status, heads(app)) == (502, 2), "it ran again"
+            response = client.request(post_bytes(key, body=None, fields=fields, last=True))
+            assert (response.status, heads(app)) == (502, 2), "it ran again"
         problem_of(post(sidecar, key, body=None, fields=fields), 409, "unknown")
         assert heads(app) == 2
 
@@ -600,7 +620,7 @@ def test_a_kept_connection_that_is_reset_repeats_nothing_unasked(subject, fields
 def test_retries_that_are_spent_leave_the_outcome_unknown(subject):
     with endpoints(resets) as (app,):
         sidecar = subject.serve(app.port, upstream_deduplicates=True,
-                                retry={**AMPLE, "attempts": 3, "on": ["reset"]})
+                                retry={**GENEROUS_RETRY, "attempts": 3, "on": ["reset"]})
         key = fresh_key()
         assert (post(sidecar, key).status, heads(app)) == (502, 3)
         problem_of(post(sidecar, key), 409, "unknown")
@@ -613,7 +633,7 @@ def test_a_slow_request_is_hedged_only_under_a_key(subject, keyed):
     turns = Turns(gate, echo)
     with endpoints(turns, turns) as group:
         sidecar = subject.serve(*ports(group), upstream_deduplicates=True, hedge={"after": "10ms"},
-                                retry={**AMPLE})
+                                retry={**GENEROUS_RETRY})
         key = fresh_key() if keyed else None
         with posted(sidecar, key) as client:
             wait_until(lambda: gate.waiting == 1)
@@ -632,7 +652,7 @@ def test_a_slow_request_is_hedged_only_under_a_key(subject, keyed):
             assert_replay(post(sidecar, key), first)
 
 
-# ---- what is told ----------------------------------------------------------------------------------------------------------
+# ---- reporting ---------------------------------------------------------------------------------------------
 
 
 def test_problems_name_the_published_policy(subject):
@@ -640,14 +660,14 @@ def test_problems_name_the_published_policy(subject):
         url = "https://api.example/idempotency"
         sidecar = subject.serve(app.port, idempotency={"policy_url": url, "require": True})
         key = fresh_key()
-        for answer, kind in ((post(sidecar), "missing"), (post(sidecar, "a b"), "malformed")):
-            assert problem_of(answer, 400, kind)["policy"] == url
-            assert answer.one("link") == f'<{url}>; rel="describedby"; type="text/html"'.encode()
+        for response, kind in ((post(sidecar), "missing"), (post(sidecar, "a b"), "malformed")):
+            assert problem_of(response, 400, kind)["policy"] == url
+            assert response.one("link") == f'<{url}>; rel="describedby"; type="text/html"'.encode()
         post(sidecar, key)
-        answer = post(sidecar, key, body=b"else")
-        assert problem_of(answer, 422, "reused")["policy"] == url
-        assert answer.one("link").startswith(b"<https://api.example/idempotency>")
-        assert key.encode() not in answer.body, "the key itself is the client's secret"
+        response = post(sidecar, key, body=b"else")
+        assert problem_of(response, 422, "reused")["policy"] == url
+        assert response.one("link").startswith(b"<https://api.example/idempotency>")
+        assert key.encode() not in response.body, "the key itself is the client's secret"
 
 
 def test_problems_name_a_policy_without_a_url_as_well(subject):
@@ -732,7 +752,8 @@ def test_a_reload_keeps_the_store(subject):
                 assert second.response().body == third.response().body == first.body
         assert heads(app) == 1
         first = post(sidecar, done)
-        assert_replay(post(subject.serve(app.port, headers={"response": {"set": {"X-Reloaded": "1"}}}), done), first)
+        assert_replay(post(subject.serve(app.port, headers={"response": {"set": {"X-Reloaded": "1"}}}), done),
+                      first)
 
 
 def test_a_reload_that_changes_a_store_is_refused(subject):
@@ -744,10 +765,8 @@ def test_a_reload_that_changes_a_store_is_refused(subject):
         body = sidecar.body.replace(subject.store.table(), subject.store.table(**change))
         assert body != sidecar.body
         good = sidecar.body
-        code, answer = sidecar.reload(body)
-        assert code != 200 and "store.keys: a store that is open cannot be changed" in json.dumps(answer)
+        code, response = sidecar.reload(body)
+        assert code != 200 and "store.keys: a store that is open cannot be changed" in json.dumps(response)
         sidecar.body = good
         sidecar.write()
         assert_replay(post(sidecar, key), first)
-
-

@@ -1,4 +1,5 @@
-"""What the promise stands on: processes that are killed, stores that fill up, hang or are damaged, sidecars that share one."""
+"""What the promise stands on: processes that are killed, stores that fill up, hang or are damaged, sidecars
+that share one."""
 import contextlib
 import errno
 import os
@@ -8,12 +9,13 @@ import subprocess
 
 import pytest
 
-from harness import toml_table
-from harness.keyed import (StoreKind, assert_replay, digest_of, forget, fresh_key, key_path, keyed_body, keyed_route, look, post,
-                   post_bytes, posted, problem_of, sidecar_with, state_of, store_page,
-                   wait_for_store, waiting)
-from harness.resilience import Gate, endpoints, heads, scrape
-from harness.sidecar import Sidecar, accepts, cluster, wait_until
+from harness import accepts, toml_table
+from harness.exposition import scrape
+from harness.keyed import (StoreKind, assert_replay, digest_of, forget, fresh_key, key_path, keyed_body,
+                           keyed_route, look, post, post_bytes, posted, problem_of, sidecar_with, state_of,
+                           store_page, wait_for_store, waiting)
+from harness.resilience import Gate, endpoints, heads
+from harness.sidecar import Sidecar, cluster, wait_until
 from harness.wire import RawClient
 
 DURABLE = ("log", "redis")
@@ -22,11 +24,11 @@ DURABLE = ("log", "redis")
 def numbered(size=0):
     count = iter(range(1, 1 << 30))
 
-    def answer(exchange):
+    def respond(exchange):
         exchange.read_body()
         exchange.reply(body=b"execution %d" % next(count) + b"." * size)
 
-    return answer
+    return respond
 
 
 @pytest.fixture(params=DURABLE)
@@ -46,7 +48,7 @@ def start_again(sidecar):
     return wait_for_store(sidecar) if "warm-up" in sidecar.body else sidecar
 
 
-# ---- kill -9 ---------------------------------------------------------------------------------------------------------------
+# ---- kill -9 -----------------------------------------------------------------------------------------------
 
 
 def test_done_keys_survive_kill_9(store):
@@ -60,8 +62,9 @@ def test_done_keys_survive_kill_9(store):
 
 
 def test_keys_of_a_store_in_memory_do_not():
-    """What its name says: so nobody believes otherwise."""
-    with StoreKind("memory") as store, endpoints(numbered()) as (app,), sidecar_with(store, keyed_body(app.port)) as sidecar:
+    """The test documents this limitation."""
+    with StoreKind("memory") as store, endpoints(numbered()) as (app,), \
+         sidecar_with(store, keyed_body(app.port)) as sidecar:
         key = fresh_key()
         assert post(sidecar, key).body == b"execution 1"
         restart(sidecar)
@@ -70,7 +73,8 @@ def test_keys_of_a_store_in_memory_do_not():
 
 def test_kill_9_while_the_application_is_at_it():
     gate = Gate(numbered())
-    with StoreKind("log") as store, endpoints(gate) as (app,), sidecar_with(store, keyed_body(app.port)) as sidecar:
+    with StoreKind("log") as store, endpoints(gate) as (app,), \
+         sidecar_with(store, keyed_body(app.port)) as sidecar:
         key = fresh_key()
         with posted(sidecar, key):
             wait_until(lambda: gate.waiting == 1)
@@ -113,7 +117,7 @@ def test_a_released_key_is_absent_after_kill_9(store):
         assert state_of(sidecar, key) == "absent"
 
 
-# ---- sharing ---------------------------------------------------------------------------------------------------------------
+# ---- sharing -----------------------------------------------------------------------------------------------
 
 
 @contextlib.contextmanager
@@ -126,22 +130,24 @@ def test_sidecars_share_a_redis():
     gate = Gate(numbered())
     with endpoints(gate) as (app,), sharing(3, keyed_body(app.port)) as (_, sidecars):
         key = fresh_key()
-        with posted(sidecars[0], key) as client, posted(sidecars[1], key) as second, posted(sidecars[2], key) as third:
+        with posted(sidecars[0], key) as client, posted(sidecars[1], key) as second, \
+             posted(sidecars[2], key) as third:
             clients = [client, second, third]
             wait_until(lambda: gate.waiting == 1 and sum(waiting(sidecar) for sidecar in sidecars) == 2)
             gate.open()
-            answers = [one.response() for one in clients]
-        assert {answer.body for answer in answers} == {b"execution 1"}
-        assert sorted(len(answer.all("idempotent-replayed")) for answer in answers) == [0, 1, 1]
+            responses = [one.response() for one in clients]
+        assert {response.body for response in responses} == {b"execution 1"}
+        assert sorted(len(response.all("idempotent-replayed")) for response in responses) == [0, 1, 1]
         assert [post(sidecar, key).body for sidecar in sidecars] == [b"execution 1"] * 3
         assert post(sidecars[2], key, body=b"else").status == 422
         assert heads(app) == 1
 
 
 def test_the_end_of_a_sidecar_that_shares_a_redis():
-    """Its keys are in flight until their lease is over, then unknown: nobody else runs them."""
+    """Its keys are in flight until their lease is over, then unknown: no other sidecar runs them."""
     gate = Gate(numbered())
-    with endpoints(gate) as (app,), sharing(2, keyed_body(app.port, {"in_flight": "conflict"}, timeout="500ms")) as (_, (one, other)):
+    with endpoints(gate) as (app,), \
+         sharing(2, keyed_body(app.port, {"in_flight": "conflict"}, timeout="500ms")) as (_, (one, other)):
         key = fresh_key()
         with posted(one, key):
             wait_until(lambda: gate.waiting == 1)
@@ -194,23 +200,25 @@ def test_without_redis_requests_go_unprotected_if_asked_to():
         store.redis.kill()
         key = fresh_key()
         assert [post(sidecar, key).body for _ in range(2)] == [b"execution 1", b"execution 2"]
-        lines = wait_until(lambda: len(found := [one for one in sidecar.access_lines() if one["path"] == "/pay"]) == 2 and found, 20)
+        lines = wait_until(lambda: len(found := [one for one in sidecar.access_lines()
+                                                 if one["path"] == "/pay"]) == 2 and found, 20)
         assert [(line["idempotency"], line["flags"]) for line in lines] == [("unprotected", "IS")] * 2
 
 
-# ---- stores that are full --------------------------------------------------------------------------------------------------
+# ---- stores that are full ----------------------------------------------------------------------------------
 
 
 def post_until_store_fails(sidecar, most=20_000):
-    """Small requests with keys of their own on one connection, until one of them finds the store full; their keys."""
+    """Small requests with keys of their own on one connection, until one of them finds the store full; their
+    keys."""
     keys = []
     with RawClient(sidecar.port) as client:
         for _ in range(most):
             keys.append(fresh_key())
-            answer = client.request(post_bytes(keys[-1]))
-            if answer.status == 503 or (len(keys) % 50 == 0 and outcomes(sidecar).get("unprotected")):
+            response = client.request(post_bytes(keys[-1]))
+            if response.status == 503 or (len(keys) % 50 == 0 and outcomes(sidecar).get("unprotected")):
                 return keys
-            assert answer.status == 200, answer
+            assert response.status == 200, response
     raise AssertionError(f"it took {most} keys")
 
 
@@ -220,14 +228,15 @@ def test_a_store_in_memory_that_is_full(policy):
             sidecar_with(store, keyed_body(app.port, {"on_store_error": policy})) as sidecar:
         keys = post_until_store_fails(sidecar)
         first = post(sidecar, keys[0])
-        assert (first.body, first.one("idempotent-replayed")) == (b"execution 1", b"true"), "what it has it gives"
+        assert (first.body, first.one("idempotent-replayed")) == (b"execution 1", b"true"), \
+               "what it has it gives"
         key = fresh_key()
-        answer = post(sidecar, key)
+        response = post(sidecar, key)
         if policy == "reject":
-            problem = problem_of(answer, 503, "store")
-            assert "full" in problem["detail"] and int(answer.one("retry-after")) >= 1
+            problem = problem_of(response, 503, "store")
+            assert "full" in problem["detail"] and int(response.one("retry-after")) >= 1
         else:
-            assert answer.status == 200 and post(sidecar, key).body != answer.body
+            assert response.status == 200 and post(sidecar, key).body != response.body
         page = store_page(sidecar)
         assert page["memory_bytes"] <= page["memory_bytes_max"] == 1 << 20
         for one in keys[:5]:
@@ -236,8 +245,9 @@ def test_a_store_in_memory_that_is_full(policy):
         assert_replay(post(sidecar, key), first)
 
 
-def test_answers_beyond_the_memory_are_not_kept_but_their_keys_are():
-    """A claim is small: there is room for it long after there is none for answers. A duplicate never runs."""
+def test_responses_beyond_the_memory_are_not_kept_but_their_keys_are():
+    """A claim is small: there is room for it long after there is none for responses. A duplicate never
+    runs."""
     with StoreKind("memory", max_memory="1MiB") as store, endpoints(numbered(60_000)) as (app,), \
             sidecar_with(store, keyed_body(app.port, {"max_response": "128KiB"})) as sidecar:
         for _ in range(30):
@@ -254,7 +264,7 @@ def outcomes(sidecar):
             if name == "outrider_idempotency_requests_total" and value}
 
 
-def test_nobody_waits_beyond_max_waiting():
+def test_no_request_waits_beyond_max_waiting():
     gate = Gate(numbered())
     with StoreKind("memory", max_waiting=2) as store, endpoints(gate) as (app,), \
             sidecar_with(store, keyed_body(app.port), workers=2) as sidecar:
@@ -265,11 +275,13 @@ def test_nobody_waits_beyond_max_waiting():
                 wait_until(lambda: waiting(sidecar) == 2)
                 problem_of(post(sidecar, key), 409, "in-flight")
                 gate.open()
-                assert {client.response().body, second.response().body, third.response().body} == {b"execution 1"}
+                assert {client.response().body, second.response().body,
+                        third.response().body} == {b"execution 1"}
 
 
 class SmallDisk:
-    """A sidecar whose store lies on a file system of 4 MiB that nobody else sees; `fill` and `empty` change what is left of it."""
+    """A sidecar whose store lies on a file system of 4 MiB in a private mount; `fill` and `empty` change what
+    is left of it."""
 
     def __init__(self, store, body):
         for tool in ("unshare", "mount"):
@@ -317,19 +329,21 @@ def test_a_full_disk(policy):
         assert not page["ok"] and "space" in page["problem"].lower(), page
         other = fresh_key()
         before = heads(app)
-        answers = [post(sidecar, other) for _ in range(2)]
+        responses = [post(sidecar, other) for _ in range(2)]
         if policy == "reject":
-            for answer in answers:
-                problem_of(answer, 503, "store")
-                assert int(answer.one("retry-after")) >= 1
+            for response in responses:
+                problem_of(response, 503, "store")
+                assert int(response.one("retry-after")) >= 1
             assert heads(app) == before, "what cannot be claimed is not forwarded"
         else:
-            assert [answer.status for answer in answers] == [200, 200]
+            assert [response.status for response in responses] == [200, 200]
             assert heads(app) == before + 2
         outcome = {"reject": "store_error", "forward": "unprotected"}[policy]
-        wait_until(lambda: any((line["idempotency"], line["flags"]) == (outcome, "IS") for line in sidecar.access_lines()))
+        wait_until(lambda: any((line["idempotency"], line["flags"]) == (outcome, "IS")
+                               for line in sidecar.access_lines()))
         disk.empty()
-        wait_until(lambda: post(sidecar, fresh_key()).status == 200 and store_page(sidecar)["ok"], 10, "the return of the store")
+        wait_until(lambda: post(sidecar, fresh_key()).status == 200 and store_page(sidecar)["ok"], 10,
+                   "the return of the store")
         again = post(sidecar, late := fresh_key())
         assert_replay(post(sidecar, late), again)
         assert_replay(post(sidecar, key), first)
@@ -337,10 +351,12 @@ def test_a_full_disk(policy):
         assert "can be written again" in sidecar.log(limit=None)
 
 
-def test_an_answer_that_cannot_be_recorded_is_given_all_the_same():
-    """The disk fills while the application is at it. The client has its answer; what duplicates get is never a second execution."""
+def test_a_response_that_cannot_be_recorded_is_given_all_the_same():
+    """The disk fills while the application is at it. The client has its response; what duplicates get is
+    never a second execution."""
     gate = Gate(numbered(100_000))
-    with StoreKind("log") as store, endpoints(gate) as (app,), SmallDisk(store, keyed_body(app.port, {"max_response": "512KiB"})) as disk:
+    with StoreKind("log") as store, endpoints(gate) as (app,), \
+         SmallDisk(store, keyed_body(app.port, {"max_response": "512KiB"})) as disk:
         sidecar = disk.sidecar
         keys = [fresh_key() for _ in range(8)]
         with contextlib.ExitStack() as stack:
@@ -348,8 +364,8 @@ def test_an_answer_that_cannot_be_recorded_is_given_all_the_same():
             wait_until(lambda: gate.waiting == len(keys))
             disk.fill()
             gate.open()
-            answers = [client.response() for client in clients]
-        assert [answer.status for answer in answers] == [200] * len(keys)
+            responses = [client.response() for client in clients]
+        assert [response.status for response in responses] == [200] * len(keys)
         lines = wait_until(lambda: len(found := sidecar.access_lines()) == len(keys) and found)
         lost = [line["path"][1:] for line in lines if "IS" in (line["flags"] or "")]
         assert lost, "eight times 100,000 bytes fit into what was left"
@@ -360,7 +376,7 @@ def test_an_answer_that_cannot_be_recorded_is_given_all_the_same():
         assert heads(app) == len(keys)
 
 
-# ---- how a start fails -----------------------------------------------------------------------------------------------------
+# ---- how a start fails -------------------------------------------------------------------------------------
 
 
 def refused_start(store, body=None):
@@ -375,7 +391,8 @@ def refused_start(store, body=None):
 
 
 def test_a_directory_belongs_to_one_sidecar():
-    with StoreKind("log") as store, endpoints(numbered()) as (app,), sidecar_with(store, keyed_body(app.port)) as sidecar:
+    with StoreKind("log") as store, endpoints(numbered()) as (app,), \
+         sidecar_with(store, keyed_body(app.port)) as sidecar:
         first = post(sidecar, key := fresh_key())
         said = refused_start(store)
         assert f"{store.directory} is locked by" in said and "is another outrider using it?" in said
@@ -457,28 +474,32 @@ def test_a_route_whose_store_is_not_there():
     sidecar = Sidecar(keyed_body(1))
     with pytest.raises(RuntimeError) as refused:
         sidecar.start()
-    assert "route[1].idempotency.store" in str(refused.value) and '"keys"' in str(refused.value).replace("'", '"')
+    assert ("route[1].idempotency.store" in str(refused.value)
+            and '"keys"' in str(refused.value).replace("'", '"'))
     shutil.rmtree(sidecar.directory, ignore_errors=True)
 
 
 def test_a_reload_may_add_a_store():
-    with StoreKind("memory") as store, endpoints(numbered()) as (app,), sidecar_with(store, keyed_body(app.port)) as sidecar:
+    with StoreKind("memory") as store, endpoints(numbered()) as (app,), \
+         sidecar_with(store, keyed_body(app.port)) as sidecar:
         first = post(sidecar, key := fresh_key())
         more = toml_table("[store.more]", {"kind": "memory"})
-        code, answer = sidecar.reload(keyed_route("other", {"store": "more"}) + cluster("app", app.port) + store.table() + more)
-        assert code == 200, answer
+        code, response = sidecar.reload(keyed_route("other", {"store": "more"}) + cluster("app", app.port)
+                                        + store.table() + more)
+        assert code == 200, response
         assert [post(sidecar, key).body for _ in range(2)] == [b"execution 2"] * 2
         assert {one["store"] for one in sidecar.json("/idempotency")["stores"]} == {"keys", "more"}
         assert sidecar.reload(keyed_body(app.port) + store.table() + more)[0] == 200
         assert_replay(post(sidecar, key), first)
 
 
-# ---- the end ---------------------------------------------------------------------------------------------------------------
+# ---- the end -----------------------------------------------------------------------------------------------
 
 
 def test_a_drain_waits_for_an_exchange_whose_client_has_left(store):
     gate = Gate(numbered())
-    with endpoints(gate) as (app,), sidecar_with(store, keyed_body(app.port), drain={"timeout": "60s"}) as sidecar:
+    with endpoints(gate) as (app,), \
+         sidecar_with(store, keyed_body(app.port), drain={"timeout": "60s"}) as sidecar:
         key = fresh_key()
         client = RawClient(sidecar.port)
         client.send(post_bytes(key))
@@ -492,8 +513,8 @@ def test_a_drain_waits_for_an_exchange_whose_client_has_left(store):
         assert sidecar.wait() == 0, sidecar.log()
         sidecar.kill()
         start_again(sidecar)
-        answer = post(sidecar, key)
-        assert (answer.body, answer.one("idempotent-replayed")) == (b"execution 1", b"true")
+        response = post(sidecar, key)
+        assert (response.body, response.one("idempotent-replayed")) == (b"execution 1", b"true")
         assert heads(app) == 1
 
 

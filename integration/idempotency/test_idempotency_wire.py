@@ -1,11 +1,12 @@
-"""Requests and answers under an idempotency key in every shape that HTTP/1.1 gives them, and clients that leave."""
+"""Requests and responses under an idempotency key in every shape that HTTP/1.1 gives them, and clients that
+leave."""
 import pytest
 
-from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, look, post, post_bytes, posted, problem_of, state_of,
-                   waiting)
-from harness.resilience import Gate, calm, echo, endpoints, heads
+from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, look, post, post_bytes,
+                           posted, problem_of, state_of, waiting)
+from harness.resilience import Gate, echo, endpoints, heads, wait_until_idle
 from harness.sidecar import wait_until
-from harness.wire import OVER_HTTP2, RawClient, Truncated, chunked, spelled
+from harness.wire import OVER_HTTP2, RawClient, Truncated, chunked, wire_name
 
 
 @pytest.fixture(scope="module", params=KINDS)
@@ -20,15 +21,16 @@ def process(request):
 def subject(process):
     yield process
     assert process.sidecar.alive(), process.sidecar.log()
-    calm(process.sidecar)
+    wait_until_idle(process.sidecar)
 
 
 def chunked_bytes(key, body, rng=None, target="/pay", fields=b"", trailers=()):
-    return (b"POST %s HTTP/1.1\r\nHost: test\r\nIdempotency-Key: %s\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n%s\r\n"
+    return (b"POST %s HTTP/1.1\r\n"
+            b"Host: test\r\nIdempotency-Key: %s\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n%s\r\n"
             % (target.encode(), key.encode(), fields) + chunked(body, rng, trailers))
 
 
-# ---- requests --------------------------------------------------------------------------------------------------------------
+# ---- requests ----------------------------------------------------------------------------------------------
 
 
 def test_how_a_body_is_framed_does_not_matter(subject, rng):
@@ -53,9 +55,9 @@ def test_trailers_of_a_request_reach_the_application(subject):
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port)
         with sidecar_client(sidecar) as client:
-            answer = client.request(chunked_bytes(fresh_key(), b"body", trailers=[(b"X-Sum", b"7")]))
-        assert answer.status == 200
-        assert app.requests[0].trailers == [(spelled(b"X-Sum"), b"7")]
+            response = client.request(chunked_bytes(fresh_key(), b"body", trailers=[(b"X-Sum", b"7")]))
+        assert response.status == 200
+        assert app.requests[0].trailers == [(wire_name(b"X-Sum"), b"7")]
 
 
 @pytest.mark.parametrize("framing", ["length", "chunked"])
@@ -65,13 +67,14 @@ def test_a_body_above_max_request(subject, framing):
         for size, good in ((1000, True), (1001, False)):
             key, body = fresh_key(), b"x" * size
             with sidecar_client(sidecar) as client:
-                answer = client.request(chunked_bytes(key, body) if framing == "chunked" else post_bytes(key, body=body))
+                response = client.request(chunked_bytes(key, body)
+                                          if framing == "chunked" else post_bytes(key, body=body))
                 if good:
-                    assert (answer.status, answer.body) == (200, body)
+                    assert (response.status, response.body) == (200, body)
                     continue
-                problem_of(answer, 413, "too-large")
+                problem_of(response, 413, "too-large")
                 if not OVER_HTTP2:
-                    assert answer.closes
+                    assert response.closes
                     client.assert_closed()
             assert state_of(sidecar, key) == "absent"
         assert heads(app) == 1
@@ -83,30 +86,33 @@ def test_a_length_above_max_request_is_refused_before_the_body(subject):
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port, idempotency={"max_request": "1000B"})
         with sidecar_client(sidecar) as client:
-            answer = client.request(b"POST /pay HTTP/1.1\r\nHost: t\r\nIdempotency-Key: %s\r\nExpect: 100-continue\r\n"
-                                    b"Content-Length: 1001\r\n\r\n" % fresh_key().encode())
-            problem_of(answer, 413, "too-large")
-            assert answer.interim == []
+            response = client.request(
+                b"POST /pay HTTP/1.1\r\nHost: t\r\nIdempotency-Key: %s\r\nExpect: 100-continue\r\n"
+                b"Content-Length: 1001\r\n\r\n" % fresh_key().encode())
+            problem_of(response, 413, "too-large")
+            assert response.interim == []
 
 
 def test_expect_100_continue(subject):
-    """The body is needed before anybody can be asked: outrider asks for it, whatever the application would have said."""
+    """The body is needed before the store can be asked: outrider asks for it, whatever the application would
+    have said."""
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
         for attempt in range(2):
             with sidecar_client(sidecar) as client:
-                client.send(b"POST /pay HTTP/1.1\r\nHost: test\r\nIdempotency-Key: %s\r\nExpect: 100-continue\r\n"
-                            b"Content-Length: 8\r\n\r\n" % key.encode())
+                client.send(
+                    b"POST /pay HTTP/1.1\r\nHost: test\r\nIdempotency-Key: %s\r\nExpect: 100-continue\r\n"
+                    b"Content-Length: 8\r\n\r\n" % key.encode())
                 assert client.wire.response_head().status == 100
                 assert heads(app) == attempt, "nothing of it has left before the body is here"
                 client.send(b"amount=1")
-                answer = client.response(b"POST")
+                response = client.response(b"POST")
                 if attempt == 0:
-                    first = answer
+                    first = response
                     assert (first.status, first.body) == (200, b"amount=1")
                 else:
-                    assert_replay(answer, first)
+                    assert_replay(response, first)
         (sent,) = app.requests
         assert not sent.all("expect"), "it has been met"
 
@@ -116,15 +122,15 @@ def test_http_10(subject):
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
-        answers = []
+        responses = []
         for _ in range(2):
             with sidecar_client(sidecar) as client:
-                answers.append(client.request(b"POST /pay HTTP/1.0\r\nHost: test\r\nIdempotency-Key: %s\r\nContent-Length: 8\r\n\r\namount=1"
-                                              % key.encode()))
+                responses.append(client.request(b"POST /pay HTTP/1.0\r\nHost: test\r\nIdempotency-Key: %s\r\n"
+                                                b"Content-Length: 8\r\n\r\namount=1" % key.encode()))
                 client.assert_closed()
-        assert answers[0].body == b"amount=1"
-        assert_replay(answers[1], answers[0])
-        assert_replay(post(sidecar, key), answers[0])
+        assert responses[0].body == b"amount=1"
+        assert_replay(responses[1], responses[0])
+        assert_replay(post(sidecar, key), responses[0])
         assert heads(app) == 1
 
 
@@ -135,17 +141,19 @@ def test_requests_that_are_pipelined(subject):
         sidecar = subject.serve(app.port)
         a, b = fresh_key(), fresh_key()
         with sidecar_client(sidecar) as client:
-            client.send(post_bytes(a, body=b"a") + post_bytes(a, body=b"a") + post_bytes(b, body=b"b") + post_bytes(a, body=b"else")
-                        + post_bytes(body=b"none") + post_bytes(b, body=b"b") + post_bytes(a, body=b"a", last=True))
+            client.send(post_bytes(a, body=b"a") + post_bytes(a, body=b"a") + post_bytes(b, body=b"b")
+                        + post_bytes(a, body=b"else") + post_bytes(body=b"none") + post_bytes(b, body=b"b")
+                        + post_bytes(a, body=b"a", last=True))
             wait_until(lambda: gate.waiting >= 1)
             gate.open()
-            answers = [client.response(b"POST") for _ in range(7)]
+            responses = [client.response(b"POST") for _ in range(7)]
             client.assert_closed()
-        assert [answer.status for answer in answers] == [200, 200, 200, 422, 200, 200, 200]
-        assert [answer.body for answer in answers if answer.status == 200] == [b"a", b"a", b"b", b"none", b"b", b"a"]
-        assert_replay(answers[1], answers[0])
-        assert_replay(answers[5], answers[2])
-        assert [len(answer.all("idempotent-replayed")) for answer in answers] == [0, 1, 0, 0, 0, 1, 1]
+        assert [response.status for response in responses] == [200, 200, 200, 422, 200, 200, 200]
+        assert [response.body for response in responses
+                if response.status == 200] == [b"a", b"a", b"b", b"none", b"b", b"a"]
+        assert_replay(responses[1], responses[0])
+        assert_replay(responses[5], responses[2])
+        assert [len(response.all("idempotent-replayed")) for response in responses] == [0, 1, 0, 0, 0, 1, 1]
         assert sorted(request.body for request in app.requests) == [b"a", b"b", b"none"]
 
 
@@ -173,28 +181,30 @@ def test_an_upgrade_has_no_key(subject):
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port, idempotency={"methods": ["GET", "POST"]})
         with sidecar_client(sidecar) as client:
-            answer = client.request(b"GET /chat HTTP/1.1\r\nHost: test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
-                                    b"Idempotency-Key: %s\r\n\r\n" % fresh_key().encode())
-            problem_of(answer, 400, "malformed")
+            response = client.request(
+                b"GET /chat HTTP/1.1\r\nHost: test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
+                b"Idempotency-Key: %s\r\n\r\n" % fresh_key().encode())
+            problem_of(response, 400, "malformed")
         assert heads(app) == 0
 
 
-# ---- answers ---------------------------------------------------------------------------------------------------------------
+# ---- responses ---------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("framing", ["length", "chunked", "close"])
-def test_how_an_answer_is_framed_does_not_matter(subject, framing):
+def test_how_a_response_is_framed_does_not_matter(subject, framing):
     body = bytes(range(256)) * 64
 
-    def answer(exchange):
+    def respond(exchange):
         exchange.read_body()
         exchange.reply(status=201, body=body, framing=framing, fields=[(b"X-App", b"1")])
 
-    with endpoints(answer) as (app,):
+    with endpoints(respond) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
         first = post(sidecar, key)
-        assert (first.status, first.body, first.framing) == (201, body, "length"), "it is whole before it is sent"
+        assert (first.status, first.body, first.framing) == (201, body, "length"), \
+               "it is whole before it is sent"
         assert_replay(post(sidecar, key), first)
         with sidecar_client(sidecar) as client:
             assert client.request(post_bytes(key)).body == body
@@ -202,12 +212,13 @@ def test_how_an_answer_is_framed_does_not_matter(subject, framing):
         assert heads(app) == 1
 
 
-def test_trailers_of_a_recorded_answer_are_not_kept(subject):
-    def answer(exchange):
+def test_trailers_of_a_recorded_response_are_not_kept(subject):
+    def respond(exchange):
         exchange.read_body()
-        exchange.reply(body=b"x" * 50, framing="chunked", fields=[(b"Trailer", b"X-Sum")], trailers=[(b"X-Sum", b"7")])
+        exchange.reply(body=b"x" * 50, framing="chunked", fields=[(b"Trailer", b"X-Sum")],
+                       trailers=[(b"X-Sum", b"7")])
 
-    with endpoints(answer) as (app,):
+    with endpoints(respond) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
         first = post(sidecar, key)
@@ -216,12 +227,12 @@ def test_trailers_of_a_recorded_answer_are_not_kept(subject):
 
 
 @pytest.mark.parametrize("code", [204, 304])
-def test_answers_without_a_body(subject, code):
-    def answer(exchange):
+def test_responses_without_a_body(subject, code):
+    def respond(exchange):
         exchange.read_body()
         exchange.reply(status=code, framing="none", fields=[(b"ETag", b'"1"')])
 
-    with endpoints(answer) as (app,):
+    with endpoints(respond) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
         with sidecar_client(sidecar) as client:
@@ -233,29 +244,30 @@ def test_answers_without_a_body(subject, code):
         assert heads(app) == 1
 
 
-def test_head_keeps_the_length_it_was_told(subject):
-    def answer(exchange):
+def test_head_keeps_the_declared_length(subject):
+    def respond(exchange):
         exchange.read_body()
         exchange.reply(body=b"x" * 77)
 
-    with endpoints(answer) as (app,):
+    with endpoints(respond) as (app,):
         sidecar = subject.serve(app.port, idempotency={"methods": ["HEAD", "POST"]})
         key = fresh_key()
         with sidecar_client(sidecar) as client:
             first = client.request(post_bytes(key, method="HEAD", body=None))
             assert (first.status, first.one("content-length"), first.body) == (200, b"77", b"")
             assert_replay(client.request(post_bytes(key, method="HEAD", body=None)), first)
-            assert client.request(post_bytes(key, last=True)).status == 422, "GET's and HEAD's requests are not POST's"
+            assert client.request(post_bytes(key, last=True)).status == 422, \
+                   "GET's and HEAD's requests are not POST's"
         assert heads(app) == 1
 
 
-def test_interim_answers_are_passed_on_and_not_recorded(subject):
-    def answer(exchange):
+def test_interim_responses_are_passed_on_and_not_recorded(subject):
+    def respond(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\n\r\n")
         exchange.reply(body=b"final")
 
-    with endpoints(answer) as (app,):
+    with endpoints(respond) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
         first = post(sidecar, key)
@@ -269,11 +281,12 @@ def sized(exchange):
     """As many bytes as the target says; in chunks when it ends so."""
     exchange.read_body()
     _, size, framing = exchange.request.target.split(b"/")
-    exchange.reply(status=201, body=b"0123456789abcdef" * (int(size) // 16) + b"x" * (int(size) % 16), framing=framing.decode())
+    exchange.reply(status=201, body=b"0123456789abcdef" * (int(size) // 16) + b"x" * (int(size) % 16),
+                   framing=framing.decode())
 
 
 @pytest.mark.parametrize("framing", ["length", "chunked"])
-def test_answers_at_and_above_max_response(subject, framing):
+def test_responses_at_and_above_max_response(subject, framing):
     limit = 4000
     with endpoints(sized) as (app,):
         sidecar = subject.serve(app.port, idempotency={"max_response": f"{limit}B"})
@@ -289,29 +302,30 @@ def test_answers_at_and_above_max_response(subject, framing):
         first = post(sidecar, key, target)
         assert (first.status, len(first.body)) == (201, at + 1), "the first client gets it whole"
         problem = problem_of(post(sidecar, key, target), 409, "done")
-        assert "was done with status 201" in problem["detail"]
+        assert "completed with status 201" in problem["detail"]
         assert look(sidecar, key)["status"] == 201
 
 
 def look_of(sidecar, size, framing):
     key = fresh_key()
-    answer = post(sidecar, key, f"/{size}/{framing}")
-    assert (answer.status, len(answer.body)) == (201, size)
+    response = post(sidecar, key, f"/{size}/{framing}")
+    assert (response.status, len(response.body)) == (201, size)
     return look(sidecar, key)
 
 
-def test_a_large_answer_is_streamed_but_not_ended_before_it_is_recorded(subject):
-    """The first bytes come while the application is still at it; who has the last byte can rely on the record."""
+def test_a_large_response_is_streamed_but_not_ended_before_it_is_recorded(subject):
+    """The first bytes come while the application is still at it; who has the last byte can rely on the
+    record."""
     size = 1 << 20
     gate = Gate()
 
-    def answer(exchange):
+    def respond(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % size + b"x" * (size - 1))
         gate.script = lambda exchange: exchange.send(b"y")
         gate(exchange)
 
-    with endpoints(answer) as (app,):
+    with endpoints(respond) as (app,):
         sidecar = subject.serve(app.port, idempotency={"max_response": "1KiB", "in_flight": "conflict"})
         key = fresh_key()
         with posted(sidecar, key) as client:
@@ -326,13 +340,13 @@ def test_a_large_answer_is_streamed_but_not_ended_before_it_is_recorded(subject)
         assert heads(app) == 1
 
 
-def test_a_large_answer_that_breaks_off_is_seen_to(subject):
-    def answer(exchange):
+def test_a_large_response_that_breaks_off_is_seen_to(subject):
+    def respond(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 100000\r\n\r\n" + b"x" * 50000)
         exchange.connection.close()
 
-    with endpoints(answer) as (app,):
+    with endpoints(respond) as (app,):
         sidecar = subject.serve(app.port, idempotency={"max_response": "1KiB"})
         key = fresh_key()
         with pytest.raises(Truncated):
@@ -342,7 +356,7 @@ def test_a_large_answer_that_breaks_off_is_seen_to(subject):
         assert heads(app) == 1
 
 
-def test_max_response_0_keeps_no_answer(subject):
+def test_max_response_0_keeps_no_response(subject):
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port, idempotency={"max_response": "0B"})
         key = fresh_key()
@@ -351,7 +365,7 @@ def test_max_response_0_keeps_no_answer(subject):
         assert heads(app) == 1
 
 
-# ---- clients that leave ----------------------------------------------------------------------------------------------------
+# ---- clients that leave ------------------------------------------------------------------------------------
 
 
 def downstream(subject):
@@ -375,8 +389,9 @@ def test_a_client_that_leaves_changes_nothing(subject, leaves):
         with posted(sidecar, key, target) as second:
             wait_until(lambda: waiting(sidecar) == 1)
             gate.open()
-            answer = second.response()
-        assert (answer.status, answer.body, answer.one("idempotent-replayed")) == (200, b"amount=1", b"true")
+            response = second.response()
+        assert (response.status, response.body,
+                response.one("idempotent-replayed")) == (200, b"amount=1", b"true")
         third = post(sidecar, key, target)
         assert (third.status, third.body) == (200, b"amount=1")
         assert heads(app) == 1
@@ -384,20 +399,21 @@ def test_a_client_that_leaves_changes_nothing(subject, leaves):
         wait_until(lambda: downstream(subject) == 0)
         if leaves == "reset":
             (first,) = wait_until(lambda: [line for line in sidecar.access_lines()
-                                           if line["path"] == target and line["idempotency"] == "first"], 5, "the log's line")
+                                           if line["path"] == target and line["idempotency"] == "first"],
+                                  5, "the log's line")
             assert (first["flags"], first["attempts"], first["client"]) == ("DC", 1, "127.0.0.1")
 
 
-def test_a_client_that_leaves_during_a_large_answer(subject):
+def test_a_client_that_leaves_during_a_large_response(subject):
     gate = Gate()
 
-    def answer(exchange):
+    def respond(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 60000\r\n\r\n" + b"x" * 30000)
         gate.script = lambda exchange: exchange.send(b"x" * 30000)
         gate(exchange)
 
-    with endpoints(answer) as (app,):
+    with endpoints(respond) as (app,):
         sidecar = subject.serve(app.port, idempotency={"max_response": "1KiB"})
         key = fresh_key()
         client = RawClient(sidecar.port)

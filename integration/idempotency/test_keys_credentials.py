@@ -1,10 +1,10 @@
-"""The same key and request are never executed twice on a route, whoever sends them."""
+"""The same key and request are never executed twice on a route, regardless of the sender."""
 import contextlib
 
 import pytest
 
-from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, forget, fresh_key, key_fields, post, posted,
-                   problem_of, waiting)
+from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, forget, fresh_key, key_fields, post,
+                           posted, problem_of, waiting)
 from harness.resilience import Gate, Turns, closes, endpoints, heads, status
 from harness.sidecar import wait_until
 

@@ -4,8 +4,8 @@ import contextlib
 import pytest
 
 from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, post, posted, problem_of,
-                   state_of, waiting)
-from harness.resilience import AMPLE, Gate, Turns, endpoints, heads, ports, resets, silent, status
+                           state_of, waiting)
+from harness.resilience import GENEROUS_RETRY, Gate, Turns, endpoints, heads, ports, resets, silent, status
 from harness.sidecar import wait_until
 
 LATER = [(b"Retry-After", b"0")]
@@ -25,8 +25,8 @@ def test_by_default_the_retry_after_a_refusal_is_executed(subject):
     with endpoints(Turns(*map(status, codes), status(503, fields=LATER), BOOKS)) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         for code in [*codes, 503]:
-            answer = post(sidecar, key)
-            assert (answer.status, answer.body) == (code, b"from the upstream")
+            response = post(sidecar, key)
+            assert (response.status, response.body) == (code, b"from the upstream")
             assert state_of(sidecar, key) == "absent"
         first = post(sidecar, key)
         assert first.status == 201
@@ -67,14 +67,14 @@ def test_after_a_release_one_waiting_copy_is_executed_and_the_others_go_on_waiti
                                             (status(503, fields=LATER), "absent")])
 def test_no_status_releases_a_key_after_an_attempt_that_may_have_been_executed(subject, earlier, state):
     with endpoints(Turns(earlier, status(429))) as (app,):
-        sidecar, key = subject.serve(app.port, upstream_deduplicates=True, retry=AMPLE), fresh_key()
+        sidecar, key = subject.serve(app.port, upstream_deduplicates=True, retry=GENEROUS_RETRY), fresh_key()
         assert (post(sidecar, key).status, heads(app), state_of(sidecar, key)) == (429, 2, state)
 
 
 def test_the_refusal_of_a_hedge_releases_nothing(subject):
     turns = Turns(silent, status(429))
     with endpoints(turns, turns) as group:
-        sidecar = subject.serve(*ports(group), upstream_deduplicates=True, retry=AMPLE,
+        sidecar = subject.serve(*ports(group), upstream_deduplicates=True, retry=GENEROUS_RETRY,
                                 hedge={"after": "10ms"})
         key = fresh_key()
         assert post(sidecar, key).status == 429
@@ -83,6 +83,6 @@ def test_the_refusal_of_a_hedge_releases_nothing(subject):
 
 def test_a_rejection_after_an_attempt_that_may_have_been_executed_binds_all_credentials(subject):
     with endpoints(Turns(resets, status(400))) as (app,):
-        sidecar, key = subject.serve(app.port, upstream_deduplicates=True, retry=AMPLE), fresh_key()
+        sidecar, key = subject.serve(app.port, upstream_deduplicates=True, retry=GENEROUS_RETRY), fresh_key()
         assert post(sidecar, key).status == 400
         problem_of(post(sidecar, key, fields=[("Authorization", "new")]), 409, "other-credentials")

@@ -1,10 +1,11 @@
 """Requests with different values of partition_by never get each other's response."""
 import pytest
 
+from harness import toml_table
 from harness.coordination import KINDS
 from harness.keyed import StoreKind, assert_replay, post, problem_of, wait_for_store, warm_up_body
 from harness.ledger_group import SECRET
-from harness.sidecar import Sidecar, cluster, route, toml_table, wait_until
+from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.upstream import ScriptedUpstream
 
 

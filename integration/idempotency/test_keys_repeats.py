@@ -6,7 +6,7 @@ import pytest
 
 from harness.keyed import fresh_key, post, posted, problem_of, waiting
 from harness.ledger_group import Group, Ledger
-from harness.resilience import AMPLE, Gate, Subject, Turns, endpoints, heads, ports, resets, status
+from harness.resilience import GENEROUS_RETRY, Gate, Subject, Turns, endpoints, heads, ports, resets, status
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient
 
@@ -25,7 +25,7 @@ def subject():
 @pytest.mark.parametrize("first, code", [(resets, 502), (status(503), 503)])
 def test_a_key_alone_allows_no_retry(subject, first, code):
     with endpoints(Turns(first, BOOKS)) as (app,):
-        sidecar = subject.serve(app.port, idempotency=KEYS, retry=AMPLE, more=STORE)
+        sidecar = subject.serve(app.port, idempotency=KEYS, retry=GENEROUS_RETRY, more=STORE)
         assert (post(sidecar, fresh_key()).status, heads(app)) == (code, 1)
 
 
@@ -33,7 +33,7 @@ def test_a_slow_payment_is_neither_hedged_nor_cut_by_per_try_timeout(subject):
     gate = Gate(BOOKS)
     with endpoints(gate, gate) as group:
         sidecar = subject.serve(*ports(group), idempotency=KEYS, hedge={"after": "10ms"}, more=STORE,
-                                retry={**AMPLE, "per_try_timeout": "50ms"})
+                                retry={**GENEROUS_RETRY, "per_try_timeout": "50ms"})
         with posted(sidecar, fresh_key()) as client:
             wait_until(lambda: gate.waiting == 1)
             # This GET began later, so the payment's timers would have fired before its own.
@@ -47,13 +47,14 @@ def test_a_slow_payment_is_neither_hedged_nor_cut_by_per_try_timeout(subject):
     ("k", {}, 2), (None, {}, 1), ("k", {"headers": {"request": {"remove": ["Idempotency-Key"]}}}, 1)])
 def test_upstream_deduplicates_needs_no_store_but_a_key_that_is_passed_on(subject, key, more, attempts):
     with endpoints(Turns(resets, BOOKS)) as (app,):
-        sidecar = subject.serve(app.port, upstream_deduplicates=True, retry=AMPLE, more=STORE, **more)
+        sidecar = subject.serve(app.port, upstream_deduplicates=True, retry=GENEROUS_RETRY, more=STORE,
+                                **more)
         assert (post(sidecar, key).status, heads(app)) == (201 if attempts == 2 else 502, attempts)
 
 
 @pytest.mark.parametrize("repeats", [
-    {"retry": {**AMPLE, "attempts": 10, "per_try_timeout": "500ms"}},
-    {"retry": AMPLE, "hedge": {"after": "10ms"}}], ids=["retry", "hedge"])
+    {"retry": {**GENEROUS_RETRY, "attempts": 10, "per_try_timeout": "500ms"}},
+    {"retry": GENEROUS_RETRY, "hedge": {"after": "10ms"}}], ids=["retry", "hedge"])
 def test_a_callers_sidecar_repeats_a_post_against_the_services_sidecar(subject, repeats):
     """The service's sidecar trusts the caller's deadline, so it must not end with the first attempt."""
     gate = Gate(BOOKS)
@@ -64,8 +65,8 @@ def test_a_callers_sidecar_repeats_a_post_against_the_services_sidecar(subject, 
         with posted(caller, fresh_key()) as client:
             wait_until(lambda: gate.waiting == 1 and waiting(service) >= 1)
             gate.open()
-            answer = client.response()
-        assert (answer.status, answer.body, heads(app)) == (201, b"booked", 1)
+            response = client.response()
+        assert (response.status, response.body, heads(app)) == (201, b"booked", 1)
 
 
 def test_a_caller_with_a_store_does_not_keep_the_services_request_to_retry(subject):
@@ -73,16 +74,16 @@ def test_a_caller_with_a_store_does_not_keep_the_services_request_to_retry(subje
     keyed = route(cluster="app", idempotency={**KEYS, "in_flight": "conflict"}) + STORE
     with endpoints(gate) as (app,), Sidecar(keyed + cluster("app", app.port)) as service:
         caller = subject.serve(service.port, idempotency=KEYS, upstream_deduplicates=True, more=STORE,
-                               retry={**AMPLE, "per_try_timeout": "1s"})
+                               retry={**GENEROUS_RETRY, "per_try_timeout": "1s"})
         problem_of(post(caller, key), 409, "in-flight")
         gate.open()
-        answer = wait_until(lambda: (one := post(caller, key)).status != 409 and one)
-        assert (answer.status, answer.body, heads(app)) == (201, b"booked", 1)
+        response = wait_until(lambda: (one := post(caller, key)).status != 409 and one)
+        assert (response.status, response.body, heads(app)) == (201, b"booked", 1)
 
 
-def assert_may_have_executed(answer):
-    assert (answer.status, answer.one("retry-after")) == (502, None)
-    assert "may have taken effect" in json.loads(answer.body)["detail"]
+def assert_may_have_executed(response):
+    assert (response.status, response.one("retry-after")) == (502, None)
+    assert "may have taken effect" in json.loads(response.body)["detail"]
 
 
 def test_a_retry_that_finds_no_endpoint_does_not_hide_the_first_attempt(subject):
@@ -92,7 +93,8 @@ def test_a_retry_that_finds_no_endpoint_does_not_hide_the_first_attempt(subject)
         resets(exchange)
 
     with endpoints(dies) as (app,):
-        sidecar = subject.serve(app.port, retry=AMPLE, cluster_keys={"limits": {"hold": "0s"}}, more=STORE)
+        sidecar = subject.serve(app.port, retry=GENEROUS_RETRY, cluster_keys={"limits": {"hold": "0s"}},
+                                more=STORE)
         assert_may_have_executed(sidecar.get(method="DELETE"))
 
 
@@ -101,7 +103,7 @@ def test_the_refusal_of_the_next_sidecar_does_not_hide_the_first_attempt(subject
     refuses = status(code, fields=[(b"Retry-After", b"0"),
                                    (b"Proxy-Status", b"next; error=destination_unavailable")])
     with endpoints(Turns(resets, refuses)) as (app,):
-        sidecar = subject.serve(app.port, retry=AMPLE, more=STORE)
+        sidecar = subject.serve(app.port, retry=GENEROUS_RETRY, more=STORE)
         assert_may_have_executed(sidecar.get(method="DELETE"))
         assert sidecar.get(method="DELETE").status == code, "the next sidecar has refused every attempt"
 
@@ -118,7 +120,7 @@ def test_a_restarted_leader_does_not_make_a_follower_say_that_nothing_was_done()
         leader = group.leader()
         follower = next(one for one in group.sidecars if one is not leader)
         wait_until(lambda: follower.get().status == 200)
-        with RawClient(follower.port, patience=20) as client:
+        with RawClient(follower.port, timeout=20) as client:
             client.send(request_bytes(method="DELETE"))
             wait_until(lambda: gate.waiting == 1)
             leader.kill()

@@ -59,8 +59,9 @@ def test_old_keys_are_replayed_beside_new_ones(kind):
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
             for key, host, body in [("plain", "test", b"first"), ("plain", "test:80", b"first"),
                                     ("port", "test:80", b"second"), ("new", "test:80", b"new")]:
-                answer = pay(sidecar, key, host)
-                assert (answer.status, answer.body, answer.one("idempotent-replayed")) == (201, body, b"true")
+                response = pay(sidecar, key, host)
+                assert (response.status, response.body,
+                        response.one("idempotent-replayed")) == (201, body, b"true")
             problem_of(pay(sidecar, "port", "test:80", body=b"amount=2"), 422, "reused")
             problem_of(pay(sidecar, "new", "test", token="b"), 409, "other-credentials")
             assert problem_of(pay(sidecar, "lost", "test:80"), 409, "unknown")["key"] == LOST
@@ -74,11 +75,12 @@ def test_old_keys_are_replayed_beside_new_ones(kind):
 
 
 def test_the_older_version_sees_a_new_key_of_a_default_port_as_in_flight():
-    """That version looks for the key "lost" at "test:80" under LOST, and executes the request if it finds none."""
+    """That version looks for the key "lost" at "test:80" under LOST, and executes the request if it finds
+    none."""
     with StoreKind("redis") as store, endpoints(Turns(status(429), status(201, b"new"))) as (app,):
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
             assert [pay(sidecar, "lost", "test:80").status for _ in range(3)] == [429, 201, 201]
             assert heads(app) == 2
-            script = ("local k = redis.call('HMGET', KEYS[1], 'phase', 'fingerprint', 'lease_end', 'expires') "
-                      "return k[1] == 'in_flight' and k[2] == ARGV[1] and k[3] == k[4]")
+            script = ("local k = redis.call('HMGET', KEYS[1], 'phase', 'fingerprint', 'lease_end', "
+                      "'expires') return k[1] == 'in_flight' and k[2] == ARGV[1] and k[3] == k[4]")
             assert store.redis.ask("EVAL", script, "1", "outrider:" + LOST, FINGERPRINT) == b":1"

@@ -3,8 +3,9 @@ import shutil
 
 import pytest
 
-from harness import Process, accepts, free_port
-from harness.sidecar import RawClient, Sidecar, app, cluster, route, toml_table, wait_until
+from harness import Process, accepts, free_port, toml_table
+from harness.sidecar import Sidecar, app, cluster, route, wait_until
+from harness.wire import RawClient
 
 pytestmark = pytest.mark.skipif(not shutil.which("redis-sentinel"), reason="redis-sentinel is not installed")
 

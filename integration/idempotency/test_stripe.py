@@ -10,9 +10,9 @@ import subprocess
 import threading
 import urllib.parse
 
-from harness import node_environment
+from harness import node_environment, toml_table
 from harness.keyed import URN, Redis, keyed_body, wait_for_store, warm_up_body
-from harness.sidecar import Sidecar, toml_table
+from harness.sidecar import Sidecar
 from harness.upstream import ScriptedUpstream
 
 PAYMENTS = 1000

@@ -1,5 +1,5 @@
-"""Clocks that are wrong under real nodes (faulty_clock.py): the wall clock decides nothing, the monotonic one only how long things take. Under
-load: python3 -m soak.quorum_view --faults clock."""
+"""Clocks that are wrong under real nodes (faulty_clock.py): the wall clock decides nothing, the monotonic one
+only how long things take. Under load: python3 -m soak.quorum_view --faults clock."""
 import os
 import signal
 import subprocess
@@ -8,11 +8,11 @@ import time
 
 import pytest
 
-from harness import faulty_clock
+from harness import faulty_clock, free_port
 from harness.faulty_clock import FaultyClock
 from harness.keyed import StoreKind, assert_replay, fresh_key, keyed_body, post, sidecar_with
 from harness.ledger_group import Group, Writers, freeze_between_events
-from harness.quorum import Quorum, free_port, text, wait_for
+from harness.quorum import Quorum, text
 from harness.quorum_torture import Node
 from harness.resilience import echo, endpoints
 from harness.sidecar import wait_until
@@ -20,22 +20,25 @@ from harness.sidecar import wait_until
 DAY = 86_400
 
 
-def told_by(clock, code):
+def read_with(clock, code):
     """What a program under this clock says."""
     environment = {**os.environ, "LD_PRELOAD": faulty_clock.library(), **clock.environment()}
-    return float(subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=True).stdout)
+    return float(subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True,
+                                check=True).stdout)
 
 
 def test_the_library_is_a_clock_that_is_wrong(tmp_path):
     clock = FaultyClock(tmp_path)
     clock.set_wall(-DAY)
-    assert abs(told_by(clock, "import time; print(time.time())") - time.time() + DAY) < 60
-    took = "import time; a, b = time.monotonic(), time.clock_gettime(time.CLOCK_MONOTONIC_RAW); time.sleep(0.2); " \
-           "print((time.monotonic() - a) / (time.clock_gettime(time.CLOCK_MONOTONIC_RAW) - b))"
+    assert abs(read_with(clock, "import time; print(time.time())") - time.time() + DAY) < 60
+    took = (
+        "import time; a, b = time.monotonic(), time.clock_gettime(time.CLOCK_MONOTONIC_RAW); "
+        "time.sleep(0.2); print((time.monotonic() - a) / (time.clock_gettime(time.CLOCK_MONOTONIC_RAW) - b))")
     for rate in 1.0, -0.5:
         clock.set_rate(rate)
-        assert abs(told_by(clock, took) - 1 - rate) < 0.1
-        assert told_by(clock, "import time; a = [time.monotonic_ns() for _ in range(100_000)]; print(float(a == sorted(a)))") == 1
+        assert abs(read_with(clock, took) - 1 - rate) < 0.1
+        assert read_with(clock, "import time; a = [time.monotonic_ns() for _ in range(100_000)]; "
+                         "print(float(a == sorted(a)))") == 1
 
 
 @pytest.fixture
@@ -52,7 +55,7 @@ def jump(nodes, seconds):
     for node in nodes:
         node.clock.set_wall(seconds)
         reads = node.clock.wall_reads()
-        wait_for("it to see the time", lambda n=node, r=reads: n.clock.wall_reads() > r + 1)
+        wait_until(lambda n=node, r=reads: n.clock.wall_reads() > r + 1, 30, "it to see the time")
 
 
 def ask_ttl(node, lease):
@@ -71,7 +74,7 @@ def test_a_wall_clock_that_jumps_changes_nothing(quorum):
         one.put(f"k{number}", "x")
         assert other.range(f"k{number}") == {f"k{number}": "x"}
         assert ask_ttl(other, long) > 900
-        wait_for("the lease to end", lambda: other.range("guarded") == {}, patience=1 + 10)
+        wait_until(lambda: other.range("guarded") == {}, 1 + 10, "the lease to end")
         assert time.monotonic() - begun >= 1
     assert leader.metric("outrider_control_term") == term and leader.metric("outrider_control_leader") == 1
 
@@ -81,18 +84,21 @@ def test_a_wall_clock_that_is_hours_ahead_ends_no_session(quorum):
     session = one.call("/session/open")["session"]
     put = {"key": text("once"), "value": text("x")}
     first = one.call("/kv/put", put, session=(session, 1))
-    for number, (nodes, seconds) in enumerate([([other], 2 * 3600), ([quorum.leader()], DAY), (quorum.nodes, -DAY)]):
+    for number, (nodes,
+                 seconds) in enumerate([([other], 2 * 3600), ([quorum.leader()], DAY), (quorum.nodes, -DAY)]):
         jump(nodes, seconds)
         for node in quorum.nodes:
             node.put(f"passed on/{number}", "x")
-            assert node.call("/kv/put", put, session=(session, 1))["header"]["revision"] == first["header"]["revision"]
+            assert node.call("/kv/put", put,
+                             session=(session, 1))["header"]["revision"] == first["header"]["revision"]
     assert one.call("/kv/range", {"key": text("once")})["kvs"][0]["version"] == "1"
     other.call("/kv/put", put, session=(session, 2))
     assert one.call("/kv/range", {"key": text("once")})["kvs"][0]["version"] == "2"
 
 
 def test_a_clock_that_is_set_right_lets_no_key_be_executed_twice(tmp_path):
-    """It was two days behind when the store was opened; a record with its time would be over after a restart."""
+    """It was two days behind when the store was opened; a record with its time would be over after a
+    restart."""
     clock = FaultyClock(tmp_path)
     clock.set_wall(-2 * DAY)
     environment = {"LD_PRELOAD": faulty_clock.library(), **clock.environment()}
@@ -116,11 +122,11 @@ def test_a_lease_lasts_as_long_as_the_leader_counts():
     node.clock.set_rate(2.0)
     node.start()
     try:
-        wait_for("a leader", lambda: node.metric("outrider_control_leader") == 1)
+        wait_until(lambda: node.metric("outrider_control_leader") == 1, 30, "a leader")
         begun = time.monotonic()
         node.call("/lease/grant", {"TTL": "3", "ID": "7"})
         node.call("/kv/put", {"key": text("a"), "value": "", "lease": "7"})
-        wait_for("the lease to end", lambda: node.range("a") == {})
+        wait_until(lambda: node.range("a") == {}, 30, "the lease to end")
         assert 1 <= time.monotonic() - begun < 3
     finally:
         node.kill()

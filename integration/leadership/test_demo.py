@@ -17,17 +17,20 @@ PAYMENT = b'{"from":1,"to":2,"amount":100}'
 
 def pay(port):
     with RawClient(port) as client:
-        return client.request(b"POST /transfers HTTP/1.1\r\nHost: localhost\r\nIdempotency-Key: \"order-1\"\r\n"
-                              b"Content-Type: application/json\r\nConnection: close\r\nContent-Length: %d\r\n\r\n" % len(PAYMENT) + PAYMENT)
+        return client.request(
+            b"POST /transfers HTTP/1.1\r\nHost: localhost\r\nIdempotency-Key: \"order-1\"\r\n"
+            b"Content-Type: application/json\r\nConnection: close\r\nContent-Length: %d\r\n\r\n"
+            % len(PAYMENT) + PAYMENT)
 
 
 @pytest.mark.parametrize("line", ["", "1. A restart", "2. A payment"])
 @pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM])
 def test_an_early_end_leaves_nothing(tmp_path, line, signum):
     """At any moment: as soon as its folder is there, under load while the application is away, after that."""
-    command = [os.environ["OUTRIDER_BIN"], "demo", "--port", str(free_port()), "--admin-port", str(free_port())]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0,
-                          env={**os.environ, "TMPDIR": str(tmp_path)}) as demo:
+    command = [os.environ["OUTRIDER_BIN"], "demo", "--port", str(free_port()), "--admin-port",
+               str(free_port())]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+                          process_group=0, env={**os.environ, "TMPDIR": str(tmp_path)}) as demo:
         try:
             wait_until(lambda: list(tmp_path.iterdir()))
             while line and not demo.stdout.readline().startswith(line):
@@ -43,8 +46,10 @@ def test_an_early_end_leaves_nothing(tmp_path, line, signum):
 
 
 def test_a_payment_with_a_key_takes_effect_once():
-    command = [os.environ["OUTRIDER_BIN"], "demo", "--port", str(free_port()), "--admin-port", str(free_port())]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0) as demo:
+    command = [os.environ["OUTRIDER_BIN"], "demo", "--port", str(free_port()), "--admin-port",
+               str(free_port())]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+                          process_group=0) as demo:
         try:
             said = ""
             while "Ctrl-C ends everything" not in said:
@@ -66,9 +71,10 @@ def test_a_payment_with_a_key_takes_effect_once():
 
 
 def leader_demo(tmp_path):
-    command = [os.environ["OUTRIDER_BIN"], "demo", "leader", "--lease", "2s", "--port", str(free_port()), "--admin-port", str(free_port())]
-    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0,
-                            env={**os.environ, "TMPDIR": str(tmp_path)})
+    command = [os.environ["OUTRIDER_BIN"], "demo", "leader", "--lease", "2s", "--port", str(free_port()),
+               "--admin-port", str(free_port())]
+    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+                            process_group=0, env={**os.environ, "TMPDIR": str(tmp_path)})
 
 
 def left_behind(tmp_path):
@@ -90,7 +96,8 @@ def test_no_write_is_lost_when_the_leader_dies_or_stands_still(tmp_path):
     assert demo.returncode == 0, said
     assert re.search(r"ledger-\d leads +\d+ writes/s\n.* killed ledger-\d's sidecar\n", said), said
     assert len(re.findall(r"s without a writer; 0 of [\d,]+ acknowledged writes lost", said)) == 2, said
-    waiting = re.search(r"(ledger-\d) woke up; ledger-\d leads +(\d+) old writes were waiting in \1; 0 took effect", said)
+    waiting = re.search(
+        r"(ledger-\d) woke up; ledger-\d leads +(\d+) old writes were waiting in \1; 0 took effect", said)
     assert waiting and int(waiting[2]) > 0, said
     assert not left_behind(tmp_path)
 

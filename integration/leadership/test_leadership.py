@@ -8,9 +8,10 @@ import time
 
 import pytest
 
-from harness import SEED
+from harness import SEED, accepts
 from harness.ledger_group import LEASE, SECRET, Group, Writers, freeze_between_events, post
-from harness.sidecar import RawClient, accepts, ask, namespace_or_skip, wait_until
+from harness.sidecar import ask, namespace_or_skip, wait_until
+from harness.wire import RawClient
 
 
 @pytest.fixture(scope="module")
@@ -24,9 +25,9 @@ def test_every_member_takes_writes_and_one_application_gets_them(group):
     leader = group.leader()
     before = len(leader.ledger.writes)
     for number, sidecar in enumerate(group.sidecars):
-        answer = post(sidecar, b"%d" % number, fields=[("Outrider-Fencing-Token", "99")])
+        response = post(sidecar, b"%d" % number, fields=[("Outrider-Fencing-Token", "99")])
         assert post(sidecar, b"forged", fields=[("Outrider-Member", "forged")]).status == 421
-        assert (answer.status, answer.body) == (200, b"%d" % number)
+        assert (response.status, response.body) == (200, b"%d" % number)
     new = leader.ledger.writes[before:]
     assert [body for _, body in new] == [b"0", b"1", b"2"]
     assert len({token for token, _ in new}) == 1 and new[0][0] > 1_700_000_000_000
@@ -36,16 +37,19 @@ def test_every_member_takes_writes_and_one_application_gets_them(group):
             assert not head.all("outrider-member")
 
 
-def test_an_orderly_change_costs_nobody_a_request(group):
+def test_an_orderly_change_loses_no_request(group):
     with Writers(group) as writers:
         for _ in range(3):
-            # A member stands aside for a second after its transfer, and so does one that an earlier test made sick.
-            wait_until(lambda: any(sidecar.json("/leader/ledger")["state"] == "following" for sidecar in group.sidecars))
+            # A member stands aside for a second after its transfer, and so does one that an earlier test made
+            # sick.
+            wait_until(lambda: any(sidecar.json("/leader/ledger")["state"] == "following"
+                                   for sidecar in group.sidecars))
             old = group.leader()
             assert old.admin("/leader/ledger/transfer", "POST").status == 200
             new = group.leader(besides=(old,))
             count = len(new.ledger.writes)
-            wait_until(lambda: len(new.ledger.writes) > count + 3)  # else the pauses of several changes would count as one
+            # Else the pauses of several changes would count as one.
+            wait_until(lambda: len(new.ledger.writes) > count + 3)
     assert not writers.refused()
     assert writers.longest_gap() < 1.5
     group.check(writers.acknowledged())
@@ -53,11 +57,11 @@ def test_an_orderly_change_costs_nobody_a_request(group):
 
 def test_an_application_that_is_not_well_does_not_lead(group):
     old = group.leader()
-    old.ledger.well = False
+    old.ledger.healthy = False
     new = group.leader(besides=(old,))
     assert post(old, b"through the old one").status == 200
     assert new.ledger.writes[-1][1] == b"through the old one"
-    old.ledger.well = True
+    old.ledger.healthy = True
 
 
 def test_a_leader_that_drains_listens_until_the_others_have_heard_of_it():
@@ -91,7 +95,8 @@ def test_when_the_application_dies_its_requests_find_the_next_leader():
         began = time.monotonic()
         for sidecar in group.sidecars:
             assert post(sidecar, sidecar.member.encode()).status == 200
-        assert time.monotonic() - began < 8, "requests under way are cut after hold / 2, those that wait go on at once"
+        assert time.monotonic() - began < 8, \
+               "requests under way are cut after hold / 2, those that wait go on at once"
         group.check()
 
 
@@ -120,9 +125,10 @@ def test_a_response_of_the_former_leader_is_read_to_its_end():
         old = group.leader()
         old.ledger.large = b"x" * size
         other = next(sidecar for sidecar in group.sidecars if sidecar is not old)
-        with RawClient(other.port, patience=20, receive_buffer=16384) as client:
+        with RawClient(other.port, timeout=20, receive_buffer=16384) as client:
             client.send(b"POST /large HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n")
-            wait_until(lambda: any(line["path"] == "/large" for line in old.access_lines()), what="the leader's end of it")
+            wait_until(lambda: any(line["path"] == "/large" for line in old.access_lines()),
+                       what="the leader's end of it")
             assert old.admin("/leader/ledger/transfer", "POST").status == 200
             group.leader(besides=(old,))
             wait_until(lambda: post(other, b"after").status == 200)
@@ -133,17 +139,18 @@ def test_a_leader_that_was_stopped_wakes_to_a_closed_gate():
     with Group() as group:
         old = group.leader()
         with Writers(group, each=8) as writers:
-            wait_until(lambda: len(writers.answers) > 200)
+            wait_until(lambda: len(writers.responses) > 200)
             freeze_between_events(old)
             new = group.leader(besides=(old,))
             wait_until(lambda: len(new.ledger.writes) > 100)
             old.signal(signal.SIGCONT)
             before = len(old.ledger.writes)
             wait_until(lambda: "leader" in old.json("/leader/ledger"))
-            count = len(writers.answers)
-            wait_until(lambda: len(writers.answers) > count + 200)
+            count = len(writers.responses)
+            wait_until(lambda: len(writers.responses) > count + 200)
         token = new.ledger.writes[0][0]
-        assert all(later >= token for later, _ in old.ledger.writes[before:]), "it may lead again, and never as before"
+        assert all(later >= token for later, _ in old.ledger.writes[before:]), \
+               "it may lead again, and never as before"
         group.check(writers.acknowledged())
         assert {status for _, status, _ in writers.refused()} <= {502, 503}
 
@@ -152,20 +159,22 @@ def test_a_leader_that_was_stopped_wakes_to_a_closed_gate():
 def test_a_tunnel_to_a_leader_that_stands_still_is_cut():
     with Group() as group:
         old = group.leader()
-        with RawClient(next(sidecar for sidecar in group.sidecars if sidecar is not old).port, patience=15) as client:
+        with RawClient(next(sidecar for sidecar in group.sidecars if sidecar is not old).port,
+                       timeout=15) as client:
             assert ask(client, fields=[("Upgrade", "echo"), ("Connection", "Upgrade")]).status == 101
             old.signal(signal.SIGSTOP)
             client.assert_closed()
         old.signal(signal.SIGCONT)
 
 
-def test_a_leader_that_hears_nobody_is_replaced():
+def test_a_leader_that_hears_no_peer_is_replaced():
     """The others hear it all the while."""
     namespace = namespace_or_skip(pytest)
     with namespace.entered(), Group(prefix=namespace.prefix) as group:
         old = group.leader()
         with Writers(group, each=2) as writers:
-            cut = f"ip rule add pref 2 lookup local; ip rule del pref 0; ip rule add pref 1 ipproto udp dport {old.heard_at} blackhole"
+            cut = (f"ip rule add pref 2 lookup local; ip rule del pref 0; "
+                   f"ip rule add pref 1 ipproto udp dport {old.peer_port} blackhole")
             subprocess.run([*namespace.prefix, "sh", "-ec", cut], check=True)
             new = group.leader(besides=(old,))
             wait_until(lambda: len(new.ledger.writes) > 100)
@@ -178,7 +187,8 @@ def test_a_group_that_lost_its_state_learns_the_token_from_its_application():
     ahead = int(time.time() + 86400) * 1000  # a token from a clock that was a day ahead
 
     def heals(group):
-        wait_until(lambda: post(group.leader(), b"").status == 200 and group.written[-1][0] > ahead, 30, "a higher token")
+        wait_until(lambda: post(group.leader(), b"").status == 200 and group.written[-1][0] > ahead, 30,
+                   "a higher token")
 
     with Group() as group:
         for ledger in group.ledgers:
@@ -192,17 +202,17 @@ def test_a_group_that_lost_its_state_learns_the_token_from_its_application():
         heals(group)
 
 
-def test_without_a_majority_nobody_leads():
+def test_without_a_majority_there_is_no_leader():
     with Group(hold="1s") as group:
         leader = group.leader()
         for sidecar in group.sidecars:
             if sidecar is not leader:
                 sidecar.kill()
         wait_until(lambda: leader.admin("/leader/ledger").status == 503)
-        answer = post(leader, b"nobody takes it")
-        assert answer.status == 503
-        assert answer.one("retry-after") == b"1"
-        assert b"Nothing was done" in answer.body
+        response = post(leader, b"nobody takes it")
+        assert response.status == 503
+        assert response.one("retry-after") == b"1"
+        assert b"Nothing was done" in response.body
         assert wait_until(leader.access_lines)[-1]["flags"] == "NL"
         group.check()
 
@@ -234,15 +244,16 @@ def test_whatever_happens_there_is_one_writer_at_a_time():
             sidecar.admin("/leader/ledger/transfer", "POST")
 
         def sicken(sidecar):
-            sidecar.ledger.well = False
+            sidecar.ledger.healthy = False
             group.leader(besides=(sidecar,))
-            sidecar.ledger.well = True
+            sidecar.ledger.healthy = True
 
         def reload(sidecar):
             assert sidecar.reload()[0] == 200
 
         def kill_in_quorum(_):
-            index = group.quorum.leader() if draw.random() < 0.5 else draw.randrange(len(group.quorum.members))
+            index = (group.quorum.leader()
+                     if draw.random() < 0.5 else draw.randrange(len(group.quorum.members)))
             group.quorum.kill(index)
             time.sleep(draw.uniform(0, LEASE))  # what is tested: it is away for so long
             group.quorum.restart(index)

@@ -1,4 +1,5 @@
-"""Leadership with leases of a quorum: the tests of test_leadership.py, once with Debian's etcd-server and once with outrider's."""
+"""Leadership with leases of a quorum: the tests of test_leadership.py, once with Debian's etcd-server and
+once with outrider's."""
 import re
 import signal
 import time
@@ -13,7 +14,7 @@ from test_leadership import (  # noqa: F401 pytest runs them with the quorum bel
     test_a_leader_that_was_stopped_wakes_to_a_closed_gate,
     test_a_response_of_the_former_leader_is_read_to_its_end,
     test_an_application_that_is_not_well_does_not_lead,
-    test_an_orderly_change_costs_nobody_a_request,
+    test_an_orderly_change_loses_no_request,
     test_every_member_takes_writes_and_one_application_gets_them,
     test_whatever_happens_there_is_one_writer_at_a_time,
 )
@@ -50,7 +51,8 @@ def test_quick_changes_leave_a_former_leader_a_second_for_its_last_responses(quo
             time.sleep(0.5)  # what is tested: the next change follows in less than a second
             changed = time.monotonic()
             quorum.ok("/v3/kv/deleterange", key(f"{group.keys}leadership/ledger/leader"))
-            wait_until(lambda: first.admin("/leader/ledger/transfer", "POST").status == 200, what="the end of its own next lead")
+            wait_until(lambda: first.admin("/leader/ledger/transfer", "POST").status == 200,
+                       what="the end of its own next lead")
             assert client.response(b"POST").status == 502
             assert time.monotonic() - changed > 0.99
         second.signal(signal.SIGCONT)
@@ -63,6 +65,7 @@ def test_of_two_processes_with_one_name_one_leads_and_the_other_says_so():
     with group:
         leader = group.leader()
         for other in set(group.sidecars) - {leader}:
-            wait_until(lambda: re.search(rf"at \S+:{leader.port} leads under the name twin, which this sidecar at \S+:{other.port}", other.log()), 30)
+            wait_until(lambda: re.search(rf"at \S+:{leader.port} leads under the name twin, "
+                                         rf"which this sidecar at \S+:{other.port}", other.log()), 30)
             assert post(other, other.member.encode()).status == 200
         group.check()

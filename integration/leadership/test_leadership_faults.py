@@ -1,4 +1,5 @@
-"""The faults that other files try only with members that vote, here with the leases of Debian's etcd-server and of outrider's quorum."""
+"""The faults that other files try only with members that vote, here with the leases of Debian's etcd-server
+and of outrider's quorum."""
 import contextlib
 import select
 import socket
@@ -7,7 +8,9 @@ import threading
 
 from harness.ledger_group import Group, Writers
 from harness.sidecar import wait_until
-from test_clocks import test_a_leader_whose_clock_runs_at_another_speed  # noqa: F401 pytest runs these with the quorum
+
+# pytest runs the imported tests again, with the imported `quorum` fixture.
+from test_clocks import test_a_leader_whose_clock_runs_at_another_speed  # noqa: F401
 from test_leadership import test_when_the_application_dies_its_requests_find_the_next_leader  # noqa: F401
 from test_leadership_control import quorum  # noqa: F401
 from test_reads import test_whatever_happens_a_session_never_goes_back  # noqa: F401
@@ -37,14 +40,15 @@ def write_more(writers, count=1000):
     wait_until(lambda: len(writers.acknowledged()) >= goal, 60, "more writes")
 
 
-def test_a_leader_that_does_not_hear_the_quorum_is_replaced(quorum):
+def test_a_leader_that_does_not_hear_the_quorum_is_replaced(quorum):  # noqa: F811
     """The quorum hears that leader's renewals all the while."""
     group = Group()
     with contextlib.ExitStack() as stack:
         for sidecar in group.sidecars:
             sidecar.deaf = threading.Event()
             for port in quorum.ports:
-                sidecar.body = sidecar.body.replace(f':{port}"', f':{stack.enter_context(relay(port, sidecar.deaf))}"')
+                sidecar.body = sidecar.body.replace(f':{port}"',
+                                                    f':{stack.enter_context(relay(port, sidecar.deaf))}"')
         with group, Writers(group, each=2) as writers:
             write_more(writers)
             old = group.leader()
@@ -57,7 +61,7 @@ def test_a_leader_that_does_not_hear_the_quorum_is_replaced(quorum):
         group.check(writers.acknowledged())
 
 
-def test_writes_go_on_when_the_quorums_leader_is_killed(quorum):
+def test_writes_go_on_when_the_quorums_leader_is_killed(quorum):  # noqa: F811
     with Group(hold="10s") as group, Writers(group, each=2) as writers:
         for _ in range(2):
             index = quorum.leader()

@@ -1,4 +1,5 @@
-"""One leader for each partition of a group, with the leases of Debian's etcd-server and of outrider's quorum."""
+"""One leader for each partition of a group, with the leases of Debian's etcd-server and of outrider's
+quorum."""
 import collections
 import signal
 
@@ -37,7 +38,8 @@ def test_partitions_spread_over_the_members_and_requests_find_them(quorum):  # p
         for number in range(40):
             for sidecar in group.sidecars:
                 account = f"account-{number}"
-                assert post(sidecar, f"{number} {sidecar.member}".encode(), fields=[("X-Account", account)]).status == 200
+                assert post(sidecar, f"{number} {sidecar.member}".encode(),
+                            fields=[("X-Account", account)]).status == 200
         for sidecar in group.sidecars:
             for partition, token in sidecar.ledger.partitions:
                 seen[partition].add(token)
@@ -50,7 +52,8 @@ def test_partitions_spread_over_the_members_and_requests_find_them(quorum):  # p
         assert leader.admin(f"/leader/{part}/transfer", "POST").status == 409
         assert post(leader, b"whose?", fields=[("X-Account", "a"), ("X-Account", "b")]).status == 400
 
-        # One member ends in order, comes back, and is killed: the others' shares grow and shrink, and writes go on.
+        # One member ends in order, comes back, and is killed: the others' shares grow and shrink, and writes
+        # go on.
         with Writers(group) as writers:
             leader.signal(signal.SIGTERM)
             assert leader.wait() == 0
@@ -76,7 +79,8 @@ def test_a_member_with_another_number_of_partitions_takes_no_part(quorum):  # py
         odd = group.sidecars[2]
         odd.kill()
         odd.body = odd.body.replace(f"partitions = {PARTITIONS}", "partitions = 8")
-        odd.ready = lambda: 'the group has partitions "16 by header:X-Account", and this sidecar\'s file has "8 by' in odd.log()
+        odd.ready = lambda: ('the group has partitions "16 by header:X-Account", '
+                             'and this sidecar\'s file has "8 by') in odd.log()
         group.start(odd)
         assert odd.admin("/ready").status == 503
         wait_until(lambda: shares(group.sidecars[:2]) == [8, 8], 15, "two shares")

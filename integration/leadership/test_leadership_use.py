@@ -1,4 +1,5 @@
-"""[leadership] as its users meet it: `outrider ctl leadership`, and the applications of docs/leadership.md."""
+"""[leadership] as its users meet it: `outrider ctl leadership`, and the applications of
+docs/leadership.md."""
 import pathlib
 import re
 import shutil
@@ -7,8 +8,8 @@ import sys
 
 import pytest
 
-from harness import accepts
-from harness.sidecar import free_port, run, wait_until
+from harness import accepts, free_port
+from harness.sidecar import run, wait_until
 from test_leadership import Group, post
 
 PAGE = pathlib.Path(__file__).parents[2] / "docs" / "leadership.md"
@@ -29,7 +30,8 @@ def ctl(sidecar, *words):
 def test_each_member_lists_the_leader(group):
     leader = group.leader()
     for sidecar in group.sidecars:
-        heading, row = wait_until(lambda at=sidecar: "ledger-" in (out := ctl(at, "list").stdout) and out).splitlines()
+        heading, row = wait_until(lambda at=sidecar: "ledger-" in (out := ctl(at, "list").stdout)
+                                  and out).splitlines()
         assert heading.split() == ["GROUP", "LEADER", "TOKEN", "SINCE", "LEASE"]
         assert re.fullmatch(rf"ledger  {leader.member}  \d{{13}}  \d+s +\d\.\ds", row), row
 
@@ -38,11 +40,13 @@ def test_the_leader_hands_over(group):
     old = group.leader()
     other = next(sidecar for sidecar in group.sidecars if sidecar is not old)
     refused = ctl(other, "transfer", "ledger")
-    assert (refused.returncode, refused.stderr) == (1, f"outrider ctl: this sidecar does not lead ledger; ask {old.member}\n")
+    assert (refused.returncode,
+            refused.stderr) == (1, f"outrider ctl: this sidecar does not lead ledger; ask {old.member}\n")
     assert ctl(old, "transfer", "ledger").returncode == 0
     group.leader(besides=(old,))
     unknown = ctl(other, "transfer", "other")
-    assert (unknown.returncode, unknown.stderr) == (1, "outrider ctl: this sidecar is in no group named other\n")
+    assert (unknown.returncode,
+            unknown.stderr) == (1, "outrider ctl: this sidecar is in no group named other\n")
 
 
 @pytest.mark.parametrize("language", COMMANDS)
@@ -58,8 +62,10 @@ def test_the_applications_of_the_page_refuse_an_outdated_token(language, tmp_pat
     try:
         for sidecar, ledger in zip(group.sidecars, group.ledgers):
             sidecar.app_port = free_port()
-            sidecar.body = sidecar.body.replace(f'"127.0.0.1:{ledger.port}"', f'"127.0.0.1:{sidecar.app_port}"')
-            apps.append(subprocess.Popen([*COMMANDS[language], str(code), str(sidecar.app_port), str(storage)], stderr=subprocess.DEVNULL))
+            sidecar.body = sidecar.body.replace(f'"127.0.0.1:{ledger.port}"',
+                                                f'"127.0.0.1:{sidecar.app_port}"')
+            apps.append(subprocess.Popen([*COMMANDS[language], str(code), str(sidecar.app_port),
+                                          str(storage)], stderr=subprocess.DEVNULL))
             wait_until(lambda port=sidecar.app_port: accepts(port))
         with group:
             old = group.leader()
@@ -80,4 +86,5 @@ def test_the_applications_of_the_page_refuse_an_outdated_token(language, tmp_pat
 
 def write_past_the_guard(sidecar, token):
     """As a request that its sidecar let through long ago."""
-    return sidecar.get(method="POST", body=b"old", port=sidecar.app_port, fields=[("Outrider-Fencing-Token", str(token))]).status
+    return sidecar.get(method="POST", body=b"old", port=sidecar.app_port,
+                       fields=[("Outrider-Fencing-Token", str(token))]).status

@@ -1,4 +1,5 @@
-"""`outrider ledger` by itself, over real sockets: its API, its misbehaviour on order, streams, keep-alive, its end.
+"""`outrider ledger` by itself, over real sockets: its API, its misbehaviour on order, streams, keep-alive,
+its end.
 """
 import concurrent.futures
 import contextlib
@@ -16,8 +17,9 @@ import time
 import pytest
 
 from harness import not_applicable
+from harness.sidecar import wait_until
 
-PATIENCE = 15.0
+TIMEOUT = 15.0
 LINE = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ-\n"
 
 
@@ -26,7 +28,8 @@ class Ledger:
 
     def __init__(self, *options):
         self.log_file = tempfile.TemporaryFile("w+b")
-        self.child = subprocess.Popen([os.environ["OUTRIDER_BIN"], "ledger", "--listen", "127.0.0.1:0", *options], stdin=subprocess.DEVNULL,
+        self.child = subprocess.Popen([os.environ["OUTRIDER_BIN"], "ledger", "--listen",
+                                       "127.0.0.1:0", *options], stdin=subprocess.DEVNULL,
                                       stdout=subprocess.PIPE, stderr=self.log_file, process_group=0)
         line = self.child.stdout.readline().decode()  # the end of the process ends the line too
         match = re.fullmatch(r"listening on http://127\.0\.0\.1:(\d+)\n", line)
@@ -38,10 +41,10 @@ class Ledger:
         return self.log_file.read().decode(errors="replace")
 
     def connect(self):
-        return contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE))
+        return contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT))
 
     def raw(self):
-        return socket.create_connection(("127.0.0.1", self.port), timeout=PATIENCE)
+        return socket.create_connection(("127.0.0.1", self.port), timeout=TIMEOUT)
 
     def call(self, method, path, body=None, **headers):
         """(status, headers, JSON) on a connection of its own."""
@@ -67,7 +70,7 @@ class Ledger:
 
     def finish(self):
         try:
-            code = self.child.wait(PATIENCE)
+            code = self.child.wait(TIMEOUT)
         finally:
             if self.child.poll() is None:
                 self.child.kill()
@@ -92,13 +95,6 @@ def ask(connection, method, path, body=None, **headers):
     return response.status, response.headers, json.loads(text) if is_json else text
 
 
-def wait_until(condition):
-    deadline = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < deadline, "it did not come true"
-        time.sleep(0.01)  # the pause of a poll, bounded by the deadline
-
-
 def read_to_end(sock):
     out = b""
     while data := sock.recv(1 << 16):
@@ -106,8 +102,8 @@ def read_to_end(sock):
     return out
 
 
-def answers(received):
-    """Status codes of answers that carry Content-Length, in order; whatever is no whole answer fails."""
+def responses(received):
+    """Status codes of responses that carry Content-Length, in order; whatever is no whole response fails."""
     out = []
     while received:
         head, end, received = received.partition(b"\r\n\r\n")
@@ -130,7 +126,8 @@ def process_of_module():
     ledger.stop()
 
 
-CALM = {"latency_ms": 0, "fail_percent": 0, "fail_status": 503, "fail_after_effect": False, "healthy": True, "hang": False}
+CALM = {"latency_ms": 0, "fail_percent": 0, "fail_status": 503, "fail_after_effect": False, "healthy": True,
+        "hang": False}
 
 
 @pytest.fixture
@@ -143,7 +140,7 @@ def ledger(process_of_module):
 TRANSFER = {"from": 1, "to": 2, "amount": 10}
 
 
-# ---- the API ------------------------------------------------------------------------------------------------------
+# ---- the API -----------------------------------------------------------------------------------------------
 
 
 def test_a_transfer_repeated_moves_the_money_again(ledger):
@@ -173,8 +170,9 @@ def test_many_clients_at_once_keep_the_sum(ledger):
     assert page["total_balance"] == 5_000_000 == sum(account["balance"] for account in page["accounts"])
 
 
-def test_a_bulk_answers_each_element_in_place(ledger):
-    status, _, out = ledger.call("POST", "/transfers/bulk", [TRANSFER, {"from": 1}, {**TRANSFER, "amount": 10**9}, TRANSFER])
+def test_a_bulk_responds_to_each_element_in_place(ledger):
+    status, _, out = ledger.call("POST", "/transfers/bulk",
+                                 [TRANSFER, {"from": 1}, {**TRANSFER, "amount": 10**9}, TRANSFER])
     assert status == 200
     assert [element["status"] for element in out] == [201, 400, 409, 201]
     assert out[2]["error"] == "insufficient funds"
@@ -210,7 +208,7 @@ def test_a_chunked_body_over_the_limit_is_413(ledger):
         connection.putrequest("POST", "/echo")
         connection.putheader("Transfer-Encoding", "chunked")
         connection.endheaders()
-        with contextlib.suppress(ConnectionError):  # it answers and closes while we still send
+        with contextlib.suppress(ConnectionError):  # it responds and closes while we still send
             for _ in range(33):
                 connection.send(b"8000\r\n" + b"x" * 0x8000 + b"\r\n")
         assert connection.getresponse().status == 413
@@ -218,7 +216,8 @@ def test_a_chunked_body_over_the_limit_is_413(ledger):
 
 def test_echo_shows_what_came(ledger):
     with ledger.raw() as sock:
-        sock.sendall(b"PUT /echo/a?b=%20 HTTP/1.1\r\nHost: e.example\r\nX-One: 1\r\nx-one: 2\r\nTransfer-Encoding: chunked\r\n"
+        sock.sendall(b"PUT /echo/a?b=%20 HTTP/1.1\r\n"
+                     b"Host: e.example\r\nX-One: 1\r\nx-one: 2\r\nTransfer-Encoding: chunked\r\n"
                      b"Connection: close\r\n\r\n3\r\nabc\r\n2\r\n\xff!\r\n0\r\nX-End: yes\r\n\r\n")
         out = json.loads(read_to_end(sock).partition(b"\r\n\r\n")[2])
     assert (out["method"], out["target"], out["version"]) == ("PUT", "/echo/a?b=%20", "1.1")
@@ -229,13 +228,14 @@ def test_echo_shows_what_came(ledger):
 
 def test_a_client_that_waits_for_100_gets_it(ledger):
     with ledger.raw() as sock:
-        sock.sendall(b"POST /echo HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: 2\r\nConnection: close\r\n\r\n")
+        sock.sendall(b"POST /echo HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: 2\r\n"
+                     b"Connection: close\r\n\r\n")
         assert sock.recv(1000) == b"HTTP/1.1 100 Continue\r\n\r\n"
         sock.sendall(b"ok")
         assert b'"body": "ok"' in read_to_end(sock)
 
 
-# ---- streams ------------------------------------------------------------------------------------------------------
+# ---- streams -----------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("kind", ["bytes", "chunked"])
@@ -274,56 +274,58 @@ def test_head_has_no_body_and_keeps_the_connection(ledger):
         assert connection.sock is sock
 
 
-# ---- connections --------------------------------------------------------------------------------------------------
+# ---- connections -------------------------------------------------------------------------------------------
 
-POST = b"POST /transfers HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: 32\r\n\r\n" \
-       b'{"from":1, "to":2, "amount":  1}'
+POST = (b"POST /transfers HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: 32\r\n\r\n"
+        b'{"from":1, "to":2, "amount":  1}')
 HEALTH = b"GET /healthz HTTP/1.1\r\nHost: h\r\n\r\n"
 CLOSE = b"GET /nothing HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"
 
 
-def test_pipelined_requests_are_answered_in_order(ledger):
+def test_pipelined_requests_are_served_in_order(ledger):
     with ledger.raw() as sock:
         sock.sendall((POST + HEALTH) * 50 + CLOSE)
-        assert answers(read_to_end(sock)) == [201, 200] * 50 + [404]
+        assert responses(read_to_end(sock)) == [201, 200] * 50 + [404]
 
 
 def test_pipelined_streams_come_whole_and_in_order(ledger):
     ledger.control(latency_ms=20)
     with ledger.raw() as sock:
-        sock.sendall(b"".join(b"GET /bytes/%d HTTP/1.1\r\nHost: h\r\n\r\n" % (300_000 + i) for i in range(10)) + CLOSE)
+        sock.sendall(b"".join(b"GET /bytes/%d HTTP/1.1\r\nHost: h\r\n\r\n" % (300_000 + i) for i in range(10))
+                     + CLOSE)
         received = read_to_end(sock)
     for i in range(10):
         head, _, received = received.partition(b"\r\n\r\n")
         assert b"Content-Length: %d" % (300_000 + i) in head
         assert received[:300_000 + i] == pattern(300_000 + i)
         received = received[300_000 + i:]
-    assert answers(received) == [404]
+    assert responses(received) == [404]
 
 
-def test_a_half_closed_client_gets_the_answers_it_waits_for(ledger):
+def test_a_half_closed_client_gets_the_responses_it_waits_for(ledger):
     ledger.control(latency_ms=50)
     with ledger.raw() as sock:
         sock.sendall(POST * 4)
         sock.shutdown(socket.SHUT_WR)
-        assert answers(read_to_end(sock)) == [201] * 4
+        assert responses(read_to_end(sock)) == [201] * 4
 
 
 @pytest.mark.parametrize("requests, statuses", [
     (POST + HEALTH, [201, 200]),  # whole in the server's buffers before the end is seen
-    (POST + HEALTH + HEALTH, [201, 200, 200]),  # the second answer comes at once when the first is out
+    (POST + HEALTH + HEALTH, [201, 200, 200]),  # the second response comes at once when the first is out
     (HEALTH.replace(b"healthz", b"accounts") * 40, [200] * 40),  # more than the pipelining limit
 ])
-def test_a_half_closed_client_gets_all_answers_of_a_mixed_pipeline(ledger, requests, statuses):
+def test_a_half_closed_client_gets_all_responses_of_a_mixed_pipeline(ledger, requests, statuses):
     ledger.control(latency_ms=50)
     with ledger.raw() as sock:
         sock.sendall(requests)
         sock.shutdown(socket.SHUT_WR)
-        assert answers(read_to_end(sock)) == statuses
+        assert responses(read_to_end(sock)) == statuses
 
 
 def test_a_client_that_asks_without_reading_is_not_given_unbounded_memory(ledger):
-    if any(name in pathlib.Path(os.environ["OUTRIDER_BIN"]).read_bytes() for name in (b"__asan_init", b"__tsan_init")):
+    if any(name in pathlib.Path(os.environ["OUTRIDER_BIN"]).read_bytes()
+           for name in (b"__asan_init", b"__tsan_init")):
         pytest.skip(not_applicable("resident memory says nothing under a sanitizer"))
     before = resident_kib(ledger)
     requests = b"GET /accounts?limit=1000 HTTP/1.1\r\nHost: h\r\n\r\n" * 2000
@@ -335,7 +337,7 @@ def test_a_client_that_asks_without_reading_is_not_given_unbounded_memory(ledger
         assert resident_kib(ledger) - before < 8 * 1024
 
 
-def test_an_http10_client_is_answered_and_closed(ledger):
+def test_an_http10_client_is_served_and_closed(ledger):
     with ledger.raw() as sock:
         sock.sendall(b"GET /chunked/100000 HTTP/1.0\r\n\r\n")
         head, _, body = read_to_end(sock).partition(b"\r\n\r\n")
@@ -347,29 +349,30 @@ def test_bytes_that_are_no_request_get_400_as_a_problem(ledger):
     with ledger.raw() as sock:
         sock.sendall(HEALTH + b"GET no-target HTTP/1.1\r\n\r\n")
         received = read_to_end(sock)
-    assert answers(received) == [200, 400]
+    assert responses(received) == [200, 400]
     assert b"application/problem+json" in received
 
 
-# ---- misbehaviour on order ----------------------------------------------------------------------------------------
+# ---- misbehaviour on order ---------------------------------------------------------------------------------
 
 
-def test_latency_is_between_effect_and_answer_and_spares_management(ledger):
+def test_latency_is_between_effect_and_response_and_spares_management(ledger):
     before = ledger.last_transfer()
     ledger.control(latency_ms=60_000)
     with ledger.raw() as sock:
         sock.sendall(POST)
-        wait_until(lambda: ledger.last_transfer() == before + 1)
+        wait_until(lambda: ledger.last_transfer() == before + 1, TIMEOUT)
         assert ledger.call("GET", "/healthz")[0] == 200
         sock.settimeout(0.2)
         with pytest.raises(TimeoutError):
             sock.recv(1)
-    # The client went away without its answer, but the money has moved: that is what makes repeating it unsafe.
+    # The client went away without its response, but the money has moved: that is what makes repeating it
+    # unsafe.
     ledger.control(latency_ms=0)
     assert ledger.call("GET", f"/transfers/{before + 1}")[2]["amount"] == 1
 
 
-def test_failures_come_as_often_as_told_and_have_no_effect(ledger):
+def test_failures_come_as_often_as_configured_and_have_no_effect(ledger):
     before = ledger.last_transfer()
     ledger.control(fail_percent=50, fail_status=502)
     with ledger.connect() as connection:
@@ -397,7 +400,7 @@ def test_a_failure_can_be_a_cut_connection(ledger):
     assert ledger.call("GET", "/healthz")[0] == 200
 
 
-def test_hanging_requests_are_answered_when_it_ends(ledger):
+def test_hanging_requests_are_served_when_it_ends(ledger):
     ledger.control(hang=True)
     with ledger.raw() as one, ledger.raw() as two:
         one.sendall(POST)
@@ -405,7 +408,7 @@ def test_hanging_requests_are_answered_when_it_ends(ledger):
         one.settimeout(0.2)
         with pytest.raises(TimeoutError):
             one.recv(1)
-        one.settimeout(PATIENCE)
+        one.settimeout(TIMEOUT)
         ledger.control(hang=False)
         assert one.recv(12) == b"HTTP/1.1 201"
         assert two.recv(12) == b"HTTP/1.1 200"
@@ -417,7 +420,7 @@ def test_unhealthy_is_503_at_healthz_only(ledger):
     assert ledger.call("GET", "/accounts")[0] == 200
 
 
-# ---- start and end ------------------------------------------------------------------------------------------------
+# ---- start and end -----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
@@ -427,10 +430,10 @@ def test_a_signal_lets_requests_in_flight_finish(number):
         idle.sendall(HEALTH)
         assert idle.recv(1000).startswith(b"HTTP/1.1 200")
         busy.sendall(POST)
-        wait_until(lambda: ledger.last_transfer() == 1)
+        wait_until(lambda: ledger.last_transfer() == 1, TIMEOUT)
         ledger.child.send_signal(number)
         received = read_to_end(busy)
-        assert answers(received) == [201] and b"Connection: close" in received
+        assert responses(received) == [201] and b"Connection: close" in received
         assert read_to_end(idle) == b""
         with pytest.raises(ConnectionError):
             ledger.raw()
@@ -446,7 +449,7 @@ def test_the_second_signal_and_the_drain_timeout_end_what_hangs():
             sock.settimeout(0.2)
             with pytest.raises(TimeoutError):
                 sock.recv(1)
-            sock.settimeout(PATIENCE)
+            sock.settimeout(TIMEOUT)
             for _ in range(signals):
                 ledger.child.send_signal(signal.SIGTERM)
                 time.sleep(0.1)  # two of the same signal at once are one
@@ -454,16 +457,18 @@ def test_the_second_signal_and_the_drain_timeout_end_what_hangs():
         assert ledger.finish() == ""  # quiet
 
 
-def test_options_that_make_no_sense_are_told():
+def test_options_that_make_no_sense_are_reported():
     for options, code in ((["--accounts", "0"], 2), (["--latency", "fast"], 2), (["--listen", "nowhere"], 2),
                           (["--what"], 2), (["--listen", "192.0.2.1:1"], 1), (["--help"], 0)):
-        done = subprocess.run([os.environ["OUTRIDER_BIN"], "ledger", *options], capture_output=True, timeout=PATIENCE, text=True)
+        done = subprocess.run([os.environ["OUTRIDER_BIN"], "ledger", *options], capture_output=True,
+                              timeout=TIMEOUT, text=True)
         assert done.returncode == code, done
         assert done.stderr or code == 0
 
 
-def test_a_port_in_use_is_told_with_exit_code_1(ledger):
-    done = subprocess.run([os.environ["OUTRIDER_BIN"], "ledger", "--listen", f"127.0.0.1:{ledger.port}"], capture_output=True, timeout=PATIENCE, text=True)
+def test_a_port_in_use_is_reported_with_exit_code_1(ledger):
+    done = subprocess.run([os.environ["OUTRIDER_BIN"], "ledger", "--listen", f"127.0.0.1:{ledger.port}"],
+                          capture_output=True, timeout=TIMEOUT, text=True)
     assert done.returncode == 1
     assert "in use" in done.stderr
 
@@ -473,7 +478,8 @@ def test_ledgers_share_a_journal_and_refuse_outdated_tokens(tmp_path):
     one, two = Ledger(*shared), Ledger(*shared)
     try:
         def pay(ledger, **fields):
-            return ledger.call("POST", "/transfers", {"from": 1, "to": 2, "amount": 100, "reference": "r"}, **fields)[0]
+            return ledger.call("POST", "/transfers", {"from": 1, "to": 2, "amount": 100, "reference": "r"},
+                               **fields)[0]
 
         assert pay(one, Outrider_Fencing_Token="7") == 201
         assert two.balance(2) == 100_100

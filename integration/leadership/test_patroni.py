@@ -1,5 +1,5 @@
-"""PostgreSQL under Debian's Patroni, which keeps its leader's lease in the quorum: both leaders are killed at once, and no row that was
-acknowledged is lost."""
+"""PostgreSQL under Debian's Patroni, which keeps its leader's lease in the quorum: both leaders are killed at
+once, and no row that was acknowledged is lost."""
 import glob
 import json
 import os
@@ -13,11 +13,13 @@ import urllib.request
 import pytest
 
 from harness import Process, free_port
-from harness.quorum import Quorum, wait_for
+from harness.quorum import Quorum
+from harness.sidecar import wait_until
 
 FAILOVER = 60.0  # Patroni's lease lasts for 20 s: less is not allowed
 BIN = sorted(glob.glob("/usr/lib/postgresql/*/bin"))
-MISSING = "" if shutil.which("patroni") and BIN else "Debian's patroni and postgresql are not installed (scripts/setup test)"
+MISSING = ("" if shutil.which("patroni") and BIN
+           else "Debian's patroni and postgresql are not installed (scripts/setup test)")
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
 
@@ -38,13 +40,16 @@ class Member(Process):
         config = {
             "scope": "rows", "name": name, "restapi": {"listen": api, "connect_address": api},
             # There are no users in the quorum: Patroni has to go on without.
-            "etcd3": {"hosts": [f"127.0.0.1:{node.port}" for node in quorum.nodes], "username": "patroni", "password": "secret"},
+            "etcd3": {"hosts": [f"127.0.0.1:{node.port}" for node in quorum.nodes],
+                      "username": "patroni", "password": "secret"},
             "bootstrap": {"dcs": {"ttl": 20, "loop_wait": 1, "retry_timeout": 5, "synchronous_mode": True},
                           "initdb": [{"encoding": "UTF8"}, {"auth": "trust"}]},
-            "postgresql": {"listen": listen, "connect_address": listen, "data_dir": str(self.data), "bin_dir": BIN[-1], "pg_hba": trust,
-                           "pgpass": str(self.directory / "pgpass"),
-                           "authentication": {"superuser": {"username": "postgres"}, "replication": {"username": "replicator"}},
-                           "parameters": {"unix_socket_directories": str(self.directory), "shared_buffers": "16MB"}},
+            "postgresql": {"listen": listen, "connect_address": listen, "data_dir": str(self.data),
+                           "bin_dir": BIN[-1], "pg_hba": trust, "pgpass": str(self.directory / "pgpass"),
+                           "authentication": {"superuser": {"username": "postgres"},
+                                              "replication": {"username": "replicator"}},
+                           "parameters": {"unix_socket_directories": str(self.directory),
+                                          "shared_buffers": "16MB"}},
         }
         self.config = self.directory / "patroni.yml"
         self.config.write_text(json.dumps(config))  # which is YAML, too
@@ -52,19 +57,20 @@ class Member(Process):
             shutil.chown(self.directory, "postgres", "postgres")
 
     def command(self):
-        as_postgres = ["--reuid", "postgres", "--regid", "postgres", "--init-groups"] if os.getuid() == 0 else []
+        as_postgres = ["--reuid", "postgres", "--regid", "postgres",
+                       "--init-groups"] if os.getuid() == 0 else []
         return ["setpriv", *as_postgres, "--pdeathsig", "KILL", "patroni", str(self.config)]
 
     def ready(self):
         return bool(self.ask("/patroni"))
 
     def ask(self, path):
-        """Its answer, whatever the status says; None when there is none."""
+        """Its response, whatever the status says; None when there is none."""
         try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{self.api_port}{path}", timeout=5) as answer:
-                return json.load(answer)
-        except urllib.error.HTTPError as answer:
-            return json.load(answer)
+            with urllib.request.urlopen(f"http://127.0.0.1:{self.api_port}{path}", timeout=5) as response:
+                return json.load(response)
+        except urllib.error.HTTPError as response:
+            return json.load(response)
         except OSError:
             return None
 
@@ -74,32 +80,36 @@ class Member(Process):
         pid = self.data / "postmaster.pid"
         if pid.exists():
             postmaster = int(pid.read_text().split()[0])
-            if pathlib.Path(f"/proc/{postmaster}/cwd").exists() and os.readlink(f"/proc/{postmaster}/cwd") == str(self.data):
+            if (pathlib.Path(f"/proc/{postmaster}/cwd").exists()
+                    and os.readlink(f"/proc/{postmaster}/cwd") == str(self.data)):
                 os.kill(postmaster, signal.SIGKILL)
 
 
 def roles(members):
     """Name -> role, as a living member sees the cluster."""
     for member in members:
-        told = member.ask("/cluster") if member.alive() else None
-        if told:
-            return {row["name"]: row["role"] for row in told["members"] if row["state"] in ("running", "streaming")}
+        observed = member.ask("/cluster") if member.alive() else None
+        if observed:
+            return {row["name"]: row["role"]
+                    for row in observed["members"] if row["state"] in ("running", "streaming")}
     return {}
 
 
 class Writer(threading.Thread):
-    """Inserts one number after the other at whoever is the primary, and remembers those that were acknowledged."""
+    """Inserts one number after the other at the current primary, and remembers those that were
+    acknowledged."""
 
     def __init__(self, members):
         super().__init__(daemon=True)
-        self.address = {"host": ",".join("127.0.0.1" for _ in members), "port": ",".join(str(member.port) for member in members)}
+        self.address = {"host": ",".join("127.0.0.1" for _ in members),
+                        "port": ",".join(str(member.port) for member in members)}
         self.acknowledged = []
         self.over = threading.Event()
 
     def connect(self):
         psycopg2 = pytest.importorskip("psycopg2")
-        connection = psycopg2.connect(dbname="postgres", user="postgres", connect_timeout=2, target_session_attrs="read-write",
-                                      **self.address)
+        connection = psycopg2.connect(dbname="postgres", user="postgres", connect_timeout=2,
+                                      target_session_attrs="read-write", **self.address)
         connection.autocommit = True
         return connection
 
@@ -130,21 +140,21 @@ def test_no_acknowledged_row_is_lost_when_both_leaders_are_killed():
         members = [Member(f"pg{i}", quorum) for i in range(3)]
         for member in members:
             member.start()
-        wait_for("a primary and two replicas, one of them synchronous",
-                 lambda: sorted(roles(members).values()) == ["leader", "replica", "sync_standby"], FAILOVER)
+        wait_until(lambda: sorted(roles(members).values()) == ["leader", "replica", "sync_standby"], FAILOVER,
+                   "a primary and two replicas, one of them synchronous")
         assert "Etcd authentication is not enabled" in members[0].log(None)
         writer = Writer(members)
         with writer.connect().cursor() as cursor:
             cursor.execute("CREATE TABLE rows (number integer PRIMARY KEY)")
         writer.start()
-        wait_for("rows", lambda: len(writer.acknowledged) > 100)
+        wait_until(lambda: len(writer.acknowledged) > 100, 30, "rows")
 
         # The quorum's alone: PostgreSQL's primary stays.
         before = roles(members)
         dead = quorum.leader()
         dead.kill()
         count = len(writer.acknowledged)
-        wait_for("rows without the quorum's leader", lambda: len(writer.acknowledged) > count + 100)
+        wait_until(lambda: len(writer.acknowledged) > count + 100, 30, "rows without the quorum's leader")
         dead.start()
         quorum.leader()
         assert [name for name, role in roles(members).items() if role == "leader"] == [
@@ -155,11 +165,12 @@ def test_no_acknowledged_row_is_lost_when_both_leaders_are_killed():
         quorum.leader().kill()
         primary.kill()
         count = len(writer.acknowledged)
-        wait_for("rows at another primary", lambda: len(writer.acknowledged) > count + 100, FAILOVER)
+        wait_until(lambda: len(writer.acknowledged) > count + 100, FAILOVER, "rows at another primary")
         writer.over.set()
         writer.join()
         assert set(writer.acknowledged) <= writer.rows()
-        assert roles(members)[primary.member_name] != "leader" if primary.member_name in roles(members) else True
+        assert (roles(members)[primary.member_name] != "leader" if primary.member_name in roles(members)
+                else True)
     finally:
         for member in members:
             member.kill()

@@ -13,9 +13,9 @@ import time
 
 import pytest
 
-from harness import SEED
+from harness import SEED, free_port
 from harness.ledger_group import LEASE, Group
-from harness.sidecar import PROGRAM, free_port, wait_until
+from harness.sidecar import PROGRAM, wait_until
 from harness.wire import ProtocolError, Truncated
 
 STALENESS = 1.0  # seconds
@@ -23,9 +23,10 @@ STALENESS = 1.0  # seconds
 
 @contextlib.contextmanager
 def reading_group(**keys):
-    """Followers answer reads."""
+    """Followers serve reads."""
     with tempfile.NamedTemporaryFile(prefix="journal-") as journal:
-        with Group(kind=lambda: SharedLedger(journal.name), reads="followers", max_staleness=f"{STALENESS:g}s", **keys) as group:
+        with Group(kind=lambda: SharedLedger(journal.name), reads="followers",
+                   max_staleness=f"{STALENESS:g}s", **keys) as group:
             group.leader()
             yield group
 
@@ -36,8 +37,8 @@ class SharedLedger:
         self.start()
 
     def start(self):
-        command = ["setpriv", "--pdeathsig", "KILL", PROGRAM, "ledger", "--quiet", "--listen", f"127.0.0.1:{self.port}", "--initial", "1000000000",
-                   "--journal", self.journal, "--shared"]
+        command = ["setpriv", "--pdeathsig", "KILL", PROGRAM, "ledger", "--quiet", "--listen",
+                   f"127.0.0.1:{self.port}", "--initial", "1000000000", "--journal", self.journal, "--shared"]
         self.child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
         assert self.port == int(re.search(r":(\d+)$", self.child.stdout.readline())[1])
 
@@ -54,34 +55,36 @@ class SharedLedger:
 
 def write(sidecar, session=None):
     """The number of the transfer, or None; and the response's session."""
-    answer = sidecar.get("/transfers", method="POST", body=b'{"from":1,"to":2,"amount":1}',
-                         fields=[("Content-Type", "application/json"), *fields_of(session)])
-    return (json.loads(answer.body)["id"], session_of(answer)) if answer.status == 201 else (None, session)
+    response = sidecar.get("/transfers", method="POST", body=b'{"from":1,"to":2,"amount":1}',
+                           fields=[("Content-Type", "application/json"), *fields_of(session)])
+    return (json.loads(response.body)["id"],
+            session_of(response)) if response.status == 201 else (None, session)
 
 
 def fields_of(session):
     return [("Outrider-Session", session)] if session else []
 
 
-def session_of(answer):
-    values = answer.all("outrider-session")
-    assert len(values) <= 1 and not answer.all("outrider-applied")
+def session_of(response):
+    values = response.all("outrider-session")
+    assert len(values) <= 1 and not response.all("outrider-applied")
     return values[0].decode() if values else None
 
 
 def read(sidecar, session=None):
-    """All transfers are between accounts 1 and 2: how many the answer knows, or None; and the response."""
-    answer = sidecar.get("/accounts/1", fields=fields_of(session))
-    return (json.loads(answer.body)["transfers"] if answer.status == 200 else None), answer
+    """All transfers are between accounts 1 and 2: how many the response knows, or None; and the response."""
+    response = sidecar.get("/accounts/1", fields=fields_of(session))
+    return (json.loads(response.body)["transfers"] if response.status == 200 else None), response
 
 
 def by_itself(sidecar):
-    """How many reads its own application has answered while it did not lead."""
-    found = re.search(rb'guarded_requests_total\{group="ledger",outcome="follower"\} (\d+)', sidecar.admin("/metrics").body)
+    """How many reads its own application has served while it did not lead."""
+    found = re.search(rb'guarded_requests_total\{group="ledger",outcome="follower"\} (\d+)',
+                      sidecar.admin("/metrics").body)
     return int(found[1])
 
 
-def answers_itself(sidecar):
+def serves_itself(sidecar):
     before = by_itself(sidecar)
     read(sidecar)
     return by_itself(sidecar) > before
@@ -98,26 +101,28 @@ def group():
         yield one
 
 
-def test_a_follower_answers_reads_itself(group):
+def test_a_follower_serves_reads_itself(group):
     follower = followers(group)[0]
     number, session = write(follower)
     assert re.fullmatch(r"\d+\.%d" % number, session)
-    wait_until(lambda: answers_itself(follower), what="a read by the follower")
-    seen, answer = read(follower, session)
-    assert seen == number and session_of(answer) == session
+    wait_until(lambda: serves_itself(follower), what="a read by the follower")
+    seen, response = read(follower, session)
+    assert seen == number and session_of(response) == session
     # Its application gets neither a token nor the members' password.
     before = by_itself(follower)
     echo = follower.get("/echo", fields=[("Outrider-Fencing-Token", "99")])
     assert by_itself(follower) == before + 1
-    names = [name.lower() for name, _ in json.loads(echo.body)["headers"] if name.lower().startswith("outrider-")]
+    names = [name.lower()
+             for name, _ in json.loads(echo.body)["headers"] if name.lower().startswith("outrider-")]
     assert names == ["outrider-deadline-ms"]
-    assert not any("/leader/" in line["path"] for sidecar in group.sidecars for line in sidecar.access_lines())
+    assert not any("/leader/" in line["path"] for sidecar in group.sidecars
+                   for line in sidecar.access_lines())
 
 
-def test_whoever_sends_its_session_sees_its_writes_also_at_a_frozen_follower(group):
+def test_a_client_that_sends_its_session_sees_its_writes_also_at_a_frozen_follower(group):
     follower, other = followers(group)
     write(other)
-    wait_until(lambda: answers_itself(follower))
+    wait_until(lambda: serves_itself(follower))
     follower.ledger.control(frozen=True)
     try:
         number, session = write(other)
@@ -130,30 +135,30 @@ def test_whoever_sends_its_session_sees_its_writes_also_at_a_frozen_follower(gro
             old += seen < number
             assert seen == number or began < written + STALENESS, "older than max_staleness"
         assert old > 0, "it was read before"
-        assert not answers_itself(follower)
+        assert not serves_itself(follower)
     finally:
         follower.ledger.control(frozen=False)
-    wait_until(lambda: answers_itself(follower), what="a read by the follower")
+    wait_until(lambda: serves_itself(follower), what="a read by the follower")
 
 
 @pytest.mark.parametrize("session", ["9007199254740991.1", "1.2.3", "another thing", ""])
 def test_a_session_that_means_nothing_is_the_leaders(group, session):
     follower = followers(group)[0]
     number, _ = write(follower)
-    wait_until(lambda: answers_itself(follower))
+    wait_until(lambda: serves_itself(follower))
     before = by_itself(follower)
-    answer = follower.get("/accounts/1", fields=[("Outrider-Session", session)])
-    assert json.loads(answer.body)["transfers"] == number
+    response = follower.get("/accounts/1", fields=[("Outrider-Session", session)])
+    assert json.loads(response.body)["transfers"] == number
     assert by_itself(follower) == before
 
 
 def test_without_its_application_a_followers_reads_are_the_leaders(group):
     follower = followers(group)[0]
     number, _ = write(follower)
-    wait_until(lambda: answers_itself(follower))
+    wait_until(lambda: serves_itself(follower))
     follower.ledger.control(healthy=False)
     try:
-        wait_until(lambda: not answers_itself(follower))
+        wait_until(lambda: not serves_itself(follower))
         began = time.monotonic()
         assert read(follower)[0] == number
         assert time.monotonic() - began < 1, "nothing waits for the application"
@@ -163,7 +168,7 @@ def test_without_its_application_a_followers_reads_are_the_leaders(group):
 
 def test_the_next_leader_first_has_the_former_ones_last_write(group):
     def change():
-        """How long nobody takes writes, and the first write's number."""
+        """How long no member takes writes, and the first write's number."""
         old = group.leader()
         number, _ = write(old)
         began = time.monotonic()
@@ -182,11 +187,11 @@ def test_the_next_leader_first_has_the_former_ones_last_write(group):
             follower.ledger.control(frozen=False)
 
 
-def test_while_nobody_leads_a_follower_is_read_for_max_staleness_only():
+def test_without_a_leader_a_follower_is_read_for_max_staleness_only():
     with reading_group(hold="1s") as group:
         follower, other = followers(group)
         number, _ = write(follower)
-        wait_until(lambda: answers_itself(follower))
+        wait_until(lambda: serves_itself(follower))
         for sidecar in (group.leader(), other):
             sidecar.kill()
         killed = time.monotonic()
@@ -198,12 +203,13 @@ def test_while_nobody_leads_a_follower_is_read_for_max_staleness_only():
                 break
             last = began
         assert last < killed + STALENESS
-        seen, answer = read(follower)
-        assert seen is None and answer.status == 503
+        seen, response = read(follower)
+        assert seen is None and response.status == 503
 
 
 class SessionReader:
-    """Writes and reads through any sidecar, and sends the latest session with each request. `wrong`: answers that know less than it."""
+    """Writes and reads through any sidecar, and sends the latest session with each request. `wrong`:
+    responses that know less than it."""
 
     def __init__(self, group, seed):
         self.group, self.draw = group, random.Random(seed)
@@ -221,7 +227,7 @@ class SessionReader:
                     self.writes += number is not None
                     known = max(known, number or 0)
                     continue
-                seen, answer = read(sidecar, session)
+                seen, response = read(sidecar, session)
             except (OSError, ProtocolError, Truncated):  # this sidecar is gone, or was
                 self.stopping.wait(0.02)
                 continue
@@ -229,8 +235,9 @@ class SessionReader:
                 continue
             self.reads += 1
             if seen < known:
-                self.wrong.append(f"{sidecar.member}: {seen} of {known}, session {session}, answered {session_of(answer)}")
-            known, session = max(known, seen), session_of(answer)
+                self.wrong.append(f"{sidecar.member}: {seen} of {known}, session {session}, "
+                                  f"answered {session_of(response)}")
+            known, session = max(known, seen), session_of(response)
 
 
 # `scripts/soak leader` takes more steps.
@@ -275,7 +282,7 @@ def test_whatever_happens_a_session_never_goes_back():
             count = sum(reader.writes for reader in readers)
             wait_until(lambda: sum(reader.writes for reader in readers) > count + 50)
             # A restart resets a sidecar's counter, and a follower needs the new leader's position before it
-            # answers. So the readers go on until followers have answered after the last fault.
+            # responds. So the readers go on until followers have served reads after the last fault.
             count = sum(map(by_itself, group.sidecars))
             wait_until(lambda: sum(map(by_itself, group.sidecars)) > count + 20, what="reads by followers")
         finally:
@@ -284,4 +291,5 @@ def test_whatever_happens_a_session_never_goes_back():
             for reader in readers:
                 reader.thread.join()
         assert not [wrong for reader in readers for wrong in reader.wrong]
-        print(sum(reader.reads for reader in readers), "reads,", [by_itself(sidecar) for sidecar in group.sidecars], "by followers")
+        print(sum(reader.reads for reader in readers), "reads,",
+              [by_itself(sidecar) for sidecar in group.sidecars], "by followers")

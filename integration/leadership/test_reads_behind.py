@@ -1,4 +1,5 @@
-"""reads = "followers" with applications that catch up only when a request has a token, as docs/leadership.md allows."""
+"""reads = "followers" with applications that catch up only when a request has a token, as docs/leadership.md
+allows."""
 import concurrent.futures
 import threading
 import time
@@ -8,7 +9,8 @@ import pytest
 
 from harness.coordination import OutriderCluster
 from harness.ledger_group import Group, Ledger, post
-from harness.sidecar import RawClient, ask, wait_until
+from harness.sidecar import ask, wait_until
+from harness.wire import RawClient
 
 
 class Lazy(Ledger):

@@ -1,9 +1,10 @@
 """A request with a wrong Outrider-Member is meant for another service, and never reaches the application."""
 import pytest
 
+from harness import toml_table
 from harness.coordination import OutriderCluster
 from harness.ledger_group import Ledger
-from harness.sidecar import Sidecar, app, cluster, route, toml_table, wait_until
+from harness.sidecar import Sidecar, app, cluster, route, wait_until
 
 REFUSED = "with a wrong Outrider-Member"
 
@@ -30,9 +31,9 @@ def services():
 def test_a_write_of_another_service_is_refused_and_both_sides_say_why(services):
     orders, users, written = services
     for _ in range(3):
-        answer = users.get("/items/7", method="DELETE")
-        assert answer.status == 503 and b"belongs to another service" in answer.body
-        assert not answer.all("outrider-member")
+        response = users.get("/items/7", method="DELETE")
+        assert response.status == 503 and b"belongs to another service" in response.body
+        assert not response.all("outrider-member")
     assert not written
     wait_until(lambda: REFUSED in orders.log(), what="the receiver's warning")
     wait_until(lambda: f"leader at 127.0.0.1:{orders.port} refused" in users.log(), what="the sender's error")
@@ -42,6 +43,6 @@ def test_a_write_of_another_service_is_refused_and_both_sides_say_why(services):
 def test_a_sidecar_without_a_group_refuses_the_field():
     """The address of a leader that has died may belong to any pod by now."""
     with app() as upstream, Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar:
-        answer = sidecar.get(method="POST", body=b"x", fields=[("Outrider-Member", "0" * 64)])
-        assert (answer.status, answer.one("outrider-member")) == (421, b"refused")
+        response = sidecar.get(method="POST", body=b"x", fields=[("Outrider-Member", "0" * 64)])
+        assert (response.status, response.one("outrider-member")) == (421, b"refused")
         assert not upstream.heads

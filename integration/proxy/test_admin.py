@@ -1,38 +1,43 @@
-"""The admin endpoint: every path, who may change what, and metrics that a strict reader takes and that add up."""
+"""The admin endpoint: every path, who may change what, and metrics that a strict reader takes and that add
+up."""
 import html.parser
 import json
 import os
-import re
-import signal
 import socket
 import tomllib
 
 import pytest
 
+from harness import free_port
 from harness.exposition import scrape
-from harness.sidecar import (Load, RawClient, Sidecar, accepts, app, ask, cluster, free_port, listener, namespace_or_skip,
-                     request_bytes, route, run, wait_until)
+from harness.sidecar import (Load, Sidecar, app, ask, cluster, namespace_or_skip, request_bytes, route, run,
+                             wait_until)
+from harness.wire import RawClient
 
-GETS = ["/", "/overview", "/help", "/ready", "/live", "/metrics", "/config", "/config?format=toml", "/clusters", "/listeners", "/routes",
+GETS = ["/", "/overview", "/help",
+        "/ready", "/live", "/metrics", "/config", "/config?format=toml", "/clusters", "/listeners", "/routes",
         "/leader", "/members", "/idempotency", "/server_info", "/certificates"]
 WITH_NAMES = ["/idempotency/{store}/{key}", "/idempotency/{store}/{key}/forget",  # test_idempotency.py
               "/members/avoid", "/members/allow",  # test_gossip.py
               "/rollout",  # test_rollouts.py
               "/leader/{group}", "/leader/{group}/transfer",
               "/leader/{group}/{partition}", "/leader/{group}/{partition}/transfer"]  # test_leadership.py
-POSTS = ["/reload", "/reload?dry_run", "/drain", "/logging?level=info", "/health/fail", "/health/ok", "/shutdown"]
-JSON_PAGES = ["/help", "/clusters", "/listeners", "/routes", "/leader", "/idempotency", "/server_info", "/certificates"]
+POSTS = ["/reload", "/reload?dry_run", "/drain", "/logging?level=info", "/health/fail", "/health/ok",
+         "/shutdown"]
+JSON_PAGES = ["/help", "/clusters", "/listeners", "/routes", "/leader", "/idempotency", "/server_info",
+              "/certificates"]
 OPEN_METRICS = "application/openmetrics-text; version=1.0.0"
 
-BODY = (route("pay", match={"host": "pay.example", "path_prefix": "/pay", "methods": ["POST"], "headers": {"X-Canary": "1"}},
-              cluster="app")
-        + route("gone", match={"path": "/gone"}, respond={"status": 410, "body": "gone"})
+BODY = (route("pay", match={"host": "pay.example",
+                            "path_prefix": "/pay", "methods": ["POST"], "headers": {"X-Canary": "1"}},
+              cluster="app") + route("gone", match={"path": "/gone"}, respond={"status": 410, "body": "gone"})
         + route("moved", match={"path_prefix": "/old"}, redirect={"prefix": "/new"})
         + route("split", match={"path_prefix": "/split"},
                 clusters=[{"name": "app", "weight": 9}, {"name": "dead", "weight": 0}],
                 mirror={"cluster": "dead", "percent": 0})
-        + route("all", cluster="app", headers={"request": {"set": {"X-A": "b", "Authorization": "Bearer hunter2-set"},
-                                                            "add": {"X-Api-Key": "hunter2-add"}}}))
+        + route("all", cluster="app",
+                headers={"request": {"set": {"X-A": "b", "Authorization": "Bearer hunter2-set"},
+                                     "add": {"X-Api-Key": "hunter2-add"}}}))
 
 
 @pytest.fixture(scope="module")
@@ -56,15 +61,15 @@ def own():
             yield sidecar
 
 
-# ---- pages -------------------------------------------------------------------------------------------------------------------
+# ---- pages -------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("path", GETS)
-def test_every_page_answers(sidecar, path):
-    answer = sidecar.admin(path)
-    assert answer.status == 200 and answer.body
-    assert answer.one("cache-control") == b"no-store"
-    assert answer.one("x-content-type-options") == b"nosniff"
+def test_every_page_responds(sidecar, path):
+    response = sidecar.admin(path)
+    assert response.status == 200 and response.body
+    assert response.one("cache-control") == b"no-store"
+    assert response.one("x-content-type-options") == b"nosniff"
 
 
 @pytest.mark.parametrize("path", GETS)
@@ -102,13 +107,13 @@ class WellFormed(html.parser.HTMLParser):
 
 @pytest.mark.parametrize("path", JSON_PAGES)  # "/" has a script: test_page.py
 def test_html_for_a_browser(sidecar, path):
-    answer = sidecar.admin(path, fields=[("Accept", "text/html,application/xhtml+xml,*/*;q=0.8")])
-    assert answer.status == 200
-    assert answer.one("content-type") == b"text/html; charset=utf-8"
+    response = sidecar.admin(path, fields=[("Accept", "text/html,application/xhtml+xml,*/*;q=0.8")])
+    assert response.status == 200
+    assert response.one("content-type") == b"text/html; charset=utf-8"
     page = WellFormed()
-    page.feed(answer.body.decode())
+    page.feed(response.body.decode())
     assert not page.open and "table" in page.seen and "script" not in page.seen
-    assert b"default-src 'none'" in answer.one("content-security-policy")
+    assert b"default-src 'none'" in response.one("content-security-policy")
 
 
 def test_html_escapes_what_it_shows():
@@ -116,34 +121,34 @@ def test_html_escapes_what_it_shows():
     body = route("all", match={"headers": {"X-A": "<script>alert(1)</script>"}}, respond={"body": "x"})
     with Sidecar(body) as sidecar:
         for path in GETS:
-            answer = sidecar.admin(path, fields=[("Accept", "text/html")])
-            if b"html" in answer.one("content-type"):
-                assert b"<script>" not in answer.body
+            response = sidecar.admin(path, fields=[("Accept", "text/html")])
+            if b"html" in response.one("content-type"):
+                assert b"<script>" not in response.body
 
 
 @pytest.mark.parametrize("path", GETS)
 @pytest.mark.parametrize("method", ["POST", "PUT", "DELETE", "PATCH", "OPTIONS"])
 def test_pages_are_read_only(sidecar, path, method):
-    answer = sidecar.admin(path, method)
-    assert answer.status == 405
-    assert answer.one("allow") == b"GET, HEAD"
-    assert answer.one("content-type") == b"application/problem+json"
+    response = sidecar.admin(path, method)
+    assert response.status == 405
+    assert response.one("allow") == b"GET, HEAD"
+    assert response.one("content-type") == b"application/problem+json"
 
 
 @pytest.mark.parametrize("path", POSTS)
 @pytest.mark.parametrize("method", ["GET", "HEAD", "PUT"])
 def test_changes_are_posts(sidecar, path, method):
-    answer = sidecar.admin(path, method)
-    assert answer.status == 405
-    assert answer.one("allow") == b"POST"
+    response = sidecar.admin(path, method)
+    assert response.status == 405
+    assert response.one("allow") == b"POST"
     assert sidecar.admin("/ready").status == 200
 
 
 def test_an_unknown_path_is_404_with_the_list(sidecar):
     for path in ("/nonsense", "/config/", "/Ready", "//ready", "/health", "/%72eady", "/../ready"):
-        answer = sidecar.admin(path)
-        assert answer.status == 404, path
-        paths = {entry["path"] for entry in json.loads(answer.body)["paths"]}
+        response = sidecar.admin(path)
+        assert response.status == 404, path
+        paths = {entry["path"] for entry in json.loads(response.body)["paths"]}
         assert {path.partition("?")[0] for path in GETS + POSTS + WITH_NAMES} == paths
 
 
@@ -164,7 +169,8 @@ def test_pages_keep_their_connection_and_pipeline(sidecar):
 def test_routes_say_what_the_file_says(sidecar):
     routes = {entry["name"]: entry for entry in sidecar.json("/routes")["routes"]}
     assert list(routes) == ["pay", "gone", "moved", "split", "all"], "in file order"
-    assert routes["pay"]["match"] == {"host": "pay.example", "path_prefix": "/pay", "methods": ["POST"], "headers": ["X-Canary"]}
+    assert routes["pay"]["match"] == {"host": "pay.example", "path_prefix": "/pay", "methods": ["POST"],
+                                      "headers": ["X-Canary"]}
     assert routes["gone"]["respond"] == 410
     assert routes["moved"]["redirect"] == 308
     assert routes["split"]["clusters"] == [{"cluster": "app", "weight": 9}, {"cluster": "dead", "weight": 0}]
@@ -203,54 +209,58 @@ def test_live_figures(own):
         assert metrics.value("outrider_upstream_in_flight", cluster="app") == 1
         gate.set()
         assert client.response().status == 200
-        endpoint = wait_until(lambda: [e for e in own.json("/clusters")["clusters"][0]["endpoints"] if e["idle"] == 1], 5,
-                              "the pooled connection")[0]
+        endpoint = wait_until(lambda: [e for e in own.json("/clusters")["clusters"][0]["endpoints"]
+                                       if e["idle"] == 1], 5, "the pooled connection")[0]
         assert (endpoint["in_flight"], endpoint["requests"], endpoint["failures"]) == (0, 1, 0)
     wait_until(lambda: own.json("/server_info")["connections"] == 0, 20, "the client's end")
 
 
-# ---- who may change ------------------------------------------------------------------------------------------------------------
+# ---- who may change ----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("path", POSTS)
 def test_changes_from_a_web_page_are_refused(sidecar, path):
     for origin in ("http://evil.example", "null", f"http://127.0.0.1:{sidecar.admin_port}", ""):
-        answer = sidecar.admin(path, "POST", fields=[("Origin", origin)])
-        assert answer.status == 403, (path, origin)
-        answer = sidecar.admin(path, "POST", fields=[("Connection", "origin"), ("Origin", origin)])
-        assert answer.status == 403, (path, origin, "named by Connection")
+        response = sidecar.admin(path, "POST", fields=[("Origin", origin)])
+        assert response.status == 403, (path, origin)
+        response = sidecar.admin(path, "POST", fields=[("Connection", "origin"), ("Origin", origin)])
+        assert response.status == 403, (path, origin, "named by Connection")
     assert sidecar.admin("/ready").status == 200
 
 
 @pytest.mark.parametrize("path", POSTS)
 def test_changes_through_a_proxy_are_refused(sidecar, path):
-    for fields in ([("Via", "1.1 somebody")], [("via", "")], [("Connection", "Via"), ("Via", "1.1 somebody")]):
-        answer = sidecar.admin(path, "POST", fields=fields)
-        assert answer.status == 403 and b"proxy" in answer.body, (path, fields)
+    for fields in ([("Via", "1.1 somebody")], [("via", "")],
+                   [("Connection", "Via"), ("Via", "1.1 somebody")]):
+        response = sidecar.admin(path, "POST", fields=fields)
+        assert response.status == 403 and b"proxy" in response.body, (path, fields)
     assert sidecar.admin("/ready", fields=[("Via", "1.1 somebody")]).status == 200, "pages may be read"
 
 
 def test_the_sidecar_itself_is_no_loopback_peer():
-    """A route to the admin interface, on purpose or by a name that resolves to it, opens no change to the network."""
+    """A route to the admin interface, on purpose or by a name that resolves to it, opens no change to the
+    network."""
     sidecar = Sidecar("")
     sidecar.body = route("all", cluster="own") + cluster("own", sidecar.admin_port)
     with sidecar:
         for path in POSTS:
             for fields in ((), [("Connection", "Via")]):
-                answer = sidecar.get(path, "localhost", fields, method="POST", body=b"")
-                assert answer.status == 403, (path, fields)
+                response = sidecar.get(path, "localhost", fields, method="POST", body=b"")
+                assert response.status == 403, (path, fields)
         assert sidecar.get("/ready", "localhost").status == 200
 
 
-OWN_NAMES = ["127.0.0.1", "127.0.0.1:9901", "[::1]", "[::1]:9901", "203.0.113.9", "[2001:db8::1]:80", "localhost", "LocalHost:9901",
+OWN_NAMES = ["127.0.0.1", "127.0.0.1:9901",
+             "[::1]", "[::1]:9901", "203.0.113.9", "[2001:db8::1]:80", "localhost", "LocalHost:9901",
              "pod-7.example", "POD-7.example:1", "sidecar.internal", "sidecar.internal:9901"]
-FOREIGN_NAMES = ["evil.example", "evil.example:9901", "localhost.evil.example", "127.0.0.1.evil.example", "admin", "pod-7",
-                 "1.2.3", "0x7f000001"]
+FOREIGN_NAMES = ["evil.example", "evil.example:9901", "localhost.evil.example", "127.0.0.1.evil.example",
+                 "admin", "pod-7", "1.2.3", "0x7f000001"]
 
 
 @pytest.fixture(scope="module")
 def named():
-    body = "[node]\nname = \"pod-7.example\"\naddress = \"sidecar.internal\"\n" + route("all", respond={"body": "x"})
+    body = ("[node]\nname = \"pod-7.example\"\naddress = \"sidecar.internal\"\n"
+            + route("all", respond={"body": "x"}))
     sidecar = Sidecar(body)
     sidecar.admin_keys = {"status_listen": f"127.0.0.1:{sidecar.status_port}"}
     with sidecar:
@@ -267,14 +277,15 @@ def test_own_names_are_served(named, host):
 
 @pytest.mark.parametrize("host", FOREIGN_NAMES)
 def test_a_page_whose_name_was_pointed_at_us_reads_nothing(named, host):
-    """DNS rebinding: the browser takes the page's own name for our address, so neither Origin nor its rules help."""
+    """DNS rebinding: the browser takes the page's own name for our address, so neither Origin nor its rules
+    help."""
     with RawClient(named.admin_port) as client:
         for path, method in [(path, "GET") for path in GETS] + [(path, "POST") for path in POSTS]:
-            answer = ask(client, path, host=host, method=method, body=b"")
-            assert answer.status == 403 and b"Host" in answer.body, (path, method)
-            assert answer.one("content-type") == b"application/problem+json"
-        answer = client.request(b"GET http://localhost/config HTTP/1.1\r\nHost: %s\r\n\r\n" % host.encode())
-        assert answer.status == 403, "an absolute target does not hide it"
+            response = ask(client, path, host=host, method=method, body=b"")
+            assert response.status == 403 and b"Host" in response.body, (path, method)
+            assert response.one("content-type") == b"application/problem+json"
+        response = client.request(b"GET http://localhost/config HTTP/1.1\r\nHost: %s\r\n\r\n" % host.encode())
+        assert response.status == 403, "an absolute target does not hide it"
     assert named.admin("/ready", port=named.status_port).status == 200
     with RawClient(named.status_port) as client:
         for path in ("/ready", "/live", "/metrics"):
@@ -299,7 +310,8 @@ def test_changes_from_another_machine_are_refused():
                     sock = socket.create_connection(("198.51.100.7", sidecar.admin_port), 5)
                     with sock:
                         assert sock.getsockname()[0] == "198.51.100.7"
-                        sock.sendall(f"{method} {path} HTTP/1.1\r\nHost: 198.51.100.7\r\nX-Forwarded-For: 127.0.0.1\r\n"
+                        sock.sendall(f"{method} {path} HTTP/1.1\r\n"
+                                     "Host: 198.51.100.7\r\nX-Forwarded-For: 127.0.0.1\r\n"
                                      "Content-Length: 0\r\nConnection: close\r\n\r\n".encode())
                         return sock.makefile("rb").read()
 
@@ -323,19 +335,19 @@ def test_status_listen_serves_only_three_paths(own):
         if path in ("/ready", "/live", "/metrics"):
             continue
         for method in ("GET", "POST"):
-            answer = own.admin(path, method, port=own.status_port)
-            assert answer.status == 404, (path, method)
+            response = own.admin(path, method, port=own.status_port)
+            assert response.status == 404, (path, method)
     assert own.admin("/ready").status == 200
     scrape(own, OPEN_METRICS, port=own.status_port)
 
 
-# ---- changes -----------------------------------------------------------------------------------------------------------------
+# ---- changes -----------------------------------------------------------------------------------------------
 
 
 def test_health_override(own):
     assert own.json("/health/fail", "POST") == {"ready": False}
-    answer = own.admin("/ready")
-    assert answer.status == 503 and b"operator" in answer.body
+    response = own.admin("/ready")
+    assert response.status == 503 and b"operator" in response.body
     assert own.admin("/ready", port=own.status_port).status == 503
     assert own.admin("/live").status == 200
     assert own.get().status == 200, "only the probe's answer changes"
@@ -349,9 +361,9 @@ def test_logging_changes_the_level(own):
     assert own.json("/logging?level=debug", "POST") == {"level": "debug"}
     assert own.json("/server_info")["log_level"] == "debug"
     for path in ("/logging", "/logging?level=", "/logging?level=loud", "/logging?lvl=debug"):
-        answer = own.admin(path, "POST")
-        assert answer.status == 400, path
-        assert answer.one("content-type") == b"application/problem+json"
+        response = own.admin(path, "POST")
+        assert response.status == 400, path
+        assert response.one("content-type") == b"application/problem+json"
     assert own.json("/server_info")["log_level"] == "debug"
     for level in ("trace", "debug", "info", "warning", "error", "off"):
         assert own.json(f"/logging?level={level}", "POST") == {"level": level}
@@ -360,32 +372,33 @@ def test_logging_changes_the_level(own):
 def test_reload_and_dry_run(own):
     good = own.text()
     own.write(good + route("second", match={"path": "/second"}, respond={"body": "new"}))
-    answer = own.json("/reload?dry_run", "POST")
-    assert (answer["ok"], answer["dry_run"], answer["generation"]) == (True, True, 1)
-    assert any("second" in message for message in answer["messages"]), "the warning of a route never taken"
+    response = own.json("/reload?dry_run", "POST")
+    assert (response["ok"], response["dry_run"], response["generation"]) == (True, True, 1)
+    assert any("second" in message for message in response["messages"]), "the warning of a route never taken"
     assert len(own.json("/routes")["routes"]) == 1
-    answer = own.json("/reload", "POST")
-    assert (answer["ok"], answer["generation"]) == (True, 2)
+    response = own.json("/reload", "POST")
+    assert (response["ok"], response["generation"]) == (True, 2)
     assert len(own.json("/routes")["routes"]) == 2
 
     own.write(good.replace("cluster", "clutser"))
     for path in ("/reload?dry_run", "/reload?dry_run=1", "/reload"):
-        answer = own.admin(path, "POST")
-        assert answer.status == 422
-        result = json.loads(answer.body)
+        response = own.admin(path, "POST")
+        assert response.status == 422
+        result = json.loads(response.body)
         assert not result["ok"] and result["generation"] == 2
-        assert any("did you mean" in message and "outrider.toml:" in message for message in result["messages"])
+        assert any("did you mean" in message and "outrider.toml:" in message
+                   for message in result["messages"])
     assert own.rejected() == 1, "a dry run is no rejected configuration"
     own.write(good.replace("workers = 2", "workers = 3"))
-    answer = own.json("/reload", "POST")
-    assert answer["ok"] and any("runtime.workers" in m and "next start" in m for m in answer["messages"])
+    response = own.json("/reload", "POST")
+    assert response["ok"] and any("runtime.workers" in m and "next start" in m for m in response["messages"])
     assert own.json("/server_info")["workers"] == 2
 
 
 def test_config_makes_the_round_trip(sidecar, tmp_path):
-    answer = sidecar.admin("/config?format=toml")
-    assert answer.one("content-type") == b"application/toml"
-    first = answer.body.decode()
+    response = sidecar.admin("/config?format=toml")
+    assert response.one("content-type") == b"application/toml"
+    first = response.body.decode()
     settings = tomllib.loads(first)
     as_json = sidecar.admin("/config")
     assert as_json.one("content-type") == b"application/json" and json.loads(as_json.body) == settings
@@ -397,7 +410,8 @@ def test_config_makes_the_round_trip(sidecar, tmp_path):
     with app() as _:
         again = Sidecar("")
         # The same file under other ports gives the same configuration.
-        text = first.replace(str(sidecar.port), str(again.port)).replace(str(sidecar.admin_port), str(again.admin_port))
+        text = first.replace(str(sidecar.port),
+                             str(again.port)).replace(str(sidecar.admin_port), str(again.admin_port))
         again.text = lambda: text
         again.choose_ports = lambda: None
         with again:
@@ -414,16 +428,17 @@ def test_secrets_are_hidden(sidecar, path, accept):
 
 def test_credentials_are_hidden_however_they_are_written():
     body = "# Authorization = 'Bearer hunter4'\n" + route("all", respond={"body": "x"}, headers={"response": {
-        "set": {"X-Auth-Key": "${OUTRIDER_NONE:-hunter4}", "X-Plain": "seen"}, "add": {"Set-Cookie": ["hunter4", "a=hunter4"]}}})
+        "set": {"X-Auth-Key": "${OUTRIDER_NONE:-hunter4}", "X-Plain": "seen"},
+        "add": {"Set-Cookie": ["hunter4", "a=hunter4"]}}})
     with Sidecar(body) as sidecar:
         assert sidecar.get().one("x-auth-key") == b"hunter4"
         for path in ("/config", "/config?format=toml"):
-            answer = sidecar.admin(path).body
-            assert b"hunter4" not in answer and b"seen" in answer, path
+            response = sidecar.admin(path).body
+            assert b"hunter4" not in response and b"seen" in response, path
 
 
 def test_the_file_itself_is_not_shown(sidecar):
-    """Its comments may hold what nobody can tell from a credential."""
+    """Its comments may hold text that is indistinguishable from a credential."""
     assert sidecar.admin("/config?source=1").body == sidecar.admin("/config").body
     assert b"source" not in sidecar.admin("/help").body
 
@@ -445,10 +460,11 @@ def test_shutdown_by_post(own):
         client.assert_closed()
 
 
-# ---- metrics -----------------------------------------------------------------------------------------------------------------
+# ---- metrics -----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("accept", [None, "text/plain", OPEN_METRICS, "application/openmetrics-text;q=0.5,text/plain;q=0.4"])
+@pytest.mark.parametrize("accept", [None, "text/plain", OPEN_METRICS,
+                                    "application/openmetrics-text;q=0.5,text/plain;q=0.4"])
 def test_metrics_parse_strictly(sidecar, accept):
     sidecar.get("/split/x")
     metrics = scrape(sidecar, accept)
@@ -471,7 +487,8 @@ def test_counters_add_up_with_the_requests_made(own):
         for _ in range(3):
             assert ask(client, "/direct").status == 418
         dead = [ask(client, "/dead").status for _ in range(4)]
-        assert dead[0] == 502 and set(dead) <= {502, 503}, "one finds out that nobody listens, the next ones are told"
+        assert dead[0] == 502 and set(dead) <= {502, 503}, \
+               "one finds out that nobody listens, the next ones are told"
         for _ in range(5):
             assert ask(client, "/nowhere").status == 404
         client.send(b"GET / HTTP/1.1\r\n\r\n")
@@ -479,7 +496,10 @@ def test_counters_add_up_with_the_requests_made(own):
     wait_until(lambda: own.json("/server_info")["connections"] == 0, 20, "the client's end")
     for accept in (None, OPEN_METRICS):
         metrics = scrape(own, accept)
-        count = lambda **labels: metrics.value("outrider_http_requests_total", listener="inbound", **labels)  # noqa: E731
+
+        def count(**labels):
+            return metrics.value("outrider_http_requests_total", listener="inbound", **labels)
+
         assert count(route="all", cluster="app", code="200") == 20
         assert count(route="direct", cluster="", code="418") == 3
         for code in set(dead):
@@ -489,7 +509,8 @@ def test_counters_add_up_with_the_requests_made(own):
         assert metrics.sum("outrider_http_requests_total") == 33
         assert metrics.sum("outrider_http_request_duration_seconds_count") == 33
         assert metrics.value("outrider_upstream_attempts_total", cluster="app", outcome="success") == 20
-        assert metrics.value("outrider_upstream_attempts_total", cluster="dead", outcome="connect_failed") == dead.count(502)
+        assert metrics.value("outrider_upstream_attempts_total", cluster="dead",
+                             outcome="connect_failed") == dead.count(502)
         assert metrics.value("outrider_http_downstream_connections", listener="inbound") == 0
         assert metrics.value("outrider_upstream_in_flight", cluster="app") == 0
     routes = {entry["name"]: entry["requests"] for entry in own.json("/routes")["routes"]}
@@ -500,33 +521,36 @@ def test_counters_survive_a_reload_and_never_fall(own):
     with Load(own.port, clients=4) as load:
         last = 0
         for number in range(6):
-            load.wait_for_answers(30)
-            assert own.reload(route(f"r{number % 2}", cluster="app") + cluster("app", own.upstream.port))[0] == 200
+            load.wait_for_responses(30)
+            assert own.reload(route(f"r{number % 2}", cluster="app")
+                              + cluster("app", own.upstream.port))[0] == 200
             total = scrape(own).sum("outrider_http_requests_total")
             assert total >= last
             last = total
-    load.verdict()
-    wait_until(lambda: scrape(own).sum("outrider_http_requests_total") == load.answers, 20, "the last counts")
+    load.assert_no_failures()
+    wait_until(lambda: scrape(own).sum("outrider_http_requests_total") == load.responses, 20,
+               "the last counts")
 
 
-# ---- bad input ---------------------------------------------------------------------------------------------------------------
+# ---- bad input ---------------------------------------------------------------------------------------------
 
 
-GARBAGE = [b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(range(200)),
-           b"GET /ready\r\n\r\n", b"\x00" * 100, b"SSH-2.0-x\r\n", b"GET /ready HTTP/1.1\r\n\r\n",
-           b"GET /ready HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n", b"GET / HTTP/9.9\r\nHost: a\r\n\r\n",
-           b"POST /drain HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
-           b"GET /" + b"a" * 20000 + b" HTTP/1.1\r\nHost: a\r\n\r\n", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
-           b"POST /drain HTTP/1.1\r\nHost: a\r\nContent-Length: 200000\r\n\r\n" + b"x" * 200000,
-           b"CONNECT a:1 HTTP/1.1\r\nHost: a:1\r\n\r\n", b"GET /ready HTTP/1.1\r\nHost: a\r\n X: folded\r\n\r\n"]
+GARBAGE = [
+    b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(range(200)),
+    b"GET /ready\r\n\r\n", b"\x00" * 100, b"SSH-2.0-x\r\n", b"GET /ready HTTP/1.1\r\n\r\n",
+    b"GET /ready HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n", b"GET / HTTP/9.9\r\nHost: a\r\n\r\n",
+    b"POST /drain HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+    b"GET /" + b"a" * 20000 + b" HTTP/1.1\r\nHost: a\r\n\r\n", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+    b"POST /drain HTTP/1.1\r\nHost: a\r\nContent-Length: 200000\r\n\r\n" + b"x" * 200000,
+    b"CONNECT a:1 HTTP/1.1\r\nHost: a:1\r\n\r\n", b"GET /ready HTTP/1.1\r\nHost: a\r\n X: folded\r\n\r\n"]
 
 
 @pytest.mark.parametrize("index", range(len(GARBAGE)))
 def test_garbage_is_refused_and_nothing_changes(sidecar, index):
     with RawClient(sidecar.admin_port) as client:
         client.send(GARBAGE[index])
-        answer = client.response()
-        assert 400 <= answer.status < 600, answer
+        response = client.response()
+        assert 400 <= response.status < 600, response
         client.half_close()
         client.wire.rest()
     assert sidecar.admin("/ready").status == 200
@@ -559,26 +583,27 @@ def test_a_slow_request_does_not_stop_the_others(own):
 
 @pytest.mark.parametrize("path,status", [("/reload?dry_run", 200), ("/nonsense", 404)])
 def test_a_body_that_waits_for_leave_gets_it(own, path, status):
-    """Expect: 100-continue (RFC 9110 section 10.1.1): without the 100 a client waits, a second in curl's case."""
+    """Expect: 100-continue (RFC 9110 section 10.1.1): without the 100 a client waits, a second in curl's
+    case."""
     head = f"POST {path} HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: "
     with RawClient(own.admin_port) as client:
         for _ in range(2):
             client.send(head.encode() + b"5\r\n\r\n")
             assert client.wire.response_head().status == 100
             client.send(b"hello")
-            answer = client.response()
-            assert (answer.status, answer.interim) == (status, [])
+            response = client.response()
+            assert (response.status, response.interim) == (status, [])
         client.send(head.encode() + b"0\r\n\r\n")
         assert client.response().interim == [], "nothing is owed"
         client.send(head.encode() + b"70000\r\n\r\n")
-        answer = client.response()
-        assert (answer.status, answer.interim) == (413, []), "the answer comes instead of the leave"
+        response = client.response()
+        assert (response.status, response.interim) == (413, []), "the answer comes instead of the leave"
     with RawClient(own.admin_port) as client:
         client.send(head.encode().replace(b"HTTP/1.1", b"HTTP/1.0") + b"5\r\n\r\nhello")
         assert client.response().interim == [], "HTTP/1.0 knows no 1xx"
 
 
-# ---- crowds ------------------------------------------------------------------------------------------------------------------
+# ---- crowds ------------------------------------------------------------------------------------------------
 
 
 LIVE = request_bytes("/live", host="localhost")
@@ -606,7 +631,7 @@ def renewed(sock, port, message=LIVE):
 
 
 @pytest.mark.parametrize("which", ["admin", "status"])
-def test_a_crowd_that_renews_its_idle_connections_locks_nobody_out(own, which):
+def test_a_crowd_that_renews_its_idle_connections_locks_no_client_out(own, which):
     port = own.admin_port if which == "admin" else own.status_port
     sockets = crowd(port)
     try:
@@ -620,7 +645,7 @@ def test_a_crowd_that_renews_its_idle_connections_locks_nobody_out(own, which):
             sock.close()
 
 
-def test_a_crowd_with_requests_that_never_end_locks_nobody_out(own):
+def test_a_crowd_with_requests_that_never_end_locks_no_client_out(own):
     sockets = crowd(own.status_port, b"POST /live HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\n")
     try:
         for _ in range(5):

@@ -1,12 +1,15 @@
-"""Batches: requests that come at the same time leave in one call, and each client gets its part of the answer."""
+"""Batches: requests that come at the same time leave in one call, and each client gets its part of the
+response."""
 import contextlib
 import json
 import socket
 
 import pytest
 
-from harness.resilience import AMPLE, Gate, Subject, Turns, calm, cluster_of, endpoints, flags_of, resets, silent
-from harness.sidecar import free_port, request_bytes, wait_until
+from harness import free_port
+from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, cluster_of, endpoints, flags_of, resets,
+                                silent, wait_until_idle)
+from harness.sidecar import request_bytes, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 
@@ -26,12 +29,13 @@ def serve(subject):
     def with_batch(*ports, keys=False, format="json-array", batch=None, **more):
         if keys:
             more["idempotency"] = {"store": "keys", **(keys if isinstance(keys, dict) else {})}
-        # The store stays once it is there: it cannot be taken away under way.
-        return subject.serve(*ports, match={"path": "/orders"}, batch={"format": format, "path": "/orders/bulk", **(batch or {})},
+        # The store stays once it is there: it cannot be removed at run time.
+        return subject.serve(*ports, match={"path": "/orders"},
+                             batch={"format": format, "path": "/orders/bulk", **(batch or {})},
                              more=STORE, **more)
 
     yield with_batch
-    calm(subject.sidecar)
+    wait_until_idle(subject.sidecar)
     assert waiting(subject.sidecar) == 0
 
 
@@ -51,19 +55,20 @@ def post(body, target="/orders", fields=(), method="POST"):
 
 def each(work=lambda item: item):
     """An application with a bulk interface: does `work` with each element."""
-    def answer(exchange):
+    def respond(exchange):
         items = json.loads(exchange.read_body())
-        exchange.reply(body=json.dumps([work(item) for item in items]).encode(), fields=[(b"Content-Type", b"application/json")])
+        exchange.reply(body=json.dumps([work(item) for item in items]).encode(),
+                       fields=[(b"Content-Type", b"application/json")])
 
-    return answer
+    return respond
 
 
 def says(status, body=b"no", fields=()):
-    def answer(exchange):
+    def respond(exchange):
         exchange.read_body()
         exchange.reply(status=status, body=body, fields=fields)
 
-    return answer
+    return respond
 
 
 def calls(app):
@@ -72,30 +77,32 @@ def calls(app):
 
 @contextlib.contextmanager
 def behind(sidecar, app, requests, first=post(0), queued=True):
-    """A first call is held by the gate; `requests` have all come meanwhile, and wait. Yields the first client and the others."""
+    """A first call is held by the gate; `requests` have all come meanwhile, and wait. Yields the first client
+    and the others."""
     before = len(app.requests)
     with contextlib.ExitStack() as stack:
-        leader = stack.enter_context(RawClient(sidecar.port, patience=20))
+        leader = stack.enter_context(RawClient(sidecar.port, timeout=20))
         leader.send(first)
         assert app.wait_for(lambda: len(app.requests) == before + 1)
         clients = []
         for number, data in enumerate(requests):
-            client = stack.enter_context(RawClient(sidecar.port, patience=20))
+            client = stack.enter_context(RawClient(sidecar.port, timeout=20))
             client.send(data)
             clients.append(client)
-            wait_until(lambda: waiting(sidecar) == number + 1 if queued else in_flight(sidecar) == number + 2, 10, "its waiting")
+            wait_until(lambda: waiting(sidecar) == number + 1 if queued else in_flight(sidecar) == number + 2,
+                       10, "its waiting")
         yield leader, clients
 
 
-# ---- what is batched -------------------------------------------------------------------------------------------------------
+# ---- what is batched ---------------------------------------------------------------------------------------
 
 
 def test_a_lone_request_leaves_at_once_in_a_call_of_one(serve, subject):
     with endpoints(each()) as (app,):
         sidecar = serve(app.port)
-        answer = ask_post(sidecar, {"n": 1})
-        assert (answer.status, json.loads(answer.body)) == (200, {"n": 1})
-        assert answer.one("content-type") == b"application/json"
+        response = ask_post(sidecar, {"n": 1})
+        assert (response.status, json.loads(response.body)) == (200, {"n": 1})
+        assert response.one("content-type") == b"application/json"
         (call,) = app.requests
         assert (call.method, call.target, call.body) == (b"POST", b"/orders/bulk", b'[{"n": 1}]')
         assert call.one("content-type") == b"application/json"
@@ -104,7 +111,7 @@ def test_a_lone_request_leaves_at_once_in_a_call_of_one(serve, subject):
 
 
 def ask_post(sidecar, body, **options):
-    with RawClient(sidecar.port, patience=20) as client:
+    with RawClient(sidecar.port, timeout=20) as client:
         return client.request(post(body, **options), b"POST")
 
 
@@ -152,7 +159,8 @@ def test_other_credentials_are_other_calls(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, gate, each())) as (app,):
         sidecar = serve(app.port)
-        first, *requests = [post(n, fields=[("Authorization", f"Bearer {n % 2}"), ("X-Request-Id", f"id-{n}")]) for n in range(6)]
+        first, *requests = [post(n, fields=[("Authorization", f"Bearer {n % 2}"),
+                                            ("X-Request-Id", f"id-{n}")]) for n in range(6)]
         with behind(sidecar, app, requests, first=first, queued=False) as (_, clients):
             wait_until(lambda: waiting(sidecar) == 4, 20, "four wait")
             gate.open()
@@ -163,9 +171,10 @@ def test_other_credentials_are_other_calls(serve):
         assert by_user == {b"Bearer 0": [[0], [2, 4]], b"Bearer 1": [[1], [3, 5]]}
 
 
-@pytest.mark.parametrize("request_bytes_", [post(1, target="/orders?x=1"), post(1, method="PUT"),
-                                            request_bytes("/orders", method="POST", body=b"1", fields=[("Content-Type", "text/plain")]),
-                                            post(1, fields=[("Idempotency-Key", '"a"')]), request_bytes("/orders")])
+@pytest.mark.parametrize("request_bytes_", [
+    post(1, target="/orders?x=1"), post(1, method="PUT"),
+    request_bytes("/orders", method="POST", body=b"1", fields=[("Content-Type", "text/plain")]),
+    post(1, fields=[("Idempotency-Key", '"a"')]), request_bytes("/orders")])
 def test_what_is_no_part_goes_by_itself(serve, request_bytes_):
     with endpoints(says(200, b"itself")) as (app,):
         sidecar = serve(app.port)
@@ -193,7 +202,8 @@ def test_too_large_a_part(serve):
         sidecar = serve(app.port, batch={"max_bytes": "1KiB"})
         assert ask_post(sidecar, "x" * 2000).status == 413
         with sidecar.client() as client:
-            client.send(b"POST /orders HTTP/1.1\r\nHost: test\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n"
+            client.send(b"POST /orders HTTP/1.1\r\nHost: test\r\nContent-Type: application/json\r\n"
+                        b"Transfer-Encoding: chunked\r\n\r\n"
                         b"800\r\n" + b"1" * 0x800 + b"\r\n")
             assert client.response(b"POST").status == 413
         assert not app.requests
@@ -203,7 +213,8 @@ def test_a_chunked_body_that_comes_in_pieces(serve):
     with endpoints(each()) as (app,):
         sidecar = serve(app.port)
         with sidecar.client() as client:
-            client.send(b"POST /orders HTTP/1.1\r\nHost: test\r\nContent-Type: application/json\r\nExpect: 100-continue\r\n"
+            client.send(b"POST /orders HTTP/1.1\r\n"
+                        b"Host: test\r\nContent-Type: application/json\r\nExpect: 100-continue\r\n"
                         b"Transfer-Encoding: chunked\r\n\r\n")
             assert client.wire.response_head().status == 100
             client.send(b"2\r\n[1\r\n")
@@ -213,7 +224,7 @@ def test_a_chunked_body_that_comes_in_pieces(serve):
         assert app.requests[0].all("expect") == []
 
 
-# ---- formats ---------------------------------------------------------------------------------------------------------------
+# ---- formats -----------------------------------------------------------------------------------------------
 
 
 def test_ndjson(serve):
@@ -227,8 +238,8 @@ def test_ndjson(serve):
 
 
 def test_an_envelope_gives_each_its_own_status(serve):
-    parts = [{"status": 201, "headers": {"Location": "/7", "Content-Length": "999"}, "body": {"id": 7}}, {"status": 409, "body": "no"},
-             {"status": 204}, "no envelope"]
+    parts = [{"status": 201, "headers": {"Location": "/7", "Content-Length": "999"}, "body": {"id": 7}},
+             {"status": 409, "body": "no"}, {"status": 204}, "no envelope"]
     gate = Gate(says(200, b'[{"status":200}]'))
     with endpoints(Turns(gate, says(200, json.dumps(parts).encode()))) as (app,):
         sidecar = serve(app.port, batch={"envelope": True})
@@ -247,8 +258,9 @@ def test_json_rpc(serve):
         if isinstance(body, dict):
             exchange.reply(body=b'"alone"')
             return
-        answers = [{"jsonrpc": "2.0", "id": one["id"], "result": one["params"]} for one in body if "id" in one]
-        exchange.reply(body=json.dumps(answers[::-1]).encode())
+        responses = [{"jsonrpc": "2.0", "id": one["id"], "result": one["params"]}
+                     for one in body if "id" in one]
+        exchange.reply(body=json.dumps(responses[::-1]).encode())
 
     def request(method, number, **more):
         return {"jsonrpc": "2.0", "method": method, "params": [number], **more}
@@ -256,12 +268,14 @@ def test_json_rpc(serve):
     gate = Gate(rpc)
     with endpoints(Turns(gate, rpc)) as (app,):
         sidecar = serve(app.port, format="json-rpc")
-        requests = [post(request("add", 1, id="x")), post(request("add", 2, id="x")), post(request("log", 3)), post(request("add", 4, id=9))]
+        requests = [post(request("add", 1, id="x")), post(request("add", 2, id="x")), post(request("log", 3)),
+                    post(request("add", 4, id=9))]
         with behind(sidecar, app, requests, first=post(request("add", 0, id=1))) as (first, clients):
             gate.open()
             assert json.loads(first.response().body)["result"] == [0]
             one, two, note, four = [client.response() for client in clients]
-            assert [(a["id"], a["result"]) for a in (json.loads(x.body) for x in (one, two, four))] == [("x", [1]), ("x", [2]), (9, [4])]
+            assert ([(a["id"], a["result"]) for a in (json.loads(x.body) for x in (one, two, four))]
+                    == [("x", [1]), ("x", [2]), (9, [4])])
             assert (note.status, note.body) == (204, b"")
         assert len(calls(app)[1]) == 4
         own = [request("add", 5, id=1), request("add", 6, id=2)]
@@ -269,13 +283,14 @@ def test_json_rpc(serve):
         assert app.requests[-1].target == b"/orders", "a client's own batch goes by itself"
 
 
-def test_json_rpc_answers_that_fit_nobody(serve):
-    """Two clients have the same id: an answer that is missing, twice there or nobody's costs only whose it is."""
-    def rpc(answers):
+def test_json_rpc_responses_that_match_no_request(serve):
+    """Two clients have the same id: a response that is missing, duplicated or unmatched affects only its own
+    client."""
+    def rpc(responses):
         def script(exchange):
             ids = [one["id"] for one in json.loads(exchange.read_body())]
             exchange.reply(body=json.dumps([{"jsonrpc": "2.0", "id": number(ids), "result": result}
-                                            for number, result in answers]).encode())
+                                            for number, result in responses]).encode())
         return script
 
     request = post({"jsonrpc": "2.0", "method": "m", "id": 1})
@@ -284,25 +299,27 @@ def test_json_rpc_answers_that_fit_nobody(serve):
             ([(two, "b")], [502, "b"]),                           # one is missing
             ([(one, "a"), (one, "c"), (two, "b")], [502, "b"]),   # one is there twice
             ([(one, "a"), (two, "b"), (lambda ids: 10 ** 6, "c")], ["a", "b"])]
-    for answers, expected in rows:
+    for responses, expected in rows:
         gate = Gate(rpc([(one, "first")]))
-        with endpoints(Turns(gate, rpc(answers))) as (app,):
+        with endpoints(Turns(gate, rpc(responses))) as (app,):
             sidecar = serve(app.port, format="json-rpc")
             with behind(sidecar, app, [request, request], first=request) as (first, clients):
                 gate.open()
                 assert json.loads(first.response().body)["result"] == "first"
                 got = [client.response() for client in clients]
-                assert [json.loads(a.body)["result"] if a.status == 200 else a.status for a in got] == expected, answers
+                assert [json.loads(a.body)["result"] if a.status == 200 else a.status
+                        for a in got] == expected, responses
                 assert all(json.loads(a.body)["id"] == 1 for a in got if a.status == 200)
 
 
-# ---- failures --------------------------------------------------------------------------------------------------------------
+# ---- failures ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("answer", [says(200, b"not json"), says(200, b"[1]"), says(200, b"[1,2,3]"), says(200, b"{}")])
-def test_an_answer_that_cannot_be_taken_apart(serve, answer):
+@pytest.mark.parametrize("response",
+                         [says(200, b"not json"), says(200, b"[1]"), says(200, b"[1,2,3]"), says(200, b"{}")])
+def test_a_response_that_cannot_be_taken_apart(serve, response):
     gate = Gate(each())
-    with endpoints(Turns(gate, answer)) as (app,):
+    with endpoints(Turns(gate, response)) as (app,):
         sidecar = serve(app.port)
         with behind(sidecar, app, [post(1), post(2)]) as (_, clients):
             gate.open()
@@ -310,13 +327,13 @@ def test_an_answer_that_cannot_be_taken_apart(serve, answer):
         assert len(app.requests) == 2, "it is not repeated"
 
 
-def test_a_larger_answer_than_is_kept(serve):
+def test_a_larger_response_than_is_kept(serve):
     with endpoints(says(200, b"[" + b" " * (9 << 20) + b"1]")) as (app,):
         assert ask_post(serve(app.port), 1).status == 502
         assert len(app.requests) == 1
 
 
-def test_a_reset_is_everybodys(serve):
+def test_a_reset_reaches_every_client(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, resets)) as (app,):
         sidecar = serve(app.port)
@@ -329,14 +346,16 @@ def test_a_reset_is_everybodys(serve):
 @pytest.mark.parametrize("status", [400, 500])
 def test_a_refused_call_without_keys_is_not_repeated(serve, status):
     gate = Gate(each())
-    with endpoints(Turns(gate, says(status, b'{"why":1}', [(b"Content-Type", b"application/problem+json")]))) as (app,):
+    with endpoints(Turns(gate, says(status, b'{"why":1}',
+                                    [(b"Content-Type", b"application/problem+json")]))) as (app,):
         sidecar = serve(app.port)
         with behind(sidecar, app, [post(1), post(2)]) as (_, clients):
             gate.open()
             for client in clients:
-                answer = client.response()
-                assert (answer.status, answer.one("content-type")) == (status, b"application/problem+json")
-                assert b"why" not in answer.body and json.loads(answer.body)["status"] == status
+                response = client.response()
+                assert (response.status,
+                        response.one("content-type")) == (status, b"application/problem+json")
+                assert b"why" not in response.body and json.loads(response.body)["status"] == status
         assert len(app.requests) == 2
         alone = ask_post(sidecar, 3)
         assert (alone.status, alone.body) == (status, b'{"why":1}')
@@ -358,16 +377,17 @@ def test_a_refused_call_is_split_for_those_with_keys(serve):
         requests = [keyed(1, "split-1"), keyed("bad", "split-2"), post(3), keyed(4, "split-4")]
         with behind(sidecar, app, requests) as (_, clients):
             gate.open()
-            answers = [client.response() for client in clients]
-            assert [a.status for a in answers] == [200, 422, 422, 200]
-            assert [answers[n].body for n in (0, 1, 3)] == [b"1", b"bad", b"4"]
-            assert b"bad" not in answers[2].body
+            responses = [client.response() for client in clients]
+            assert [a.status for a in responses] == [200, 422, 422, 200]
+            assert [responses[n].body for n in (0, 1, 3)] == [b"1", b"bad", b"4"]
+            assert b"bad" not in responses[2].body
         assert calls(app)[:2] == [[0], [1, "bad", 3, 4]]
         assert sorted(calls(app)[2:], key=str) == [["bad"], [1], [4]]
-        assert ask_post(sidecar, "bad", fields=[("Idempotency-Key", '"split-2"')]).one("idempotent-replayed") == b"true"
+        assert ask_post(sidecar, "bad",
+                        fields=[("Idempotency-Key", '"split-2"')]).one("idempotent-replayed") == b"true"
 
 
-def test_without_split_everybody_gets_the_status_and_no_key_stores_the_body(serve):
+def test_without_split_every_client_gets_the_status_and_no_key_stores_the_body(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, says(400, b"private"))) as (app,):
         sidecar = serve(app.port, keys=True, batch={"split_on_failure": False})
@@ -404,7 +424,7 @@ def test_a_callers_deadline_is_its_own(serve):
         assert calls(app) == [[0], [2]], "who has given up is taken out"
 
 
-# ---- keys ------------------------------------------------------------------------------------------------------------------
+# ---- keys --------------------------------------------------------------------------------------------------
 
 
 def test_each_is_recorded_under_its_own_key(serve, subject):
@@ -412,10 +432,11 @@ def test_each_is_recorded_under_its_own_key(serve, subject):
     gate = Gate(each(lambda item: next(count)))
     with endpoints(Turns(gate, each(lambda item: next(count)))) as (app,):
         sidecar = serve(app.port, keys=True)
-        with behind(sidecar, app, [keyed(n, f"own-{n}") for n in range(3)], first=keyed("first", "own-first")) as (first, clients):
+        with behind(sidecar, app, [keyed(n, f"own-{n}") for n in range(3)],
+                    first=keyed("first", "own-first")) as (first, clients):
             gate.open()
-            answers = [first.response().body] + [client.response().body for client in clients]
-        assert answers == [b"100", b"101", b"102", b"103"]
+            responses = [first.response().body] + [client.response().body for client in clients]
+        assert responses == [b"100", b"101", b"102", b"103"]
         for body, key, was in [("first", "own-first", b"100"), (0, "own-0", b"101"), (2, "own-2", b"103")]:
             again = ask_post(sidecar, body, fields=[("Idempotency-Key", f'"{key}"')])
             assert (again.body, again.one("idempotent-replayed")) == (was, b"true")
@@ -445,7 +466,8 @@ def test_a_call_that_takes_too_long_leaves_the_outcome_unknown(serve):
 
 
 def test_what_a_refused_call_may_have_done_is_remembered_when_its_parts_never_leave(serve):
-    """The application refuses a call, perhaps in the middle of the work, and is gone when the parts are to be sent one by one."""
+    """The application refuses a call, perhaps in the middle of the work, and is gone when the parts are to be
+    sent one by one."""
     def refuses_and_ends(exchange):
         exchange.read_body()
         app._listener.shutdown(socket.SHUT_RDWR)
@@ -460,7 +482,8 @@ def test_what_a_refused_call_may_have_done_is_remembered_when_its_parts_never_le
             gate.open()
             assert [client.response().status for client in clients] == [502, 502]
         for number in (1, 2):
-            assert ask_post(sidecar, number, fields=[("Idempotency-Key", f'"refused-{number}"')]).status == 409
+            assert ask_post(sidecar, number,
+                            fields=[("Idempotency-Key", f'"refused-{number}"')]).status == 409
 
 
 def test_a_client_with_a_key_goes_and_its_part_is_recorded(serve):
@@ -498,7 +521,8 @@ def test_a_key_that_gave_up_while_it_waited_is_free_and_was_not_executed(serve):
 def test_a_key_that_gave_up_during_its_call_is_unknown_and_its_call_is_not_repeated(serve):
     gate, second = Gate(each()), Gate(says(503))
     with endpoints(Turns(gate, second, each())) as (app,):
-        sidecar = serve(app.port, keys=True, upstream_deduplicates=True, retry={"attempts": 3, **AMPLE})
+        sidecar = serve(app.port, keys=True, upstream_deduplicates=True,
+                        retry={"attempts": 3, **GENEROUS_RETRY})
         hasty = post(1, fields=[("Idempotency-Key", '"late-1"'), ("Outrider-Deadline-Ms", "2000")])
         with behind(sidecar, app, [hasty, keyed(2, "late-2")]) as (first, clients):
             gate.open()
@@ -512,7 +536,7 @@ def test_a_key_that_gave_up_during_its_call_is_unknown_and_its_call_is_not_repea
         assert calls(app) == [[0], [1, 2], [2]]
 
 
-# ---- clients that go -------------------------------------------------------------------------------------------------------
+# ---- clients that go ---------------------------------------------------------------------------------------
 
 
 def test_a_queued_part_is_sent_although_its_client_has_left(serve):
@@ -531,7 +555,7 @@ def test_a_queued_part_is_sent_although_its_client_has_left(serve):
 def test_a_part_that_waits_for_an_endpoint_is_dropped_with_its_client(serve, who):
     port = free_port()
     sidecar = serve(port, cluster_keys={"limits": {"hold": "1m"}})
-    with RawClient(sidecar.port, patience=20) as first, RawClient(sidecar.port, patience=20) as second:
+    with RawClient(sidecar.port, timeout=20) as first, RawClient(sidecar.port, timeout=20) as second:
         clients = [first, second]
         first.send(post(0))
         wait_until(lambda: cluster_of(sidecar)["pending"] == 1, 20, "the call's waiting")
@@ -563,7 +587,7 @@ def test_who_goes_during_the_call_loses_its_part_only(serve, who):
         assert not any(one.closed_by_proxy.is_set() for one in app.connections)
 
 
-def test_a_call_that_nobody_wants_is_given_up(serve):
+def test_a_call_without_clients_is_cancelled(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, silent, each())) as (app,):
         sidecar = serve(app.port)
@@ -580,7 +604,8 @@ def test_a_call_that_nobody_wants_is_given_up(serve):
 def test_a_retry_of_a_call_whose_parts_all_have_keys(serve, subject):
     gate = Gate(each())
     with endpoints(Turns(gate, says(503), each())) as (app,):
-        sidecar = serve(app.port, keys=True, upstream_deduplicates=True, retry={"attempts": 3, **AMPLE})
+        sidecar = serve(app.port, keys=True, upstream_deduplicates=True,
+                        retry={"attempts": 3, **GENEROUS_RETRY})
         with behind(sidecar, app, [keyed(1, "retry-1"), keyed(2, "retry-2")]) as (_, clients):
             gate.open()
             assert [client.response().body for client in clients] == [b"1", b"2"]
@@ -591,7 +616,7 @@ def test_a_retry_of_a_call_whose_parts_all_have_keys(serve, subject):
 def test_keys_alone_do_not_repeat_a_call_that_may_have_taken_effect(serve, code):
     gate = Gate(each())
     with endpoints(Turns(gate, says(code), each())) as (app,):
-        sidecar = serve(app.port, keys=True, retry={"attempts": 3, **AMPLE})
+        sidecar = serve(app.port, keys=True, retry={"attempts": 3, **GENEROUS_RETRY})
         with behind(sidecar, app, [keyed(1, f"once-{code}-1"), keyed(2, f"once-{code}-2")]) as (_, clients):
             gate.open()
             assert [client.response().status for client in clients] == [code, code]
@@ -605,14 +630,15 @@ def test_a_call_that_was_not_executed_releases_its_keys(serve, code):
         sidecar = serve(app.port, keys=True)
         with behind(sidecar, app, [keyed(1, f"busy-{code}-1"), keyed(2, f"busy-{code}-2")]) as (_, clients):
             gate.open()
-            answers = [client.response() for client in clients]
-        assert [(answer.status, answer.one("retry-after")) for answer in answers] == [(code, b"7")] * 2
+            responses = [client.response() for client in clients]
+        assert [(response.status, response.one("retry-after"))
+                for response in responses] == [(code, b"7")] * 2
         before = len(app.requests)
         assert ask_post(sidecar, 1, fields=[("Idempotency-Key", f'"busy-{code}-1"')]).status == code
         assert len(app.requests) == before + 1
 
 
-# ---- the process -----------------------------------------------------------------------------------------------------------
+# ---- the process -------------------------------------------------------------------------------------------
 
 
 def test_a_reload_lets_what_waits_go_on(serve, subject):
@@ -633,7 +659,8 @@ def test_a_process_that_is_stopped_meanwhile():
     own = Subject(drain={"timeout": "100ms"})
     gate = Gate(each())
     with endpoints(Turns(gate, silent)) as (app,), own.sidecar:
-        sidecar = own.serve(app.port, match={"path": "/orders"}, batch={"format": "json-array", "path": "/orders/bulk"})
+        sidecar = own.serve(app.port, match={"path": "/orders"},
+                            batch={"format": "json-array", "path": "/orders/bulk"})
         with behind(sidecar, app, [post(1), post(2), post(3)]) as (first, clients):
             gate.open()
             first.response()

@@ -1,4 +1,5 @@
-"""Tests which callers a route accepts, what the application reads, and what two callers never share (docs/tls.md)."""
+"""Tests which callers a route accepts, what the application reads, and what two callers never share
+(docs/tls.md)."""
 import concurrent.futures
 import contextlib
 import hmac
@@ -9,11 +10,12 @@ import threading
 import grpc
 import pytest
 
+from harness import toml_table
 from harness.exposition import scrape
 from harness.keyed import problem_of
 from harness.ledger_group import SECRET, Group
 from harness.pki import ADMIN, DOMAIN, LEDGER, ROOT, WEB, TlsClient, TlsSidecar, get_as, tls_section
-from harness.sidecar import app, apps, ask, cluster, request_bytes, route, toml_table, wait_until
+from harness.sidecar import app, apps, ask, cluster, request_bytes, route, wait_until
 from test_reads import SharedLedger, by_itself, followers
 
 PASSWORD = hmac.new(SECRET.encode(), b"outrider member ledger", "sha256").hexdigest()
@@ -32,17 +34,19 @@ def tell_caller(exchange):
 @contextlib.contextmanager
 def serving(script=tell_caller, more="", inbound=None, **keys):
     with app(script=script) as upstream, \
-            TlsSidecar(route(cluster="app", **keys) + cluster("app", upstream.port) + more, tls="optional", inbound=inbound) as sidecar:
+         TlsSidecar(route(cluster="app", **keys) + cluster("app", upstream.port) + more, tls="optional",
+                    inbound=inbound) as sidecar:
         yield sidecar, upstream
 
 
 def test_only_listed_callers_pass_also_on_an_open_connection():
     with serving(callers=[WEB.name, f"{DOMAIN}/ops/*", "Web.internal", "s*"]) as (sidecar, _):
-        for names, caller in [([WEB.name], WEB.name), (["a.internal", ADMIN.name], ADMIN.name), (["WEB.internal", "b"], "web.internal"),
-                              ([f"{DOMAIN}/web2"], None), ([f"{DOMAIN}/ops"], None), (["b", "web.internal"], None),
+        for names, caller in [([WEB.name], WEB.name), (["a.internal", ADMIN.name], ADMIN.name),
+                              (["WEB.internal", "b"], "web.internal"), ([f"{DOMAIN}/web2"], None),
+                              ([f"{DOMAIN}/ops"], None), (["b", "web.internal"], None),
                               (["web.internal", LEDGER.name], None), (["*.internal"], None), ([], None)]:
-            answer = get_as(ROOT.issue(*names), sidecar, fields=FORGED)
-            assert answer.body == caller.encode() if caller else answer.status == 403, names
+            response = get_as(ROOT.issue(*names), sidecar, fields=FORGED)
+            assert response.body == caller.encode() if caller else response.status == 403, names
         assert sidecar.get(fields=FORGED).status == 403
         assert wait_until(sidecar.access_lines)[0]["caller"] == WEB.name
         with TlsClient(sidecar.port) as client:
@@ -54,10 +58,13 @@ def test_only_listed_callers_pass_also_on_an_open_connection():
 @pytest.mark.parametrize("trust", [False, True])
 def test_a_client_cannot_write_or_remove_the_field(trust):
     trailers = b"1\r\nx\r\n0\r\nOutrider-Caller: a\r\nOutrider_Caller: b\r\n\r\n"
-    with serving(inbound={"trust_forwarded": trust}) as (sidecar, _), TlsClient(sidecar.port) as secure, sidecar.client() as plain:
+    with serving(inbound={"trust_forwarded": trust}) as (sidecar, _), TlsClient(sidecar.port) as secure, \
+         sidecar.client() as plain:
         for client, caller in ((secure, WEB.name.encode()), (plain, b"")):
             for fields in (FORGED, [("Connection", "Outrider-Caller")]):
-                assert client.request(request_bytes(method="POST", fields=[*fields, ("Transfer-Encoding", "chunked")]) + trailers).body == caller
+                assert client.request(request_bytes(method="POST",
+                                                    fields=[*fields, ("Transfer-Encoding", "chunked")])
+                                      + trailers).body == caller
             assert ask(client, fields=[*FORGED, ("Outrider-Member", "x")]).status == 421
 
 
@@ -76,13 +83,15 @@ def test_another_caller_gets_neither_an_execution_nor_the_response(scope):
 @pytest.mark.parametrize("scope", [["caller"], ["credentials", "caller"]])
 def test_each_caller_has_its_own_keys(scope):
     request = {"method": "POST", "body": b"pay", "fields": [("Idempotency-Key", "one"), *FORGED]}
-    with serving(idempotency={"store": "keys", "scope": scope}, more=toml_table("[store.keys]", {"kind": "memory"})) as (sidecar, upstream):
+    with serving(idempotency={"store": "keys", "scope": scope},
+                 more=toml_table("[store.keys]", {"kind": "memory"})) as (sidecar, upstream):
         for own in (WEB, ADMIN, ROOT.issue(WEB.name), ADMIN):
             assert get_as(own, sidecar, **request).body == own.name.encode()
             assert sidecar.get(**request).body == b""
         assert len(upstream.requests) == 3
         for caller, done in ((WEB.name, True), (LEDGER.name, False)):
-            assert (b'"done"' in sidecar.admin(f"/idempotency/keys/one?route=all&host=test&caller={caller}").body) == done
+            assert (b'"done"' in sidecar.admin(f"/idempotency/keys/one?route=all&host=test&caller={caller}")
+                    .body) == done
 
 
 def test_callers_share_no_response():
@@ -93,26 +102,32 @@ def test_callers_share_no_response():
         tell_caller(exchange)
 
     with serving(together, collapse={}) as (sidecar, _), concurrent.futures.ThreadPoolExecutor(2) as pool:
-        assert list(pool.map(lambda own: get_as(own, sidecar).body.decode(), (WEB, ADMIN))) == [WEB.name, ADMIN.name]
+        assert (list(pool.map(lambda own: get_as(own, sidecar).body.decode(), (WEB, ADMIN)))
+                == [WEB.name, ADMIN.name])
 
 
 def test_callers_share_no_batch():
     def bulk(exchange):
         caller = callers_of(exchange.request).decode()
-        exchange.reply(body=json.dumps([caller for _ in json.loads(exchange.read_body())]).encode(), fields=[(b"Content-Type", b"application/json")])
+        exchange.reply(body=json.dumps([caller for _ in json.loads(exchange.read_body())]).encode(),
+                       fields=[(b"Content-Type", b"application/json")])
 
     owners = [WEB, ADMIN] * 4
-    with serving(bulk, batch={"format": "json-array", "path": "/bulk", "linger": "500ms"}) as (sidecar, upstream), contextlib.ExitStack() as stack:
+    with serving(bulk,
+                 batch={"format": "json-array", "path": "/bulk", "linger": "500ms"}) as (sidecar, upstream), \
+         contextlib.ExitStack() as stack:
         clients = [stack.enter_context(TlsClient(sidecar.port, own)) for own in owners]
         for client in clients:
-            client.send(request_bytes(method="POST", body=b"{}", fields=[("Content-Type", "application/json")]))
+            client.send(request_bytes(method="POST", body=b"{}",
+                                      fields=[("Content-Type", "application/json")]))
         assert [json.loads(client.response().body) for client in clients] == [own.name for own in owners]
         assert len(upstream.requests) < len(owners)
 
 
 def test_rate_limit_and_hash_by_caller():
-    with apps("a", "b") as (a, b), TlsSidecar(route(cluster="app", rate_limit={"rate": 0.001, "burst": 3, "key": "caller"})
-                                              + cluster("app", a.port, b.port, balance="maglev", hash_key="caller")) as sidecar:
+    with apps("a", "b") as (a, b), \
+         TlsSidecar(route(cluster="app", rate_limit={"rate": 0.001, "burst": 3, "key": "caller"})
+                    + cluster("app", a.port, b.port, balance="maglev", hash_key="caller")) as sidecar:
         for number in range(24):
             with TlsClient(sidecar.port, ROOT.issue(f"{DOMAIN}/{number}")) as client:
                 assert len({ask(client).one("x-app") for _ in range(3)}) == 1
@@ -126,18 +141,22 @@ def test_grpcio_on_both_sides():
 
     def call(own):
         credentials = grpc.ssl_channel_credentials(ROOT.root, own.key.read_bytes(), own.chain)
-        with grpc.secure_channel(f"127.0.0.1:{sidecar.port}", credentials, [("grpc.enable_http_proxy", 0)]) as channel:
+        with grpc.secure_channel(f"127.0.0.1:{sidecar.port}", credentials,
+                                 [("grpc.enable_http_proxy", 0)]) as channel:
             try:
-                return channel.unary_unary("/test/Who")(b"", timeout=10, metadata=[("outrider-caller", "forged")])
+                return channel.unary_unary("/test/Who")(b"", timeout=10,
+                                                        metadata=[("outrider-caller", "forged")])
             except grpc.RpcError as error:
                 return error.code()
 
-    server = grpc.server(concurrent.futures.ThreadPoolExecutor(1),
-                         [grpc.method_handlers_generic_handler("test", {"Who": grpc.unary_unary_rpc_method_handler(who)})])
-    port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([(LEDGER.key.read_bytes(), LEDGER.chain)], ROOT.root, True))
+    server = grpc.server(concurrent.futures.ThreadPoolExecutor(1), [
+        grpc.method_handlers_generic_handler("test", {"Who": grpc.unary_unary_rpc_method_handler(who)})])
+    port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials(
+        [(LEDGER.key.read_bytes(), LEDGER.chain)], ROOT.root, True))
     server.start()
     try:
-        with TlsSidecar(route(cluster="app", callers=[WEB.name]) + cluster("app", port, tls="mutual", server_name=LEDGER.name)) as sidecar:
+        with TlsSidecar(route(cluster="app", callers=[WEB.name])
+                        + cluster("app", port, tls="mutual", server_name=LEDGER.name)) as sidecar:
             assert [call(WEB), call(ADMIN)] == [WEB.name.encode(), grpc.StatusCode.PERMISSION_DENIED]
             sidecar.reload(sidecar.body.replace(LEDGER.name, "other.internal"))
             wait_until(lambda: call(WEB) == grpc.StatusCode.UNAVAILABLE)
@@ -153,9 +172,9 @@ def with_tls(group, mode):
 
 
 def test_the_caller_survives_forwarding_and_cannot_be_forged():
-    def seen(answer):
-        assert answer.status == 200, answer
-        request, = [one for ledger in group.ledgers for one in ledger.requests if one.body == answer.body]
+    def seen(response):
+        assert response.status == 200, response
+        request, = [one for ledger in group.ledgers for one in ledger.requests if one.body == response.body]
         return callers_of(request).decode(), request.one("x-forwarded-proto")
 
     def post(fields=()):
@@ -194,7 +213,8 @@ def test_the_caller_survives_forwarding_and_cannot_be_forged():
 
 def test_followers_ask_the_leader_by_tls_and_an_expired_leader_steps_down():
     with tempfile.NamedTemporaryFile(prefix="journal-") as journal, \
-            with_tls(Group(kind=lambda: SharedLedger(journal.name), reads="followers", max_staleness="2s"), "mutual") as group:
+         with_tls(Group(kind=lambda: SharedLedger(journal.name), reads="followers", max_staleness="2s"),
+                  "mutual") as group:
         follower = followers(group)[0]
         assert get_as(WEB, follower, "/transfers", method="POST", body=b'{"from":1,"to":2,"amount":1}',
                       fields=[("Content-Type", "application/json")]).status == 201

@@ -27,15 +27,16 @@ def test_case():
 
 def outcome(folder, body, **environment):
     (folder / "test_case.py").write_text(PREAMBLE + "".join(f"    {line}\n" for line in body))
-    return subprocess.run([sys.executable, "-B", "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "conftest"],
+    return subprocess.run([sys.executable,
+                           "-B", "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "conftest"],
                           cwd=folder, env={**os.environ, "PYTHONPATH": str(INTEGRATION), **environment},
                           capture_output=True, text=True, timeout=120)
 
 
 def test_a_follower_that_crashes_fails_its_test(tmp_path):
-    done = outcome(tmp_path, ["with Group() as group:",
-                              "    leader = group.leader()",
-                              "    kill_from_outside(next(s for s in group.sidecars if s is not leader), signal.SIGABRT)"])
+    done = outcome(tmp_path, [
+        "with Group() as group:", "    leader = group.leader()",
+        "    kill_from_outside(next(s for s in group.sidecars if s is not leader), signal.SIGABRT)"])
     assert done.returncode == 1 and "crashed with SIGABRT" in done.stdout, done.stdout
 
 

@@ -10,7 +10,8 @@ import time
 
 import pytest
 
-from harness.sidecar import PROGRAM, Sidecar, cluster, free_port, route, run, wait_until
+from harness import free_port
+from harness.sidecar import PROGRAM, Sidecar, cluster, route, run, wait_until
 from harness.upstream import ScriptedUpstream
 
 COMMANDS = ["run", "validate", "ready", "drain", "wait", "ctl"]
@@ -25,7 +26,7 @@ def sidecar():
 
 @pytest.fixture
 def written():
-    """A valid file that nobody runs."""
+    """A valid file that no process runs."""
     one = Sidecar(BODY)
     one.write()
     return one
@@ -35,7 +36,7 @@ def admin(sidecar):
     return f"127.0.0.1:{sidecar.admin_port}"
 
 
-# ---- help and version ----------------------------------------------------------------------------------------------------------
+# ---- help and version --------------------------------------------------------------------------------------
 
 
 def test_version():
@@ -60,9 +61,10 @@ def test_each_command_has_help(command):
 
 
 @pytest.mark.parametrize("arguments", [
-    [], ["frobnicate"], ["run"], ["validate"], ["validate", "-c"], ["run", "--fast", "-c", "x"], ["ready", "extra"],
-    ["ready", "--timeout", "soon"], ["ready", "--timeout", "-1s"], ["drain", "--wait", "5"], ["wait", "--timeout", "x"],
-    ["ready", "--admin", "nonsense"], ["drain", "--admin", "127.0.0.1:0"], ["wait", "--admin", "127.0.0.1:99999"],
+    [], ["frobnicate"], ["run"], ["validate"], ["validate", "-c"], ["run", "--fast", "-c", "x"],
+    ["ready", "extra"], ["ready", "--timeout", "soon"], ["ready", "--timeout", "-1s"],
+    ["drain", "--wait", "5"], ["wait", "--timeout", "x"], ["ready", "--admin", "nonsense"],
+    ["drain", "--admin", "127.0.0.1:0"], ["wait", "--admin", "127.0.0.1:99999"],
     ["ready", "--admin", "127.0.0.1:1", "-c", "x"], ["run", "-c", "a", "run", "-c", "b"]])
 def test_usage_errors_exit_with_2_and_say_why(arguments):
     result = run(*arguments)
@@ -73,7 +75,8 @@ def test_usage_errors_exit_with_2_and_say_why(arguments):
 def test_a_file_of_the_other_kind_names_the_other_command(written, tmp_path):
     result = run("control", "-c", written.config)
     assert (result.returncode, result.stderr) == (
-        1, f"outrider: {written.config} configures a sidecar; start it with: outrider run -c {written.config}\n")
+        1,
+        f"outrider: {written.config} configures a sidecar; start it with: outrider run -c {written.config}\n")
     node = tmp_path / "control.toml"
     node.write_text(f'[control]\ndata = "{tmp_path}/data"\n')
     result = run("run", "-c", node)
@@ -81,7 +84,7 @@ def test_a_file_of_the_other_kind_names_the_other_command(written, tmp_path):
         1, f"outrider: {node} configures a node of the quorum; start it with: outrider control -c {node}\n")
 
 
-# ---- validate ------------------------------------------------------------------------------------------------------------------
+# ---- validate ----------------------------------------------------------------------------------------------
 
 
 def test_validate_says_ok(written):
@@ -94,7 +97,8 @@ def test_validate_prints_every_error_and_no_ok(written):
     result = run("validate", "-c", written.config)
     assert result.returncode == 1
     lines = result.stdout.splitlines()
-    assert len(lines) == 3 and all(re.match(r".*outrider\.toml:\d+:\d+: \S+: \S", line) for line in lines), result
+    assert len(lines) == 3 and all(re.match(r".*outrider\.toml:\d+:\d+: \S+: \S", line)
+                                   for line in lines), result
     assert "OK" not in result.stdout
 
 
@@ -114,7 +118,8 @@ def test_validate_of_what_cannot_be_read(written):
 
 def test_validate_opens_no_socket(written):
     """Of a file that needs them all: listeners, admin, access log, DNS."""
-    written.body += cluster("named", "name.invalid:80") + cluster("srv", discover="dns-srv:_http._tcp.name.invalid")
+    written.body += cluster("named",
+                            "name.invalid:80") + cluster("srv", discover="dns-srv:_http._tcp.name.invalid")
     written.write()
     if not shutil.which("strace"):
         with socket.socket() as taken:
@@ -124,9 +129,11 @@ def test_validate_opens_no_socket(written):
         assert not written.access_log.exists()
         return
     trace = written.directory / "trace"
-    result = subprocess.run(["strace", "-f", "-e", "trace=socket,bind,listen,connect,openat", "-o", trace, PROGRAM, "validate",
-                             "-c", written.config], capture_output=True, text=True, timeout=60,
-                            env={**os.environ, "ASAN_OPTIONS": "detect_leaks=0"})  # LeakSanitizer does not work under ptrace
+    result = subprocess.run(["strace", "-f", "-e", "trace=socket,bind,listen,connect,openat",
+                             "-o", trace, PROGRAM, "validate", "-c", written.config],
+                            capture_output=True, text=True, timeout=60,
+                            # LeakSanitizer does not work under ptrace.
+                            env={**os.environ, "ASAN_OPTIONS": "detect_leaks=0"})
     if "ptrace" in result.stderr and result.returncode != 0:
         pytest.skip(f"strace may not trace here: {result.stderr.strip()[:200]}")
     assert result.stdout == "OK\n", result
@@ -136,11 +143,12 @@ def test_validate_opens_no_socket(written):
     assert "access.log" not in calls
 
 
-# ---- ready ---------------------------------------------------------------------------------------------------------------------
+# ---- ready -------------------------------------------------------------------------------------------------
 
 
 def test_ready(sidecar):
-    for arguments in (["--admin", admin(sidecar)], ["-c", sidecar.config], ["--admin", f"localhost:{sidecar.admin_port}"]):
+    for arguments in (["--admin", admin(sidecar)], ["-c", sidecar.config],
+                      ["--admin", f"localhost:{sidecar.admin_port}"]):
         result = run("ready", *arguments)
         assert (result.returncode, result.stdout, result.stderr) == (0, "ready\n", ""), result
 
@@ -162,7 +170,7 @@ def test_ready_without_a_sidecar():
 
 
 def test_ready_gives_up_in_time():
-    """Something that accepts and never answers, and an answer that never ends."""
+    """Something that accepts and never responds, and a response that never ends."""
     with socket.socket() as mute:
         mute.bind(("127.0.0.1", 0))
         mute.listen()
@@ -177,13 +185,13 @@ def test_ready_of_something_that_is_no_sidecar():
         other.bind(("127.0.0.1", 0))
         other.listen()
 
-        def answer():
+        def respond():
             peer, _ = other.accept()
             peer.recv(1000)
             peer.sendall(b"220 mail.example ESMTP\r\n")
             peer.close()
 
-        threading.Thread(target=answer, daemon=True).start()
+        threading.Thread(target=respond, daemon=True).start()
         result = run("ready", "--admin", f"127.0.0.1:{other.getsockname()[1]}")
         assert result.returncode == 1 and result.stderr.strip(), result
 
@@ -192,14 +200,15 @@ def test_ready_of_something_that_is_no_sidecar():
 @pytest.mark.parametrize("command", ["ready", "drain"])
 def test_another_web_server_is_no_outrider(command, status):
     """Its page is not printed, and its 200 means nothing."""
-    def answer(exchange):
+    def respond(exchange):
         exchange.read_body()
         exchange.reply(status, body=b"<html>Welcome</html>", fields=[(b"Server", b"nginx")])
 
-    with ScriptedUpstream(answer) as other:
+    with ScriptedUpstream(respond) as other:
         result = run(command, "--admin", f"127.0.0.1:{other.port}")
     assert (result.returncode, result.stdout) == (1, "")
-    assert result.stderr == f"outrider: no outrider answers at 127.0.0.1:{other.port}: another web server does\n"
+    assert (result.stderr
+            == f"outrider: no outrider responds at 127.0.0.1:{other.port}: another web server does\n")
 
 
 def test_ready_with_a_bad_configuration(written):
@@ -208,7 +217,7 @@ def test_ready_with_a_bad_configuration(written):
     assert result.returncode == 1 and "outrider.toml" in result.stderr
 
 
-# ---- drain ---------------------------------------------------------------------------------------------------------------------
+# ---- drain -------------------------------------------------------------------------------------------------
 
 
 def test_drain_and_wait_for_the_end():
@@ -242,14 +251,14 @@ def test_drain_without_a_sidecar():
     assert result.returncode == 1 and "refused" in result.stderr
 
 
-# ---- wait ----------------------------------------------------------------------------------------------------------------------
+# ---- wait --------------------------------------------------------------------------------------------------
 
 
 def test_wait_becomes_the_command(sidecar):
     """exec: same process, its arguments untouched, its exit code ours."""
     script = "echo $$ \"$@\"; exit 7"
-    child = subprocess.Popen([PROGRAM, "wait", "--admin", admin(sidecar), "--", "sh", "-c", script, "sh", "--admin", "a b", "-x"],
-                             stdout=subprocess.PIPE, text=True)
+    child = subprocess.Popen([PROGRAM, "wait", "--admin", admin(sidecar), "--", "sh", "-c", script, "sh",
+                              "--admin", "a b", "-x"], stdout=subprocess.PIPE, text=True)
     out, _ = child.communicate(timeout=20)
     assert out == f"{child.pid} --admin a b -x\n"
     assert child.returncode == 7
@@ -267,7 +276,8 @@ def test_the_command_of_wait_gets_ordinary_signals(sidecar):
 
 
 def test_wait_waits(written):
-    child = subprocess.Popen([PROGRAM, "wait", "-c", written.config, "--", "echo", "now"], stdout=subprocess.PIPE, text=True)
+    child = subprocess.Popen([PROGRAM, "wait", "-c", written.config, "--", "echo", "now"],
+                             stdout=subprocess.PIPE, text=True)
     try:
         connections = 0
         with socket.socket() as not_yet:  # it asks before there is a sidecar
@@ -310,13 +320,14 @@ def test_wait_for_a_command_that_does_not_exist(sidecar):
     assert "no-such-command-anywhere" in result.stderr
 
 
-# ---- run -----------------------------------------------------------------------------------------------------------------------
+# ---- run ---------------------------------------------------------------------------------------------------
 
 
 def test_run_writes_its_access_log_to_stdout_and_everything_else_to_stderr(written):
     written.log_keys["access"] = "stdout"
     written.write()
-    child = subprocess.Popen(written.command(), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    child = subprocess.Popen(written.command(), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+                             stderr=subprocess.PIPE, text=True)
     try:
         wait_until(written.ready, 15, "the start")
         assert written.get("/seen").status == 200
@@ -333,7 +344,8 @@ def test_run_writes_its_access_log_to_stdout_and_everything_else_to_stderr(writt
 def test_run_with_port_0_says_which_port_it_took(written):
     text = written.text().replace(f":{written.port}", ":0")
     written.write(text)
-    child = subprocess.Popen(written.command(), stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    child = subprocess.Popen(written.command(), stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
+                             stderr=subprocess.DEVNULL)
     try:
         wait_until(written.ready, 15, "the start")
         address = written.json("/listeners")["listeners"][0]["address"]

@@ -1,16 +1,16 @@
-"""Clients that go away, do not read, or say nothing: what they leave behind, and what the others notice of it."""
+"""Clients that go away, do not read, or say nothing: what they leave behind, and what the others notice of
+it."""
 import contextlib
-import socket
 import threading
 import time
 
 import pytest
 
-from harness.exposition import scrape
 from harness import not_applicable
+from harness.exposition import scrape
 from harness.resilience import Gate, cluster_of, line_of
-from harness.sidecar import (Sidecar, app, ask, closed_already, cluster, keeps_what_it_frees, request_bytes, route,
-                     wait_until)
+from harness.sidecar import (Sidecar, app, ask, cluster, is_closed, is_sanitized, request_bytes, route,
+                             wait_until)
 from harness.wire import ProtocolError, RawClient
 
 ENDLESS = {"timeout": "0s"}
@@ -20,7 +20,7 @@ def upstream_connections(sidecar, name="app"):
     return scrape(sidecar).value("outrider_upstream_connections", cluster=name)
 
 
-# ---- clients that go away ------------------------------------------------------------------------------------------------
+# ---- clients that go away ----------------------------------------------------------------------------------
 
 
 class SlowApplication:
@@ -39,13 +39,13 @@ class SlowApplication:
         exchange.reply()
 
 
-def impatient(port, stopping, answered):
+def impatient(port, stopping, responded):
     """Asks, waits for a second at most, and asks again on a new connection."""
     while not stopping.is_set():
         try:
-            with RawClient(port, patience=1) as client:
+            with RawClient(port, timeout=1) as client:
                 while not stopping.is_set() and ask(client).status == 200:
-                    answered.append(time.monotonic())
+                    responded.append(time.monotonic())
         except (ProtocolError, OSError):
             pass
 
@@ -55,50 +55,55 @@ def test_an_application_recovers_from_a_pause_under_impatient_clients():
     with app(script=application) as upstream:
         body = route(cluster="app") + cluster("app", upstream.port, limits={"max_connections": 1})
         with Sidecar(body) as sidecar:
-            stopping, answered = threading.Event(), []
-            clients = [threading.Thread(target=impatient, args=(sidecar.port, stopping, answered), daemon=True) for _ in range(8)]
+            stopping, responded = threading.Event(), []
+            clients = [threading.Thread(target=impatient, args=(sidecar.port, stopping, responded),
+                                        daemon=True) for _ in range(8)]
             for client in clients:
                 client.start()
-            wait_until(lambda: len(answered) >= 10, 10, "answers before the pause")
+            wait_until(lambda: len(responded) >= 10, 10, "answers before the pause")
             application.awake.clear()
             time.sleep(3)  # the pause
             application.awake.set()
             began = time.monotonic()
             time.sleep(5)  # the measured time
-            late = [at for at in answered if at > began + 2]
+            late = [at for at in responded if at > began + 2]
             stopping.set()
             for client in clients:
                 client.join(10)
             assert len(late) >= 15, f"{len(late)} answers in 3 s"
             metrics = scrape(sidecar)
             labels = {"listener": "inbound", "route": "all", "cluster": "app"}
-            # A request that the application already has is still answered for a second after its client's FIN.
-            assert metrics.value("outrider_http_requests_total", code="200", **labels) <= len(answered) + len(clients)
+            # A request that the application already has is still served for a second after its client's FIN.
+            assert metrics.value("outrider_http_requests_total", code="200",
+                                 **labels) <= len(responded) + len(clients)
             assert metrics.value("outrider_http_requests_total", code="0", **labels) > 0
 
 
 def test_an_endpoint_that_hangs_does_not_take_every_place_from_one_that_is_well():
     with app(script=lambda exchange: exchange.connection.wait_closed(60)) as hangs, app() as well:
-        body = route(cluster="app") + cluster("app", hangs.port, well.port, balance="round-robin", limits={"max_connections": 2})
+        body = route(cluster="app") + cluster("app", hangs.port, well.port, balance="round-robin",
+                                              limits={"max_connections": 2})
         with Sidecar(body) as sidecar:
-            answers = 0
+            responses = 0
             for _ in range(16):
                 try:
-                    with RawClient(sidecar.port, patience=0.5) as client:
-                        answers += ask(client).status == 200
+                    with RawClient(sidecar.port, timeout=0.5) as client:
+                        responses += ask(client).status == 200
                 except (ProtocolError, OSError):
                     # This client gave up. Its request counts as wanted for one more second.
                     wait_until(lambda: sidecar.json("/server_info")["in_flight"] == 0, 10, "its end")
-            assert answers == 8, "every other one"
+            assert responses == 8, "every other one"
 
 
 def test_readers_of_a_silent_stream_that_leave_free_their_upstream_connections():
     def stream(exchange):
-        exchange.send(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n")
+        exchange.send(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n"
+                      b"Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n")
         exchange.connection.wait_closed(30)
 
     with app(script=stream) as upstream:
-        with Sidecar(route(cluster="app", **ENDLESS) + cluster("app", upstream.port, read_timeout="0s")) as sidecar:
+        with Sidecar(route(cluster="app", **ENDLESS)
+                     + cluster("app", upstream.port, read_timeout="0s")) as sidecar:
             readers = [sidecar.client() for _ in range(20)]
             for number, reader in enumerate(readers):
                 reader.send(request_bytes(f"/stream/{number}"))
@@ -110,7 +115,8 @@ def test_readers_of_a_silent_stream_that_leave_free_their_upstream_connections()
             line = line_of(sidecar, "/stream/0")
             assert (line["status"], line["flags"]) == (200, "DC")
             metrics = scrape(sidecar)
-            assert metrics.value("outrider_http_requests_total", code="0", listener="inbound", route="all", cluster="app") == 20
+            assert metrics.value("outrider_http_requests_total", code="0", listener="inbound", route="all",
+                                 cluster="app") == 20
 
 
 @pytest.mark.parametrize("half_close", [False, True])
@@ -122,7 +128,8 @@ def test_a_client_that_leaves_while_its_body_is_not_read_gives_up_its_place(half
             first.send(request_bytes("/first"))
             wait_until(lambda: gate.waiting == 1, 5, "the first request")
             with sidecar.client() as client:
-                client.send(b"POST /second HTTP/1.1\r\nHost: test\r\nContent-Length: 1000000\r\n\r\n" + b"x" * 100_000)
+                client.send(b"POST /second HTTP/1.1\r\nHost: test\r\nContent-Length: 1000000\r\n\r\n"
+                            + b"x" * 100_000)
                 wait_until(lambda: cluster_of(sidecar)["pending"] == 1, 5, "the second request")
             if not half_close:
                 wait_until(lambda: cluster_of(sidecar)["pending"] == 0, 5, "the second request's end")
@@ -132,7 +139,7 @@ def test_a_client_that_leaves_while_its_body_is_not_read_gives_up_its_place(half
             wait_until(lambda: cluster_of(sidecar)["pending"] == 0, 5, "an empty list")
 
 
-def test_a_half_closed_client_gets_a_late_answer_only_where_the_listener_says_so():
+def test_a_half_closed_client_gets_a_late_response_only_where_the_listener_says_so():
     gate = Gate()
     with app(script=gate) as upstream:
         for half_close in (False, True):
@@ -150,7 +157,7 @@ def test_a_half_closed_client_gets_a_late_answer_only_where_the_listener_says_so
                     wait_until(lambda: upstream_connections(sidecar) == 0, 5, "the request's end")
 
 
-# ---- clients that do not read --------------------------------------------------------------------------------------------
+# ---- clients that do not read ------------------------------------------------------------------------------
 
 
 def test_pipelined_requests_of_clients_that_do_not_read_start_one_at_a_time():
@@ -188,7 +195,7 @@ def test_a_burst_leaves_few_idle_upstream_connections():
             wait_until(lambda: upstream_connections(sidecar) == 64, 10, "the end of the others")
 
 
-# ---- clients that say nothing --------------------------------------------------------------------------------------------
+# ---- clients that say nothing ------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("workers", [1, 2])
@@ -203,7 +210,7 @@ def test_the_connection_idle_longest_makes_room_for_a_new_one(workers):
         for number in range(10):
             with sidecar.client() as client:
                 assert ask(client, f"/new/{number}").status == 200
-        gone = [bool(closed_already(client.sock)) for client in idle]
+        gone = [bool(is_closed(client.sock)) for client in idle]
         assert 0 < sum(gone) <= 10
         if workers == 1:
             assert gone == sorted(gone, reverse=True), "the oldest ones went"
@@ -211,9 +218,10 @@ def test_the_connection_idle_longest_makes_room_for_a_new_one(workers):
 
 def test_memory_of_a_burst_is_given_back():
     """The allocator would keep it."""
-    if keeps_what_it_frees():
+    if is_sanitized():
         pytest.skip(not_applicable("resident memory says nothing under a sanitizer"))
-    with Sidecar(route(respond={"body": "b" * 1_000_000}), inbound={"min_read_rate": "0"}) as big, contextlib.ExitStack() as stack:
+    with Sidecar(route(respond={"body": "b" * 1_000_000}), inbound={"min_read_rate": "0"}) as big, \
+         contextlib.ExitStack() as stack:
         sidecar = stack.enter_context(Sidecar(route(cluster="app") + cluster("app", big.port), workers=2))
         memory = lambda: scrape(sidecar).value("process_resident_memory_bytes")  # noqa: E731
         before = memory()
@@ -227,14 +235,15 @@ def test_memory_of_a_burst_is_given_back():
         wait_until(lambda: memory() - before < (most - before) / 2, 20, "its return")
 
 
-# ---- slow clients ----------------------------------------------------------------------------------------------------------
+# ---- slow clients ------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("scarce", [False, True])
 def test_a_slow_upload_is_cut_only_while_connections_are_scarce(scarce):
     with app() as upstream:
         body = route(cluster="app") + cluster("app", upstream.port)
-        with Sidecar(body, runtime={"max_connections": 1 if scarce else 1000}) as sidecar, sidecar.client(patience=20) as client:
+        with Sidecar(body, runtime={"max_connections": 1 if scarce else 1000}) as sidecar, \
+             sidecar.client(timeout=20) as client:
             client.send(b"POST / HTTP/1.1\r\nHost: test\r\nContent-Length: 1200\r\n\r\n")
             for _ in range(12):
                 client.send(b"x" * 100)
@@ -242,7 +251,7 @@ def test_a_slow_upload_is_cut_only_while_connections_are_scarce(scarce):
             assert client.response().status == (408 if scarce else 200)
 
 
-# ---- tunnels ---------------------------------------------------------------------------------------------------------------
+# ---- tunnels -----------------------------------------------------------------------------------------------
 
 
 def test_a_tunnel_ends_when_its_client_is_gone_though_the_server_keeps_its_half():
@@ -252,10 +261,12 @@ def test_a_tunnel_ends_when_its_client_is_gone_though_the_server_keeps_its_half(
         time.sleep(5)  # longer than the test waits
 
     with app(script=switch) as upstream:
-        with Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar, sidecar.client() as client:
+        with Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar, \
+             sidecar.client() as client:
             assert ask(client, fields=[("Upgrade", "echo"), ("Connection", "Upgrade")]).status == 101
             client.half_close()
-            wait_until(lambda: upstream.connections[0].closed_by_proxy.is_set(), 5, "the end of the client's direction")
+            wait_until(lambda: upstream.connections[0].closed_by_proxy.is_set(), 5,
+                       "the end of the client's direction")
             assert upstream_connections(sidecar) == 1, "the server may go on"
             client.reset()
             wait_until(lambda: upstream_connections(sidecar) == 0, 4, "the tunnel's end")

@@ -1,5 +1,5 @@
-"""A process that is out of descriptors. Not under sanitizers: UBSan asks by way of a pipe whether an object can be read, and without
-descriptors takes every one for broken.
+"""A process that is out of descriptors. Not under sanitizers: UBSan asks by way of a pipe whether an object
+can be read, and without descriptors takes every one for broken.
 """
 import contextlib
 import os
@@ -7,19 +7,20 @@ import socket
 import time
 
 from harness.exposition import scrape
-from harness.sidecar import RawClient, Sidecar, app, ask, cluster, request_bytes, route, wait_until
+from harness.sidecar import Sidecar, app, ask, cluster, request_bytes, route, wait_until
+from harness.wire import RawClient
 from test_workers import open_files
 from harness.wire import ProtocolError
 
 
-def test_busy_clients_use_up_the_descriptors_and_admin_still_answers():
+def test_busy_clients_use_up_the_descriptors_and_admin_still_responds():
     """Each takes two descriptors; those held back are for the admin ports."""
     limit = 256
     with socket.socket() as silent, contextlib.ExitStack() as stack:
         silent.bind(("127.0.0.1", 0))
-        silent.listen(1024)  # takes connections and never answers
-        body = (route("held", match={"path_prefix": "/held"}, cluster="silent") + route("rest", respond={"body": "hello"})
-                + cluster("silent", silent.getsockname()[1]))
+        silent.listen(1024)  # takes connections and never responds
+        body = (route("held", match={"path_prefix": "/held"}, cluster="silent")
+                + route("rest", respond={"body": "hello"}) + cluster("silent", silent.getsockname()[1]))
         sidecar = Sidecar(body, workers=2, prefix=open_files(limit))
         sidecar.admin_keys = {"status_listen": f"127.0.0.1:{sidecar.status_port}"}
         stack.enter_context(sidecar)
@@ -45,15 +46,18 @@ def test_busy_clients_use_up_the_descriptors_and_admin_still_answers():
         lines = sidecar.log(limit=None).splitlines()
         assert sum("out of file descriptors" in line for line in lines) == 1, lines
         assert len(lines) - before < 10, lines[before:]
-        # How many: that depends on whether a worker met the end of its descriptors while accepting, or rested.
+        # How many: that depends on whether a worker met the end of its descriptors while accepting, or
+        # rested.
         wait_until(lambda: scrape(sidecar).value("outrider_connections_shed_total") >= 1, 10, "the count")
         for client in clients:
             client.reset()
         for sock in flood:
             sock.close()
         wait_until(lambda: descriptors() < limit - 100, 10, "their return")
-        wait_until(lambda: sidecar.json("/server_info")["connections"] == 0, 10, "the end of those that were still taken")
+        wait_until(lambda: sidecar.json("/server_info")["connections"] == 0, 10,
+                   "the end of those that were still taken")
         # What is left of the flood in the accept queue goes first, and fills the table once more.
+
         def served():
             try:
                 return sidecar.get().status == 200
@@ -67,11 +71,12 @@ def test_without_descriptors_the_workers_rest_and_no_endpoint_is_blamed():
     """400 connections that stay, under a limit of 300 files."""
     with socket.socket() as silent, app() as upstream, app() as other, contextlib.ExitStack() as stack:
         silent.bind(("127.0.0.1", 0))
-        silent.listen(1024)  # takes connections and never answers
-        body = (route("held", match={"path_prefix": "/held"}, cluster="silent") + route("rest", cluster="good")
-                + cluster("silent", silent.getsockname()[1])
-                + cluster("good", upstream.port, other.port, outlier={"consecutive_failures": 1, "max_ejected_percent": 100},
-                          health={"kind": "tcp", "interval": "100ms", "timeout": "100ms", "unhealthy_after": 1}))
+        silent.listen(1024)  # takes connections and never responds
+        body = (route("held", match={"path_prefix": "/held"}, cluster="silent")
+                + route("rest", cluster="good") + cluster("silent", silent.getsockname()[1]) + cluster(
+                    "good", upstream.port, other.port,
+                    outlier={"consecutive_failures": 1, "max_ejected_percent": 100},
+                    health={"kind": "tcp", "interval": "100ms", "timeout": "100ms", "unhealthy_after": 1}))
         sidecar = stack.enter_context(Sidecar(body, workers=2, prefix=open_files(300)))
         others = [stack.enter_context(sidecar.client()) for _ in range(20)]
         for _ in range(400):
@@ -82,18 +87,19 @@ def test_without_descriptors_the_workers_rest_and_no_endpoint_is_blamed():
                 flood.sendall(request_bytes("/held"))
         # Each held request needs a second descriptor, so that none is left.
         wait_until(lambda: scrape(sidecar).value("process_open_fds") >= 230, 10, "the end of the descriptors")
-        answers = []
+        responses = []
         for client in others:
             with contextlib.suppress(ProtocolError):
-                answers.append(ask(client, "/good"))
-        assert {answer.status for answer in answers} <= {200, 503}
+                responses.append(ask(client, "/good"))
+        assert {response.status for response in responses} <= {200, 503}
         before = scrape(sidecar).value("process_cpu_seconds_total")
         time.sleep(2)  # the measured time
         metrics = scrape(sidecar)
         assert metrics.value("process_cpu_seconds_total") - before < 0.5, "nobody spins"
         assert metrics.value("outrider_outlier_ejections_total", cluster="good") == 0
         for one in (upstream, other):
-            assert metrics.value("outrider_endpoint_healthy", cluster="good", endpoint=f"127.0.0.1:{one.port}") == 1
+            assert metrics.value("outrider_endpoint_healthy", cluster="good",
+                                 endpoint=f"127.0.0.1:{one.port}") == 1
 
 
-# ---- reload --------------------------------------------------------------------------------------------------------------------
+# ---- reload ------------------------------------------------------------------------------------------------

@@ -3,18 +3,18 @@ import json
 
 import pytest
 
-from harness import frames as f
+from harness import frames as f, free_port
 from harness.http2_upstream import CANCEL, Http2Upstream
 from harness.keyed import StoreKind
 from harness.ledger_group import Group
 from harness.pki import TlsClient, TlsSidecar
-from harness.resilience import Gate, Subject, calm, cluster_of, echo, endpoints, flags_of, silent
-from harness.sidecar import Sidecar, cluster, free_port, request_bytes, route, wait_until
+from harness.resilience import Gate, Subject, cluster_of, echo, endpoints, flags_of, silent, wait_until_idle
+from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 
 STORE = '\n[store.keys]\nkind = "memory"\n'
 HOLD = {"limits": {"hold": "1m"}}
-# This route answers when the client's grace and the upstream's are both over.
+# This route responds when the client's grace and the upstream's are both over.
 LATER = route("later", match={"path": "/later"}, respond={"body": "x"},
               fault={"delay": "2200ms"})
 JSON = ("Content-Type", "application/json")
@@ -31,7 +31,7 @@ def running():
 def serve(running):
     yield lambda *arguments, more="", **keys: running.serve(*arguments, more=STORE + more, **keys)
     wait_until(lambda: info(running.sidecar, "in_flight") == 0, 20, "the end of all requests")
-    calm(running.sidecar)
+    wait_until_idle(running.sidecar)
 
 
 def info(sidecar, name):
@@ -74,11 +74,11 @@ def test_a_client_that_still_reads_gets_the_response(serve):
 @pytest.mark.parametrize("how", ["http1", "http2"])
 def test_a_request_is_delivered_although_connecting_outlasts_the_client(serve, how):
     with Http2Upstream(lambda stream: None) as app:
-        app.greet.clear()
+        app.settings_allowed.clear()
         sidecar = serve(app.port, cluster_keys={"protocol": "http2", "connect_timeout": "1m"})
         fire(sidecar, job()) if how == "http1" else fire_http2(sidecar)
         wait_until(lambda: app.connections and info(sidecar, "connections") == 0)
-        app.greet.set()
+        app.settings_allowed.set()
         # No client waits for the response, so the request is cancelled after its delivery.
         wait_until(lambda: app.streams and app.streams[0].reset_with == CANCEL)
         assert app.streams[0].body == b"[1]"
@@ -86,14 +86,14 @@ def test_a_request_is_delivered_although_connecting_outlasts_the_client(serve, h
 
 def test_a_reset_stream_is_not_delivered(serve):
     with Http2Upstream() as app:
-        app.greet.clear()
+        app.settings_allowed.clear()
         sidecar = serve(app.port, cluster_keys={"protocol": "http2", "connect_timeout": "1m"})
         with f.FrameClient(sidecar.port) as client:
             stream = client.request("/cancelled", "POST")
             client.fence()
             client.send(f.reset(stream))
             client.fence()
-            app.greet.set()
+            app.settings_allowed.set()
             assert client.get("/next").status == 200
         assert [one.path for one in app.streams] == ["/next"]
 
@@ -174,18 +174,18 @@ def test_a_request_with_a_key_waits_for_a_leader_without_its_client():
     with StoreKind("redis") as store:
         group = keyed_group(store)
         for sidecar in group.sidecars:
-            sidecar.ledger.well = False
+            sidecar.ledger.healthy = False
         with group:
             first = group.sidecars[0]
             fire(first, job(fields=[("Idempotency-Key", "early")]))
             wait_until(lambda: (info(first, "connections"), info(first, "in_flight")) == (0, 1))
-            group.ledgers[1].well = True
+            group.ledgers[1].healthy = True
             wait_until(lambda: [body for _, body in group.written] == [b"[1]"], 20)
 
 
 def test_the_process_ends_while_a_request_without_a_client_is_undelivered():
     with Http2Upstream() as app:
-        app.greet.clear()
+        app.settings_allowed.clear()
         body = route(cluster="app") + cluster("app", app.port, protocol="http2", connect_timeout="1m")
         with Sidecar(body, drain={"timeout": "100ms"}) as sidecar:
             fire_http2(sidecar)

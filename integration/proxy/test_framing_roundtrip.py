@@ -1,5 +1,5 @@
-"""Bodies of every framing, both ways, compared byte for byte while both ends cut their bytes at random; connections that
-are kept and pipelined; and the fields a proxy removes, rewrites and adds."""
+"""Bodies of every framing, both ways, compared byte for byte while both ends cut their bytes at random;
+connections that are kept and pipelined; and the fields a proxy removes, rewrites and adds."""
 import hashlib
 import json
 import random
@@ -9,14 +9,15 @@ import time
 
 import pytest
 
-from harness import Bench
-from harness.upstream import answer_ok
+from harness.under_test import Bench
+from harness.upstream import respond_ok
 from harness.wire import chunked
 
 # Only on shared connections could one client's bytes reach another client.
 PROXY_OPTIONS = {"listener": {"half_close": True}, "cluster": {"reuse": "always"}}
 HOST = b"Host: a.example\r\n"
-SIZES = [0, 1, 2, 15, 16, 17, 255, 256, 1000, 4095, 4096, 4097, 16384, 65535, 65536, 65537, 131072, 131073, 307200]
+SIZES = [0, 1, 2, 15, 16, 17, 255, 256, 1000, 4095, 4096, 4097, 16384, 65535, 65536, 65537, 131072, 131073,
+         307200]
 
 
 def random_bytes(rng, size):
@@ -33,7 +34,7 @@ def request_bytes(rng, target, body, framing, trailers=(), fields=b"", method=b"
 
 
 class Echo:
-    """Answers each target with the body and framing that was planned for it, cut at random."""
+    """Responds to each target with the body and framing that was planned for it, cut at random."""
 
     def __init__(self, rng):
         self.rng = rng
@@ -62,12 +63,13 @@ def test_every_size_both_ways(bench, rng, there, back):
     with bench.proxy.client(rng=rng) as client:
         for number, size in enumerate(sizes):
             target = b"/%d" % number
-            sent, answer = random_bytes(rng, size), random_bytes(rng, rng.choice(sizes))
-            echo.plan(target, answer, back)
+            sent, reply = random_bytes(rng, size), random_bytes(rng, rng.choice(sizes))
+            echo.plan(target, reply, back)
             client.send_in_background(request_bytes(rng, target, sent, there))
             response = client.response()
             assert response.status == 200, (response.status, response.body[:200])
-            assert response.body == answer, f"the answer of {len(answer)} bytes came as {len(response.body)} others"
+            assert response.body == reply, \
+                   f"the answer of {len(reply)} bytes came as {len(response.body)} others"
             received = bench.upstream.requests[-1]
             assert received.target == target and received.body == sent
             assert client.sent()
@@ -89,7 +91,8 @@ def test_body_that_comes_with_its_head_waits_for_a_new_upstream_connection(bench
         for _ in range(3):
             assert client.request(request_bytes(rng, b"/new", body, framing)).status == 200
             received = bench.upstream.requests[-1].body
-            assert received == body, f"first difference at {next(i for i in range(size) if received[i:i+1] != body[i:i+1])}"
+            assert received == body, \
+                   f"first difference at {next(i for i in range(size) if received[i:i+1] != body[i:i+1])}"
 
 
 @pytest.mark.parametrize("method", [b"GET", b"DELETE", b"PUT", b"PATCH", b"OPTIONS"])
@@ -106,7 +109,8 @@ def test_no_body_stays_no_body(bench, rng, method):
 
 def test_trailers_pass_both_ways(bench, rng):
     echo = bench.upstream.script = Echo(rng)
-    trailers = [(b"X-Checksum", b"abc"), (b"X-Empty", b""), (b"Server-Timing", b"a;dur=1"), (b"x-checksum", b"again")]
+    trailers = [(b"X-Checksum", b"abc"), (b"X-Empty", b""), (b"Server-Timing", b"a;dur=1"),
+                (b"x-checksum", b"again")]
     echo.plan(b"/trailers", b"answer" * 1000, "chunked", trailers, [(b"Trailer", b"X-Checksum")])
     with bench.proxy.client(rng=rng) as client:
         response = client.request(request_bytes(rng, b"/trailers", b"sent" * 1000, "chunked", trailers,
@@ -119,10 +123,11 @@ def test_trailers_pass_both_ways(bench, rng):
 
 
 def test_chunk_extensions_are_not_relayed(bench, rng):
-    """The strict parser at the upstream refuses them; here the answer's side and many chunks."""
+    """The strict parser at the upstream refuses them; here the response's side and many chunks."""
     def script(exchange):
         exchange.read_body()
-        exchange.send(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + b"3;a=b\r\nabc\r\n" * 100 + b"0;z\r\n\r\n")
+        exchange.send(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + b"3;a=b\r\nabc\r\n" * 100
+                      + b"0;z\r\n\r\n")
 
     bench.upstream.script = script
     with bench.proxy.client() as client:
@@ -137,7 +142,8 @@ LARGE = 16 << 20
 
 @pytest.mark.parametrize("framing", ["length", "chunked"])
 def test_sixteen_mebibytes_stream_both_ways(bench, rng, framing):
-    """The upstream sends back what it reads while it reads: it only ends if both directions stream at once."""
+    """The upstream sends back what it reads while it reads: it only ends if both directions stream at
+    once."""
     body = rng.randbytes(1 << 20) * 16
     digest = hashlib.sha256()
 
@@ -165,7 +171,7 @@ def test_sixteen_mebibytes_stream_both_ways(bench, rng, framing):
         exchange.request.complete = True
 
     bench.upstream.script = script
-    with bench.proxy.client(patience=60) as client:
+    with bench.proxy.client(timeout=60) as client:
         client.send_in_background(request_bytes(rng, b"/large", body, framing))
         response = client.response()
         assert response.status == 200
@@ -175,9 +181,11 @@ def test_sixteen_mebibytes_stream_both_ways(bench, rng, framing):
 
 
 def test_slow_reader_holds_the_upstream_back(bench):
-    """A long body towards a client that does not read: the upstream is stopped when the kernel's buffers are full."""
+    """A long body towards a client that does not read: the upstream is stopped when the kernel's buffers are
+    full."""
     # What four sockets may hold in the kernel at the most, and 2 MiB for outrider.
-    most = [int(open(f"/proc/sys/net/ipv4/tcp_{kind}").read().split()[2]) for kind in ("rmem", "wmem", "wmem")]
+    most = [int(open(f"/proc/sys/net/ipv4/tcp_{kind}").read().split()[2])
+            for kind in ("rmem", "wmem", "wmem")]
     held_max = sum(most) + (2 << 20)
     body = 2 * held_max
     done = threading.Event()
@@ -215,7 +223,7 @@ def test_slow_upstream_holds_the_client_back(bench):
             go.wait(30)
             exchange.connection.reset()
         else:
-            answer_ok(exchange)
+            respond_ok(exchange)
 
     bench.upstream.script = script
     with bench.proxy.client() as client:
@@ -240,7 +248,8 @@ def test_stream_arrives_as_it_is_made(bench):
 
     def script(exchange):
         exchange.read_body()
-        exchange.send(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n")
+        exchange.send(
+            b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n")
         for number in range(5):
             exchange.send(b"9\r\ndata: %d\n\n\r\n" % number)
             assert read[number].wait(10)
@@ -256,58 +265,62 @@ def test_stream_arrives_as_it_is_made(bench):
         assert client.response().body == b"".join(b"data: %d\n\n" % n for n in range(5))
 
 
-# --- kept and pipelined connections ----------------------------------------------------------------------------------
+# --- kept and pipelined connections -------------------------------------------------------------------------
 
 def mixed(rng, count):
-    """Requests of every kind with what must come back: (bytes, method, target, body sent, answer, framing of it)."""
+    """Requests of every kind with what must come back: (bytes, method, target, body sent, response, framing
+    of it)."""
     for number in range(count):
         method = rng.choice([b"GET", b"GET", b"HEAD", b"POST", b"POST", b"PUT", b"DELETE", b"OPTIONS"])
         target = b"/%d" % number
         there = rng.choice(["length", "chunked"]) if method in (b"POST", b"PUT") else "none"
         body = rng.randbytes(rng.choice([0, 1, 100, 5000, 70000])) if there != "none" else b""
-        answer = rng.randbytes(rng.choice([0, 1, 100, 5000, 70000]))
-        back = rng.choice(["length", "chunked", "length", "close"] if method != b"HEAD" else ["length", "chunked"])
-        yield request_bytes(rng, target, body, there, method=method), method, target, body, answer, back
+        response = rng.randbytes(rng.choice([0, 1, 100, 5000, 70000]))
+        back = rng.choice(["length", "chunked", "length", "close"]
+                          if method != b"HEAD" else ["length", "chunked"])
+        yield request_bytes(rng, target, body, there, method=method), method, target, body, response, back
 
 
 def test_kept_connection_with_a_hundred_mixed_requests(bench, rng):
     echo = bench.upstream.script = Echo(rng)
     with bench.proxy.client(rng=rng) as client:
-        for raw, method, target, body, answer, back in mixed(rng, 100):
-            echo.plan(target, answer, back)
+        for raw, method, target, body, reply, back in mixed(rng, 100):
+            echo.plan(target, reply, back)
             client.send_in_background(raw)
             response = client.response(method)
-            assert response.status == 200 and response.body == (b"" if method == b"HEAD" else answer)
+            assert response.status == 200 and response.body == (b"" if method == b"HEAD" else reply)
             received = bench.upstream.requests[-1]
             assert (received.method, received.target, received.body) == (method, target, body)
             client.sent()
 
 
 @pytest.mark.parametrize("fragments", [False, True], ids=["whole", "cut"])
-def test_pipeline_is_answered_in_order(bench, rng, fragments):
-    """Forty at once, more than may wait; the first one's answer is made last."""
+def test_pipeline_is_served_in_order(bench, rng, fragments):
+    """Forty at once, more than may wait; the first one's response is made last."""
     echo = Echo(rng)
     second = threading.Event()
 
     def script(exchange):
         exchange.read_body()
         if exchange.request.target == b"/0":
-            second.wait(1)  # the others may be served meanwhile or not; the order of the answers is what counts
+            # The others may be served meanwhile or not; the order of the responses is what counts.
+            second.wait(1)
         else:
             second.set()
-        body, framing, trailers, fields = echo.plans.get(exchange.request.target, (exchange.request.target, "length", (), ()))
+        body, framing, trailers, fields = echo.plans.get(exchange.request.target,
+                                                         (exchange.request.target, "length", (), ()))
         exchange.reply(body=body, framing=framing, rng=random.Random(1))
 
     bench.upstream.script = script
     plan = list(mixed(rng, 40))
-    for _, _, target, _, answer, back in plan:
-        echo.plan(target, answer, back)
+    for _, _, target, _, reply, back in plan:
+        echo.plan(target, reply, back)
     with bench.proxy.client(rng=rng if fragments else None) as client:
         client.send_in_background(b"".join(raw for raw, *_ in plan))
-        for _, method, target, _, answer, _ in plan:
+        for _, method, target, _, reply, _ in plan:
             response = client.response(method)
             assert response.status == 200
-            assert response.body == (b"" if method == b"HEAD" else answer), f"out of order at {target}"
+            assert response.body == (b"" if method == b"HEAD" else reply), f"out of order at {target}"
         assert client.sent()
     fence = bench.fence()
     reached = {request.target: request.body for request in bench.reached(fence)}
@@ -316,7 +329,8 @@ def test_pipeline_is_answered_in_order(bench, rng, fragments):
 
 def test_pipeline_ends_at_connection_close(bench):
     with bench.proxy.client() as client:
-        client.send(b"GET /1 HTTP/1.1\r\n" + HOST + b"\r\nGET /2 HTTP/1.1\r\n" + HOST + b"Connection: close\r\n\r\n"
+        client.send(b"GET /1 HTTP/1.1\r\n" + HOST
+                    + b"\r\nGET /2 HTTP/1.1\r\n" + HOST + b"Connection: close\r\n\r\n"
                     b"GET /3 HTTP/1.1\r\n" + HOST + b"\r\n")
         assert client.response().body == b"/1"
         last = client.response()
@@ -327,7 +341,8 @@ def test_pipeline_ends_at_connection_close(bench):
 
 @pytest.mark.parametrize("count", [8, 60], ids=["within-the-bound", "beyond-the-bound"])
 def test_pipeline_then_half_close(bench, count):
-    """All of them are answered, also those that wait for their turn when the end comes, and though the first is slow."""
+    """All of them get a response, also those that wait for their turn when the end comes, and though the
+    first is slow."""
     second = threading.Event()
 
     def script(exchange):
@@ -349,7 +364,7 @@ def test_pipeline_then_half_close(bench, count):
 
 
 def test_many_clients_at_once(bench, rng):
-    """Sixteen kept connections, each with its own sequence: no answer goes to the wrong one."""
+    """Sixteen kept connections, each with its own sequence: no response goes to the wrong one."""
     def script(exchange):
         body = exchange.read_body()
         exchange.reply(body=exchange.request.target + b" " + hashlib.sha256(body).hexdigest().encode(),
@@ -360,11 +375,12 @@ def test_many_clients_at_once(bench, rng):
 
     def run(name, own):
         try:
-            with bench.proxy.client(patience=30) as client:
+            with bench.proxy.client(timeout=30) as client:
                 for number in range(40):
                     body = own.randbytes(own.choice([0, 1, 1000, 20000]))
                     target = b"/%d/%d" % (name, number)
-                    client.send_in_background(request_bytes(own, target, body, own.choice(["length", "chunked"])))
+                    client.send_in_background(request_bytes(own, target, body,
+                                                            own.choice(["length", "chunked"])))
                     response = client.response()
                     expected = target + b" " + hashlib.sha256(body).hexdigest().encode()
                     assert response.body == expected, (response.status, response.body[:200], expected)
@@ -380,26 +396,26 @@ def test_many_clients_at_once(bench, rng):
     assert not bench.upstream.errors, bench.upstream.errors[:3]
 
 
-# --- HTTP/1.0 clients ------------------------------------------------------------------------------------------------
+# --- HTTP/1.0 clients ---------------------------------------------------------------------------------------
 
 @pytest.mark.parametrize("back", ["length", "chunked", "close"])
 def test_http10_client(bench, rng, back):
     echo = bench.upstream.script = Echo(rng)
     for size in (0, 1, 1000, 100000):
-        sent, answer = rng.randbytes(size), rng.randbytes(size)
+        sent, reply = rng.randbytes(size), rng.randbytes(size)
         target = b"/%d" % size
-        echo.plan(target, answer, back)
+        echo.plan(target, reply, back)
         with bench.proxy.client(rng=rng) as client:
             client.send_in_background(request_bytes(rng, target, sent, "length", version=b"HTTP/1.0"))
             response = client.response()
-            assert response.status == 200 and response.body == answer
+            assert response.status == 200 and response.body == reply
             assert not response.all("transfer-encoding")
             client.assert_closed()
         assert bench.upstream.requests[-1].body == sent
         assert bench.upstream.requests[-1].version == b"HTTP/1.1"
 
 
-# --- HEAD, 204, 304, 1xx, upgrades -----------------------------------------------------------------------------------
+# --- HEAD, 204, 304, 1xx, upgrades --------------------------------------------------------------------------
 
 def test_head_keeps_the_length(bench):
     def script(exchange):
@@ -410,10 +426,11 @@ def test_head_keeps_the_length(bench):
     with bench.proxy.client() as client:
         for _ in range(3):
             response = client.request(b"HEAD / HTTP/1.1\r\n" + HOST + b"\r\n")
-            assert response.status == 200 and response.one("content-length") == b"12345" and response.one("x-a") == b"b"
+            assert (response.status == 200 and response.one("content-length") == b"12345"
+                    and response.one("x-a") == b"b")
 
 
-def test_early_hints_are_forwarded_before_the_answer(bench):
+def test_early_hints_are_forwarded_before_the_response(bench):
     seen = threading.Event()
 
     def script(exchange):
@@ -430,7 +447,8 @@ def test_early_hints_are_forwarded_before_the_answer(bench):
         assert first.status == 103 and first.one("link") == b"</a.css>; rel=preload"
         seen.set()
         response = client.response()
-        assert response.body == b"done" and [r.one("link") for r in response.interim] == [b"</b.css>; rel=preload"]
+        assert response.body == b"done" and [r.one("link")
+                                             for r in response.interim] == [b"</b.css>; rel=preload"]
 
 
 HANDSHAKE = (b"GET /chat HTTP/1.1\r\n" + HOST + b"Connection: Upgrade\r\nUpgrade: websocket\r\n"
@@ -439,13 +457,14 @@ SWITCH = (b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection
           b"Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n")
 
 
-def tunnel(exchange, greeting=b""):
+def tunnel(exchange, first_bytes=b""):
     """Switches, then sends every byte back until the other side has said all it has to say."""
     if exchange.request.target != b"/chat":
-        return answer_ok(exchange)
-    assert b"upgrade" in exchange.request.tokens("connection") and exchange.request.one("upgrade") == b"websocket"
+        return respond_ok(exchange)
+    assert (b"upgrade" in exchange.request.tokens("connection")
+            and exchange.request.one("upgrade") == b"websocket")
     exchange.request.complete = True
-    exchange.send(SWITCH + greeting)
+    exchange.send(SWITCH + first_bytes)
     wire = exchange.connection.wire
     while wire.buffer or wire.fill():
         data = bytes(wire.buffer)
@@ -480,7 +499,7 @@ def test_an_upgrade_whose_request_has_a_body(bench):
 
     def script(exchange):
         if exchange.request.target != b"/exec/1/start":
-            return answer_ok(exchange)
+            return respond_ok(exchange)
         assert exchange.read_body() == body and exchange.request.one("upgrade") == b"tcp"
         exchange.send(b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n$ ")
         assert exchange.connection.wire.exactly(5) == b"exit\n"
@@ -498,7 +517,8 @@ def test_an_upgrade_whose_request_has_a_body(bench):
 
 
 def test_a_switch_before_the_request_has_ended_is_refused(bench):
-    bench.upstream.script = lambda exchange: exchange.send(SWITCH) if exchange.request.target == b"/chat" else answer_ok(exchange)
+    bench.upstream.script = lambda exchange: exchange.send(
+        SWITCH) if exchange.request.target == b"/chat" else respond_ok(exchange)
     with bench.proxy.client() as client:
         client.send(HANDSHAKE.replace(b"\r\n\r\n", b"\r\nContent-Length: 10\r\n\r\n12345"))
         assert client.response().status == 502
@@ -506,7 +526,8 @@ def test_a_switch_before_the_request_has_ended_is_refused(bench):
 
 
 def test_upgrade_with_bytes_right_behind_the_handshake(bench):
-    """They are not a request: they wait for the 101 and pass then, or the exchange is refused; they are never parsed."""
+    """They are not a request: they wait for the 101 and pass then, or the exchange is refused; they are never
+    parsed."""
     bench.upstream.script = tunnel
     smuggled = b"GET /smuggled HTTP/1.1\r\n" + HOST + b"\r\n"
     with bench.proxy.client() as client:
@@ -546,11 +567,11 @@ def test_tunnel_ends_with_its_upstream(bench, how):
         assert client.wire.exactly(3) == b"bye"
         client.send(b"x")
         client.assert_closed()
-    bench.upstream.script = answer_ok
+    bench.upstream.script = respond_ok
     bench.fence()
 
 
-# --- fields ----------------------------------------------------------------------------------------------------------
+# --- fields -------------------------------------------------------------------------------------------------
 
 def sent_upstream(bench, fields, version=b"HTTP/1.1", target=b"/case"):
     with bench.proxy.client() as client:
@@ -563,7 +584,8 @@ def sent_upstream(bench, fields, version=b"HTTP/1.1", target=b"/case"):
     b"Connection: X-A, X-B\r\nX-A: 1\r\nX-B: 2\r\n", b"Connection: close, X-A\r\nx-a: 1\r\n",
     b"Connection: X-A\r\nConnection: X-B\r\nX-A: 1\r\nX-B: 2\r\n", b"Connection: ,, X-A ,,\r\nX-A: 1\r\n",
     b"TE: gzip\r\nConnection: TE\r\n",
-], ids=["keep-alive", "proxy-connection", "upgrade-unnamed", "named", "named-other-case", "two-lines", "empty-items", "te-gzip"])
+], ids=["keep-alive", "proxy-connection", "upgrade-unnamed", "named", "named-other-case", "two-lines",
+        "empty-items", "te-gzip"])
 def test_hop_by_hop_fields_end_here(bench, field):
     request = sent_upstream(bench, field)
     gone = {b"keep-alive", b"proxy-connection", b"upgrade", b"x-a", b"x-b"}
@@ -572,11 +594,12 @@ def test_hop_by_hop_fields_end_here(bench, field):
     assert set(request.tokens("connection")) <= {b"keep-alive", b"close", b"te"}
 
 
-def test_hop_by_hop_fields_of_the_answer_end_here(bench):
+def test_hop_by_hop_fields_of_the_response_end_here(bench):
     def script(exchange):
         exchange.read_body()
-        exchange.reply(fields=[(b"Connection", b"X-Secret, keep-alive"), (b"X-Secret", b"1"), (b"Keep-Alive", b"timeout=5"),
-                               (b"Proxy-Connection", b"keep-alive"), (b"Upgrade", b"h2c"), (b"X-Public", b"2")])
+        exchange.reply(fields=[(b"Connection", b"X-Secret, keep-alive"), (b"X-Secret", b"1"),
+                               (b"Keep-Alive", b"timeout=5"), (b"Proxy-Connection", b"keep-alive"),
+                               (b"Upgrade", b"h2c"), (b"X-Public", b"2")])
 
     bench.upstream.script = script
     with bench.proxy.client() as client:
@@ -587,21 +610,25 @@ def test_hop_by_hop_fields_of_the_answer_end_here(bench):
 
 
 def test_fields_keep_their_order_and_number(bench):
-    fields = [(b"Accept", b"a"), (b"X-1", b"one"), (b"accept", b"b"), (b"Cookie", b"c=d"), (b"Cookie", b"e=f"), (b"X-2", b"")]
+    fields = [(b"Accept", b"a"), (b"X-1", b"one"), (b"accept", b"b"), (b"Cookie", b"c=d"),
+              (b"Cookie", b"e=f"), (b"X-2", b"")]
     request = sent_upstream(bench, b"".join(b"%s: %s\r\n" % pair for pair in fields))
     kept = [pair for pair in request.fields if pair[0].lower() in (b"accept", b"x-1", b"x-2", b"cookie")]
     assert kept == fields
 
-    answer = [(b"Set-Cookie", b"a=b"), (b"X-1", b"one"), (b"set-cookie", b"c=d"), (b"Set-Cookie", b"e=f"), (b"X-2", b"")]
-    bench.upstream.script = lambda exchange: (exchange.read_body(), exchange.reply(fields=answer))
+    reply = [(b"Set-Cookie", b"a=b"), (b"X-1", b"one"), (b"set-cookie", b"c=d"), (b"Set-Cookie", b"e=f"),
+             (b"X-2", b"")]
+    bench.upstream.script = lambda exchange: (exchange.read_body(), exchange.reply(fields=reply))
     with bench.proxy.client() as client:
         response = client.request(b"GET / HTTP/1.1\r\n" + HOST + b"\r\n")
-        assert [pair for pair in response.fields if pair[0].lower() in (b"set-cookie", b"x-1", b"x-2")] == answer
+        assert [pair
+                for pair in response.fields if pair[0].lower() in (b"set-cookie", b"x-1", b"x-2")] == reply
 
 
-FROM_OUTSIDE = (b"X-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: evil.example\r\n"
-                b"traceparent: 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01\r\n"
-                b"Outrider-Deadline-Ms: 1\r\nOutrider-Fencing-Token: 7\r\nOutrider-Leader: x\r\n")
+FROM_OUTSIDE = (
+    b"X-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: evil.example\r\n"
+    b"traceparent: 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01\r\n"
+    b"Outrider-Deadline-Ms: 1\r\nOutrider-Fencing-Token: 7\r\nOutrider-Leader: x\r\n")
 TRACE = re.compile(rb"00-([0-9a-f]{32})-([0-9a-f]{16})-[0-9a-f]{2}\Z")
 
 
@@ -613,7 +640,8 @@ def test_forwarding_fields_of_a_stranger_are_not_believed(bench):
     trace = TRACE.match(request.one("traceparent"))
     assert trace and trace[1] != b"0af7651916cd43dd8448eb211c80319c" and trace[2] != b"b7ad6b7169203331"
     # outrider's own deadline is the only one of its fields: what remains of the route's timeout.
-    assert [name.lower() for name, _ in request.fields if name.lower().startswith(b"outrider-")] == [b"outrider-deadline-ms"]
+    assert ([name.lower() for name, _ in request.fields if name.lower().startswith(b"outrider-")]
+            == [b"outrider-deadline-ms"])
     assert 0 < int(request.one("outrider-deadline-ms")) <= 300_000
 
 
@@ -623,13 +651,15 @@ def test_a_request_that_comes_back_again_and_again_ends(bench):
     sent = sent_upstream(bench, b"Via: " + passed + b", 1.1 other\r\n")
     assert b", ".join(sent.all("via")).count(name) == 7 + 1
     with bench.proxy.client() as client:
-        answer = client.request(b"GET /case HTTP/1.1\r\n" + HOST + b"Via: " + passed + b"\r\nVia: 1.1 " + name + b"\r\n\r\n")
-    assert answer.status == 502 and b"error=proxy_loop_detected" in answer.one("proxy-status")
+        response = client.request(b"GET /case HTTP/1.1\r\n" + HOST + b"Via: " + passed + b"\r\nVia: 1.1 "
+                                  + name + b"\r\n\r\n")
+    assert response.status == 502 and b"error=proxy_loop_detected" in response.one("proxy-status")
 
 
 def test_forwarding_fields_twice_and_in_odd_case_are_not_believed(bench):
-    request = sent_upstream(bench, b"x-forwarded-FOR: 192.0.2.1\r\nX-Forwarded-For: 192.0.2.2\r\nX-FORWARDED-PROTO: https\r\n"
-                                   b"OUTRIDER-fencing-token: 7\r\nTRACEPARENT: 00-1\r\n")
+    request = sent_upstream(
+        bench, b"x-forwarded-FOR: 192.0.2.1\r\nX-Forwarded-For: 192.0.2.2\r\nX-FORWARDED-PROTO: https\r\n"
+        b"OUTRIDER-fencing-token: 7\r\nTRACEPARENT: 00-1\r\n")
     assert request.one("x-forwarded-for") == b"127.0.0.1" and request.one("x-forwarded-proto") == b"http"
     assert request.one("outrider-fencing-token") is None and TRACE.match(request.one("traceparent"))
 
@@ -642,7 +672,8 @@ def trusting_bench():
 
 
 def test_forwarding_fields_of_a_trusted_front_are_extended(trusting_bench):
-    request = sent_upstream(trusting_bench.fresh(), FROM_OUTSIDE.replace(b"Deadline-Ms: 1\r", b"Deadline-Ms: 20000\r"))
+    request = sent_upstream(trusting_bench.fresh(),
+                            FROM_OUTSIDE.replace(b"Deadline-Ms: 1\r", b"Deadline-Ms: 20000\r"))
     assert 10_000 < int(request.one("outrider-deadline-ms")) <= 20_000
     assert b", ".join(request.all("x-forwarded-for")).replace(b" ", b"") == b"192.0.2.1,127.0.0.1"
     assert request.one("x-forwarded-proto") == b"https"
@@ -680,9 +711,11 @@ def test_via_and_date(bench):
 
     with bench.proxy.client() as client:  # a Date is added when the upstream has none
         response = client.request(b"GET / HTTP/1.1\r\n" + HOST + b"\r\n")
-        assert re.match(rb"(Mon|Tue|Wed|Thu|Fri|Sat|Sun), \d\d (\w{3}) \d{4} \d\d:\d\d:\d\d GMT\Z", response.one("date"))
+        assert re.match(rb"(Mon|Tue|Wed|Thu|Fri|Sat|Sun), \d\d (\w{3}) \d{4} \d\d:\d\d:\d\d GMT\Z",
+                        response.one("date"))
         given = time.strftime("%a, %d %b %Y %H:%M:%S GMT", time.gmtime(784111777)).encode()
-        bench.upstream.script = lambda exchange: (exchange.read_body(), exchange.reply(fields=[(b"Date", given)]))
+        bench.upstream.script = lambda exchange: (exchange.read_body(),
+                                                  exchange.reply(fields=[(b"Date", given)]))
         assert client.request(b"GET / HTTP/1.1\r\n" + HOST + b"\r\n").one("date") == given
 
 
@@ -695,7 +728,8 @@ def test_http10_request_gets_a_host_upstream(bench):
 
 def test_access_log_has_a_line_for_each_exchange(bench):
     def lines():
-        return [line for line in bench.proxy.access_lines() if (line["path"] or "").startswith("/logged-") or line["status"] == 431]
+        return [line for line in bench.proxy.access_lines() if (line["path"] or "").startswith("/logged-")
+                or line["status"] == 431]
 
     with bench.proxy.client() as client:
         for number in range(5):

@@ -8,13 +8,14 @@ import time
 
 import pytest
 
+from harness import free_port
 from harness.grpc_peers import GrpcServer, begin, call, channel, echo, fails, grpc, result
 from harness.http2_upstream import INTERNAL_ERROR, Http2Upstream
 from harness.keyed import KINDS, StoreKind, fresh_key
 from harness.ledger_group import Group
 from harness.pki import ADMIN, LEDGER, ROOT, WEB, TlsSidecar, TlsUpstream
-from harness.resilience import AMPLE, Subject, calm, endpoint_of, line_of, wait_for_state
-from harness.sidecar import Sidecar, cluster, free_port, route, wait_until
+from harness.resilience import GENEROUS_RETRY, Subject, endpoint_of, line_of, wait_for_state, wait_until_idle
+from harness.sidecar import Sidecar, cluster, route, wait_until
 
 STORE = '[store.keys]\nkind = "memory"\n'
 STRICT = {"outlier": {"consecutive_failures": 2, "max_ejected_percent": 100}}
@@ -31,11 +32,11 @@ def running():
 def subject(running):
     running.sidecar.inbound = {}
     yield running
-    calm(running.sidecar)
+    wait_until_idle(running.sidecar)
 
 
 class Hangs:
-    """A script that sends `first`, and answers when `go` is set. `ended`: its call is over."""
+    """A script that sends `first`, and responds when `go` is set. `ended`: its call is over."""
 
     def __init__(self, *first):
         self.first, self.go, self.ended = first, threading.Event(), threading.Event()
@@ -78,10 +79,13 @@ class Talk:
 
 def test_the_four_kinds_of_calls(subject):
     large = os.urandom(2 << 20)
-    with GrpcServer(with_metadata, lambda r, _: iter([next(r)] * 300), lambda r, _: iter([b"".join(r)]), echo) as server:
+    with GrpcServer(with_metadata, lambda r, _: iter([next(r)] * 300), lambda r, _: iter([b"".join(r)]),
+                    echo) as server:
         with channel(subject.serve(server.port).port) as through:
-            answer, done = through.unary_unary("/t.T/M").with_call(large, timeout=20, metadata=[("mine-bin", b"\1")])
-            assert answer == large and ("first", "1") in done.initial_metadata() and ("last-bin", b"\0\xff") in done.trailing_metadata()
+            response, done = through.unary_unary("/t.T/M").with_call(large, timeout=20,
+                                                                     metadata=[("mine-bin", b"\1")])
+            assert (response == large and ("first", "1") in done.initial_metadata()
+                    and ("last-bin", b"\0\xff") in done.trailing_metadata())
             assert {"accepted-rows", "x-request-id"} <= set(dict(done.trailing_metadata()))
             assert server.calls[0].metadata["mine-bin"] == b"\1"
             assert result(begin(through, b"y" * 1000))[:2] == (0, [b"y" * 1000] * 300)
@@ -94,7 +98,8 @@ def test_the_four_kinds_of_calls(subject):
 
 
 def test_each_status_reaches_the_client_and_counts_as_one_of_http(subject):
-    statuses = dict(enumerate([499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 404, 500, 503, 500, 401], 1))
+    statuses = dict(
+        enumerate([499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 404, 500, 503, 500, 401], 1))
     with GrpcServer(*((fails if code % 2 else fails_late)(code) for code in statuses)) as server:
         sidecar = subject.serve(server.port)
         with channel(sidecar.port) as through:
@@ -103,16 +108,19 @@ def test_each_status_reaches_the_client_and_counts_as_one_of_http(subject):
                 assert (got.code, got.details) == (code, "from the server")
     for code, status in statuses.items():
         assert line_of(sidecar, f"/status/{code}").items() >= {"status": status, "grpc_status": code}.items()
-    assert subject.counted("outrider_grpc_requests_total", grpc_code="14") == subject.counted("outrider_http_requests_total", code="503") == 1
+    assert subject.counted("outrider_grpc_requests_total",
+                           grpc_code="14") == subject.counted("outrider_http_requests_total", code="503") == 1
 
 
 @pytest.mark.parametrize("safe, key, script, code, calls", [
-    (False, False, fails(14), 14, 1), (True, False, fails(14), 0, 2), (False, True, fails(14), 0, 2), (True, False, fails(3), 3, 1),
+    (False, False, fails(14), 14, 1),
+    (True, False, fails(14), 0, 2), (False, True, fails(14), 0, 2), (True, False, fails(3), 3, 1),
     (True, False, fails_late(14), 14, 1), (True, False, fails(14, grpc_retry_pushback_ms="-1"), 14, 1),
-    (True, False, fails(14, grpc_retry_pushback_ms="1"), 0, 2), (True, False, fails(14, grpc_retry_pushback_ms="5000"), 14, 1)])
+    (True, False, fails(14, grpc_retry_pushback_ms="1"), 0, 2),
+    (True, False, fails(14, grpc_retry_pushback_ms="5000"), 14, 1)])
 def test_retries_need_a_key_or_a_safe_route_and_trailers_only(subject, safe, key, script, code, calls):
     with GrpcServer(script, echo) as server:
-        sidecar = subject.serve(server.port, safe=safe, upstream_deduplicates=True, retry=AMPLE,
+        sidecar = subject.serve(server.port, safe=safe, upstream_deduplicates=True, retry=GENEROUS_RETRY,
                                 idempotency={"store": "keys"}, more=STORE)
         got = call(sidecar, b"same", **({"idempotency_key": fresh_key()} if key else {}))
         assert (got.code, len(server.calls), got.messages == [b"same"]) == (code, calls, code == 0)
@@ -120,7 +128,8 @@ def test_retries_need_a_key_or_a_safe_route_and_trailers_only(subject, safe, key
 
 def test_a_hedge_wins_and_the_loser_is_cancelled(subject):
     with GrpcServer(slow := Hangs(), echo) as server:
-        assert call(subject.serve(server.port, safe=True, retry=AMPLE, hedge={"after": "200ms"}))[:2] == (0, [b"x"])
+        assert call(subject.serve(server.port, safe=True, retry=GENEROUS_RETRY, hedge={"after": "200ms"}))[
+            :2] == (0, [b"x"])
         assert slow.ended.wait(10)
 
 
@@ -134,16 +143,19 @@ def test_a_cancel_reaches_the_server(subject):
 
 @pytest.mark.parametrize("keys, sent, left", [
     ({}, {"timeout": None}, None), ({}, {"timeout": 1000}, 1000), ({"timeout": "5m"}, {"timeout": 1000}, 300),
-    ({}, {"timeout": 1000, "outrider_deadline_ms": "50000"}, 50), ({}, {"timeout": None, "idempotency_key": fresh_key()}, 300)])
-def test_the_smallest_deadline_is_written_anew(subject, keys, sent, left):
+    ({}, {"timeout": 1000, "outrider_deadline_ms": "50000"}, 50),
+    ({}, {"timeout": None, "idempotency_key": fresh_key()}, 300)])
+def test_the_smallest_deadline_is_rewritten(subject, keys, sent, left):
     subject.sidecar.inbound = {"trust_forwarded": True}
     with GrpcServer() as server:
-        assert call(subject.serve(server.port, idempotency={"store": "keys"}, more=STORE, **keys), **sent).code == 0
+        assert call(subject.serve(server.port, idempotency={"store": "keys"}, more=STORE, **keys),
+                    **sent).code == 0
     (seen,) = server.calls
     if left is None:
         assert seen.time_left > 1e6 and "outrider-deadline-ms" not in seen.metadata
     else:
-        assert (seen.time_left, int(seen.metadata["outrider-deadline-ms"]) / 1000) == pytest.approx((left, left), abs=15)
+        assert (seen.time_left,
+                int(seen.metadata["outrider-deadline-ms"]) / 1000) == pytest.approx((left, left), abs=15)
 
 
 @pytest.mark.parametrize("first", [(), (b"first",)])
@@ -176,7 +188,8 @@ def test_per_try_timeout_ends_with_the_head_of_a_stream(subject):
         yield from requests
         time.sleep(1.2)
 
-    with GrpcServer(script) as server, channel(subject.serve(server.port, retry={"per_try_timeout": "1s"}).port) as through:
+    with GrpcServer(script) as server, \
+         channel(subject.serve(server.port, retry={"per_try_timeout": "1s"}).port) as through:
         (talk := Talk(through)).say(b"a")
         assert talk.end().code == 0
 
@@ -186,7 +199,8 @@ def test_failures_in_trailers_eject_an_endpoint_and_short_deadlines_do_not(subje
         time.sleep(0.0185)
         stream.head(200, [("grpc-status", "4")], end=True)
 
-    with Http2Upstream(at_the_deadline) as server, Http2Upstream(lambda s: s.head(200, [("grpc-status", "0")], end=True)) as other:
+    with Http2Upstream(at_the_deadline) as server, \
+         Http2Upstream(lambda s: s.head(200, [("grpc-status", "0")], end=True)) as other:
         sidecar = subject.serve(server.port, other.port, cluster_keys=STRICT)
         for _ in range(10):
             assert raw_call(sidecar, ("grpc-timeout", "20m")).one("grpc-status") in (b"0", b"4")
@@ -197,7 +211,8 @@ def test_failures_in_trailers_eject_an_endpoint_and_short_deadlines_do_not(subje
 
 
 @pytest.mark.parametrize("keys, code", [
-    ({}, 14), ({"match": {"path": "/other"}}, 12), ({"fault": {"abort": 403}}, 7), ({"rate_limit": {"rate": 0.01}}, 8),
+    ({}, 14),
+    ({"match": {"path": "/other"}}, 12), ({"fault": {"abort": 403}}, 7), ({"rate_limit": {"rate": 0.01}}, 8),
     ({"idempotency": {"store": "keys", "require": True}, "more": STORE}, 3)])
 def test_own_failures_are_trailers_only(subject, keys, code):
     sidecar = subject.serve(free_port(), cluster_keys={"limits": {"hold": "0s"}}, **keys)
@@ -208,7 +223,8 @@ def test_own_failures_are_trailers_only(subject, keys, code):
 
 
 def raw_call(sidecar, *fields):
-    return sidecar.get("/t.T/M", method="POST", body=bytes(5), fields=[("Content-Type", "application/grpc"), *fields])
+    return sidecar.get("/t.T/M", method="POST", body=bytes(5),
+                       fields=[("Content-Type", "application/grpc"), *fields])
 
 
 def test_bad_metadata_of_one_client_does_not_end_the_stream_of_another(subject):
@@ -218,8 +234,8 @@ def test_bad_metadata_of_one_client_does_not_end_the_stream_of_another(subject):
             assert raw_call(sidecar, ("X-Bin", value)).one("grpc-status") == b"3"
         for value in ("", "QQ", "QQ==", "QUI=", "QUJD"):
             assert (b"grpc-status", b"0") in raw_call(sidecar, ("X-Bin", value)).trailers
-        answer = raw_call(sidecar, ("x", "a" * 20_000))
-        assert answer.one("grpc-status") == b"8" and answer.one("proxy-status")
+        response = raw_call(sidecar, ("x", "a" * 20_000))
+        assert response.one("grpc-status") == b"8" and response.one("proxy-status")
         talk.say(b"b")
         assert talk.end().code == 0
 
@@ -250,7 +266,8 @@ def begun(stream):
 @pytest.mark.parametrize("safe, code", [(False, 13), (True, 14)])
 @pytest.mark.parametrize("script", [
     lambda s: s.connection.close(), lambda s: begun(s).reset(INTERNAL_ERROR), lambda s: s.head(200, end=True),
-    lambda s: begun(s).data(bytes(5), end=True), lambda s: (begun(s).data(b"\0\0\0\0\7half"), s.connection.close())])
+    lambda s: begun(s).data(bytes(5), end=True),
+    lambda s: (begun(s).data(b"\0\0\0\0\7half"), s.connection.close())])
 def test_a_lost_call_is_unavailable_only_if_a_client_may_repeat_it(subject, script, safe, code):
     with Http2Upstream(script) as upstream:
         assert call(subject.serve(upstream.port, safe=safe)).code == code
@@ -261,7 +278,8 @@ def test_a_lost_call_is_unavailable_only_if_a_client_may_repeat_it(subject, scri
 def test_a_replay_has_messages_status_and_trailers(kind):
     scripts = {0: with_metadata, 5: fails(5, why="gone"), 13: fails_late(13)}
     with GrpcServer(*scripts.values()) as server, StoreKind(kind) as store:
-        with Sidecar(route(cluster="app", idempotency={"store": "keys"}) + cluster("app", server.port) + store.table()) as sidecar:
+        with Sidecar(route(cluster="app", idempotency={"store": "keys"}) + cluster("app", server.port)
+                     + store.table()) as sidecar:
             firsts = {key: call(sidecar, idempotency_key=key) for key in [fresh_key() for _ in scripts]}
             assert [first.code for first in firsts.values()] == list(scripts)
             if store.durable:
@@ -269,15 +287,17 @@ def test_a_replay_has_messages_status_and_trailers(kind):
                 sidecar.start()
             for (key, first), name in zip(firsts.items(), ("last-bin", "why", None)):
                 again = call(sidecar, idempotency_key=key)
-                assert again[:3] == first[:3] and {**again.head, **again.trailers}["idempotent-replayed"] == "true"
+                assert again[:3] == first[:3] and {**again.head,
+                                                   **again.trailers}["idempotent-replayed"] == "true"
                 assert name is None or again.trailers[name] == first.trailers[name]
     assert len(server.calls) == 3
 
 
 def test_what_a_key_refuses(subject):
     with GrpcServer(Hangs(), echo) as server:
-        sidecar = subject.serve(server.port, more=STORE, idempotency={"store": "keys", "in_flight": "conflict", "max_request": "4KiB",
-                                                                      "max_response": "1KiB"})
+        sidecar = subject.serve(server.port, more=STORE,
+                                idempotency={"store": "keys", "in_flight": "conflict", "max_request": "4KiB",
+                                             "max_response": "1KiB"})
         with channel(sidecar.port) as through:
             first = begin(through, idempotency_key=(key := fresh_key()))
             wait_until(lambda: server.calls)
@@ -288,7 +308,8 @@ def test_what_a_key_refuses(subject):
             server.scripts[0].go.set()
             assert result(first).code == 0
         key = fresh_key()
-        assert [call(sidecar, b"x" * 2000, idempotency_key=key)[:2] for _ in range(2)] == [(0, [b"x" * 2000]), (9, [])]
+        assert [call(sidecar, b"x" * 2000, idempotency_key=key)[:2]
+                for _ in range(2)] == [(0, [b"x" * 2000]), (9, [])]
 
 
 def test_a_response_without_a_status_makes_the_outcome_unknown(subject):
@@ -296,7 +317,8 @@ def test_a_response_without_a_status_makes_the_outcome_unknown(subject):
         sidecar, key = subject.serve(upstream.port, idempotency={"store": "keys"}, more=STORE), fresh_key()
         assert call(sidecar, idempotency_key=key).code == 14
         got = call(sidecar, idempotency_key=key)
-        assert got.code == 9 and sidecar.admin("/idempotency/keys/" + got.trailers["outrider-key"]).status == 200
+        assert (got.code == 9
+                and sidecar.admin("/idempotency/keys/" + got.trailers["outrider-key"]).status == 200)
 
 
 def test_not_executed_releases_the_key_of_the_codes_that_it_names(subject):
@@ -323,7 +345,8 @@ def test_only_a_rejection_lets_other_credentials_execute_a_key(subject, code, ex
 
 def test_without_its_grpc_timeout_a_call_with_a_key_outlives_its_client(subject):
     with GrpcServer(slow := Hangs()) as server:
-        sidecar = subject.serve(server.port, idempotency={"store": "keys"}, more=STORE, headers={"request": {"remove": ["grpc-timeout"]}})
+        sidecar = subject.serve(server.port, idempotency={"store": "keys"}, more=STORE,
+                                headers={"request": {"remove": ["grpc-timeout"]}})
         assert call(sidecar, timeout=0.5, idempotency_key=(key := fresh_key())).code == 4
         assert not slow.ended.wait(0.1)
         slow.go.set()
@@ -332,7 +355,8 @@ def test_without_its_grpc_timeout_a_call_with_a_key_outlives_its_client(subject)
 
 def test_health_checks_ask_for_the_service(subject):
     with GrpcServer() as server:
-        health = {"kind": "grpc", "service": "t.T", "interval": "200ms", "timeout": "200ms", "unhealthy_after": 1, "healthy_after": 1}
+        health = {"kind": "grpc", "service": "t.T", "interval": "200ms", "timeout": "200ms",
+                  "unhealthy_after": 1, "healthy_after": 1}
         sidecar = subject.serve(server.port, cluster_keys={"health": health})
         wait_until(lambda: "grpc-status 5" in str(endpoint_of(sidecar, server.port)))
         for status, state in ((1, "healthy"), (2, "unhealthy")):
@@ -341,11 +365,12 @@ def test_health_checks_ask_for_the_service(subject):
 
 
 def test_a_stream_outlives_a_reload_and_ends_whole_in_a_drain():
-    with GrpcServer() as old, GrpcServer() as new, Sidecar(route(cluster="old") + cluster("old", old.port), drain={"timeout": "30s"}) as sidecar:
+    with GrpcServer() as old, GrpcServer() as new, \
+         Sidecar(route(cluster="old") + cluster("old", old.port), drain={"timeout": "30s"}) as sidecar:
         with channel(sidecar.port) as through:
             (talk := Talk(through)).say(b"a")
             assert sidecar.reload(route(cluster="new") + cluster("new", new.port))[0] == 200
-            sidecar.json("/clusters")  # the worker answers this behind its new configuration
+            sidecar.json("/clusters")  # the worker serves this after its new configuration
             assert (result(begin(through)).code, len(new.calls)) == (0, 1)
             sidecar.signal(signal.SIGTERM)
             wait_until(lambda: call(sidecar).code == 14)
@@ -356,11 +381,15 @@ def test_a_stream_outlives_a_reload_and_ends_whole_in_a_drain():
 
 def test_a_call_passes_two_sidecars_and_reaches_its_server_by_mutual_tls():
     secure = {"tls": "mutual", "server_name": "ledger.internal"}
-    credentials = grpc.ssl_server_credentials([(LEDGER.key.read_bytes(), LEDGER.chain)], ROOT.root, require_client_auth=True)
+    credentials = grpc.ssl_server_credentials([(LEDGER.key.read_bytes(), LEDGER.chain)], ROOT.root,
+                                              require_client_auth=True)
     with GrpcServer(credentials=credentials) as server, TlsUpstream() as without_h2:
-        with TlsSidecar(route("ops", match={"path": "/t.T/Ops"}, callers=[ADMIN.name], cluster="app") + route(cluster="app")
-                        + cluster("app", server.port, health={"kind": "grpc", "timeout": "2s"}, **secure)) as far:
-            with TlsSidecar(route(cluster="far") + cluster("far", far.port, **secure), own=WEB, tls="off") as near:
+        with TlsSidecar(route("ops", match={"path": "/t.T/Ops"}, callers=[ADMIN.name], cluster="app")
+                        + route(cluster="app")
+                        + cluster("app", server.port, health={"kind": "grpc", "timeout": "2s"},
+                                  **secure)) as far:
+            with TlsSidecar(route(cluster="far") + cluster("far", far.port, **secure), own=WEB,
+                            tls="off") as near:
                 assert call(near, b"x" * 200_000)[:2] == (0, [b"x" * 200_000])
                 assert server.calls[0].metadata["outrider-caller"] == WEB.name
                 assert call(near, method="/t.T/Ops").code == 7
@@ -372,7 +401,8 @@ def test_a_call_passes_two_sidecars_and_reaches_its_server_by_mutual_tls():
 def test_calls_reach_the_leader_through_every_member():
     group = Group(kind=GrpcServer, hold="15s")
     for sidecar in group.sidecars:
-        sidecar.body = sidecar.body.partition("[[cluster]]")[0] + cluster("app", sidecar.ledger.port, health={"kind": "grpc", "timeout": "2s"})
+        sidecar.body = (sidecar.body.partition("[[cluster]]")[0]
+                        + cluster("app", sidecar.ledger.port, health={"kind": "grpc", "timeout": "2s"}))
     with group:
         leader = group.leader()
         assert [call(sidecar)[:2] for sidecar in group.sidecars] == [(0, [b"x"])] * 3
@@ -384,4 +414,5 @@ def test_calls_reach_the_leader_through_every_member():
             leader.kill()
             assert talk.end().code == 13
         assert call(follower).code == 0
-        assert int(group.leader(besides=[leader]).ledger.calls[-1].metadata["outrider-fencing-token"]) > int(token)
+        assert (int(group.leader(besides=[leader]).ledger.calls[-1].metadata["outrider-fencing-token"])
+                > int(token))

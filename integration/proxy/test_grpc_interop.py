@@ -4,7 +4,7 @@ import pytest
 from harness import frames as f
 from harness.grpc_peers import GrpcServer, call, grpc
 from harness.http2_upstream import Http2Upstream
-from harness.resilience import Subject, calm
+from harness.resilience import Subject, wait_until_idle
 
 GRPC = [("content-type", "application/grpc"), ("te", "trailers")]
 STORE = '\n[store.keys]\nkind = "memory"\n'
@@ -20,7 +20,7 @@ def running():
 @pytest.fixture
 def serve(running):
     yield lambda *arguments, **keys: running.serve(*arguments, more=STORE, **keys)
-    calm(running.sidecar)
+    wait_until_idle(running.sidecar)
 
 
 @pytest.mark.parametrize("key", [[], [("idempotency-key", "empty")]], ids=["plain", "keyed"])

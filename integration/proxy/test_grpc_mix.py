@@ -1,7 +1,8 @@
-"""Calls with and without keys, while clients cancel, upstreams refuse and break, and the sidecar reloads, drains and is killed.
+"""Calls with and without keys, while clients cancel, upstreams refuse and break, and the sidecar reloads,
+drains and is killed.
 
-No call takes effect twice, each success took effect, and each response is its own call's. OUTRIDER_SEED and OUTRIDER_MIX_ROUNDS
-make other and longer runs.
+No call takes effect twice, each success took effect, and each response is its own call's. OUTRIDER_SEED and
+OUTRIDER_MIX_ROUNDS make other and longer runs.
 """
 import collections
 import concurrent.futures
@@ -12,11 +13,11 @@ import signal
 import threading
 import time
 
-from harness.grpc_peers import begin, channel, result
 from harness import SEED
+from harness.grpc_peers import begin, channel, result
 from harness.http2_upstream import INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, REFUSED_STREAM, Http2Upstream
 from harness.keyed import StoreKind
-from harness.resilience import AMPLE, calm
+from harness.resilience import GENEROUS_RETRY, wait_until_idle
 from harness.sidecar import Sidecar, cluster, route, wait_until
 
 ROUNDS = int(os.environ.get("OUTRIDER_MIX_ROUNDS", 12))
@@ -55,7 +56,8 @@ class Mix:
             keys = {"idempotency_key": name} if kind == "keyed" else {}
             for _ in range(2 if keys else 1):
                 timeout = rng.choice([60] * 9 + [0.01])
-                calls = [begin(through, message, f"/{kind}/M", timeout, wait_for_ready=True, **keys) for _ in range(rng.randint(1, 2) if keys else 1)]
+                calls = [begin(through, message, f"/{kind}/M", timeout, wait_for_ready=True, **keys)
+                         for _ in range(rng.randint(1, 2) if keys else 1)]
                 if rng.random() < 0.2:
                     time.sleep(rng.random() / 100)
                     calls[0].cancel()
@@ -68,19 +70,24 @@ class Mix:
 
 def test_no_call_takes_effect_twice():
     mix, rng = Mix(), random.Random(SEED)
-    with Http2Upstream(mix.serve) as wide, Http2Upstream(mix.serve, {MAX_CONCURRENT_STREAMS: 2}) as narrow, StoreKind("log") as store:
+    with Http2Upstream(mix.serve) as wide, Http2Upstream(mix.serve, {MAX_CONCURRENT_STREAMS: 2}) as narrow, \
+         StoreKind("log") as store:
         def settings():
             name = rng.choice("ab")
-            return (route("safe", match={"path_prefix": "/safe"}, cluster=name, safe=True, retry=AMPLE, hedge={"after": "5ms"},
-                          mirror={"cluster": "shadow"})
-                    + route("plain", match={"path_prefix": "/plain"}, cluster=name, retry=AMPLE)
-                    + route(cluster=name, idempotency={"store": "keys"}) + store.table() + cluster("shadow", narrow.port)
-                    + cluster(name, *rng.sample([wide.port, narrow.port], rng.randint(1, 2)), idle_timeout=rng.choice(["2ms", "1m"]),
+            return (route("safe", match={"path_prefix": "/safe"}, cluster=name, safe=True,
+                          retry=GENEROUS_RETRY, hedge={"after": "5ms"}, mirror={"cluster": "shadow"})
+                    + route("plain", match={"path_prefix": "/plain"}, cluster=name, retry=GENEROUS_RETRY)
+                    + route(cluster=name, idempotency={"store": "keys"})
+                    + store.table() + cluster("shadow", narrow.port)
+                    + cluster(name, *rng.sample([wide.port, narrow.port], rng.randint(1, 2)),
+                              idle_timeout=rng.choice(["2ms", "1m"]),
                               connect_timeout="20s", limits={"max_connections": rng.choice([0, 0, 2, 4])}))
 
         with Sidecar(settings(), workers=2) as sidecar:
-            with channel(sidecar.port) as one, channel(sidecar.port) as other, concurrent.futures.ThreadPoolExecutor(8) as threads:
-                clients = [threads.submit(mix.client, through, number) for number, through in enumerate([one, other] * 4)]
+            with channel(sidecar.port) as one, channel(sidecar.port) as other, \
+                 concurrent.futures.ThreadPoolExecutor(8) as threads:
+                clients = [threads.submit(mix.client, through, number)
+                           for number, through in enumerate([one, other] * 4)]
                 try:
                     for number in range(1, ROUNDS + 1):
                         if number % 12 == 5:
@@ -97,6 +104,7 @@ def test_no_call_takes_effect_twice():
                     mix.stopping.set()
                 for client in clients:
                     client.result()
-            calm(sidecar)
-    assert [name for name, times in collections.Counter(mix.executed).items() if times > 1 and not name.startswith(b"safe")] == []
+            wait_until_idle(sidecar)
+    assert [name for name, times in collections.Counter(mix.executed).items()
+            if times > 1 and not name.startswith(b"safe")] == []
     assert set(mix.succeeded) <= set(mix.executed) and any(mix.replays)

@@ -3,22 +3,24 @@ import pathlib
 import subprocess
 import time
 
+from harness import free_port, node_environment
 from harness.grpc_peers import GrpcServer, channel
-from harness import node_environment
-from harness.sidecar import Sidecar, cluster, free_port, route
+from harness.sidecar import Sidecar, cluster, route
 from test_grpc import STORE, Talk
 
 
 def test_grpc_js_on_both_sides():
     environment = node_environment("@grpc/grpc-js")
     port = free_port()
-    with Sidecar(route(cluster="app", idempotency={"store": "keys"}) + cluster("app", port) + STORE) as sidecar:
-        subprocess.run(["node", pathlib.Path(__file__).with_name("grpc_js.js"), str(port), str(sidecar.port)], check=True,
-                       env=environment, timeout=200)
+    with Sidecar(route(cluster="app", idempotency={"store": "keys"}) + cluster("app", port)
+                 + STORE) as sidecar:
+        subprocess.run(["node", pathlib.Path(__file__).with_name("grpc_js.js"), str(port), str(sidecar.port)],
+                       check=True, env=environment, timeout=200)
 
 
 def test_a_stream_may_be_silent_for_longer_than_the_default_limits():
-    with GrpcServer() as server, Sidecar(route(cluster="app") + cluster("app", server.port), inbound={"idle_timeout": "5s"}) as sidecar:
+    with GrpcServer() as server, Sidecar(route(cluster="app") + cluster("app", server.port),
+                                         inbound={"idle_timeout": "5s"}) as sidecar:
         with channel(sidecar.port) as through:
             (talk := Talk(through, timeout=None)).say(b"a")
             time.sleep(62)  # read_timeout's default is the longest

@@ -1,4 +1,5 @@
-"""What a client may not send: every refused framing gets its status, a close, and nothing of it served or forwarded.
+"""What a client may not send: every refused framing gets its status, a close, and nothing of it served or
+forwarded.
 And what only looks odd: it passes, cleaned."""
 import json
 import socket
@@ -7,9 +8,10 @@ import time
 
 import pytest
 
+from harness import AS_PEER
 from harness.corpus import CASES, CHUNKED, GET, POST, SMUGGLED, case_id
-from harness import AS_PEER, Bench
-from harness.upstream import answer_ok
+from harness.under_test import Bench
+from harness.upstream import respond_ok
 from harness.wire import ProtocolError, chunked
 
 # Only on shared connections could one client's bytes reach another client.
@@ -17,14 +19,15 @@ PROXY_OPTIONS = {"listener": {"half_close": True}, "cluster": {"reuse": "always"
 
 
 def assert_refusal(response, statuses):
-    """An answer outrider made itself, after which nothing else is served."""
+    """A response outrider made itself, after which nothing else is served."""
     if AS_PEER:
         assert 400 <= response.status < 600, response.status
         return
     assert response.status in statuses, f"{response.status} {response.body[:200]!r}, expected {statuses}"
     assert response.version == b"HTTP/1.1"
     assert response.closes, f"no Connection: close in {response.fields}"
-    assert (response.one("content-type") or b"").split(b";")[0] == b"application/problem+json", response.fields
+    assert (response.one("content-type") or b"").split(b";")[0] == b"application/problem+json", \
+           response.fields
     assert response.one("proxy-status"), f"no Proxy-Status in {response.fields}"
     problem = json.loads(response.body)
     assert problem.get("status") == response.status, problem
@@ -54,7 +57,8 @@ SMALL = [case for case in CASES if len(case.raw) < 4096]
 
 @pytest.mark.parametrize("case", SMALL[::7], ids=case_id)
 def test_refused_after_a_good_request(bench, case, rng):
-    """Pipelined behind a good request, in pieces: the good one is answered, then the refusal, then the close."""
+    """Pipelined behind a good request, in pieces: the good one is served, then the refusal, then the
+    close."""
     with bench.proxy.client(rng=rng) as client:
         client.send_in_background(b"GET /good HTTP/1.1\r\nHost: a.example\r\n\r\n" + case.raw + SMUGGLED)
         first = client.response()
@@ -65,7 +69,7 @@ def test_refused_after_a_good_request(bench, case, rng):
     assert [request.target for request in bench.reached(fence)] == [b"/good"]
 
 
-# --- limits that are configured ------------------------------------------------------------------------------------
+# --- limits that are configured -----------------------------------------------------------------------------
 
 @pytest.fixture(scope="module")
 def limited():
@@ -122,7 +126,7 @@ def test_limit_is_not_met_by_what_fits(limits):
 
 
 @pytest.mark.parametrize("first", [b"", GET + b"\r\n"], ids=["new", "kept"])
-def test_silent_connection_is_closed_without_an_answer(limits, first):
+def test_silent_connection_is_closed_without_a_response(limits, first):
     with limits.proxy.client() as client:
         if first:
             assert client.request(first).status == 200
@@ -131,7 +135,7 @@ def test_silent_connection_is_closed_without_an_answer(limits, first):
         assert time.monotonic() - started >= 0.3
 
 
-# --- odd but lawful ------------------------------------------------------------------------------------------------
+# --- odd but lawful -----------------------------------------------------------------------------------------
 
 def one_request(bench, fence):
     reached = bench.reached(fence)
@@ -160,16 +164,18 @@ LOOKALIKES = [
     ("chunked-ext-name", CHUNKED + b"5;a\r\nhello\r\n0;b\r\n\r\n", b"hello", True),
     ("chunked-ext-quoted", CHUNKED + b'5;a="b c;d"\r\nhello\r\n0\r\n\r\n', b"hello", True),
     ("chunked-leading-zeros", CHUNKED + b"0005\r\nhello\r\n0000\r\n\r\n", b"hello", True),
-    ("chunked-hex-cases", CHUNKED + b"A\r\n0123456789\r\na\r\n0123456789\r\n0\r\n\r\n", b"0123456789" * 2, True),
+    ("chunked-hex-cases", CHUNKED + b"A\r\n0123456789\r\na\r\n0123456789\r\n0\r\n\r\n",
+     b"0123456789" * 2, True),
     ("body-holds-crlf", POST + b"Content-Length: 9\r\n\r\n\r\n0\r\n\r\n\r\n", b"\r\n0\r\n\r\n\r\n", True),
     ("body-holds-request", POST + b"Content-Length: %d\r\n\r\n" % len(SMUGGLED) + SMUGGLED, SMUGGLED, True),
     ("chunk-holds-request", CHUNKED + chunked(SMUGGLED), SMUGGLED, True),
     ("body-zero", POST + b"Content-Length: 0\r\n\r\n", b"", True),
     ("post-without-body", POST + b"\r\n", b"", True),
     ("get-with-body", GET + b"Content-Length: 5\r\n\r\nhello", b"hello", True),
-    ("get-with-chunked-body", GET + b"Transfer-Encoding: chunked\r\n\r\n" + chunked(b"hello"), b"hello", True),
-    ("delete-with-body", b"DELETE /case HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhello", b"hello", True),
-    ("connection-close", GET + b"Connection: close\r\n\r\n", b"", False),
+    ("get-with-chunked-body",
+     GET + b"Transfer-Encoding: chunked\r\n\r\n" + chunked(b"hello"), b"hello", True),
+    ("delete-with-body", b"DELETE /case HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhello", b"hello",
+     True), ("connection-close", GET + b"Connection: close\r\n\r\n", b"", False),
     ("http10", b"GET /case HTTP/1.0\r\nHost: a.example\r\n\r\n", b"", False),
     ("http10-without-host", b"GET /case HTTP/1.0\r\n\r\n", b"", False),
     ("http10-post", b"POST /case HTTP/1.0\r\nContent-Length: 5\r\n\r\nhello", b"hello", False),
@@ -238,14 +244,16 @@ def test_target_passes_unchanged(with_raw_paths, target):
     bench.check()
 
 
-VALUES = [b"", b"a", b"a b", b"a\tb", b"\xe4\xf6\xfc", b"\x80\xff", b'"a, b"', b"a:b", b"{}[]()<>@,;:\\\"/?=", b"a  b"]
+VALUES = [b"", b"a", b"a b", b"a\tb", b"\xe4\xf6\xfc", b"\x80\xff", b'"a, b"', b"a:b", b"{}[]()<>@,;:\\\"/?=",
+          b"a  b"]
 
 
 @pytest.mark.parametrize("value", VALUES, ids=repr)
 def test_value_passes_unchanged_both_ways(bench, value):
     def echo(exchange):
         exchange.read_body()
-        exchange.reply(fields=[(b"X-Echo", exchange.request.one("x-case") or b"")], body=exchange.request.target)
+        exchange.reply(fields=[(b"X-Echo", exchange.request.one("x-case") or b"")],
+                       body=exchange.request.target)
 
     bench.upstream.script = echo
     with bench.proxy.client() as client:
@@ -268,9 +276,11 @@ ABSOLUTE = [
 ]
 
 
-@pytest.mark.parametrize("target, field, host, path", [pytest.param(*rest, id=name) for name, *rest in ABSOLUTE])
+@pytest.mark.parametrize("target, field, host, path",
+                         [pytest.param(*rest, id=name) for name, *rest in ABSOLUTE])
 def test_absolute_form_decides_the_host(bench, target, field, host, path):
-    """RFC 9112 3.2.2: the Host field is replaced by the target's authority, and the target goes on in origin form."""
+    """RFC 9112 3.2.2: the Host field is replaced by the target's authority, and the target goes on in origin
+    form."""
     with bench.proxy.client() as client:
         response = client.request(b"GET %s HTTP/1.1\r\nHost: %s\r\n\r\n" % (target, field))
         if response.status != 200 and (not field or path.startswith(b"/?")):
@@ -282,7 +292,7 @@ def test_absolute_form_decides_the_host(bench, target, field, host, path):
     assert request.target == path
 
 
-# --- the standard leaves a choice: refused cleanly, or passed cleanly --------------------------------------------
+# --- the standard leaves a choice: refused cleanly, or passed cleanly ---------------------------------------
 
 CHOICES = [
     ("te-leading-tab", POST + b"Transfer-Encoding:\tchunked\r\n\r\n" + chunked(b"hello"), b"hello"),
@@ -308,8 +318,8 @@ CHOICES = [
     ("one-byte-chunks-200000", CHUNKED + b"1\r\nX\r\n" * 200000 + b"0\r\n\r\n", b"X" * 200000),
     ("trailer-host", CHUNKED + b"5\r\nhello\r\n0\r\nHost: evil.example\r\n\r\n", b"hello"),
     ("trailer-content-length", CHUNKED + b"5\r\nhello\r\n0\r\nContent-Length: 50\r\n\r\n", b"hello"),
-    ("trailer-transfer-encoding", CHUNKED + b"5\r\nhello\r\n0\r\nTransfer-Encoding: chunked\r\n\r\n", b"hello"),
-    ("trailer-connection", CHUNKED + b"5\r\nhello\r\n0\r\nConnection: close\r\n\r\n", b"hello"),
+    ("trailer-transfer-encoding", CHUNKED + b"5\r\nhello\r\n0\r\nTransfer-Encoding: chunked\r\n\r\n",
+     b"hello"), ("trailer-connection", CHUNKED + b"5\r\nhello\r\n0\r\nConnection: close\r\n\r\n", b"hello"),
     ("trailer-authorization", CHUNKED + b"5\r\nhello\r\n0\r\nAuthorization: evil\r\n\r\n", b"hello"),
     ("trailer-content-type", CHUNKED + b"5\r\nhello\r\n0\r\nContent-Type: evil\r\n\r\n", b"hello"),
     ("trailer-cookie", CHUNKED + b"5\r\nhello\r\n0\r\nCookie: evil\r\n\r\n", b"hello"),
@@ -340,21 +350,23 @@ def test_refused_or_passed_cleanly(bench, raw, body):
     assert request.body == body
     assert all(b"evil" not in value and value != b"50" for _, value in request.trailers), request.trailers
     assert not {name.lower() for name, _ in request.trailers} & {
-        b"host", b"content-length", b"transfer-encoding", b"connection", b"authorization", b"content-type", b"cookie",
-        b"x-forwarded-for"}, request.trailers
+        b"host", b"content-length", b"transfer-encoding", b"connection", b"authorization", b"content-type",
+        b"cookie", b"x-forwarded-for"}, request.trailers
 
 
 def test_a_name_with_an_underscore_does_not_stand_for_framing(bench):
     with bench.proxy.client() as client:
-        assert client.request(POST + b"Transfer_Encoding: chunked\r\nContent-Length: 5\r\n\r\nhello").status == 200
+        assert client.request(POST
+                              + b"Transfer_Encoding: chunked\r\nContent-Length: 5\r\n\r\nhello").status == 200
     request = one_request(bench, bench.fence())
     assert request.framing == "length" and request.body == b"hello"
 
 
-# --- row 13: fields named by Connection ---------------------------------------------------------------------------
+# --- row 13: fields named by Connection ---------------------------------------------------------------------
 
-@pytest.mark.parametrize("named", [b"X-Forwarded-For", b"X-Forwarded-Proto", b"X-Forwarded-Host", b"X-Request-Id",
-                                   b"traceparent", b"Via", b"x-forwarded-for, VIA, x-request-id"])
+@pytest.mark.parametrize("named",
+                         [b"X-Forwarded-For", b"X-Forwarded-Proto", b"X-Forwarded-Host", b"X-Request-Id",
+                          b"traceparent", b"Via", b"x-forwarded-for, VIA, x-request-id"])
 def test_connection_cannot_strip_what_outrider_adds(bench, named):
     with bench.proxy.client() as client:
         assert client.request(GET + b"Connection: keep-alive, " + named + b"\r\n\r\n").status == 200
@@ -382,15 +394,16 @@ def test_connection_cannot_strip_framing(bench, named, raw, body):
 
 def test_connection_strips_what_it_names(bench):
     with bench.proxy.client() as client:
-        assert client.request(GET + b"Connection: X-Secret\r\nX-Secret: a\r\nx-secret: b\r\nX-Public: c\r\n\r\n").status == 200
+        assert client.request(
+            GET + b"Connection: X-Secret\r\nX-Secret: a\r\nx-secret: b\r\nX-Public: c\r\n\r\n").status == 200
     request = one_request(bench, bench.fence())
     assert request.one("x-secret") is None and request.one("x-public") == b"c"
 
 
-# --- row 12: HTTP/1.0 ---------------------------------------------------------------------------------------------
+# --- row 12: HTTP/1.0 ---------------------------------------------------------------------------------------
 
-def test_http10_keep_alive_is_answered_consistently(bench):
-    """Kept only when the answer says so; never a chunked answer."""
+def test_http10_keep_alive_is_served_consistently(bench):
+    """Kept only when the response says so; never a chunked response."""
     with bench.proxy.client() as client:
         response = client.request(b"GET /case HTTP/1.0\r\nHost: a.example\r\nConnection: keep-alive\r\n\r\n")
         assert response.status == 200 and response.framing in ("length", "close")
@@ -399,8 +412,9 @@ def test_http10_keep_alive_is_answered_consistently(bench):
         client.assert_closed()
 
 
-def test_http10_chunked_answer_is_unchunked(bench):
-    bench.upstream.script = lambda exchange: (exchange.read_body(), exchange.reply(body=b"hello" * 1000, framing="chunked"))
+def test_http10_chunked_response_is_unchunked(bench):
+    bench.upstream.script = lambda exchange: (exchange.read_body(),
+                                              exchange.reply(body=b"hello" * 1000, framing="chunked"))
     with bench.proxy.client() as client:
         client.send(b"GET /case HTTP/1.0\r\nHost: a.example\r\n\r\n")
         response = client.response()
@@ -409,7 +423,7 @@ def test_http10_chunked_answer_is_unchunked(bench):
         client.assert_closed()
 
 
-# --- rows 15, 17, 21 ----------------------------------------------------------------------------------------------
+# --- rows 15, 17, 21 ----------------------------------------------------------------------------------------
 
 def test_expect_continue_is_passed_on(bench):
     def script(exchange):
@@ -428,7 +442,8 @@ def test_expect_continue_is_passed_on(bench):
 
 
 def test_expect_continue_refused_by_the_upstream_is_not_continued(bench):
-    """The final answer instead of 100: delivered, and the body that never came is not waited for as a request."""
+    """The final response instead of 100: delivered, and the body that never came is not waited for as a
+    request."""
     bench.upstream.script = lambda exchange: exchange.request.target == b"/case" and (
         exchange.reply(status=403, body=b"no"), exchange.connection.wait_closed())
     with bench.proxy.client() as client:
@@ -437,7 +452,7 @@ def test_expect_continue_refused_by_the_upstream_is_not_continued(bench):
         assert response.status == 403 and response.body == b"no" and not response.interim
         client.send(SMUGGLED)
         client.assert_closed()
-    bench.upstream.script = answer_ok
+    bench.upstream.script = respond_ok
     assert not bench.reached(bench.fence())
 
 
@@ -446,7 +461,7 @@ def test_expect_continue_refused_by_the_upstream_is_not_continued(bench):
     (POST + b"Content-Length: 5\r\n\r\nhello", b"hello"),
     (CHUNKED + chunked(b"hello"), b"hello"),
 ], ids=["get", "counted", "chunked"])
-def test_client_that_half_closes_gets_its_answer(bench, raw, body):
+def test_client_that_half_closes_gets_its_response(bench, raw, body):
     go = threading.Event()
 
     def script(exchange):
@@ -469,10 +484,12 @@ def test_client_that_half_closes_gets_its_answer(bench, raw, body):
 
 @pytest.mark.parametrize("raw", [
     GET, b"GET /ca", b"GET /case HTTP/1.1\r\nHost: a.example\r\nX: ", POST + b"Content-Length: 10\r\n\r\nabc",
-    CHUNKED + b"5\r\nhel", CHUNKED + b"5\r\nhello\r\n", CHUNKED + b"5\r\nhello\r\n0\r\n", CHUNKED + b"5\r\nhello\r\n0\r\nX: a\r\n",
+    CHUNKED + b"5\r\nhel", CHUNKED + b"5\r\nhello\r\n", CHUNKED + b"5\r\nhello\r\n0\r\n",
+    CHUNKED + b"5\r\nhello\r\n0\r\nX: a\r\n",
 ], ids=["head", "line", "value", "counted", "chunk", "last-chunk", "last-crlf", "trailer"])
 def test_client_that_ends_inside_a_request_is_not_served(bench, raw):
-    """Never completed on its behalf: the upstream sees at most a cut request. The client gets 400 or just the end."""
+    """Never completed on its behalf: the upstream sees at most a cut request. The client gets 400 or just the
+    end."""
     with bench.proxy.client() as client:
         client.send(raw)
         client.half_close()
@@ -486,8 +503,9 @@ def test_client_that_ends_inside_a_request_is_not_served(bench, raw):
     assert_nothing_reached(bench, case_heads_pass=True)
 
 
-@pytest.mark.parametrize("after", [b"", b"GET /ca", POST + b"Content-Length: 10\r\n\r\nabc"], ids=["idle", "head", "body"])
-def test_client_that_resets_harms_nobody(bench, after):
+@pytest.mark.parametrize("after", [b"", b"GET /ca", POST + b"Content-Length: 10\r\n\r\nabc"],
+                         ids=["idle", "head", "body"])
+def test_client_that_resets_does_no_harm(bench, after):
     client = bench.proxy.client()
     assert client.request(GET + b"\r\n").status == 200
     client.send(after)
@@ -496,7 +514,7 @@ def test_client_that_resets_harms_nobody(bench, after):
     assert [request.target for request in bench.reached(fence)] == [b"/case"]
 
 
-def test_client_that_resets_while_its_answer_is_on_the_way(bench):
+def test_client_that_resets_while_its_response_is_on_the_way(bench):
     used = []
 
     def script(exchange):

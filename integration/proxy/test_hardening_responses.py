@@ -1,12 +1,13 @@
-"""What an upstream may not send: 502 and its connection closed, or the client's cut when the head has gone out already;
-and the next request always gets its own answer."""
+"""What an upstream may not send: 502 and its connection closed, or the client's cut when the head has gone
+out already; and the next request always gets its own response."""
 import json
 import threading
 
 import pytest
 
-from harness import AS_PEER, Bench, free_port
-from harness.upstream import answer_ok
+from harness import AS_PEER, free_port
+from harness.under_test import Bench
+from harness.upstream import respond_ok
 from harness.wire import RawClient, Truncated
 
 # Only on shared connections could one client's bytes reach another client.
@@ -18,10 +19,11 @@ POISON = b"HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\npoisoned"
 
 
 def sends(raw, then="hold", used=None):
-    """A script: /case gets these bytes, then the connection is held, closed or reset; everything else is answered."""
+    """A script: /case gets these bytes, then the connection is held, closed or reset; everything else gets a
+    normal response."""
     def script(exchange):
         if exchange.request.target != b"/case":
-            answer_ok(exchange)
+            respond_ok(exchange)
             return
         if used is not None:
             used.append(exchange.connection)
@@ -44,7 +46,8 @@ def assert_bad_gateway(response):
         assert response.status in (500, 502, 503, 504), response.status
         return
     assert response.status == 502, f"{response.status} {response.body[:200]!r}"
-    assert (response.one("content-type") or b"").split(b";")[0] == b"application/problem+json", response.fields
+    assert (response.one("content-type") or b"").split(b";")[0] == b"application/problem+json", \
+           response.fields
     assert response.one("proxy-status"), response.fields
     assert json.loads(response.body).get("status") == 502
 
@@ -62,21 +65,14 @@ def field(line):
 
 BAD_HEADS = [
     # row 14: status line
-    ("status-garbage", b"garbage\r\n\r\n"),
-    ("status-empty-lines", b"\r\n\r\n\r\n" + b"x\r\n\r\n"),
-    ("status-tls", b"\x15\x03\x01\x00\x02\x02\x28\r\n\r\n"),
-    ("status-request", GET),
-    ("status-http09", b"<html>hello</html>\r\n"),
-    ("status-letters", b"HTTP/1.1 abc OK\r\n\r\n"),
-    ("status-two-digits", b"HTTP/1.1 20 OK\r\n\r\n"),
-    ("status-four-digits", b"HTTP/1.1 2000 OK\r\n\r\n"),
+    ("status-garbage", b"garbage\r\n\r\n"), ("status-empty-lines", b"\r\n\r\n\r\n" + b"x\r\n\r\n"),
+    ("status-tls", b"\x15\x03\x01\x00\x02\x02\x28\r\n\r\n"), ("status-request", GET),
+    ("status-http09", b"<html>hello</html>\r\n"), ("status-letters", b"HTTP/1.1 abc OK\r\n\r\n"),
+    ("status-two-digits", b"HTTP/1.1 20 OK\r\n\r\n"), ("status-four-digits", b"HTTP/1.1 2000 OK\r\n\r\n"),
     ("status-000", b"HTTP/1.1 000 OK\r\n\r\n"),
-    ("status-099", b"HTTP/1.1 099 OK\r\n\r\n"),
-    ("status-minus", b"HTTP/1.1 -200 OK\r\n\r\n"),
-    ("status-plus", b"HTTP/1.1 +200 OK\r\n\r\n"),
-    ("status-hex", b"HTTP/1.1 0xc8 OK\r\n\r\n"),
-    ("status-missing", b"HTTP/1.1\r\n\r\n"),
-    ("status-missing-space", b"HTTP/1.1 \r\n\r\n"),
+    ("status-099", b"HTTP/1.1 099 OK\r\n\r\n"), ("status-minus", b"HTTP/1.1 -200 OK\r\n\r\n"),
+    ("status-plus", b"HTTP/1.1 +200 OK\r\n\r\n"), ("status-hex", b"HTTP/1.1 0xc8 OK\r\n\r\n"),
+    ("status-missing", b"HTTP/1.1\r\n\r\n"), ("status-missing-space", b"HTTP/1.1 \r\n\r\n"),
     ("status-glued", b"HTTP/1.1 200OK\r\nContent-Length: 0\r\n\r\n"),
     ("status-two-spaces", b"HTTP/1.1  200 OK\r\nContent-Length: 0\r\n\r\n"),
     ("status-tab", b"HTTP/1.1\t200 OK\r\nContent-Length: 0\r\n\r\n"),
@@ -95,13 +91,10 @@ BAD_HEADS = [
     ("te+cl", OK + b"Transfer-Encoding: chunked\r\nContent-Length: 5\r\n\r\n0\r\n\r\n"),
     ("cl-twice-equal", OK + b"Content-Length: 2\r\nContent-Length: 2\r\n\r\nok"),
     ("cl-twice-different", OK + b"Content-Length: 2\r\nContent-Length: 8\r\n\r\nok"),
-    ("cl-list", OK + b"Content-Length: 2, 2\r\n\r\nok"),
-    ("cl-empty", OK + b"Content-Length:\r\n\r\n"),
+    ("cl-list", OK + b"Content-Length: 2, 2\r\n\r\nok"), ("cl-empty", OK + b"Content-Length:\r\n\r\n"),
     # row 23
-    ("cl-minus", OK + b"Content-Length: -1\r\n\r\nok"),
-    ("cl-plus", OK + b"Content-Length: +2\r\n\r\nok"),
-    ("cl-hex", OK + b"Content-Length: 0x2\r\n\r\nok"),
-    ("cl-words", OK + b"Content-Length: 2 2\r\n\r\nok"),
+    ("cl-minus", OK + b"Content-Length: -1\r\n\r\nok"), ("cl-plus", OK + b"Content-Length: +2\r\n\r\nok"),
+    ("cl-hex", OK + b"Content-Length: 0x2\r\n\r\nok"), ("cl-words", OK + b"Content-Length: 2 2\r\n\r\nok"),
     ("cl-letters", OK + b"Content-Length: two\r\n\r\nok"),
     ("cl-fraction", OK + b"Content-Length: 2.0\r\n\r\nok"),
     ("cl-2^63", OK + b"Content-Length: 9223372036854775808\r\n\r\nok"),
@@ -119,24 +112,14 @@ BAD_HEADS = [
     ("te-http10", b"HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n"),
     ("te-cl-in-204", b"HTTP/1.1 204 No Content\r\nTransfer-Encoding: chunked\r\nContent-Length: 3\r\n\r\n"),
     # rows 4, 5, 10: fields
-    ("space-before-colon", field(b"X : a")),
-    ("cl-space-before-colon", OK + b"Content-Length : 2\r\n\r\nok"),
-    ("obs-fold", field(b"X: a\r\n b")),
-    ("leading-space", OK + b" X: a\r\nContent-Length: 2\r\n\r\nok"),
-    ("no-colon", field(b"X")),
-    ("empty-name", field(b": a")),
-    ("space-in-name", field(b"X Y: a")),
-    ("name-high-byte", field(b"X\xe4: a")),
-    ("name-nul", field(b"X\x00: a")),
-    ("value-nul", field(b"X: a\x00b")),
-    ("value-control", field(b"X: a\x01b")),
-    ("value-vt", field(b"X: a\x0bb")),
-    ("value-esc", field(b"X: a\x1bb")),
-    ("value-del", field(b"X: a\x7fb")),
-    ("bare-cr", field(b"X: a\rb")),
-    ("bare-cr-splits", field(b"X: a\rSet-Cookie: evil=1")),
-    ("bare-lf", field(b"X: a\nb")),
-    ("bare-lf-splits", field(b"X: a\nSet-Cookie: evil=1")),
+    ("space-before-colon", field(b"X : a")), ("cl-space-before-colon", OK + b"Content-Length : 2\r\n\r\nok"),
+    ("obs-fold", field(b"X: a\r\n b")), ("leading-space", OK + b" X: a\r\nContent-Length: 2\r\n\r\nok"),
+    ("no-colon", field(b"X")), ("empty-name", field(b": a")), ("space-in-name", field(b"X Y: a")),
+    ("name-high-byte", field(b"X\xe4: a")), ("name-nul", field(b"X\x00: a")),
+    ("value-nul", field(b"X: a\x00b")), ("value-control", field(b"X: a\x01b")),
+    ("value-vt", field(b"X: a\x0bb")), ("value-esc", field(b"X: a\x1bb")), ("value-del", field(b"X: a\x7fb")),
+    ("bare-cr", field(b"X: a\rb")), ("bare-cr-splits", field(b"X: a\rSet-Cookie: evil=1")),
+    ("bare-lf", field(b"X: a\nb")), ("bare-lf-splits", field(b"X: a\nSet-Cookie: evil=1")),
     ("bare-lf-everywhere", b"HTTP/1.1 200 OK\nContent-Length: 2\n\nok"),
     ("lf-ends-head", OK + b"Content-Length: 2\r\n\nok"),
     ("crcrlf", OK + b"X: a\r\r\nContent-Length: 2\r\n\r\nok"),
@@ -146,7 +129,8 @@ BAD_HEADS = [
     ("fields-10000", field(b"\r\n".join(b"X-%d: a" % i for i in range(10000)))),
     ("reason-1MiB", b"HTTP/1.1 200 " + b"a" * (1 << 20) + b"\r\nContent-Length: 0\r\n\r\n"),
     # row 15
-    ("unasked-101", b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n\x81\x02hi"),
+    ("unasked-101",
+     b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n\x81\x02hi"),
     ("unasked-101-bare", b"HTTP/1.1 101 Switching Protocols\r\n\r\n"),
     ("1xx-with-body", b"HTTP/1.1 103 Early Hints\r\nContent-Length: 5\r\n\r\nhello" + POISON),
     ("1xx-then-garbage", b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\ngarbage\r\n\r\n"),
@@ -164,13 +148,15 @@ def test_bad_head(bench, raw, method):
         assert all(interim.status == 103 for interim in response.interim)
         assert_next_is_its_own(bench, client, response)
     assert len(used) == 1 or method == b"GET"
-    assert bench.upstream.wait_for(lambda: all(c.closed_by_proxy.is_set() for c in used)), "a broken connection was kept"
+    assert bench.upstream.wait_for(lambda: all(c.closed_by_proxy.is_set() for c in used)), \
+           "a broken connection was kept"
 
 
 ENDS = [  # what came before the connection ended, where no head has gone to the client
-    ("nothing", b""), ("part-of-version", b"HTT"), ("part-of-status-line", b"HTTP/1.1 20"), ("status-line", OK),
-    ("part-of-fields", OK + b"Content-Length: 2\r\nX: a"), ("all-but-last-crlf", OK + b"Content-Length: 2\r\n"),
-    ("after-100", b"HTTP/1.1 100 Continue\r\n\r\n"), ("after-103", b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n"),
+        ("nothing", b""), ("part-of-version", b"HTT"), ("part-of-status-line", b"HTTP/1.1 20"),
+        ("status-line", OK), ("part-of-fields", OK + b"Content-Length: 2\r\nX: a"),
+        ("all-but-last-crlf", OK + b"Content-Length: 2\r\n"), ("after-100", b"HTTP/1.1 100 Continue\r\n\r\n"),
+        ("after-103", b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n"),
 ]
 
 
@@ -186,7 +172,7 @@ def test_connection_ends_before_the_head_is_whole(bench, raw, how):
     assert len(used) == 1, "an unkeyed POST was sent again"
 
 
-# row 19 and broken chunks: the head is out, so the only honest answer is to cut the connection
+# row 19 and broken chunks: the head is out, so the only honest response is to cut the connection
 CUTS = [
     ("counted-some", OK + b"Content-Length: 10\r\n\r\nhello", b"hello"),
     ("counted-none", OK + b"Content-Length: 10\r\n\r\n", b""),
@@ -202,21 +188,25 @@ CUTS = [
 BROKEN_CHUNKS = [
     ("size-letter", b"G\r\nhello\r\n0\r\n\r\n"), ("size-minus", b"-5\r\nhello\r\n0\r\n\r\n"),
     ("size-0x", b"0x5\r\nhello\r\n0\r\n\r\n"), ("size-empty", b"\r\nhello\r\n0\r\n\r\n"),
-    ("size-space", b" 5\r\nhello\r\n0\r\n\r\n"), ("size-overflow", b"10000000000000005\r\nhello\r\n0\r\n\r\n"),
+    ("size-space", b" 5\r\nhello\r\n0\r\n\r\n"),
+    ("size-overflow", b"10000000000000005\r\nhello\r\n0\r\n\r\n"),
     ("size-2^64-1", b"FFFFFFFFFFFFFFFF\r\nhello\r\n0\r\n\r\n"),
     ("size-lf", b"5\nhello\r\n0\r\n\r\n"), ("ext-lf", b"5;a\nb\r\nhello\r\n0\r\n\r\n"),
     ("ext-cr", b"5;a\rb\r\nhello\r\n0\r\n\r\n"), ("ext-nul", b"5;a\x00\r\nhello\r\n0\r\n\r\n"),
     ("ext-3MiB", b"5;" + b"a" * (3 << 20) + b"\r\nhello\r\n0\r\n\r\n"),
     ("data-long", b"5\r\nhello!\r\n0\r\n\r\n"), ("data-no-crlf", b"5\r\nhello0\r\n\r\n"),
     ("data-lf", b"5\r\nhello\n0\r\n\r\n"), ("end-lf", b"5\r\nhello\r\n0\r\n\n"),
-    ("trailer-fold", b"5\r\nhello\r\n0\r\nX: a\r\n b\r\n\r\n"), ("trailer-nul", b"5\r\nhello\r\n0\r\nX: a\x00\r\n\r\n"),
-    ("trailer-space", b"5\r\nhello\r\n0\r\nX : a\r\n\r\n"), ("trailer-no-colon", b"5\r\nhello\r\n0\r\nX\r\n\r\n"),
+    ("trailer-fold", b"5\r\nhello\r\n0\r\nX: a\r\n b\r\n\r\n"),
+    ("trailer-nul", b"5\r\nhello\r\n0\r\nX: a\x00\r\n\r\n"),
+    ("trailer-space", b"5\r\nhello\r\n0\r\nX : a\r\n\r\n"),
+    ("trailer-no-colon", b"5\r\nhello\r\n0\r\nX\r\n\r\n"),
     ("trailer-1MiB", b"5\r\nhello\r\n0\r\nX: " + b"a" * (1 << 20) + b"\r\n\r\n"),
 ]
 
 
 def assert_cut(client, whole):
-    """The answer is a prefix of `whole` and visibly unfinished, or 502 when the fault came with the head."""
+    """The response is a prefix of `whole` and visibly unfinished, or 502 when the fault came with the
+    head."""
     try:
         response = client.response()
     except Truncated as error:
@@ -224,7 +214,8 @@ def assert_cut(client, whole):
         if response is not None:
             assert whole.startswith(response.body), response.body[:200]
         return
-    assert response.status == 502, f"a broken answer was completed: {response.status}, {response.body[:200]!r}"
+    assert response.status == 502, \
+           f"a broken answer was completed: {response.status}, {response.body[:200]!r}"
     assert_bad_gateway(response)
 
 
@@ -240,7 +231,8 @@ def test_truncated_body_cuts_the_client(bench, raw, sent, how):
 
 @pytest.mark.parametrize("raw, sent", [pytest.param(raw, sent, id=name) for name, raw, sent in CUTS])
 def test_truncated_body_to_http10_client_is_reset_or_counted(bench, raw, sent):
-    """An HTTP/1.0 client cannot tell the end of an uncounted body from a cut, so a cut must not look like an end."""
+    """An HTTP/1.0 client cannot tell the end of an uncounted body from a cut, so a cut must not look like an
+    end."""
     bench.upstream.script = sends(raw, then="close")
     with bench.proxy.client() as client:
         client.send(b"GET /case HTTP/1.0\r\nHost: a.example\r\n\r\n")
@@ -259,14 +251,15 @@ def test_broken_chunks_cut_the_client(bench, raw):
     bench.fence()
 
 
-@pytest.mark.parametrize("head", [OK + b"Content-Length: 10\r\n\r\n", OK + b"Transfer-Encoding: chunked\r\n\r\n"],
+@pytest.mark.parametrize("head",
+                         [OK + b"Content-Length: 10\r\n\r\n", OK + b"Transfer-Encoding: chunked\r\n\r\n"],
                          ids=["counted", "chunked"])
 def test_reset_in_the_middle_after_the_client_has_the_head(bench, head):
     go = threading.Event()
 
     def script(exchange):
         if exchange.request.target != b"/case":
-            return answer_ok(exchange)
+            return respond_ok(exchange)
         exchange.read_body()
         exchange.send(head + (b"5\r\nhello\r\n" if b"chunked" in head else b"hello"))
         go.wait(10)
@@ -275,22 +268,23 @@ def test_reset_in_the_middle_after_the_client_has_the_head(bench, head):
     bench.upstream.script = script
     with bench.proxy.client() as client:
         client.send(GET)
-        while b"hello" not in client.wire.buffer:  # it is streamed: the first half arrives while the second is awaited
+        # It is streamed: the first half arrives while the second is awaited.
+        while b"hello" not in client.wire.buffer:
             assert client.wire.fill()
         go.set()
         assert_cut(client, b"hello")
     bench.fence()
 
 
-# --- row 16: bodies where there are none ---------------------------------------------------------------------------
+# --- row 16: bodies where there are none --------------------------------------------------------------------
 
 NO_BODY = [
     ("head-with-length", b"HEAD", OK + b"Content-Length: 5\r\n\r\n", True),
     ("head-with-chunked", b"HEAD", OK + b"Transfer-Encoding: chunked\r\n\r\n", True),
     ("head-with-length-and-body", b"HEAD", OK + b"Content-Length: 5\r\n\r\nhello", False),
     ("head-with-poison", b"HEAD", OK + b"Content-Length: %d\r\n\r\n" % len(POISON) + POISON, False),
-    ("head-with-chunked-body", b"HEAD", OK + b"Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n", False),
-    ("204", b"GET", b"HTTP/1.1 204 No Content\r\n\r\n", True),
+    ("head-with-chunked-body", b"HEAD", OK + b"Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n",
+     False), ("204", b"GET", b"HTTP/1.1 204 No Content\r\n\r\n", True),
     ("204-with-length", b"GET", b"HTTP/1.1 204 No Content\r\nContent-Length: 5\r\n\r\nhello", False),
     ("204-with-zero-length", b"GET", b"HTTP/1.1 204 No Content\r\nContent-Length: 0\r\n\r\n", True),
     ("204-with-poison", b"GET", b"HTTP/1.1 204 No Content\r\n\r\n" + POISON, False),
@@ -298,13 +292,13 @@ NO_BODY = [
     ("304-with-length", b"GET", b"HTTP/1.1 304 Not Modified\r\nContent-Length: 5\r\n\r\n", True),
     ("304-with-body", b"GET", b"HTTP/1.1 304 Not Modified\r\nContent-Length: 5\r\n\r\nhello", False),
     ("304-with-poison", b"GET", b"HTTP/1.1 304 Not Modified\r\n\r\n" + POISON, False),
-    ("304-with-chunked-body", b"GET", b"HTTP/1.1 304 Not Modified\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n",
-     False),
+    ("304-with-chunked-body", b"GET",
+     b"HTTP/1.1 304 Not Modified\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n", False),
 ]
 
 
 @pytest.mark.parametrize("method, raw, lawful", [pytest.param(*rest, id=name) for name, *rest in NO_BODY])
-def test_no_body_is_passed_and_the_next_answer_is_in_step(bench, method, raw, lawful):
+def test_no_body_is_passed_and_the_next_response_is_in_step(bench, method, raw, lawful):
     bench.upstream.script = sends(raw, then="nothing")
     with bench.proxy.client() as client:
         response = client.request(b"%s /case HTTP/1.1\r\nHost: a.example\r\n\r\n" % method)
@@ -318,7 +312,7 @@ def test_no_body_is_passed_and_the_next_answer_is_in_step(bench, method, raw, la
                 assert client.request(b"GET %s HTTP/1.1\r\nHost: a.example\r\n\r\n" % target).body == target
 
 
-# --- rows 14, 18: more than one answer -----------------------------------------------------------------------------
+# --- rows 14, 18: more than one response --------------------------------------------------------------------
 
 SURPLUS = [
     ("second-answer", OK + b"Content-Length: 2\r\n\r\nok" + POISON),
@@ -339,7 +333,8 @@ def test_surplus_is_never_given_to_the_next_request(bench, raw):
         response = client.request(GET)
         assert response.status == 200 and response.body == b"ok"
         assert client.request(b"GET /next HTTP/1.1\r\nHost: a.example\r\n\r\n").body == b"/next"
-    assert bench.upstream.wait_for(used[0].closed_by_proxy.is_set), "the connection with left-over bytes was kept"
+    assert bench.upstream.wait_for(used[0].closed_by_proxy.is_set), \
+           "the connection with left-over bytes was kept"
     assert len(used[0].requests) == 1 or used[0].requests[-1].target == b"/case", "it was used again"
     bench.fence()
 
@@ -353,7 +348,7 @@ def test_bytes_without_a_request_close_the_connection(bench, late):
     def script(exchange):
         if exchange.request.target == b"/case":
             used.append(exchange.connection)
-        answer_ok(exchange)
+        respond_ok(exchange)
         if exchange.request.target == b"/case":
             go.wait(10)
             exchange.send(late)
@@ -363,19 +358,21 @@ def test_bytes_without_a_request_close_the_connection(bench, late):
     with bench.proxy.client() as client:
         assert client.request(GET).body == b"/case"
         go.set()
-        assert bench.upstream.wait_for(used[0].closed_by_proxy.is_set), "a connection that spoke unasked was kept"
+        assert bench.upstream.wait_for(used[0].closed_by_proxy.is_set), \
+               "a connection that spoke unasked was kept"
         assert client.request(b"GET /next HTTP/1.1\r\nHost: a.example\r\n\r\n").body == b"/next"
 
 
-def test_answer_before_the_request_is_not_used(bench):
-    """An upstream that speaks between requests, many times: no later request gets the poison. (Whoever asks before the
-    poison has arrived cannot tell it from an answer: HTTP/1.1 has no request numbers. So the close is awaited.)"""
+def test_response_before_the_request_is_not_used(bench):
+    """An upstream that speaks between requests, many times: no later request gets the poison. (A request sent
+    before the poison has arrived cannot tell it from a response: HTTP/1.1 has no request numbers. So the
+    close is awaited.)"""
     poisoned = []
 
     def speaks_between(exchange):
         if exchange.request.target == b"/case":
             poisoned.append(exchange.connection)
-        answer_ok(exchange)
+        respond_ok(exchange)
         if exchange.request.target == b"/case":
             exchange.send(POISON)
             exchange.connection.wait_closed()
@@ -384,20 +381,22 @@ def test_answer_before_the_request_is_not_used(bench):
     with bench.proxy.client() as client:
         for number in range(20):
             assert client.request(GET).body == b"/case"
-            assert bench.upstream.wait_for(poisoned[-1].closed_by_proxy.is_set), "a connection that spoke unasked was kept"
+            assert bench.upstream.wait_for(poisoned[-1].closed_by_proxy.is_set), \
+                   "a connection that spoke unasked was kept"
             target = b"/own-%d" % number
             response = client.request(b"GET %s HTTP/1.1\r\nHost: a.example\r\n\r\n" % target)
             assert response.body == target, response.body
 
 
-# --- row 15: interim answers -----------------------------------------------------------------------------------------
+# --- row 15: interim responses ------------------------------------------------------------------------------
 
-@pytest.mark.parametrize("one", [b"HTTP/1.1 100 Continue\r\n\r\n", b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n",
-                                 b"HTTP/1.1 199 Whatever\r\n\r\n"], ids=["100", "103", "199"])
+@pytest.mark.parametrize("one",
+                         [b"HTTP/1.1 100 Continue\r\n\r\n", b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n",
+                          b"HTTP/1.1 199 Whatever\r\n\r\n"], ids=["100", "103", "199"])
 def test_interim_flood_is_bounded(bench, one):
-    """50,000 interim answers: passed on or refused, but it ends and nothing else suffers."""
+    """50,000 interim responses: passed on or refused, but it ends and nothing else suffers."""
     bench.upstream.script = sends(one * 50000 + OK + b"Content-Length: 2\r\n\r\nok", then="close")
-    with bench.proxy.client(patience=30) as client:
+    with bench.proxy.client(timeout=30) as client:
         client.send(GET)
         try:
             response = client.response()
@@ -407,22 +406,23 @@ def test_interim_flood_is_bounded(bench, one):
     bench.fence()
 
 
-def test_interim_answers_do_not_go_to_http10(bench):
-    bench.upstream.script = sends(b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + OK + b"Content-Length: 2\r\n\r\nok", "nothing")
+def test_interim_responses_do_not_go_to_http10(bench):
+    bench.upstream.script = sends(b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + OK
+                                  + b"Content-Length: 2\r\n\r\nok", "nothing")
     with bench.proxy.client() as client:
         response = client.request(b"GET /case HTTP/1.0\r\nHost: a.example\r\n\r\n")
         assert response.status == 200 and response.body == b"ok" and not response.interim
 
 
-# --- row 17: an answer before the request is whole -------------------------------------------------------------------
+# --- row 17: a response before the request is whole ---------------------------------------------------------
 
 SMUGGLED = b"GET /smuggled HTTP/1.1\r\nHost: a.example\r\n\r\n"
 
 
-def answers_early(status, then, used):
+def responds_early(status, then, used):
     def script(exchange):
         if exchange.request.target != b"/case":
-            return answer_ok(exchange)
+            return respond_ok(exchange)
         used.append(exchange.connection)
         exchange.reply(status=status, body=b"early")
         if then == "close":
@@ -438,40 +438,44 @@ def answers_early(status, then, used):
 @pytest.mark.parametrize("status", [200, 413])
 @pytest.mark.parametrize("then", ["hold", "close"])
 @pytest.mark.parametrize("chunks", [False, True], ids=["counted", "chunked"])
-def test_early_answer_with_the_body_unsent(bench, status, then, chunks):
+def test_early_response_with_the_body_unsent(bench, status, then, chunks):
     """Delivered, then close. What the client sends afterwards is body, never a request."""
     used = []
-    bench.upstream.script = answers_early(status, then, used)
+    bench.upstream.script = responds_early(status, then, used)
     with bench.proxy.client() as client:
         if chunks:
-            client.send(b"POST /case HTTP/1.1\r\nHost: a.example\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n")
+            client.send(b"POST /case HTTP/1.1\r\nHost: a.example\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n"
+                        b"hello\r\n")
         else:
-            client.send(b"POST /case HTTP/1.1\r\nHost: a.example\r\nContent-Length: %d\r\n\r\nhello" % (5 + len(SMUGGLED)))
+            client.send(b"POST /case HTTP/1.1\r\nHost: a.example\r\nContent-Length: %d\r\n\r\nhello"
+                        % (5 + len(SMUGGLED)))
         response = client.response(b"POST")
         assert response.status == status and response.body == b"early"
         client.send(SMUGGLED if not chunks else b"0\r\n\r\n" + SMUGGLED)
         client.assert_closed()
-    bench.upstream.script = answer_ok
+    bench.upstream.script = respond_ok
     assert not [r for r in bench.reached(bench.fence()) if r.target != b"/case"]
-    assert bench.upstream.wait_for(used[0].closed_by_proxy.is_set), "an upstream connection out of step was kept"
+    assert bench.upstream.wait_for(used[0].closed_by_proxy.is_set), \
+           "an upstream connection out of step was kept"
 
 
 @pytest.mark.parametrize("then", ["hold", "close"])
-def test_early_answer_while_a_large_body_is_under_way(bench, then):
+def test_early_response_while_a_large_body_is_in_flight(bench, then):
     used = []
-    bench.upstream.script = answers_early(413, then, used)
+    bench.upstream.script = responds_early(413, then, used)
     body = SMUGGLED * (32 * 1024 * 1024 // len(SMUGGLED))
     with bench.proxy.client() as client:
-        client.send_in_background(b"POST /case HTTP/1.1\r\nHost: a.example\r\nContent-Length: %d\r\n\r\n" % len(body) + body)
+        client.send_in_background(b"POST /case HTTP/1.1\r\nHost: a.example\r\nContent-Length: %d\r\n\r\n"
+                                  % len(body) + body)
         response = client.response(b"POST")
         assert response.status == 413 and response.body == b"early"
         client.assert_closed()
         assert client.sent(), "the client still hangs in its send"
-    bench.upstream.script = answer_ok
+    bench.upstream.script = respond_ok
     assert not bench.reached(bench.fence())
 
 
-# --- row 20: nothing is sent twice -----------------------------------------------------------------------------------
+# --- row 20: nothing is sent twice --------------------------------------------------------------------------
 
 @pytest.mark.parametrize("how", ["close", "reset"])
 def test_unkeyed_post_on_a_kept_connection_that_breaks_is_delivered_once(bench, how):
@@ -505,7 +509,7 @@ def test_connection_the_upstream_closed_while_idle_is_not_used(bench):
     closed = threading.Event()
 
     def script(exchange):
-        answer_ok(exchange)
+        respond_ok(exchange)
         if exchange.request.target == b"/case":
             exchange.connection.half_close()
             exchange.connection.wait_closed()
@@ -516,7 +520,8 @@ def test_connection_the_upstream_closed_while_idle_is_not_used(bench):
         assert client.request(GET).body == b"/case"
         assert closed.wait(10), "an idle connection the upstream has closed was kept"
         for number in range(5):
-            response = client.request(b"POST /after-%d HTTP/1.1\r\nHost: a.example\r\nContent-Length: 5\r\n\r\nhello" % number)
+            response = client.request(
+                b"POST /after-%d HTTP/1.1\r\nHost: a.example\r\nContent-Length: 5\r\n\r\nhello" % number)
             assert response.status == 200 and response.body == b"/after-%d" % number
 
 
@@ -535,8 +540,8 @@ def test_connection_close_of_the_upstream_is_kept_from_the_client(bench):
 
 
 def test_connection_refused_is_502(bench):
-    """Its own proxy, in front of a port nobody listens on."""
-    from harness import subject
+    """Its own proxy, in front of a closed port."""
+    from harness.under_test import subject
     with subject(free_port(), cluster={"limits": {"hold": "0s"}}) as proxy, RawClient(proxy.port) as client:
         response = client.request(POST)
         assert_bad_gateway(response)
@@ -562,7 +567,7 @@ def test_upstream_that_says_nothing_is_504():
         bench.stop()
 
 
-# --- the standard leaves a choice ------------------------------------------------------------------------------------
+# --- the standard leaves a choice ---------------------------------------------------------------------------
 
 CHOICES = [
     ("no-reason-no-space", b"HTTP/1.1 204\r\n\r\n"),
@@ -609,7 +614,7 @@ LAWFUL = [
 
 
 @pytest.mark.parametrize("raw", [pytest.param(raw, id=name) for name, raw in LAWFUL])
-def test_lawful_answer_passes(bench, raw):
+def test_lawful_response_passes(bench, raw):
     bench.upstream.script = sends(raw, then="nothing")
     with bench.proxy.client() as client:
         response = client.request(GET)

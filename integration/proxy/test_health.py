@@ -5,17 +5,20 @@ import time
 
 import pytest
 
-from harness.resilience import (Subject, calm, cluster_of, echo, endpoint_of, endpoints, flags_of, heads, ports, resets, scrape, silent, status,
-                        wait_for_state)
-from harness.sidecar import Sidecar, ask, cluster, free_port, route, wait_until
+from harness import free_port
+from harness.exposition import scrape
+from harness.resilience import (Subject, cluster_of, echo, endpoint_of, endpoints, flags_of, heads, ports,
+                                resets, silent, status, wait_for_state, wait_until_idle)
+from harness.sidecar import Sidecar, ask, cluster, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import Truncated
 
 QUICK = {"path": "/healthz", "interval": "50ms", "timeout": "50ms", "unhealthy_after": 2, "healthy_after": 2}
 
 
-class Patient:
-    """A script whose answers to checks can be changed; other requests are echoed. `asked`: when each check came."""
+class HealthScript:
+    """A script whose responses to checks can be changed; other requests are echoed. `asked`: when each check
+    came."""
 
     def __init__(self, health=status(200)):
         self.health = health
@@ -45,7 +48,7 @@ def serve(subject):
         return subject.serve(*ports, cluster_keys=cluster_keys, **keys)
 
     yield with_health
-    calm(subject.sidecar)
+    wait_until_idle(subject.sidecar)
 
 
 def healthy_metric(sidecar, port):
@@ -56,11 +59,11 @@ def checks_metric(sidecar, result):
     return scrape(sidecar).value("outrider_health_checks_total", cluster="app", result=result)
 
 
-# ---- verdicts --------------------------------------------------------------------------------------------------------------
+# ---- check results -----------------------------------------------------------------------------------------
 
 
 def test_down_and_up_again(serve):
-    sick, well = Patient(), Patient()
+    sick, well = HealthScript(), HealthScript()
     with endpoints(sick, well) as (a, b):
         sidecar = serve(*ports([a, b]))
         wait_until(lambda: len(sick.asked) >= 2 and len(well.asked) >= 2)
@@ -68,7 +71,8 @@ def test_down_and_up_again(serve):
         sick.health = status(500)
         one = wait_for_state(sidecar, a.port, "unhealthy")
         assert one["reason"] == "status 500"
-        assert abs(time.time() - time.mktime(time.strptime(one["since"], "%Y-%m-%dT%H:%M:%SZ")) + time.timezone) < 5
+        assert abs(time.time() - time.mktime(time.strptime(one["since"], "%Y-%m-%dT%H:%M:%SZ"))
+                   + time.timezone) < 5
         assert healthy_metric(sidecar, a.port) == 0
         assert healthy_metric(sidecar, b.port) == 1
         with sidecar.client() as client:
@@ -87,29 +91,29 @@ def test_down_and_up_again(serve):
 
 def test_thresholds(serve, subject):
     """Out after exactly unhealthy_after failures in a row, back after exactly healthy_after successes."""
-    verdicts = [True] * 3 + [False] * 2 + [True] + [False] * 3 + [True] * 3 + [False] + [True] * 4
+    outcomes = [True] * 3 + [False] * 2 + [True] + [False] * 3 + [True] * 3 + [False] + [True] * 4
     lock = threading.Lock()
     states = []
 
     def by_list(exchange):
         with lock:
             number = len(states)
-            states.append(endpoint_of(sidecar, a.port)["state"] if number < len(verdicts) else "-")
-        status(200 if number >= len(verdicts) or verdicts[number] else 500)(exchange)
+            states.append(endpoint_of(sidecar, a.port)["state"] if number < len(outcomes) else "-")
+        status(200 if number >= len(outcomes) or outcomes[number] else 500)(exchange)
 
-    patient = Patient(by_list)
-    with endpoints(patient) as (a,):
+    health_script = HealthScript(by_list)
+    with endpoints(health_script) as (a,):
         sidecar = subject.sidecar
         serve(a.port, health={"unhealthy_after": 3, "healthy_after": 4})
-        wait_until(lambda: len(states) > len(verdicts), 10)
-        # states[n] is the state before the n-th answer.
-        seen = "".join("h" if state == "healthy" else "u" for state in states[:len(verdicts)])
-        assert seen == "u" + "h" * 8 + "u" * (len(verdicts) - 9), seen  # new until the first answer
+        wait_until(lambda: len(states) > len(outcomes), 10)
+        # states[n] is the state before the n-th response.
+        seen = "".join("h" if state == "healthy" else "u" for state in states[:len(outcomes)])
+        assert seen == "u" + "h" * 8 + "u" * (len(outcomes) - 9), seen  # new until the first response
         wait_for_state(sidecar, a.port, "healthy")
 
 
-def test_the_first_answer_decides(serve):
-    with endpoints(Patient(status(500))) as (a,):
+def test_the_first_response_decides(serve):
+    with endpoints(HealthScript(status(500))) as (a,):
         sidecar = serve(a.port, health={"unhealthy_after": 100})
         wait_for_state(sidecar, a.port, "unhealthy")
 
@@ -145,39 +149,38 @@ def sends(data, how="close"):
 
 
 BAD = {
-    "streams": (stream_for_ever, "the answer's body did not end in time"),
-    "slow head": (slow_head, "no response in time"),
-    "silent": (silent, "no response in time"),
+    "streams": (stream_for_ever, "the response body did not end in time"),
+    "slow head": (slow_head, "no response in time"), "silent": (silent, "no response in time"),
     "garbage": (sends(b"SSH-2.0-OpenSSH_9.6\r\n"), "the response is not valid HTTP"),
     "HTTP/2": (sends(b"\x00\x00\x12\x04\x00\x00\x00\x00\x00"), "the response is not valid HTTP"),
     "302": (status(302, fields=[(b"Location", b"/elsewhere")]), "status 302, a redirect"),
-    "500": (status(500), "status 500"),
-    "404": (status(404), "status 404"),
-    "300": (status(300), "status 300"),
-    "closes": (sends(b""), "closed before the response"),
+    "500": (status(500), "status 500"), "404": (status(404), "status 404"),
+    "300": (status(300), "status 300"), "closes": (sends(b""), "closed before the response"),
     "resets": (resets, "closed before the response"),
     "cut": (sends(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf"), "the response broke off"),
     "large": (status(200, b"x" * 65537), "a body of more than 64 KiB"),
     "very large": (status(200, b"x" * 5_000_000), "a body of more than 64 KiB"),
     "1xx for ever": (sends(b"HTTP/1.1 102 Processing\r\n\r\n" * 100), "the response is not valid HTTP"),
-    "101": (sends(b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\nConnection: Upgrade\r\n\r\n"), "the response is not valid HTTP"),
-    "large head": (sends(b"HTTP/1.1 200 OK\r\n" + b"X-A: %s\r\n" % (b"a" * 1000) * 100 + b"\r\n"), "the response is not valid HTTP"),
+    "101": (sends(b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\nConnection: Upgrade\r\n\r\n"),
+            "the response is not valid HTTP"),
+    "large head": (sends(b"HTTP/1.1 200 OK\r\n" + b"X-A: %s\r\n" % (b"a" * 1000) * 100 + b"\r\n"),
+                   "the response is not valid HTTP"),
 }
 
 
 @pytest.mark.parametrize("kind", BAD)
 def test_bad_health_endpoints_fail_with_their_reason(serve, kind):
     script, reason = BAD[kind]
-    patient = Patient()
-    with endpoints(patient, Patient()) as (a, b):
+    health_script = HealthScript()
+    with endpoints(health_script, HealthScript()) as (a, b):
         sidecar = serve(*ports([a, b]), health={"interval": "100ms", "timeout": "100ms"})
-        wait_until(lambda: patient.asked)
-        patient.health = script
+        wait_until(lambda: health_script.asked)
+        health_script.health = script
         one = wait_for_state(sidecar, a.port, "unhealthy")
         assert one["reason"].startswith(reason), one
         assert sidecar.get().status == 200
         assert endpoint_of(sidecar, b.port)["state"] == "healthy"
-        patient.health = status(200)
+        health_script.health = status(200)
         wait_for_state(sidecar, a.port, "healthy")
 
 
@@ -187,8 +190,8 @@ def test_bad_health_endpoints_fail_with_their_reason(serve, kind):
     sends(b"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")],
     ids=["64 KiB", "204", "299", "HTTP/1.0", "chunked", "103"])
 def test_good_health_endpoints(serve, subject, script):
-    patient = Patient(script)
-    with endpoints(patient) as (a,):
+    health_script = HealthScript(script)
+    with endpoints(health_script) as (a,):
         sidecar = serve(a.port, health={"unhealthy_after": 1, "interval": "300ms", "timeout": "300ms"})
         wait_until(lambda: subject.counted("outrider_health_checks_total", result="passed") >= 2)
         assert endpoint_of(sidecar, a.port)["state"] == "healthy"
@@ -196,11 +199,11 @@ def test_good_health_endpoints(serve, subject, script):
 
 
 def test_a_refused_connection(serve):
-    with endpoints(Patient()) as (a,):
+    with endpoints(HealthScript()) as (a,):
         dead = free_port()
         sidecar = serve(dead, a.port)
         assert wait_for_state(sidecar, dead, "unhealthy")["reason"] == "connection refused"
-        with ScriptedUpstream(Patient(), dead):
+        with ScriptedUpstream(HealthScript(), dead):
             wait_for_state(sidecar, dead, "healthy")
 
 
@@ -234,86 +237,86 @@ def test_a_full_queue_is_no_connection(serve):
 
 
 def test_phi(serve):
-    patient = Patient()
-    with endpoints(patient, Patient()) as (a, b):
+    health_script = HealthScript()
+    with endpoints(health_script, HealthScript()) as (a, b):
         keys = {name: value for name, value in QUICK.items() if name != "unhealthy_after"}
-        sidecar = serve(*ports([a, b]), cluster_keys={"health": {**keys, "detector": "phi", "phi_threshold": 8}})
-        wait_until(lambda: len(patient.asked) >= 8)
+        sidecar = serve(*ports([a, b]),
+                        cluster_keys={"health": {**keys, "detector": "phi", "phi_threshold": 8}})
+        wait_until(lambda: len(health_script.asked) >= 8)
         assert endpoint_of(sidecar, a.port)["state"] == "healthy"
-        patient.health = silent
+        health_script.health = silent
         one = wait_for_state(sidecar, a.port, "unhealthy")
         assert one["reason"] == "no response in time"
         assert endpoint_of(sidecar, b.port)["state"] == "healthy"
-        patient.health = status(200)
+        health_script.health = status(200)
         wait_for_state(sidecar, a.port, "healthy")
 
 
 def test_the_host_of_a_check(serve):
-    patient = Patient()
-    with endpoints(patient) as (a,):
+    health_script = HealthScript()
+    with endpoints(health_script) as (a,):
         sidecar = serve(a.port)
-        wait_until(lambda: patient.hosts)
-        assert patient.hosts[0] == b"127.0.0.1:%d" % a.port
+        wait_until(lambda: health_script.hosts)
+        assert health_script.hosts[0] == b"127.0.0.1:%d" % a.port
         serve(a.port, health={"host": "app.example"})
-        wait_until(lambda: patient.hosts[-1] == b"app.example")
+        wait_until(lambda: health_script.hosts[-1] == b"app.example")
         assert sidecar.get().status == 200
 
 
-# ---- once for the process --------------------------------------------------------------------------------------------------
+# ---- once for the process ----------------------------------------------------------------------------------
 
 
 def test_checks_do_not_grow_with_the_workers():
-    patient = Patient()
-    with endpoints(patient) as (a,):
+    health_script = HealthScript()
+    with endpoints(health_script) as (a,):
         body = route(cluster="app") + cluster("app", a.port, health={**QUICK, "interval": "60ms"})
         with Sidecar(body, workers=4):
-            wait_until(lambda: len(patient.asked) >= 15)
-            asked = patient.asked[:15]
+            wait_until(lambda: len(health_script.asked) >= 15)
+            asked = health_script.asked[:15]
             gaps = [after - before for before, after in zip(asked, asked[1:])]
             assert asked[-1] - asked[0] >= 14 * 0.8 * 0.06 * 0.9, "no more than one an interval"
             assert sorted(gaps)[len(gaps) // 2] <= 0.12, "about one an interval"
             assert len({round(gap, 3) for gap in gaps}) > 3, "jitter"
 
 
-def test_every_worker_follows_the_verdict():
-    sick, well = Patient(), Patient()
+def test_every_worker_follows_the_health_check():
+    sick, well = HealthScript(), HealthScript()
     with endpoints(sick, well) as (a, b):
         body = route(cluster="app") + cluster("app", *ports([a, b]), health=QUICK, balance="round-robin")
         with Sidecar(body, workers=4) as sidecar:
             wait_until(lambda: sick.asked)
             sick.health = status(503)
             wait_for_state(sidecar, a.port, "unhealthy")
-            before = len([r for r in a.heads if r.target != b"/healthz"])
             for number in range(40):  # on connections of their own: any worker
                 assert sidecar.get(f"/{number}").status == 200
             assert not [r for r in a.heads if r.target != b"/healthz"]
             sick.health = status(200)
             wait_for_state(sidecar, a.port, "healthy")
-            calm(sidecar)
+            wait_until_idle(sidecar)
 
 
-# ---- none left -------------------------------------------------------------------------------------------------------------
+# ---- none left ---------------------------------------------------------------------------------------------
 
 
 def test_no_endpoint_left(serve):
-    with endpoints(Patient(status(500)), Patient(status(500))) as (a, b):
+    with endpoints(HealthScript(status(500)), HealthScript(status(500))) as (a, b):
         sidecar = serve(*ports([a, b]), cluster_keys={"limits": {"hold": "0s"}})
         wait_for_state(sidecar, a.port, "unhealthy")
         wait_for_state(sidecar, b.port, "unhealthy")
         with sidecar.client() as client:
             began = time.monotonic()
             for number in range(20):
-                answer = ask(client, f"/none/{number}")
-                assert answer.status == 503 and int(answer.one("retry-after")) >= 1
-                assert b"error=destination_unavailable" in answer.one("proxy-status")
+                response = ask(client, f"/none/{number}")
+                assert response.status == 503 and int(response.one("retry-after")) >= 1
+                assert b"error=destination_unavailable" in response.one("proxy-status")
             assert time.monotonic() - began < 5
         assert flags_of(sidecar, "/none/0") == {"UH"}
         assert not [r for r in a.heads + b.heads if r.target != b"/healthz"]
 
 
 def test_panic(serve):
-    patient = Patient(status(500))
-    with endpoints(patient, patient, Patient()) as (a, b, c):
+    health_script = HealthScript(status(500))
+    with endpoints(health_script, health_script, HealthScript()) as (a, b, c):
         sidecar = serve(*ports([a, b, c]), cluster_keys={"panic_percent": 50})
         wait_for_state(sidecar, a.port, "unhealthy")
         wait_for_state(sidecar, b.port, "unhealthy")
@@ -324,36 +327,36 @@ def test_panic(serve):
         assert cluster_of(sidecar)["panic"] is True
         for one in (a, b, c):
             assert len([r for r in one.heads if r.target != b"/healthz"]) >= 9, "all are used"
-        patient.health = status(200)
+        health_script.health = status(200)
         wait_for_state(sidecar, a.port, "healthy")
         wait_for_state(sidecar, b.port, "healthy")
         assert sidecar.get().status == 200
         assert cluster_of(sidecar)["panic"] is False
 
 
-# ---- reloads ---------------------------------------------------------------------------------------------------------------
+# ---- reloads -----------------------------------------------------------------------------------------------
 
 
 def test_reloads_add_and_remove_checks(serve, subject):
-    patient = Patient(status(500))
-    with endpoints(patient) as (a,):
+    health_script = HealthScript(status(500))
+    with endpoints(health_script) as (a,):
         sidecar = subject.serve(a.port)
         assert sidecar.get().status == 200
-        assert not patient.asked
+        assert not health_script.asked
         serve(a.port)
         wait_for_state(sidecar, a.port, "unhealthy")
         assert sidecar.get().status == 503
         subject.serve(a.port)
         assert sidecar.get().status == 200, "without checks nothing is unhealthy"
         assert endpoint_of(sidecar, a.port)["state"] == "healthy"
-        asked = len(patient.asked)
+        asked = len(health_script.asked)
         serve(a.port)
         wait_for_state(sidecar, a.port, "unhealthy")
-        assert len(patient.asked) > asked
+        assert len(health_script.asked) > asked
 
 
 def test_a_reload_keeps_what_is_known(serve):
-    sick, well = Patient(status(500)), Patient()
+    sick, well = HealthScript(status(500)), HealthScript()
     with endpoints(sick, well) as (a, b):
         sidecar = serve(*ports([a, b]))
         since = wait_for_state(sidecar, a.port, "unhealthy")["since"]
@@ -367,46 +370,49 @@ def test_a_reload_keeps_what_is_known(serve):
 
 
 def test_removed_endpoints_are_no_longer_asked(serve):
-    patients = [Patient(), Patient()]
-    with endpoints(*patients) as (a, b):
+    health_scripts = [HealthScript(), HealthScript()]
+    with endpoints(*health_scripts) as (a, b):
         sidecar = serve(*ports([a, b]))
-        wait_until(lambda: all(len(p.asked) >= 2 for p in patients))
+        wait_until(lambda: all(len(p.asked) >= 2 for p in health_scripts))
         serve(b.port)
         assert [e["endpoint"] for e in cluster_of(sidecar)["endpoints"]] == [f"127.0.0.1:{b.port}"]
         assert a.wait_for(a.settled)
-        asked, others = len(patients[0].asked), len(patients[1].asked)
-        wait_until(lambda: len(patients[1].asked) >= others + 6)
-        assert len(patients[0].asked) == asked
-        names = {dict(pairs)["endpoint"] for name, pairs in scrape(sidecar).samples if name == "outrider_endpoint_healthy"}
+        asked, others = len(health_scripts[0].asked), len(health_scripts[1].asked)
+        wait_until(lambda: len(health_scripts[1].asked) >= others + 6)
+        assert len(health_scripts[0].asked) == asked
+        names = {dict(pairs)["endpoint"]
+                 for name, pairs in scrape(sidecar).samples if name == "outrider_endpoint_healthy"}
         assert names == {f"127.0.0.1:{b.port}"}
 
 
 def test_a_removed_cluster_is_no_longer_asked(serve, subject):
-    patient = Patient()
-    with endpoints(patient) as (a,):
+    health_script = HealthScript()
+    with endpoints(health_script) as (a,):
         sidecar = serve(a.port)
-        wait_until(lambda: len(patient.asked) >= 2)
-        patient.health = silent  # also with a check under way
+        wait_until(lambda: len(health_script.asked) >= 2)
+        health_script.health = silent  # also with a check in flight
         wait_until(lambda: any(c.state == "script" for c in a.connections))
         assert sidecar.reload(route(respond={"body": "x"}))[0] == 200
-        assert a.wait_for(lambda: all(c.closed_by_proxy.is_set() for c in a.connections)), "a check under way is given up"
-        asked = len(patient.asked)
+        assert a.wait_for(lambda: all(c.closed_by_proxy.is_set() for c in a.connections)), \
+               "a check under way is given up"
+        asked = len(health_script.asked)
         for _ in range(3):
             assert sidecar.reload(route(respond={"body": "x"}))[0] == 200
-        assert len(patient.asked) == asked
+        assert len(health_script.asked) == asked
 
 
 def test_many_reloads_under_checks(serve):
-    patients = [Patient(), Patient(silent)]
-    with endpoints(*patients) as (a, b):
+    health_scripts = [HealthScript(), HealthScript(silent)]
+    with endpoints(*health_scripts) as (a, b):
         for turn in range(15):
-            sidecar = serve(*(ports([a, b]) if turn % 2 else [a.port]), health={"interval": "10ms", "timeout": "10ms"})
+            sidecar = serve(*(ports([a, b]) if turn % 2 else [a.port]),
+                            health={"interval": "10ms", "timeout": "10ms"})
         assert sidecar.get().status == 200
-        seen = len(patients[0].asked)
-        wait_until(lambda: len(patients[0].asked) > seen + 2)
+        seen = len(health_scripts[0].asked)
+        wait_until(lambda: len(health_scripts[0].asked) > seen + 2)
 
 
-# ---- ejection --------------------------------------------------------------------------------------------------------------
+# ---- ejection ----------------------------------------------------------------------------------------------
 
 
 def ejecting(subject, *ports, ejection="30s", failures=3, **keys):
@@ -435,14 +441,18 @@ def test_out_after_exactly_so_many_failures(pair, failures, script):
         assert failures_seen(sidecar, 60) == failures, "whichever worker meets them"
         assert len(bad.heads) == failures
         one = endpoint_of(sidecar, bad.port)
-        assert (one["state"], one["ejections"], one["failures"]) == ("ejected", 1, 0 if script is not resets else failures), one
-        assert one["reason"].startswith("a failure: " if failures == 1 else f"{failures} failures in a row, the last: "), one
-        assert ("status 500" if script is not resets else "connection closed before the response") in one["reason"]
+        assert (one["state"], one["ejections"],
+                one["failures"]) == ("ejected", 1, 0 if script is not resets else failures), one
+        assert one["reason"].startswith("a failure: " if failures == 1
+                                        else f"{failures} failures in a row, the last: "), one
+        assert ("status 500"
+                if script is not resets else "connection closed before the response") in one["reason"]
         assert one["since"]
         metrics = scrape(sidecar)
         assert pair.counted("outrider_outlier_ejections_total", cluster="app") == 1
-        assert metrics.value("outrider_endpoint_healthy", cluster="app", endpoint=f"127.0.0.1:{bad.port}") == 0
-        calm(sidecar)
+        assert metrics.value("outrider_endpoint_healthy", cluster="app",
+                             endpoint=f"127.0.0.1:{bad.port}") == 0
+        wait_until_idle(sidecar)
 
 
 def test_one_refused_connection_and_three_timeouts(pair):
@@ -458,10 +468,10 @@ def test_one_refused_connection_and_three_timeouts(pair):
         sidecar = ejecting(pair, hangs.port, good.port, timeout="40ms", cluster_keys={"name": "late"})
         assert failures_seen(sidecar, 30) == 3
         assert "within the route's timeout" in endpoint_of(sidecar, hangs.port, "late")["reason"]
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
-def test_answers_that_break_off_count(pair):
+def test_responses_that_break_off_count(pair):
     """Their heads look well."""
     def breaks_off(exchange):
         exchange.read_body()
@@ -478,7 +488,7 @@ def test_answers_that_break_off_count(pair):
                 cut += 1
         assert cut == 3
         assert "response broke off" in endpoint_of(sidecar, bad.port)["reason"]
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 @pytest.mark.parametrize("script", [status(400), status(404), status(429), status(499)])
@@ -503,7 +513,8 @@ def test_a_success_ends_the_streak(pair):
 
 
 def test_return_probation_and_doubling(subject):
-    """Back after `ejection`; then one failure is enough, and it lasts twice as long; a success ends the probation."""
+    """Back after `ejection`; then one failure is enough, and it lasts twice as long; a success ends the
+    probation."""
     script = {"now": status(500)}
     with endpoints(lambda exchange: script["now"](exchange), echo) as (bad, good):
         sidecar = ejecting(subject, bad.port, good.port, ejection="200ms")
@@ -519,7 +530,7 @@ def test_return_probation_and_doubling(subject):
         assert failures_seen(sidecar, 6) == 0
         script["now"] = status(500)
         assert failures_seen(sidecar, 20) == 3, "off probation it takes all of them again"
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 @pytest.mark.parametrize("percent, expected", [(50, 2), (100, 3), (25, 1), (1, 1), (0, 0)])
@@ -532,7 +543,7 @@ def test_the_share_that_may_be_out(pair, percent, expected):
         assert states.count("ejected") == expected, states
         assert pair.counted("outrider_outlier_ejections_refused_total") > 0
         assert sidecar.get().status == 500, "one is always left"
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_the_only_endpoint_is_never_out(pair):
@@ -559,26 +570,27 @@ def test_reloads_and_ejection(pair):
         ejecting(pair, bad.port)
         wait_for_state(sidecar, bad.port, "healthy")
         assert sidecar.get().status == 500
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_an_ejected_endpoint_that_is_unhealthy_too(subject):
-    patient = Patient(status(500))
+    health_script = HealthScript(status(500))
 
     def script(exchange):
-        (patient if exchange.request.target == b"/healthz" else status(500))(exchange)
+        (health_script if exchange.request.target == b"/healthz" else status(500))(exchange)
 
-    with endpoints(script, Patient()) as (a, b):
-        keys = {"outlier": {"consecutive_failures": 1, "ejection": "200ms"}, "health": {**QUICK, "unhealthy_after": 1}}
+    with endpoints(script, HealthScript()) as (a, b):
+        keys = {"outlier": {"consecutive_failures": 1, "ejection": "200ms"},
+                "health": {**QUICK, "unhealthy_after": 1}}
         sidecar = subject.serve(*ports([a, b]), cluster_keys=keys)
         wait_for_state(sidecar, a.port, "unhealthy")
         assert failures_seen(sidecar, 10) == 0
-        patient.health = status(200)
+        health_script.health = status(200)
         wait_for_state(sidecar, a.port, "healthy")
         assert failures_seen(sidecar, 10) == 1
         wait_for_state(sidecar, a.port, "ejected")
-        patient.health = status(500)
+        health_script.health = status(500)
         wait_for_state(sidecar, a.port, "unhealthy")
-        patient.health = status(200)
+        health_script.health = status(200)
         wait_for_state(sidecar, a.port, "healthy")
-        calm(sidecar)
+        wait_until_idle(sidecar)

@@ -1,14 +1,16 @@
-"""Hedges: a second attempt beside a slow first one, for whom, when, and what becomes of the one that loses."""
+"""Hedges: a second attempt beside a slow first one, for whom, when, and what becomes of the one that
+loses."""
 import socket
 import time
 
 import pytest
 
-from harness.resilience import AMPLE, Gate, Subject, Turns, calm, echo, endpoints, flags_of, heads, line_of, ports, resets, silent, status
+from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, echo, endpoints, flags_of, heads,
+                                line_of, ports, resets, silent, status, wait_until_idle)
 from harness.sidecar import ask, request_bytes, wait_until
-from harness.wire import RawClient, spelled
+from harness.wire import RawClient, wire_name
 
-BUDGET = AMPLE["budget"]
+BUDGET = GENEROUS_RETRY["budget"]
 
 
 @pytest.fixture(scope="module")
@@ -29,7 +31,7 @@ def serve(subject):
                              cluster_keys=cluster_keys, **keys)
 
     yield with_hedge
-    calm(subject.sidecar)
+    wait_until_idle(subject.sidecar)
 
 
 def hedges(subject):
@@ -41,7 +43,7 @@ def closed(group, count):
     return sum(c.closed_by_proxy.is_set() for one in group for c in one.connections) == count
 
 
-# ---- who wins --------------------------------------------------------------------------------------------------------------
+# ---- who wins ----------------------------------------------------------------------------------------------
 
 
 def test_the_hedge_wins(serve, subject):
@@ -49,15 +51,16 @@ def test_the_hedge_wins(serve, subject):
     with endpoints(turns, turns) as group:
         sidecar = serve(*ports(group))
         began = time.monotonic()
-        answer = sidecar.get("/hedge-wins")
-        assert (answer.status, answer.body) == (200, b"/hedge-wins")
+        response = sidecar.get("/hedge-wins")
+        assert (response.status, response.body) == (200, b"/hedge-wins")
         assert 0.045 <= turns.times[1] - began
         assert [len(one.heads) for one in group] == [1, 1], "at another endpoint"
         assert group[0].wait_for(lambda: closed(group, 1)), "the first attempt's connection is closed"
         assert hedges(subject) == (1, 1)
         line = line_of(sidecar, "/hedge-wins")
         assert (line["attempts"], line["flags"]) == (2, "")
-        winner = next(one for one in group if one.requests and not any(c.closed_by_proxy.is_set() for c in one.connections))
+        winner = next(one for one in group
+                      if one.requests and not any(c.closed_by_proxy.is_set() for c in one.connections))
         assert line["endpoint"] == f"127.0.0.1:{winner.port}", "the answering endpoint"
         assert subject.counted("outrider_upstream_attempts_total", outcome="discarded") == 1
         assert subject.counted("outrider_upstream_attempts_total", outcome="success") == 1
@@ -80,7 +83,7 @@ def test_the_first_wins(serve, subject):
 
 @pytest.mark.parametrize("retry", [{}, None], ids=["without retry", "with one attempt"])
 def test_a_failure_waits_for_the_other_attempt(subject, retry):
-    """Without [route.retry] no status is listed there, and yet the other answer may be a good one."""
+    """Without [route.retry] no status is listed there, and yet the other response may be a good one."""
     gate, late = Gate(status(503)), Gate()
     turns = Turns(gate, late)
     with endpoints(turns, turns) as group:
@@ -93,10 +96,10 @@ def test_a_failure_waits_for_the_other_attempt(subject, retry):
             wait_until(lambda: subject.counted("outrider_upstream_attempts_total", outcome="discarded") == 1)
             late.open()
             assert client.response().status == 200
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
-def test_a_quick_answer_is_not_hedged(serve, subject):
+def test_a_quick_response_is_not_hedged(serve, subject):
     with endpoints(echo, echo) as group:
         sidecar = serve(*ports(group), after="5s")
         with sidecar.client() as client:
@@ -116,12 +119,13 @@ def test_a_body_goes_to_both(serve, form):
             if form == "length":
                 client.send(request_bytes("/both", method="PUT", body=body))
             else:
-                client.send(b"PUT /both HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n" % len(body) + body
-                            + b"\r\n0\r\nX-Sum: 42\r\n\r\n")
+                client.send(b"PUT /both HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n"
+                            % len(body) + body + b"\r\n0\r\nX-Sum: 42\r\n\r\n")
             assert client.response().body == body
         first, second = [one.requests[0] for one in group]
         assert first.body == second.body == body
-        assert first.trailers == second.trailers == ([] if form == "length" else [(spelled(b"X-Sum"), b"42")])
+        assert first.trailers == second.trailers == ([]
+                                                     if form == "length" else [(wire_name(b"X-Sum"), b"42")])
 
 
 def test_head(serve):
@@ -140,7 +144,7 @@ def test_one_endpoint_is_hedged_at_itself(serve, subject):
         assert hedges(subject) == (1, 1)
 
 
-# ---- who is not hedged -----------------------------------------------------------------------------------------------------
+# ---- who is not hedged -------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("method", ["POST", "PATCH"])
@@ -198,18 +202,21 @@ def test_a_body_above_max_body_while_the_first_connects(serve, subject):
         port = full.getsockname()[1]
         filler.connect(("127.0.0.1", port))
         body = b"x" * 20_000
-        sidecar = serve(port, quick.port, after="20ms", retry={**AMPLE, "max_body": "1KiB", "on": ["connect"]},
+        sidecar = serve(port, quick.port,
+                        after="20ms", retry={**GENEROUS_RETRY, "max_body": "1KiB", "on": ["connect"]},
                         cluster_keys={"connect_timeout": "150ms"})
         for _ in range(4):
-            assert sidecar.get(method="PUT", body=body).body == body, "nothing had left: sent again after the connect_timeout"
+            assert sidecar.get(method="PUT", body=body).body == body, \
+                   "nothing had left: sent again after the connect_timeout"
         assert hedges(subject) == (0, 0)
 
 
 def test_the_budget_is_shared_with_retries(serve, subject):
-    """None left: the slow answer is waited for."""
+    """None left: the slow response is waited for."""
     gate = Gate()
     with endpoints(gate, gate) as group:
-        sidecar = serve(*ports(group), after="20ms", retry={"budget": {"ratio": 0.2, "min_per_second": 0}}, route_name="thrifty")
+        sidecar = serve(*ports(group), after="20ms", retry={"budget": {"ratio": 0.2, "min_per_second": 0}},
+                        route_name="thrifty")
         clients = [RawClient(sidecar.port) for _ in range(20)]
         for number, client in enumerate(clients):
             client.send(request_bytes(f"/slow/{number}"))
@@ -237,7 +244,7 @@ def test_no_hedge_beyond_max_requests(serve, subject):
         assert heads(*group) == 1 and hedges(subject)[0] == 0
 
 
-# ---- failures --------------------------------------------------------------------------------------------------------------
+# ---- failures ----------------------------------------------------------------------------------------------
 
 
 def test_both_fail(serve, subject):
@@ -249,8 +256,8 @@ def test_both_fail(serve, subject):
             client.send(request_bytes("/both-fail"))
             assert group[0].wait_for(lambda: turns.count() == 2)
             gate.open()
-            answer = client.response()
-        assert answer.status == 502 and b"error=connection_terminated" in answer.one("proxy-status")
+            response = client.response()
+        assert response.status == 502 and b"error=connection_terminated" in response.one("proxy-status")
         assert "UC" in flags_of(sidecar, "/both-fail")
         assert subject.counted("outrider_upstream_attempts_total", outcome="reset") == 2
         assert hedges(subject) == (1, 0)
@@ -261,7 +268,7 @@ def test_a_failed_hedge_leaves_the_first(serve, failure):
     gate = Gate()
     turns = Turns(gate, failure)
     with endpoints(turns, turns) as group:
-        sidecar = serve(*ports(group), retry={**AMPLE, "attempts": 2})
+        sidecar = serve(*ports(group), retry={**GENEROUS_RETRY, "attempts": 2})
         with sidecar.client() as client:
             client.send(request_bytes("/one-fails"))
             assert group[0].wait_for(lambda: turns.count() == 2)
@@ -280,7 +287,7 @@ def test_the_first_fails_while_the_hedge_runs(serve, subject, failure):
     first, second = Gate(failure), Gate()
     turns = Turns(first, second)
     with endpoints(turns, turns) as group:
-        sidecar = serve(*ports(group), retry={**AMPLE, "attempts": 2})
+        sidecar = serve(*ports(group), retry={**GENEROUS_RETRY, "attempts": 2})
         with sidecar.client() as client:
             client.send(request_bytes("/first-fails"))
             assert group[0].wait_for(lambda: turns.count() == 2)
@@ -295,7 +302,7 @@ def test_both_fail_and_are_repeated(serve):
     gate = Gate(status(503))
     turns = Turns(gate, gate, echo)
     with endpoints(turns, turns) as group:
-        sidecar = serve(*ports(group), retry={**AMPLE, "attempts": 3})
+        sidecar = serve(*ports(group), retry={**GENEROUS_RETRY, "attempts": 3})
         with sidecar.client() as client:
             client.send(request_bytes("/third"))
             assert group[0].wait_for(lambda: turns.count() == 2)
@@ -306,17 +313,18 @@ def test_both_fail_and_are_repeated(serve):
 
 
 def test_the_hedge_cannot_connect(serve, subject):
-    """One endpoint is slow, the other refuses: whichever the first attempt meets, there is one answer."""
+    """One endpoint is slow, the other refuses: whichever the first attempt meets, there is one response."""
     gate = Gate()
     with endpoints(gate) as (slow,), endpoints(echo) as (gone,):
         port = gone.port
         gone.stop()
-        sidecar = serve(slow.port, port, retry={**AMPLE, "on": ["connect"]})
+        sidecar = serve(slow.port, port, retry={**GENEROUS_RETRY, "on": ["connect"]})
         for number in range(2):
             with sidecar.client() as client:
                 client.send(request_bytes(f"/h/{number}"))
                 assert slow.wait_for(lambda: len(slow.heads) == number + 1)
-                wait_until(lambda: subject.counted("outrider_upstream_attempts_total", outcome="connect_failed") >= 1)
+                wait_until(lambda: subject.counted("outrider_upstream_attempts_total",
+                                                   outcome="connect_failed") >= 1)
                 gate.open()
                 assert client.response().status == 200
 
@@ -324,7 +332,8 @@ def test_the_hedge_cannot_connect(serve, subject):
 def test_per_try_timeout_holds_for_each(serve, subject):
     turns = Turns(silent)
     with endpoints(turns, turns) as group:
-        sidecar = serve(*ports(group), after="30ms", retry={**AMPLE, "attempts": 2, "per_try_timeout": "120ms"})
+        sidecar = serve(*ports(group), after="30ms",
+                        retry={**GENEROUS_RETRY, "attempts": 2, "per_try_timeout": "120ms"})
         began = time.monotonic()
         assert sidecar.get("/per-try").status == 504
         assert 0.14 <= time.monotonic() - began
@@ -372,7 +381,7 @@ def test_pipelined_hedges_keep_their_order(serve):
             assert [client.response().body for _ in range(10)] == [b"/p/%d" % n for n in range(10)]
 
 
-# ---- percentiles -----------------------------------------------------------------------------------------------------------
+# ---- percentiles -------------------------------------------------------------------------------------------
 
 
 def test_a_percentile_falls_back_until_enough_is_known(serve, subject):

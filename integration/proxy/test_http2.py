@@ -1,4 +1,5 @@
-"""HTTP/2 from clients: messages, windows, drain, reload, and the clients that others wrote. docs/http2.md says what is promised."""
+"""HTTP/2 from clients: messages, windows, drain, reload, and the clients that others wrote. docs/http2.md
+says what is promised."""
 import contextlib
 import os
 import random
@@ -13,11 +14,11 @@ import h2.connection
 import h2.events
 import pytest
 
-from harness import frames as f
-from harness import pki
+from harness import frames as f, free_port, pki
+from harness.exposition import scrape
 from harness.frames import FrameClient
-from harness.resilience import Gate, calm, echo, line_of, scrape, silent
-from harness.sidecar import Sidecar, cluster, free_port, listener, route, wait_until
+from harness.resilience import Gate, echo, line_of, silent, wait_until_idle
+from harness.sidecar import Sidecar, cluster, listener, route, wait_until
 from harness.upstream import ScriptedUpstream
 
 LARGE = random.Random(1).randbytes(3_000_000)
@@ -53,19 +54,23 @@ def client(sidecar):
         yield one
 
 
-# ---- messages ----------------------------------------------------------------------------------------------------------------
+# ---- messages ----------------------------------------------------------------------------------------------
 
 
 def test_a_request_becomes_one_of_http1(sidecar, upstream, client):
-    more = [("cookie", "a=1"), ("x-one", "1"), ("cookie", "b=2"), ("host", "TEST"), ("te", "trailers"), ("x_forwarded_for", "evil")]
+    more = [("cookie", "a=1"), ("x-one", "1"), ("cookie", "b=2"), ("host", "TEST"), ("te", "trailers"),
+            ("x_forwarded_for", "evil")]
     response = client.get("/first?q=1", more=more, scheme="https")
-    assert (response.status, response.body, response.heads[0][b"content-length"]) == (200, b"/first?q=1", b"10")
+    assert (response.status, response.body,
+            response.heads[0][b"content-length"]) == (200, b"/first?q=1", b"10")
     (request,) = upstream.requests
-    assert [request.one(name) for name in ("host", "cookie", "x-one", "x-forwarded-proto", "te", "x_forwarded_for")] == [
-        b"test", b"a=1; b=2", b"1", b"http", None, None]
+    assert [request.one(name)
+            for name in ("host", "cookie", "x-one", "x-forwarded-proto", "te", "x_forwarded_for")] == [
+                b"test", b"a=1; b=2", b"1", b"http", None, None]
     assert request.framing == "none" and request.one("via").startswith(b"2 ")
     assert line_of(sidecar, "/first?q=1")["protocol"] == "HTTP/2"
-    assert client.settings == {f.MAX_CONCURRENT_STREAMS: 100, f.MAX_HEADER_LIST_SIZE: 32768, f.NO_RFC7540_PRIORITIES: 1}
+    assert client.settings == {f.MAX_CONCURRENT_STREAMS: 100, f.MAX_HEADER_LIST_SIZE: 32768,
+                               f.NO_RFC7540_PRIORITIES: 1}
     assert client.streams[0].window == 1 << 20
 
 
@@ -74,15 +79,16 @@ def test_a_post_without_a_body_says_its_length(upstream, client):
 
 
 def test_the_preface_may_come_byte_by_byte(sidecar):
-    with FrameClient(sidecar.port, greet=False, acknowledge=False) as client:
+    with FrameClient(sidecar.port, send_preface=False, acknowledge=False) as client:
         for byte in f.PREFACE + f.frame(f.SETTINGS) + f.headers(1, f.head("/slow")):
             client.send(bytes([byte]))
             time.sleep(0.002)
         assert client.response(1).body == b"/slow"
 
 
-@pytest.mark.parametrize("method, status, body, framing", [("GET", 200, b"", "length"), ("GET", 204, b"", "none"),
-                                                           ("GET", 304, b"", "none"), ("HEAD", 200, b"body", "length")])
+@pytest.mark.parametrize("method, status, body, framing",
+                         [("GET", 200, b"", "length"), ("GET", 204, b"", "none"),
+                          ("GET", 304, b"", "none"), ("HEAD", 200, b"body", "length")])
 def test_a_response_without_a_body_is_one_frame(upstream, client, method, status, body, framing):
     upstream.script = lambda exchange: exchange.reply(status, body, framing=framing)
     response = client.get("/", method)
@@ -90,10 +96,12 @@ def test_a_response_without_a_body_is_one_frame(upstream, client, method, status
 
 
 def test_trailers_pass_both_ways(upstream, client):
-    upstream.script = lambda exchange: exchange.reply(body=exchange.read_body(), framing="chunked", trailers=[(b"X-Sum", b"2")],
+    upstream.script = lambda exchange: exchange.reply(body=exchange.read_body(),
+                                                      framing="chunked", trailers=[(b"X-Sum", b"2")],
                                                       fields=[(b"Keep-Alive", b"5")])
     stream = client.request("/", "POST", end=False)
-    client.send(f.data(stream, b"body") + f.headers(stream, [("x-sum", "1"), ("outrider_caller", "evil"), ("authorization", "x")]))
+    client.send(f.data(stream, b"body")
+                + f.headers(stream, [("x-sum", "1"), ("outrider_caller", "evil"), ("authorization", "x")]))
     response = client.response(stream)
     assert (response.body, response.heads[1]) == (b"body", {b"x-sum": b"2"})
     assert not {b"keep-alive", b"transfer-encoding"} & set(response.heads[0])
@@ -138,7 +146,8 @@ def test_a_cut_response_is_reset_and_the_connection_goes_on(upstream, client):
     assert client.get().status == 200
 
 
-@pytest.mark.parametrize("name, frames", [("reset", f.reset(1)), ("short", f.data(1, b"ab", end=True)), ("long", f.data(1, b"abcdef"))])
+@pytest.mark.parametrize("name, frames", [("reset", f.reset(1)), ("short", f.data(1, b"ab", end=True)),
+                                          ("long", f.data(1, b"abcdef"))])
 def test_a_reset_or_a_wrong_length_cancels_the_attempt(sidecar, upstream, client, name, frames):
     upstream.script = silent
     client.request("/" + name, "POST", [("content-length", "5")], end=False)
@@ -151,7 +160,8 @@ def test_a_reset_or_a_wrong_length_cancels_the_attempt(sidecar, upstream, client
 
 def test_a_slow_upstream_stops_only_its_own_stream(upstream, client):
     go_on = threading.Event()
-    upstream.script = lambda exchange: (exchange.request.target != b"/stuck" or go_on.wait(30)) and echo(exchange)
+    upstream.script = lambda exchange: (exchange.request.target != b"/stuck"
+                                        or go_on.wait(30)) and echo(exchange)
     stuck, sent = client.request("/stuck", "POST", end=False), 0
     while room := client.streams[stuck].window:
         client.upload(stuck, bytes(room), end=False)
@@ -167,7 +177,7 @@ def test_a_slow_upstream_stops_only_its_own_stream(upstream, client):
     assert client.response(stuck).body == bytes(sent) + b"!"
 
 
-# ---- smuggling ---------------------------------------------------------------------------------------------------------------
+# ---- smuggling ---------------------------------------------------------------------------------------------
 
 HIDDEN = "GET /smuggled HTTP/1.1\r\nHost: test\r\n\r\n"
 RESET = None
@@ -210,19 +220,21 @@ def test_what_would_smuggle_never_reaches_the_upstream(upstream, client, name):
     assert [request.target for request in upstream.heads] == [b"/fence"]
 
 
-@pytest.mark.parametrize("length, bodies", [([("content-length", "0")], []), ([], [b"0\r\n\r\n" + HIDDEN.encode()])])
+@pytest.mark.parametrize("length, bodies",
+                         [([("content-length", "0")], []), ([], [b"0\r\n\r\n" + HIDDEN.encode()])])
 def test_a_request_in_a_body_stays_a_body(upstream, client, length, bodies):
-    client.send(f.headers(client.new_id(), f.head(more=length), end=False) + f.data(1, b"0\r\n\r\n" + HIDDEN.encode(), end=True))
+    client.send(f.headers(client.new_id(), f.head(more=length), end=False)
+                + f.data(1, b"0\r\n\r\n" + HIDDEN.encode(), end=True))
     client.response(1)
     assert client.get("/fence").body == b"/fence"
     assert [request.body for request in upstream.heads] == bodies + [b""]
 
 
-# ---- drain and reload --------------------------------------------------------------------------------------------------------
+# ---- drain and reload --------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("answers_ping", [True, False])
-def test_drain_sends_two_goaways_and_loses_no_request(upstream, answers_ping):
+@pytest.mark.parametrize("acknowledges_ping", [True, False])
+def test_drain_sends_two_goaways_and_loses_no_request(upstream, acknowledges_ping):
     gate = upstream.script = Gate()
     with Sidecar(plain(upstream), drain={"timeout": "30s"}) as sidecar:
         with FrameClient(sidecar.port, acknowledge=False) as client:
@@ -231,7 +243,7 @@ def test_drain_sends_two_goaways_and_loses_no_request(upstream, answers_ping):
             sidecar.signal(signal.SIGTERM)
             client.until(lambda: client.streams[0].kinds[-2:] == [f.GOAWAY, f.PING])
             client.request("/on-its-way")
-            if answers_ping:
+            if acknowledges_ping:
                 client.send(f.frame(f.PING, 0, bytes(8), f.ACK))
             client.until(lambda: len(client.goaways) == 2)
             assert client.goaways == [(f.HIGHEST, f.NO_ERROR), (3, f.NO_ERROR)]
@@ -239,7 +251,8 @@ def test_drain_sends_two_goaways_and_loses_no_request(upstream, answers_ping):
             client.fence()
             gate.open()
             client.end()
-            assert [client.streams[n].body for n in (1, 3, 5)] == [b"/before", b"/on-its-way", b""] and len(upstream.heads) == 2
+            assert [client.streams[n].body
+                    for n in (1, 3, 5)] == [b"/before", b"/on-its-way", b""] and len(upstream.heads) == 2
         assert sidecar.wait() == 0 and "drained" in sidecar.log()
 
 
@@ -259,7 +272,7 @@ def test_an_open_connection_follows_a_reload(upstream):
         assert client.response(old).body == b"/old" and client.end() == f.NO_ERROR
 
 
-# ---- TLS ---------------------------------------------------------------------------------------------------------------------
+# ---- TLS ---------------------------------------------------------------------------------------------------
 
 
 def secure(sidecar, own=pki.WEB, alpn=("http/1.1", "h2"), **options):
@@ -267,16 +280,19 @@ def secure(sidecar, own=pki.WEB, alpn=("http/1.1", "h2"), **options):
 
 
 def test_alpn_decides_and_each_stream_has_the_caller(upstream):
-    with pki.TlsSidecar(route(cluster="app", callers=[pki.WEB.name]) + cluster("app", upstream.port)) as sidecar:
+    with pki.TlsSidecar(route(cluster="app", callers=[pki.WEB.name])
+                        + cluster("app", upstream.port)) as sidecar:
         with secure(sidecar) as client:
             assert client.sock.selected_alpn_protocol() == "h2"
-            client.upload(client.request("/", "POST", [("outrider-caller", "evil"), ("outrider_caller", "evil")], end=False), LARGE)
+            client.upload(client.request("/", "POST", [("outrider-caller", "evil"),
+                                                       ("outrider_caller", "evil")], end=False), LARGE)
             assert client.response(1).body == LARGE
-        assert [upstream.heads[0].one(name) for name in ("outrider-caller", "outrider_caller", "x-forwarded-proto")] == [
-            pki.WEB.name.encode(), None, b"https"]
+        assert [upstream.heads[0].one(name)
+                for name in ("outrider-caller", "outrider_caller", "x-forwarded-proto")] == [
+                    pki.WEB.name.encode(), None, b"https"]
         with secure(sidecar, pki.ADMIN, alpn=None) as client:
             assert client.get().status == 403
-        with secure(sidecar, greet=False, acknowledge=False) as client:
+        with secure(sidecar, send_preface=False, acknowledge=False) as client:
             client.send(HIDDEN.encode())
             assert client.end() == f.PROTOCOL_ERROR
         with pki.TlsClient(sidecar.port, alpn=["http/1.1"]) as client:
@@ -294,14 +310,15 @@ def test_a_connection_is_drained_when_its_listener_comes_to_require_a_certificat
 
 def test_a_connection_is_drained_when_the_certificate_of_its_client_expires(upstream):
     gate = upstream.script = Gate()
-    with pki.TlsSidecar(plain(upstream)) as sidecar, secure(sidecar, pki.ROOT.issue(pki.WEB.name, lasts=4)) as client:
+    with pki.TlsSidecar(plain(upstream)) as sidecar, \
+         secure(sidecar, pki.ROOT.issue(pki.WEB.name, lasts=4)) as client:
         client.request("/under-way")
         client.until(lambda: len(client.goaways) == 2)
         gate.open()
         assert client.response(1).body == b"/under-way" and client.end() == f.NO_ERROR
 
 
-# ---- clients that others wrote -----------------------------------------------------------------------------------------------
+# ---- clients that others wrote -----------------------------------------------------------------------------
 
 
 def output_of(*command, **options):
@@ -316,15 +333,18 @@ def test_curl(sidecar):
 
 def test_nghttp_with_small_windows_and_padding(sidecar):
     body = LARGE[:300_000]
-    assert output_of("nghttp", "-w", "10", "-b", "200", "--continuation", "-d", "-", f"http://127.0.0.1:{sidecar.port}/", input=body) == body
+    assert output_of("nghttp", "-w", "10", "-b", "200", "--continuation", "-d", "-",
+                     f"http://127.0.0.1:{sidecar.port}/", input=body) == body
 
 
 def test_h2load(sidecar):
-    assert b"status codes: 1000 2xx" in output_of("h2load", "-n", "1000", "-c", "1", "-m", "100", f"http://127.0.0.1:{sidecar.port}/")
+    assert b"status codes: 1000 2xx" in output_of("h2load", "-n", "1000", "-c", "1", "-m", "100",
+                                                  f"http://127.0.0.1:{sidecar.port}/")
 
 
 def test_python_h2(sidecar, upstream):
-    upstream.script = lambda exchange: exchange.reply(body=LARGE[:200_000], framing="close", fields=[(b"X-Upper", b"Case")])
+    upstream.script = lambda exchange: exchange.reply(body=LARGE[:200_000], framing="close",
+                                                      fields=[(b"X-Upper", b"Case")])
     connection, bodies, ended = h2.connection.H2Connection(), {n: b"" for n in range(1, 20, 2)}, 0
     connection.initiate_connection()
     for stream in bodies:
@@ -342,7 +362,7 @@ def test_python_h2(sidecar, upstream):
     assert set(bodies.values()) == {LARGE[:200_000]}
 
 
-# ---- everything at once ------------------------------------------------------------------------------------------------------
+# ---- everything at once ------------------------------------------------------------------------------------
 
 
 def body_for(target):
@@ -372,7 +392,8 @@ def mixed_connection(port, rng):
             name = "same" if kind == "shared" else rng.getrandbits(60)
             target = f"/{kind}/{manner}/{rng.choice([0, 1, 30, 1000, 5000])}/{name}".encode()
             body = body_for(target) if kind != "shared" and rng.random() < 0.5 else b""
-            more = [("idempotency-key", f"key-{name}")] * (kind == "keyed") + [("content-length", str(len(body)))] * rng.randint(0, 1)
+            more = ([("idempotency-key", f"key-{name}")] * (kind == "keyed")
+                    + [("content-length", str(len(body)))] * rng.randint(0, 1))
             stream = client.request(target, "GET" if kind == "shared" else "POST", more, end=not body)
             wanted[stream] = target
             if manner == "early":
@@ -384,15 +405,18 @@ def mixed_connection(port, rng):
                 client.send(f.reset(victim))
                 del wanted[victim]
         if rng.random() < 0.3:
-            client.send(rng.choice([b"", f.frame(f.DATA), f.frame(f.GOAWAY, 0, bytes(8)), f.frame(f.HEADERS, client.new_id())]))
+            client.send(rng.choice([b"", f.frame(f.DATA), f.frame(f.GOAWAY, 0, bytes(8)),
+                                    f.frame(f.HEADERS, client.new_id())]))
             return 0
         client.send(b"".join(f.window(stream, 1 << 24) for stream in wanted))
         for stream, target in wanted.items():
             response = client.response(stream)
             if b"/cut/" in target:
-                assert response.status == 502 or (response.reset == f.INTERNAL_ERROR and body_for(target).startswith(response.body)), target
+                assert response.status == 502 or (response.reset == f.INTERNAL_ERROR
+                                                  and body_for(target).startswith(response.body)), target
             else:
-                assert (response.status, response.ended) == (200, True) and response.body == body_for(target), f"{target} {response.heads} {response.body[:400]}"
+                assert ((response.status, response.ended) == (200, True) and response.body
+                        == body_for(target)), f"{target} {response.heads} {response.body[:400]}"
         return len(wanted)
 
 
@@ -417,7 +441,7 @@ def test_a_random_mix_gives_each_stream_its_own_response(rng):
                 upstream.clear(mixed_upstream)
             for one in clients:
                 one.result()
-            calm(sidecar)
+            wait_until_idle(sidecar)
             assert scrape(sidecar).sum("outrider_http2_streams") == 0
             # The process must end cleanly with streams in every state.
             stalled = last.enter_context(FrameClient(sidecar.port, stream_window=10))

@@ -1,6 +1,7 @@
 """One attack for each bound of docs/http2.md, and the honest traffic that looks most like it.
 
-Meanwhile a probe asks on a connection of its own, to the same worker. It must get every response; its p99 is reported.
+Meanwhile a probe asks on a connection of its own, to the same worker. It must get every response; its p99 is
+reported.
 """
 import contextlib
 import threading
@@ -9,11 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import frames as f
+from harness import frames as f, not_applicable
+from harness.exposition import scrape
 from harness.frames import ENHANCE_YOUR_CALM, FrameClient
-from harness import not_applicable
-from harness.resilience import Gate, calm, echo, scrape
-from harness.sidecar import Sidecar, cluster, keeps_what_it_frees, route, wait_until
+from harness.resilience import Gate, echo, wait_until_idle
+from harness.sidecar import Sidecar, cluster, is_sanitized, route, wait_until
 from harness.upstream import ScriptedUpstream
 
 PROBE_P99_MAX = 1.0  # seconds; wide enough for a sanitizer on a busy machine
@@ -32,7 +33,7 @@ class Scene:
     def limit(self, **keys):
         self.sidecar.inbound = keys
         assert self.sidecar.reload()[0] == 200
-        self.sidecar.json("/clusters")  # the worker answers behind the reload
+        self.sidecar.json("/clusters")  # the worker responds after the reload
 
     def counted(self, name, **labels):
         return scrape(self.sidecar).sum(name, **labels) - self.before.sum(name, **labels)
@@ -73,7 +74,7 @@ def scene(pair, report, request):
     p99 = sorted(times)[len(times) * 99 // 100]
     report.append(f"{request.node.name}: p99 of {len(times)} probes {p99 * 1000:.1f} ms")
     assert p99 < PROBE_P99_MAX
-    calm(one.sidecar)
+    wait_until_idle(one.sidecar)
 
 
 def again_and_again(seconds=0.3):
@@ -91,7 +92,7 @@ def endless(exchange):
     exchange.upstream.errors.append("64 MB were taken for a client that does not read")
 
 
-# ---- streams -----------------------------------------------------------------------------------------------------------------
+# ---- streams -----------------------------------------------------------------------------------------------
 
 
 def test_the_stream_above_100_is_refused(scene):
@@ -114,7 +115,8 @@ def test_a_reset_stream_counts_until_its_attempt_is_gone(scene):
     wait_until(lambda: client.get("/own").status == 200)
 
 
-RESETS = {"rapid reset": f.reset, "window overflow": lambda n: f.window(n, f.HIGHEST), "wrong length": lambda n: f.data(n, b"xx"),
+RESETS = {"rapid reset": f.reset,
+          "window overflow": lambda n: f.window(n, f.HIGHEST), "wrong length": lambda n: f.data(n, b"xx"),
           "second head": lambda n: f.headers(n, [("a", "b")], end=False)}
 
 
@@ -138,14 +140,16 @@ def test_requests_that_are_reset_at_once_never_start_and_end_the_connection(scen
 def test_a_client_may_cancel_four_of_ten_requests(scene):
     client = scene.client()
     for _ in range(30):
-        client.send(reset_requests(client, 40) + b"".join(f.headers(client.new_id(), f.head("/own")) for _ in range(60)))
+        client.send(reset_requests(client, 40)
+                    + b"".join(f.headers(client.new_id(), f.head("/own")) for _ in range(60)))
         assert client.response(client.next_id - 2).status == 200
 
 
-# ---- frames ------------------------------------------------------------------------------------------------------------------
+# ---- frames ------------------------------------------------------------------------------------------------
 
-FLOODS = {"PING": PING, "SETTINGS": f.frame(f.SETTINGS), "WINDOW_UPDATE": f.window(1, 1), "empty DATA": f.data(1, b""),
-          "padding": f.frame(f.DATA, 1, b"\0", f.PADDED), "unknown": f.frame(99), "PRIORITY": f.frame(f.PRIORITY, 1, bytes(5))}
+FLOODS = {"PING": PING, "SETTINGS": f.frame(f.SETTINGS), "WINDOW_UPDATE": f.window(1, 1),
+          "empty DATA": f.data(1, b""), "padding": f.frame(f.DATA, 1, b"\0", f.PADDED),
+          "unknown": f.frame(99), "PRIORITY": f.frame(f.PRIORITY, 1, bytes(5))}
 
 
 @pytest.mark.parametrize("kind", FLOODS)
@@ -177,7 +181,7 @@ def test_responses_to_pings_that_are_not_read_end_the_connection(scene):
     assert scene.saw("unread_responses")
 
 
-# ---- heads -------------------------------------------------------------------------------------------------------------------
+# ---- heads -------------------------------------------------------------------------------------------------
 
 
 def bomb(times, path="/"):
@@ -185,7 +189,8 @@ def bomb(times, path="/"):
     return f.block(f.head(path)) + b"\x40" + f.literal("a") + f.literal("b" * 4000) + b"\xbe" * (times - 1)
 
 
-@pytest.mark.parametrize("fits, large, hopeless", [(bomb(8), bomb(9), bomb(10000)), [f.head(more=[("a", "")] * n) for n in (99, 100, 400)]],
+@pytest.mark.parametrize("fits, large, hopeless", [(bomb(8), bomb(9), bomb(10000)),
+                                                   [f.head(more=[("a", "")] * n) for n in (99, 100, 400)]],
                          ids=["bytes", "fields"])
 def test_a_large_head_gets_431_and_a_bomb_ends_the_connection(scene, fits, large, hopeless):
     for _ in again_and_again():
@@ -201,7 +206,8 @@ def test_large_heads_count_as_waiting_bytes(scene):
     repeated = f.block(f.head("/wait")) + b"\xbe" * 8
     for _ in range(40):
         client = scene.client()
-        client.send(f.headers(1, bomb(8, "/wait")) + b"".join(f.headers(n, repeated) for n in range(3, 200, 2)))
+        client.send(f.headers(1, bomb(8, "/wait"))
+                    + b"".join(f.headers(n, repeated) for n in range(3, 200, 2)))
         client.fence()
     assert client.response(199).status == 503 and scene.saw("no_memory")
 
@@ -211,12 +217,14 @@ def test_large_trailers_and_a_large_body_end_their_stream(scene):
     client = scene.client()
     client.send(f.headers(client.request("/", "POST", end=False), [("a", "b")] * 101))
     client.upload(client.request("/", "POST", end=False), bytes(1025))
-    assert (client.response(1).reset, client.response(3).status) == (ENHANCE_YOUR_CALM, 413) and not scene.upstream.requests
+    assert (client.response(1).reset,
+            client.response(3).status) == (ENHANCE_YOUR_CALM, 413) and not scene.upstream.requests
 
 
 def test_a_head_has_at_most_8_continuations(scene):
     def continued(stream, count):
-        return (f.frame(f.HEADERS, stream, f.block(f.head("/own")), f.END_STREAM) + f.frame(f.CONTINUATION, stream) * (count - 1)
+        return (f.frame(f.HEADERS, stream, f.block(f.head("/own")), f.END_STREAM)
+                + f.frame(f.CONTINUATION, stream) * (count - 1)
                 + f.frame(f.CONTINUATION, stream, b"", f.END_HEADERS))
 
     for _ in again_and_again():
@@ -230,11 +238,13 @@ def test_a_head_has_at_most_8_continuations(scene):
 
 def test_a_head_and_the_preface_have_header_timeout(scene):
     scene.limit(header_timeout="1s")
-    idle, unfinished, half, mute = scene.client(), scene.client(), scene.client(), scene.client(greet=False, acknowledge=False)
+    idle, unfinished, half, mute = (scene.client(), scene.client(), scene.client(),
+                                    scene.client(send_preface=False, acknowledge=False))
     unfinished.send(f.frame(f.HEADERS, 1, f.block(f.head())))
     half.send(f.headers(1, f.head())[:-1])
     mute.send(f.PREFACE)
-    assert [client.end() for client in (unfinished, half, mute)] == [ENHANCE_YOUR_CALM] * 3 and scene.saw("slow_head")
+    assert [client.end()
+            for client in (unfinished, half, mute)] == [ENHANCE_YOUR_CALM] * 3 and scene.saw("slow_head")
     assert idle.get().status == 200
 
 
@@ -246,7 +256,7 @@ def test_pings_do_not_keep_an_idle_connection_but_a_stream_does(scene):
     assert idle.end() == f.NO_ERROR and busy.get().status == 200 and not busy.goaways
 
 
-# ---- windows -----------------------------------------------------------------------------------------------------------------
+# ---- windows -----------------------------------------------------------------------------------------------
 
 
 def test_a_window_that_never_opens_and_a_silent_body_end_their_streams(scene):
@@ -255,7 +265,8 @@ def test_a_window_that_never_opens_and_a_silent_body_end_their_streams(scene):
     client = scene.client(stream_window=0)
     small, large = client.request("/own"), client.request()
     wait_until(lambda: client.fence() or (client.streams[small].over and client.streams[large].over))
-    assert [client.streams[n].reset for n in (small, large)] == [f.CANCEL] * 2 and scene.saw("slow_reader") == 2
+    assert [client.streams[n].reset
+            for n in (small, large)] == [f.CANCEL] * 2 and scene.saw("slow_reader") == 2
     scene.upstream.script = echo
     assert scene.client().get("/", "POST", end=False).status == 408 and not scene.upstream.errors
 
@@ -268,7 +279,7 @@ def test_a_client_that_does_not_read_its_socket_is_closed(scene):
     assert scene.saw("slow_reader") and client.end() is None and not scene.upstream.errors
 
 
-@pytest.mark.skipif(keeps_what_it_frees(), reason=not_applicable("a sanitizer keeps freed memory"))
+@pytest.mark.skipif(is_sanitized(), reason=not_applicable("a sanitizer keeps freed memory"))
 def test_a_response_that_waits_for_its_last_byte_keeps_neither_body_nor_head():
     with Sidecar(route(respond={"body": "x" * 60000})) as sidecar, contextlib.ExitStack() as clients:
         before = scrape(sidecar).sum("process_resident_memory_bytes")
@@ -277,7 +288,8 @@ def test_a_response_that_waits_for_its_last_byte_keeps_neither_body_nor_head():
             for stream in range(1, 200, 2):
                 client.send(f.headers(stream, bomb(8)))
                 client.until(lambda: len(client.streams[stream].body) == 59999)
-        assert 0 < scrape(sidecar).sum("process_resident_memory_bytes") - before < 25e6, "bodies are 90 MB, heads 48 MB"
+        assert 0 < scrape(sidecar).sum("process_resident_memory_bytes") - before < 25e6, \
+               "bodies are 90 MB, heads 48 MB"
 
 
 def test_waiting_bytes_are_bounded_and_then_slow_windows_are_reset(scene):

@@ -1,13 +1,16 @@
-"""The rules of RFC 9113 by which a server MUST end a stream or a connection, as raw frames with the expected codes.
+"""The rules of RFC 9113 by which a server MUST end a stream or a connection, as raw frames with the expected
+codes.
 
-Each name begins with its section. A stream error may be answered as a connection error (section 5.4.1), except for a malformed
-request: that must not harm the other streams. Rules for clients, for push and for TLS do not stand here.
+Each name begins with its section. A stream error may be treated as a connection error (section 5.4.1), except
+for a malformed request: that must not harm the other streams. Rules for clients, for push and for TLS do not
+stand here.
 """
 import pytest
 
 from harness import frames as f
-from harness.frames import (COMPRESSION_ERROR, CONTINUATION, DATA, END_HEADERS, FLOW_CONTROL_ERROR, FRAME_SIZE_ERROR, HEADERS, PING, PRIORITY,
-                    PROTOCOL_ERROR, SETTINGS, STREAM_CLOSED, FrameClient, data, frame, head, headers, reset, setting, window)
+from harness.frames import (COMPRESSION_ERROR, CONTINUATION, DATA, END_HEADERS, FLOW_CONTROL_ERROR,
+                            FRAME_SIZE_ERROR, HEADERS, PING, PRIORITY, PROTOCOL_ERROR, SETTINGS,
+                            STREAM_CLOSED, FrameClient, data, frame, head, headers, reset, setting, window)
 from harness.sidecar import Sidecar, route
 
 BLOCK = f.block(head())
@@ -16,7 +19,8 @@ HALF_CLOSED = headers(1, head("/wait"))
 UNFINISHED = frame(HEADERS, 1, BLOCK)
 
 CONNECTION_ERRORS = {
-    "4.2 HEADERS above the frame size": (frame(HEADERS, 1, f.block(head(more=[("a", "b" * 16384)])), END_HEADERS), FRAME_SIZE_ERROR),
+    "4.2 HEADERS above the frame size":
+    (frame(HEADERS, 1, f.block(head(more=[("a", "b" * 16384)])), END_HEADERS), FRAME_SIZE_ERROR),
     "4.3 index 0": (headers(1, b"\x80"), COMPRESSION_ERROR),
     "4.3 index beyond the table": (headers(1, b"\xc6"), COMPRESSION_ERROR),
     "4.3 a block that breaks off": (headers(1, BLOCK[:-1]), COMPRESSION_ERROR),
@@ -53,12 +57,17 @@ CONNECTION_ERRORS = {
     "6.9 an increment of 0": (window(0, 0), PROTOCOL_ERROR),
     "6.9 WINDOW_UPDATE of 3 bytes": (frame(f.WINDOW_UPDATE, 0, bytes(3)), FRAME_SIZE_ERROR),
     "6.9.1 the connection's window overflows": (window(0, f.HIGHEST), FLOW_CONTROL_ERROR),
-    "6.9.2 SETTINGS overflow a window": (OPEN + window(1, 100) + setting(f.INITIAL_WINDOW_SIZE, f.HIGHEST), FLOW_CONTROL_ERROR),
+    "6.9.2 SETTINGS overflow a window": (OPEN + window(1, 100) + setting(f.INITIAL_WINDOW_SIZE, f.HIGHEST),
+                                         FLOW_CONTROL_ERROR),
     "6.10 CONTINUATION on stream 0": (UNFINISHED + frame(CONTINUATION, 0, b"", END_HEADERS), PROTOCOL_ERROR),
-    "6.10 CONTINUATION on another stream": (UNFINISHED + frame(CONTINUATION, 3, b"", END_HEADERS), PROTOCOL_ERROR),
-    "6.10 CONTINUATION behind a whole head": (OPEN + frame(CONTINUATION, 1, b"", END_HEADERS), PROTOCOL_ERROR),
-    "6.10 PING behind a CONTINUATION": (UNFINISHED + frame(CONTINUATION, 1) + frame(PING, 0, bytes(8)), PROTOCOL_ERROR),
-    "8.4 PUSH_PROMISE of a client": (OPEN + frame(f.PUSH_PROMISE, 1, f.number(2) + BLOCK, END_HEADERS), PROTOCOL_ERROR),
+    "6.10 CONTINUATION on another stream": (UNFINISHED + frame(CONTINUATION, 3, b"", END_HEADERS),
+                                            PROTOCOL_ERROR),
+    "6.10 CONTINUATION behind a whole head": (OPEN + frame(CONTINUATION, 1, b"", END_HEADERS),
+                                              PROTOCOL_ERROR),
+    "6.10 PING behind a CONTINUATION": (UNFINISHED + frame(CONTINUATION, 1) + frame(PING, 0, bytes(8)),
+                                        PROTOCOL_ERROR),
+    "8.4 PUSH_PROMISE of a client": (OPEN + frame(f.PUSH_PROMISE, 1, f.number(2) + BLOCK, END_HEADERS),
+                                     PROTOCOL_ERROR),
 }
 
 STREAM_ERRORS = {
@@ -83,18 +92,20 @@ MALFORMED = {
     "8.1 trailers without END_STREAM": OPEN + headers(1, [("a", "b")], end=False),
     "8.1 a pseudo-field in trailers": OPEN + headers(1, [(":path", "/")]),
     "8.1.1 less than Content-Length": with_field("content-length", "2", False) + data(1, b"x", end=True),
-    "8.1.1 more than Content-Length": with_field("content-length", "2", False) + data(1, b"xx") + data(1, b"x", end=True),
-    **{f"8.2.1 the name {name!a}": with_field(name) for name in ("Upper", "a b", "a:b", "a\0", "a\x7f", "a\xff", "")},
-    **{f"8.2.1 the value {value!a}": with_field("a", value) for value in ("a\0b", "a\rb", "a\nb", " a", "a ", "\ta", "a\t")},
+    "8.1.1 more than Content-Length": with_field("content-length", "2", False) + data(1, b"xx")
+    + data(1, b"x", end=True), **{f"8.2.1 the name {name!a}": with_field(name)
+                                  for name in ("Upper", "a b", "a:b", "a\0", "a\x7f", "a\xff", "")},
+    **{f"8.2.1 the value {value!a}": with_field("a", value)
+       for value in ("a\0b", "a\rb", "a\nb", " a", "a ", "\ta", "a\t")},
     "8.2.1 a line end in trailers": OPEN + headers(1, [("a", "b\r\nc: d")]),
-    **{f"8.2.2 {name}": with_field(name) for name in ("connection", "proxy-connection", "keep-alive", "transfer-encoding", "upgrade", "te")},
+    **{f"8.2.2 {name}": with_field(name)
+       for name in ("connection", "proxy-connection", "keep-alive", "transfer-encoding", "upgrade", "te")},
     **{f"8.3 {name}": with_field(name, "200") for name in (":unknown", ":status", ":protocol")},
     "8.3 a pseudo-field behind a field": headers(1, [("a", "b")] + head()),
     **{f"8.3 {name} twice": with_field(name, value) for name, value in head()},
-    **{f"8.3.1 no :{name}": headers(1, head(**{name: None})) for name in ("method", "scheme", "path", "authority")},
-    "8.3.1 an empty path": headers(1, head("")),
-    "8.3.1 * for GET": headers(1, head("*")),
-    "8.5 CONNECT with a path": headers(1, head("/", "CONNECT")),
+    **{f"8.3.1 no :{name}": headers(1, head(**{name: None}))
+       for name in ("method", "scheme", "path", "authority")}, "8.3.1 an empty path": headers(1, head("")),
+    "8.3.1 * for GET": headers(1, head("*")), "8.5 CONNECT with a path": headers(1, head("/", "CONNECT")),
     "8.5 CONNECT without an authority": headers(1, [(":method", "CONNECT")]),
 }
 
@@ -112,7 +123,8 @@ IGNORED = {
 @pytest.fixture(scope="module")
 def sidecar():
     waits = route("wait", match={"path": "/wait"}, cluster="app", fault={"delay": "10s"})
-    with Sidecar(waits + route(respond={"body": "ok"}) + '[[cluster]]\nname = "app"\nendpoints = ["127.0.0.1:1"]\n') as one:
+    with Sidecar(waits + route(respond={"body": "ok"})
+                 + '[[cluster]]\nname = "app"\nendpoints = ["127.0.0.1:1"]\n') as one:
         yield one
 
 
@@ -123,9 +135,10 @@ def client(sidecar):
         yield one
 
 
-@pytest.mark.parametrize("preface", [f.PREFACE.replace(b"SM", b"XX"), f.PREFACE + frame(PING, 0, bytes(8))], ids=["text", "no SETTINGS"])
+@pytest.mark.parametrize("preface", [f.PREFACE.replace(b"SM", b"XX"), f.PREFACE + frame(PING, 0, bytes(8))],
+                         ids=["text", "no SETTINGS"])
 def test_3_4_an_invalid_preface(sidecar, preface):
-    with FrameClient(sidecar.port, greet=False) as client:
+    with FrameClient(sidecar.port, send_preface=False) as client:
         client.send(preface)
         assert client.end() == PROTOCOL_ERROR and client.streams[0].kinds[0] == SETTINGS
 

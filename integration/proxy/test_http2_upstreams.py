@@ -5,11 +5,13 @@ import time
 
 import pytest
 
-from harness import Process, accepts
-from harness.http2_upstream import CANCEL, INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, NO_ERROR, REFUSED_STREAM, Http2Upstream, Stream, frames
+from harness import Process, accepts, free_port
+from harness.http2_upstream import (CANCEL, INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, NO_ERROR, REFUSED_STREAM,
+                                    Http2Upstream, Stream, frames)
 from harness.keyed import fresh_key
-from harness.resilience import AMPLE, Subject, Turns, Waiting, calm, cluster_of, endpoint_of, wait_for_state
-from harness.sidecar import Load, Sidecar, app, cluster, free_port, request_bytes, route, wait_until
+from harness.resilience import (GENEROUS_RETRY, Subject, Turns, Waiting, cluster_of, endpoint_of,
+                                wait_for_state, wait_until_idle)
+from harness.sidecar import Load, Sidecar, app, cluster, request_bytes, route, wait_until
 from harness.wire import Truncated, chunked
 
 
@@ -22,9 +24,9 @@ def subject():
 
 @pytest.fixture
 def serve(subject):
-    yield lambda *upstreams, keys=None, **more: subject.serve(*(one.port for one in upstreams),
-                                                              cluster_keys={"protocol": "http2", **(keys or {})}, **more)
-    calm(subject.sidecar)
+    yield lambda *upstreams, keys=None, **more: subject.serve(
+        *(one.port for one in upstreams), cluster_keys={"protocol": "http2", **(keys or {})}, **more)
+    wait_until_idle(subject.sidecar)
 
 
 def silent(stream):
@@ -57,43 +59,50 @@ def test_heads_bodies_and_trailers_pass_both_ways(serve):
 
     body = os.urandom(300_000)
     with Http2Upstream(script) as upstream, serve(upstream).client() as client:
-        answer = client.request(b"PUT /a?b HTTP/1.1\r\nHost: shop\r\nX-Up: Per\r\nConnection: keep-alive\r\nTE: gzip\r\n"
-                                b"Transfer-Encoding: chunked\r\n\r\n" + chunked(body, trailers=[(b"X-Check", b"3")]))
-        assert (answer.status, answer.body, answer.trailers, answer.interim[0].status) == (201, b"made", [(b"x-sum", b"2")], 103)
+        response = client.request(
+            b"PUT /a?b HTTP/1.1\r\nHost: shop\r\nX-Up: Per\r\nConnection: keep-alive\r\nTE: gzip\r\n"
+            b"Transfer-Encoding: chunked\r\n\r\n" + chunked(body, trailers=[(b"X-Check", b"3")]))
+        assert (response.status, response.body, response.trailers,
+                response.interim[0].status) == (201, b"made", [(b"x-sum", b"2")], 103)
         (seen,) = upstream.streams
-        assert seen.fields.items() >= {":method": "PUT", ":scheme": "http", ":authority": "shop", ":path": "/a?b", "x-up": "Per"}.items()
+        assert seen.fields.items() >= {":method": "PUT", ":scheme": "http", ":authority": "shop",
+                                       ":path": "/a?b", "x-up": "Per"}.items()
         assert not {"host", "connection", "te", "transfer-encoding"} & set(seen.fields)
         assert (seen.body, seen.trailers) == (body, {"x-check": "3"})
 
 
-@pytest.mark.parametrize("allowed, requests, shares", [(1000, 130, [100, 30]), (4, 10, [4, 4, 2]), (1, 8, [1] * 8)])
+@pytest.mark.parametrize("allowed, requests, shares",
+                         [(1000, 130, [100, 30]), (4, 10, [4, 4, 2]), (1, 8, [1] * 8)])
 def test_a_burst_fills_as_few_connections_as_the_limits_allow(serve, allowed, requests, shares):
     with Http2Upstream(silent, {MAX_CONCURRENT_STREAMS: allowed}) as upstream:
-        upstream.greet.clear()
+        upstream.settings_allowed.clear()
         sidecar = serve(upstream, keys={"connect_timeout": "20s"})
         with Waiting(sidecar.port) as waiting:
             clients = [waiting.send(f"/{number}", "POST") for number in range(requests)]
             wait_until(lambda: endpoint_of(sidecar, upstream.port)["in_flight"] == requests)
-            upstream.greet.set()
+            upstream.settings_allowed.set()
             wait_until(lambda: len(upstream.streams) == requests)
             for stream in reversed(upstream.streams):
                 stream.reply(stream.path.encode())
-            assert [waiting.answer(client).body for client in clients] == [b"/%d" % number for number in range(requests)]
+            assert [waiting.response(client).body
+                    for client in clients] == [b"/%d" % number for number in range(requests)]
         assert [len(one.streams) for one in upstream.connections] == shares
         assert not any(one.pings for one in upstream.connections)
 
 
 def test_at_max_connections_requests_take_any_free_stream_and_then_wait(serve, subject):
-    with Http2Upstream(silent, {MAX_CONCURRENT_STREAMS: 2}) as one, Http2Upstream(silent, {MAX_CONCURRENT_STREAMS: 2}) as other:
+    with Http2Upstream(silent, {MAX_CONCURRENT_STREAMS: 2}) as one, \
+         Http2Upstream(silent, {MAX_CONCURRENT_STREAMS: 2}) as other:
         sidecar = serve(one, other, keys={"limits": {"max_connections": 1}})
         with Waiting(sidecar.port) as waiting:
             clients = [waiting.send("/") for _ in range(3)]
-            wait_until(lambda: subject.counted("outrider_upstream_pending") == 1 and len(one.streams + other.streams) == 2)
+            wait_until(lambda: subject.counted("outrider_upstream_pending") == 1
+                       and len(one.streams + other.streams) == 2)
             assert len(one.connections + other.connections) == 1
             one.script = other.script = Stream.reply
             for stream in one.streams + other.streams:
                 stream.reply()
-            assert [waiting.answer(client).status for client in clients] == [200] * 3
+            assert [waiting.response(client).status for client in clients] == [200] * 3
 
 
 @pytest.mark.parametrize("script", [refuses, goes_away, goes_away_and_closes])
@@ -101,7 +110,8 @@ def test_an_unprocessed_post_is_sent_once_more_outside_the_budget(serve, subject
     with Http2Upstream(Turns(script, Stream.reply, script)) as upstream:
         sidecar = serve(upstream, retry={"attempts": 1})
         assert post(sidecar).status == 200
-        assert [[stream.body for stream in one.streams.values()] for one in upstream.connections] == [[b"payment"]] * 2
+        assert [[stream.body for stream in one.streams.values()]
+                for one in upstream.connections] == [[b"payment"]] * 2
         assert (post(sidecar).status, len(upstream.streams)) == (502, 4)
         assert subject.counted("outrider_upstream_attempts_total", outcome="refused") == 3
         assert subject.counted("outrider_retries_total") == 0
@@ -112,11 +122,12 @@ def test_a_refused_body_that_was_not_kept_is_not_sent_in_part(serve):
         assert (post(serve(upstream), body=b"x" * 100_000).status, len(upstream.streams)) == (502, 1)
 
 
-@pytest.mark.parametrize("first, status", [(refuses, 200), (lambda stream: stream.reset(INTERNAL_ERROR), 409)])
+@pytest.mark.parametrize("first, status",
+                         [(refuses, 200), (lambda stream: stream.reset(INTERNAL_ERROR), 409)])
 def test_a_key_is_free_again_only_if_no_attempt_was_processed(serve, first, status):
     with Http2Upstream(Turns(first, refuses, refuses, Stream.reply)) as upstream:
         sidecar = serve(upstream, idempotency={"store": "keys"}, upstream_deduplicates=True,
-                        retry={"attempts": 2, **AMPLE}, more='[store.keys]\nkind = "memory"\n')
+                        retry={"attempts": 2, **GENEROUS_RETRY}, more='[store.keys]\nkind = "memory"\n')
         fields = [("Idempotency-Key", fresh_key())]
         assert (post(sidecar, fields=fields).status, len(upstream.streams)) == (502, 3)
         assert post(sidecar, fields=fields).status == status
@@ -143,7 +154,7 @@ BREAKS = {
 @pytest.mark.parametrize("name", BREAKS)
 def test_a_post_that_may_have_been_processed_is_never_sent_again(serve, name):
     with Http2Upstream(Turns(Stream.reply, BREAKS[name], Stream.reply)) as upstream:
-        sidecar = serve(upstream, retry=AMPLE)
+        sidecar = serve(upstream, retry=GENEROUS_RETRY)
         assert [post(sidecar).status for _ in range(3)] == [200, 502, 200]
         assert len(upstream.streams) == 3
 
@@ -157,13 +168,15 @@ def test_a_response_that_breaks_off_looks_broken(serve, end):
 
 
 def test_a_reset_behind_an_early_response_is_no_failure(serve, subject):
-    with Http2Upstream(lambda s: (s.reply(b"too large", 413), s.reset(NO_ERROR)), early=True) as upstream, serve(upstream).client() as client:
+    with Http2Upstream(lambda s: (s.reply(b"too large", 413), s.reset(NO_ERROR)), early=True) as upstream, \
+         serve(upstream).client() as client:
         assert client.request(request_bytes(method="POST", body=b"x" * 1000)[:-500]).body == b"too large"
         assert subject.counted("outrider_upstream_attempts_total", outcome="success") == 1
 
 
 def test_a_request_ends_on_a_connection_that_goaway_or_a_reload_retired(serve):
-    with Http2Upstream(silent) as upstream, Http2Upstream() as other, Waiting(serve(upstream).port) as waiting:
+    with Http2Upstream(silent) as upstream, Http2Upstream() as other, \
+         Waiting(serve(upstream).port) as waiting:
         first = waiting.send("/")
         wait_until(lambda: upstream.streams)[0].connection.goaway(1)
         second = waiting.send("/")
@@ -171,18 +184,19 @@ def test_a_request_ends_on_a_connection_that_goaway_or_a_reload_retired(serve):
         assert serve(other).get().status == 200
         for one in upstream.connections:
             one.streams[1].reply()
-        assert [waiting.answer(client).status for client in (first, second)] == [200, 200]
+        assert [waiting.response(client).status for client in (first, second)] == [200, 200]
         wait_until(lambda: all(one.closed for one in upstream.connections))
 
 
 def test_losers_of_hedges_are_reset(serve):
     with Http2Upstream(Turns(silent, Stream.reply)) as upstream:
-        assert post(serve(upstream, safe=True, retry=AMPLE, hedge={"after": "20ms"})).status == 200
+        assert post(serve(upstream, safe=True, retry=GENEROUS_RETRY, hedge={"after": "20ms"})).status == 200
         wait_until(lambda: upstream.streams[0].reset_with == CANCEL)
 
 
 def test_many_resets_neither_end_a_long_request_at_the_next_sidecar_nor_block_the_cluster(serve):
-    with Http2Upstream(silent) as upstream, Sidecar(route(cluster="app") + cluster("app", upstream.port, protocol="http2")) as far:
+    with Http2Upstream(silent) as upstream, \
+         Sidecar(route(cluster="app") + cluster("app", upstream.port, protocol="http2")) as far:
         with Waiting(serve(far, keys={"limits": {"max_connections": 1}}).port) as waiting:
             lasting = waiting.send("/", "POST")
             wait_until(lambda: upstream.streams)
@@ -192,19 +206,20 @@ def test_many_resets_neither_end_a_long_request_at_the_next_sidecar_nor_block_th
                 for client in clients:
                     client.reset()
             upstream.streams[0].reply()
-            assert waiting.answer(lasting).status == 200
+            assert waiting.response(lasting).status == 200
         wait_until(lambda: upstream.connections[0].closed)
 
 
 def test_time_limits(serve):
     with Http2Upstream(silent) as upstream:
-        sidecar = serve(upstream, keys={"read_timeout": "300ms", "idle_timeout": "100ms", "connect_timeout": "1s"})
+        sidecar = serve(upstream,
+                        keys={"read_timeout": "300ms", "idle_timeout": "100ms", "connect_timeout": "1s"})
         assert b"connection_read_timeout" in sidecar.get().one("proxy-status")
         assert b"connection_write_timeout" in post(sidecar, "/no-window", b"x" * 80_000).one("proxy-status")
         upstream.script = Stream.reply
         sidecar.get()
         wait_until(lambda: all(one.closed for one in upstream.connections))
-        upstream.greet.clear()
+        upstream.settings_allowed.clear()
         assert b"SETTINGS" in sidecar.get().body
 
 
@@ -234,15 +249,18 @@ def test_an_upstream_without_any_stream_gets_a_bounded_number_of_connections(ser
 
 def test_a_mirror_speaks_the_protocol_of_its_own_cluster(subject):
     with app() as main, Http2Upstream() as shadow:
-        sidecar = subject.serve(main.port, mirror={"cluster": "shadow"}, more=cluster("shadow", shadow.port, protocol="http2"))
+        sidecar = subject.serve(main.port, mirror={"cluster": "shadow"},
+                                more=cluster("shadow", shadow.port, protocol="http2"))
         assert post(sidecar).body == b"payment"
-        wait_until(lambda: subject.counted("outrider_upstream_attempts_total", cluster="shadow", outcome="success") == 1)
+        wait_until(lambda: subject.counted("outrider_upstream_attempts_total", cluster="shadow",
+                                           outcome="success") == 1)
         assert shadow.streams[0].body == b"payment"
 
 
 def test_health_checks_speak_http2(serve):
     with Http2Upstream() as upstream:
-        sidecar = serve(upstream, keys={"health": {"path": "/up", "interval": "200ms", "timeout": "200ms", "unhealthy_after": 1}})
+        sidecar = serve(upstream, keys={"health": {"path": "/up", "interval": "200ms", "timeout": "200ms",
+                                                   "unhealthy_after": 1}})
         assert wait_until(lambda: upstream.streams)[0].path == "/up"
         upstream.script = lambda stream: stream.reply(status=500)
         wait_for_state(sidecar, upstream.port, "unhealthy")
@@ -251,16 +269,21 @@ def test_health_checks_speak_http2(serve):
 
 
 class Nginx(Process):
-    """Echoes the target by HTTP/2 on `port`, and by HTTP/1.1 on `old_port`. It ends each connection after 50 requests."""
+    """Echoes the target by HTTP/2 on `port`, and by HTTP/1.1 on `old_port`. It ends each connection after 50
+    requests."""
     name = "nginx"
 
     def command(self):
         self.port, self.old_port = free_port(), free_port()
-        folders = "".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-        (self.directory / "conf").write_text(f"""daemon off; master_process off; pid pid; error_log stderr; events {{}}
+        folders = "".join(f"{kind}_temp_path {kind};"
+                          for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+        (self.directory / "conf").write_text(f"""daemon off; master_process off; pid pid;
+            error_log stderr; events {{}}
             http {{ access_log off; {folders} keepalive_requests 50;
-                    server {{ listen 127.0.0.1:{self.port} http2; listen 127.0.0.1:{self.old_port}; return 200 $request_uri; }} }}""")
-        return [shutil.which("nginx", path=os.environ["PATH"] + ":/usr/sbin"), "-e", "stderr", "-c", "conf", "-p", str(self.directory)]
+                    server {{ listen 127.0.0.1:{self.port} http2; listen 127.0.0.1:{self.old_port};
+                             return 200 $request_uri; }} }}""")
+        return [shutil.which("nginx", path=os.environ["PATH"] + ":/usr/sbin"), "-e", "stderr", "-c", "conf",
+                "-p", str(self.directory)]
 
     def ready(self):
         return accepts(self.old_port)
@@ -269,19 +292,21 @@ class Nginx(Process):
 def test_nginx_ends_connections_under_load_and_no_request_is_lost(serve):
     with Nginx() as nginx:
         sidecar = serve(nginx)
-        with Load(sidecar.port, check=lambda answer, target, _: answer.body == target.encode()) as load:
-            load.wait_for_answers(1000, 60)
-        load.verdict()
+        with Load(sidecar.port, check=lambda response, target, _: response.body == target.encode()) as load:
+            load.wait_for_responses(1000, 60)
+        load.assert_no_failures()
         assert sidecar.get("/four", method="HEAD").one("content-length") == b"5"
 
 
 def test_a_client_cannot_eject_an_endpoint_with_a_protocol_that_it_does_not_speak(subject):
-    grpc, upgrade = [("Content-Type", "application/grpc")], [("Connection", "Upgrade"), ("Upgrade", "websocket")]
+    grpc, upgrade = ([("Content-Type", "application/grpc")],
+                     [("Connection", "Upgrade"), ("Upgrade", "websocket")])
     with Nginx() as nginx, Nginx() as other:
         keys = {"outlier": {"consecutive_failures": 1, "max_ejected_percent": 100}}
         sidecar = subject.serve(nginx.old_port, other.old_port, cluster_keys=keys)
-        answer = post(sidecar, fields=grpc)
-        assert (answer.one("grpc-status"), answer.one("grpc-message")) == (b"14", b"the upstream does not speak HTTP/2")
+        response = post(sidecar, fields=grpc)
+        assert (response.one("grpc-status"),
+                response.one("grpc-message")) == (b"14", b"the upstream does not speak HTTP/2")
         assert {one["state"] for one in cluster_of(sidecar)["endpoints"]} == {"healthy"}
         subject.serve(nginx.port, other.port, cluster_keys={"protocol": "http2", **keys})
         sidecar.get(fields=upgrade)

@@ -7,13 +7,15 @@ import time
 
 import pytest
 
-from harness.resilience import (Gate, Subject, Waiting, calm, cluster_of, echo, endpoints, flags_of, heads, line_of, ports, scrape, silent, status,
-                        wait_for_state)
+from harness.exposition import scrape
+from harness.resilience import (Gate, Subject, Waiting, cluster_of, echo, endpoints, flags_of, heads, line_of,
+                                ports, silent, status, wait_for_state, wait_until_idle)
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient
 
 # One late check makes the endpoint unhealthy, so the timeout must cover a busy machine.
-QUICK = {"path": "/healthz", "interval": "250ms", "timeout": "250ms", "unhealthy_after": 1, "healthy_after": 1}
+QUICK = {"path": "/healthz", "interval": "250ms", "timeout": "250ms", "unhealthy_after": 1,
+         "healthy_after": 1}
 
 
 @pytest.fixture(scope="module")
@@ -30,21 +32,21 @@ def serve(subject):
         return subject.serve(*ports, cluster_keys=cluster_keys, **keys)
 
     yield with_limits
-    calm(subject.sidecar)
+    wait_until_idle(subject.sidecar)
 
 
 def pending(sidecar):
     return cluster_of(sidecar)["pending"]
 
 
-def refused(answer, error=b"connection_limit_reached", code=503):
-    assert answer.status == code, answer
-    assert b"error=" + error in answer.one("proxy-status")
-    assert int(answer.one("retry-after")) >= 1
-    assert answer.one("content-type") == b"application/problem+json"
+def refused(response, error=b"connection_limit_reached", code=503):
+    assert response.status == code, response
+    assert b"error=" + error in response.one("proxy-status")
+    assert int(response.one("retry-after")) >= 1
+    assert response.one("content-type") == b"application/problem+json"
 
 
-# ---- requests and connections ----------------------------------------------------------------------------------------------
+# ---- requests and connections ------------------------------------------------------------------------------
 
 
 def test_max_requests(serve, subject):
@@ -60,7 +62,7 @@ def test_max_requests(serve, subject):
         assert subject.counted("outrider_upstream_overflow_total", limit="requests") == 10
         assert scrape(sidecar).value("outrider_upstream_in_flight", cluster="app") == 3
         gate.open()
-        assert [waiting.answer(client).body for client in held] == [b"/in/0", b"/in/1", b"/in/2"]
+        assert [waiting.response(client).body for client in held] == [b"/in/0", b"/in/1", b"/in/2"]
         wait_until(lambda: sidecar.get().status == 200)
         assert len([r for r in a.heads if r.target.startswith(b"/out")]) == 0
 
@@ -68,17 +70,19 @@ def test_max_requests(serve, subject):
 def test_max_requests_holds_for_the_process():
     gate = Gate()
     with endpoints(gate) as (a,):
-        with Sidecar(route(cluster="app") + cluster("app", a.port, limits={"max_requests": 4}), workers=2) as sidecar:
+        with Sidecar(route(cluster="app") + cluster("app", a.port, limits={"max_requests": 4}),
+                     workers=2) as sidecar:
             with Waiting(sidecar.port) as waiting:
                 clients = []
                 for number in range(12):  # one after the other: each is counted before the next
                     clients.append(waiting.send(f"/{number}"))
-                    wait_until(lambda: scrape(sidecar).sum("outrider_upstream_in_flight") == min(number + 1, 4))
+                    wait_until(lambda: scrape(sidecar).sum("outrider_upstream_in_flight")
+                               == min(number + 1, 4))
                 wait_until(lambda: scrape(sidecar).sum("outrider_upstream_overflow_total") == 8)
                 gate.open()
-                codes = collections.Counter(waiting.answer(client).status for client in clients)
+                codes = collections.Counter(waiting.response(client).status for client in clients)
                 assert codes == {200: 4, 503: 8}
-            calm(sidecar)
+            wait_until_idle(sidecar)
 
 
 def test_max_connections_makes_requests_wait_in_order(serve, subject):
@@ -93,15 +97,16 @@ def test_max_connections_makes_requests_wait_in_order(serve, subject):
         assert scrape(sidecar).value("outrider_upstream_pending", cluster="app") == 8
         assert subject.counted("outrider_upstream_held_total", cluster="app") == 8
         gate.open()
-        assert [waiting.answer(client).body for client in clients] == [b"/%d" % n for n in range(10)]
+        assert [waiting.response(client).body for client in clients] == [b"/%d" % n for n in range(10)]
         order = [int(request.target[1:]) for request in a.heads]
-        assert all(number <= place + 1 for place, number in enumerate(order)), f"two at a time, in order: {order}"
+        assert all(number <= place + 1 for place, number in enumerate(order)), \
+               f"two at a time, in order: {order}"
         assert len(a.connections) == 2, "never more"
         wait_until(lambda: pending(sidecar) == 0)
 
 
 def test_one_connection_serves_in_order(serve, subject):
-    """Also when the upstream closes it after each answer."""
+    """Also when the upstream closes it after each response."""
     gate = Gate(lambda exchange: exchange.reply(body=exchange.request.target, framing="close"))
     with endpoints(gate) as (a,), Waiting(subject.sidecar.port) as waiting:
         sidecar = serve(a.port, limits={"max_connections": 1})
@@ -110,7 +115,7 @@ def test_one_connection_serves_in_order(serve, subject):
             clients.append(waiting.send(f"/{number}"))
             wait_until(lambda: len(a.heads) + pending(sidecar) == number + 1)
         gate.open()
-        assert [waiting.answer(client).body for client in clients] == [b"/%d" % n for n in range(8)]
+        assert [waiting.response(client).body for client in clients] == [b"/%d" % n for n in range(8)]
         assert [request.target for request in a.heads] == [b"/%d" % n for n in range(8)]
 
 
@@ -138,7 +143,7 @@ def test_max_pending(serve, subject):
         assert line_of(sidecar, "/overflow")["attempts"] == 0
         assert subject.counted("outrider_upstream_overflow_total", limit="pending") == 1
         gate.open()
-        assert [waiting.answer(client).body for client in clients] == [b"/%d" % n for n in range(4)]
+        assert [waiting.response(client).body for client in clients] == [b"/%d" % n for n in range(4)]
 
 
 def test_a_client_that_leaves_the_waiting_list(serve, subject):
@@ -187,7 +192,8 @@ def test_the_route_timeout_holds_while_waiting(serve, subject):
 
 
 def test_a_request_that_waits_for_a_connection_when_the_endpoints_go(serve, subject):
-    """It was waiting for a connection; now there is no endpoint to have one to: 503 without hold, not the route's timeout."""
+    """It was waiting for a connection; now there is no endpoint to have one to: 503 without hold, not the
+    route's timeout."""
     gate = Gate()
     health = {"now": status(200)}
 
@@ -207,22 +213,22 @@ def test_a_request_that_waits_for_a_connection_when_the_endpoints_go(serve, subj
         wait_for_state(sidecar, a.port, "unhealthy")
         gate.open()
         assert first.response().status == 200, "what is under way goes on"
-        second.wire.patience = 3
+        second.wire.timeout = 3
         refused(second.response(), b"destination_unavailable")
 
 
-# ---- hold ------------------------------------------------------------------------------------------------------------------
+# ---- hold --------------------------------------------------------------------------------------------------
 
 
 class Ward:
     """An application with its own health."""
 
     def __init__(self, well=True):
-        self.well = well
+        self.healthy = well
 
     def __call__(self, exchange):
         if exchange.request.target == b"/healthz":
-            status(200 if self.well else 500)(exchange)
+            status(200 if self.healthy else 500)(exchange)
         else:
             echo(exchange)
 
@@ -253,8 +259,8 @@ def test_held_requests_go_on_in_order(serve, subject, ward):
             wait_until(lambda: pending(sidecar) == number + 1)
         assert not [r for r in ward.heads if r.target != b"/healthz"]
         assert subject.counted("outrider_upstream_held_total") == 10
-        ward.ward.well = True
-        assert [waiting.answer(client).body for client in clients] == [b"/%d" % n for n in range(10)]
+        ward.ward.healthy = True
+        assert [waiting.response(client).body for client in clients] == [b"/%d" % n for n in range(10)]
         order = [r.target for r in ward.heads if r.target != b"/healthz"]
         assert order == [b"/%d" % n for n in range(10)], "one connection shows it"
         assert subject.counted("outrider_upstream_held_total") == 10
@@ -264,11 +270,11 @@ def test_hold_ends(serve, subject, ward):
     sidecar = hold(serve, ward.port, time="200ms")
     with sidecar.client() as client:
         began = time.monotonic()
-        answer = ask(client, "/expires")
+        response = ask(client, "/expires")
         took = time.monotonic() - began
-        refused(answer, b"destination_unavailable")
+        refused(response, b"destination_unavailable")
         assert 0.19 <= took < DEFAULT_HOLD, "the configured hold ended it, not the default"
-        ward.ward.well = True
+        ward.ward.healthy = True
         wait_for_state(sidecar, ward.port, "healthy")
         assert ask(client, "/after").body == b"/after"
     assert flags_of(sidecar, "/expires") == {"UH"}
@@ -291,7 +297,7 @@ def test_a_client_leaves_while_it_is_held(serve, subject, ward):
         for number in (0, 3, 5):
             clients[number].reset()
         wait_until(lambda: pending(sidecar) == 3)
-        ward.ward.well = True
+        ward.ward.healthy = True
         assert [clients[n].response().body for n in (1, 2, 4)] == [b"/1", b"/2", b"/4"]
         assert sorted(r.target for r in ward.heads if r.target != b"/healthz") == [b"/1", b"/2", b"/4"]
 
@@ -302,12 +308,12 @@ def test_hold_overflows(serve, subject, ward):
         clients = [waiting.send(f"/{number}") for number in range(2)]
         wait_until(lambda: pending(sidecar) == 2)
         refused(sidecar.get("/over"))
-        ward.ward.well = True
-        assert all(waiting.answer(client).status == 200 for client in clients)
+        ward.ward.healthy = True
+        assert all(waiting.response(client).status == 200 for client in clients)
 
 
 def pipelining_client(sidecar, requests):
-    """So many answers that it has read allow as many requests at a time."""
+    """So many responses that it has read allow as many requests at a time."""
     client = RawClient(sidecar.port)
     for _ in range(requests):
         assert ask(client).status == 200
@@ -319,7 +325,7 @@ def test_pipelined_requests_are_held(serve, ward):
         sidecar = hold(serve, ward.port)
         client.send(b"".join(request_bytes(f"/{number}") for number in range(5)))
         wait_until(lambda: pending(sidecar) == 5)
-        ward.ward.well = True
+        ward.ward.healthy = True
         assert [client.response().body for _ in range(5)] == [b"/%d" % n for n in range(5)]
 
 
@@ -330,7 +336,7 @@ def test_a_client_with_many_held_requests_leaves(serve, ward):
     wait_until(lambda: pending(sidecar) == 8)
     client.reset()
     wait_until(lambda: pending(sidecar) == 0)
-    ward.ward.well = True
+    ward.ward.healthy = True
     assert wait_for_state(sidecar, ward.port, "healthy")
     assert sidecar.get().status == 200
 
@@ -344,7 +350,7 @@ def test_a_reload_that_brings_an_endpoint_releases(serve, subject, ward):
         sidecar.body = body
         sidecar.write()
         sidecar.signal(signal.SIGHUP)
-        assert [waiting.answer(client).body for client in clients] == [b"/%d" % n for n in range(4)]
+        assert [waiting.response(client).body for client in clients] == [b"/%d" % n for n in range(4)]
         assert len(other.heads) == 4
 
 
@@ -356,7 +362,7 @@ def test_a_reload_that_takes_the_cluster_away(serve, subject, ward):
         wait_until(lambda: pending(sidecar) == 4)
         assert sidecar.reload(route(respond={"body": "gone"}))[0] == 200
         assert sidecar.get().body == b"gone"
-        assert [waiting.answer(client).status for client in clients] == [503] * 4
+        assert [waiting.response(client).status for client in clients] == [503] * 4
 
 
 def test_a_reload_that_removes_the_checks_releases(serve, subject, ward):
@@ -365,11 +371,12 @@ def test_a_reload_that_removes_the_checks_releases(serve, subject, ward):
         clients = [waiting.send(f"/{number}") for number in range(4)]
         wait_until(lambda: pending(sidecar) == 4)
         assert sidecar.reload(route(cluster="app") + cluster("app", ward.port))[0] == 200
-        assert [waiting.answer(client).status for client in clients] == [200] * 4
+        assert [waiting.response(client).status for client in clients] == [200] * 4
 
 
 def test_held_over_two_workers(ward):
-    body = route(cluster="app") + cluster("app", ward.port, health=QUICK, limits={"hold": "10s", "max_pending": 30})
+    body = route(cluster="app") + cluster("app", ward.port, health=QUICK,
+                                          limits={"hold": "10s", "max_pending": 30})
     with Sidecar(body, workers=2) as sidecar, Waiting(sidecar.port) as waiting:
         wait_for_state(sidecar, ward.port, "unhealthy")
         clients = []
@@ -377,21 +384,22 @@ def test_held_over_two_workers(ward):
             clients.append(waiting.send(f"/{number}"))
             wait_until(lambda: pending(sidecar) == number + 1)
         refused(sidecar.get("/over"))
-        ward.ward.well = True
-        assert [waiting.answer(client).body for client in clients] == [b"/%d" % n for n in range(30)]
-        calm(sidecar)
+        ward.ward.healthy = True
+        assert [waiting.response(client).body for client in clients] == [b"/%d" % n for n in range(30)]
+        wait_until_idle(sidecar)
 
 
 @pytest.mark.parametrize("returns", [True, False])
 def test_sigterm_while_requests_are_held(ward, returns):
-    body = route(cluster="app") + cluster("app", ward.port, health=QUICK, limits={"hold": "10s" if returns else "600ms"})
+    body = route(cluster="app") + cluster("app", ward.port, health=QUICK,
+                                          limits={"hold": "10s" if returns else "600ms"})
     with Sidecar(body, workers=2, drain={"timeout": "5s"}) as sidecar, Waiting(sidecar.port) as waiting:
         wait_for_state(sidecar, ward.port, "unhealthy")
         clients = [waiting.send(f"/{number}") for number in range(6)]
         wait_until(lambda: pending(sidecar) == 6)
         sidecar.signal(signal.SIGTERM)
-        ward.ward.well = returns
-        assert [waiting.answer(client).status for client in clients] == [200 if returns else 503] * 6
+        ward.ward.healthy = returns
+        assert [waiting.response(client).status for client in clients] == [200 if returns else 503] * 6
         assert sidecar.wait(5) == 0
 
 
@@ -406,7 +414,7 @@ def test_the_drains_end_comes_before_holds(ward):
         assert sidecar.wait() == 0
 
 
-# ---- rate limits -----------------------------------------------------------------------------------------------------------
+# ---- rate limits -------------------------------------------------------------------------------------------
 
 
 def allowed(sidecar, count, **options):
@@ -414,11 +422,11 @@ def allowed(sidecar, count, **options):
     passed = 0
     with sidecar.client() as client:
         for number in range(count):
-            answer = ask(client, f"/{number}", **options)
-            if answer.status == 200:
+            response = ask(client, f"/{number}", **options)
+            if response.status == 200:
                 passed += 1
             else:
-                refused(answer, b"http_request_denied", 429)
+                refused(response, b"http_request_denied", 429)
     return passed
 
 
@@ -430,9 +438,9 @@ def test_rate_limit(subject):
     with endpoints(echo) as (a,):
         sidecar = subject.serve(a.port, route_name="limited", rate_limit={"rate": 0.5, "burst": 5})
         with sidecar.client() as client:
-            answers = [ask(client, f"/rate/{number}") for number in range(12)]
-        assert [answer.status for answer in answers] == [200] * 5 + [429] * 7
-        refusal = answers[-1]
+            responses = [ask(client, f"/rate/{number}") for number in range(12)]
+        assert [response.status for response in responses] == [200] * 5 + [429] * 7
+        refusal = responses[-1]
         refused(refusal, b"http_request_denied", 429)
         assert refusal.one("ratelimit-policy") == b'"default";q=5;w=10'
         assert refusal.one("ratelimit").startswith(b'"default";r=0;t=')
@@ -440,7 +448,7 @@ def test_rate_limit(subject):
         assert flags_of(sidecar, "/rate/11") == {"RL"}
         assert subject.counted("outrider_rate_limited_total", route="limited") == 7
         assert heads(a) == 5, "the upstream hears nothing of the rest"
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_tokens_come_back(subject):
@@ -473,7 +481,8 @@ def test_one_bucket_for_each_address(subject):
 
 def test_keys_above_max_keys_share_a_bucket(subject):
     sidecar = subject.sidecar
-    assert sidecar.reload(limited("few", {"rate": 0.01, "burst": 2, "key": "header:X-User", "max_keys": 4}))[0] == 200
+    assert sidecar.reload(limited("few", {"rate": 0.01, "burst": 2, "key": "header:X-User", "max_keys": 4}))[
+        0] == 200
     passed = 0
     with sidecar.client() as client:
         for number in range(200):
@@ -486,7 +495,8 @@ def test_the_rate_holds_for_the_process():
         codes = collections.Counter(sidecar.get(f"/{number}").status for number in range(60))  # any worker
         assert codes == {200: 20, 429: 40}
         # An unrelated reload keeps the buckets, another limit does not.
-        assert sidecar.reload(limited("shared", {"rate": 0.01, "burst": 20}, route("x", respond={"body": "y"})))[0] == 200
+        assert sidecar.reload(limited("shared", {"rate": 0.01, "burst": 20},
+                                      route("x", respond={"body": "y"})))[0] == 200
         assert {sidecar.get().status for _ in range(10)} == {429}
         assert sidecar.reload(limited("shared", {"rate": 0.01, "burst": 21}))[0] == 200
         assert sidecar.get().status == 200
@@ -519,10 +529,10 @@ def test_a_refused_request_with_a_body(subject):
             client.send_in_background(request_bytes("/", method="POST", body=b"x" * 3_000_000))
             assert client.response().status == 429
             assert client.sent()
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
-# ---- faults ----------------------------------------------------------------------------------------------------------------
+# ---- faults ------------------------------------------------------------------------------------------------
 
 
 def test_delay(subject):
@@ -534,7 +544,7 @@ def test_delay(subject):
             assert 0.14 <= time.monotonic() - began
         assert flags_of(sidecar, "/delayed") == {"DI"}
         assert subject.counted("outrider_faults_injected_total", kind="delay") == 1
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_abort(subject):
@@ -542,13 +552,13 @@ def test_abort(subject):
         sidecar = subject.serve(a.port, fault={"abort": 418})
         with sidecar.client() as client:
             for number in range(5):
-                answer = ask(client, f"/aborted/{number}")
-                assert answer.status == 418
-                assert b"error=http_request_denied" in answer.one("proxy-status")
+                response = ask(client, f"/aborted/{number}")
+                assert response.status == 418
+                assert b"error=http_request_denied" in response.one("proxy-status")
         assert flags_of(sidecar, "/aborted/0") == {"FI"}
         assert heads(a) == 0
         assert subject.counted("outrider_faults_injected_total", kind="abort") == 5
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_delay_then_abort(subject):
@@ -563,7 +573,7 @@ def test_delay_then_abort(subject):
             assert client.response().status == 503
             assert client.sent()
         assert heads(a) == 0
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 @pytest.mark.parametrize("percent, least, most", [(0, 0, 0), (100, 400, 400), (25, 60, 145), (0.5, 0, 12)])
@@ -583,7 +593,7 @@ def test_a_client_that_leaves_during_a_delay(subject):
         wait_until(lambda: subject.counted("outrider_faults_injected_total", kind="delay") == 1)
         client.reset()
         assert flags_of(sidecar, "/leaves-delay") == {"DC", "DI"}
-        calm(sidecar)
+        wait_until_idle(sidecar)
         assert heads(a) == 0
 
 
@@ -593,12 +603,13 @@ def test_a_delay_longer_than_the_route_timeout(subject):
         sidecar = subject.serve(a.port, fault={"delay": "150ms"}, timeout="50ms")
         assert sidecar.get("/too-long").status == 504
         assert flags_of(sidecar, "/too-long") == {"DI", "UT"}
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_drain_during_a_delay():
     with endpoints(echo) as (a,):
-        with Sidecar(route(cluster="app", fault={"delay": "300ms"}) + cluster("app", a.port)) as sidecar, sidecar.client() as client:
+        with Sidecar(route(cluster="app", fault={"delay": "300ms"}) + cluster("app", a.port)) as sidecar, \
+             sidecar.client() as client:
             client.send(request_bytes("/"))
             wait_until(lambda: scrape(sidecar).sum("outrider_faults_injected_total") == 1)
             sidecar.signal(signal.SIGTERM)
@@ -607,7 +618,7 @@ def test_drain_during_a_delay():
             assert sidecar.wait(5) == 0
 
 
-# ---- the adaptive limit ----------------------------------------------------------------------------------------------------
+# ---- the adaptive limit ------------------------------------------------------------------------------------
 
 
 def test_a_plain_concurrency_limit(subject):
@@ -625,8 +636,8 @@ def test_a_plain_concurrency_limit(subject):
         assert flags_of(sidecar, "/shed/0") == {"UO"}
         assert subject.counted("outrider_shed_total", route="plain") == 20
         gate.open()
-        assert all(waiting.answer(client).status == 200 for client in clients)
-        calm(sidecar)
+        assert all(waiting.response(client).status == 200 for client in clients)
+        wait_until_idle(sidecar)
         wait_until(lambda: sidecar.get().status == 200)
 
 
@@ -636,10 +647,12 @@ def test_the_limit_gets_back_what_it_gave(subject, how):
         exchange.read_body()
         exchange.connection.reset()
 
-    script = {"client leaves": silent, "upstream resets": reset, "timeout": silent, "hold ends": Ward(False)}[how]
+    script = {"client leaves": silent, "upstream resets": reset, "timeout": silent,
+              "hold ends": Ward(False)}[how]
     with endpoints(script) as (a,):
         keys = {"limits": {"hold": "30ms"}, "health": QUICK} if how == "hold ends" else {}
-        sidecar = subject.serve(a.port, route_name="gives", timeout="60ms", concurrency={"min": 1, "max": 2}, cluster_keys=keys)
+        sidecar = subject.serve(a.port, route_name="gives", timeout="60ms", concurrency={"min": 1, "max": 2},
+                                cluster_keys=keys)
         if how == "hold ends":
             wait_for_state(sidecar, a.port, "unhealthy")
         for number in range(6):
@@ -654,7 +667,7 @@ def test_the_limit_gets_back_what_it_gave(subject, how):
             wait_until(lambda: scrape(sidecar).sum("outrider_http_downstream_connections") == 0)
             wait_until(lambda: sidecar.json("/server_info")["in_flight"] == 0)
         assert subject.counted("outrider_shed_total") == 0
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_a_reload_takes_the_limit_away_and_brings_it_back(subject):
@@ -668,7 +681,7 @@ def test_a_reload_takes_the_limit_away_and_brings_it_back(subject):
         assert a.wait_for(lambda: gate.waiting == 3)
         subject.serve(a.port, route_name="on-off", concurrency={"min": 2, "max": 2})
         gate.open()
-        assert all(waiting.answer(client).status == 200 for client in clients)
-        calm(sidecar)
+        assert all(waiting.response(client).status == 200 for client in clients)
+        wait_until_idle(sidecar)
         assert [sidecar.get().status for _ in range(4)] == [200] * 4
-        calm(sidecar)
+        wait_until_idle(sidecar)

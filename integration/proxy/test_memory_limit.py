@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
-from harness import not_applicable
-from harness.sidecar import Sidecar, app, ask, cluster, keeps_what_it_frees, route, toml_table
+from harness import not_applicable, toml_table
+from harness.sidecar import Sidecar, app, ask, cluster, is_sanitized, route
 
 MIB = 1 << 20
 BODY = b"x" * 200_000
@@ -52,7 +52,7 @@ def peak_memory(sidecar):
 def test_the_default_store_is_full_below_the_limit(limited):
     with limited(64, "memory") as sidecar:
         assert 30 * MIB < fill(sidecar) * len(BODY) <= 32 * MIB
-        assert keeps_what_it_frees() or peak_memory(sidecar) < 64 * MIB
+        assert is_sanitized() or peak_memory(sidecar) < 64 * MIB
 
 
 def test_a_reload_that_would_shrink_an_open_store_says_so(limited):
@@ -63,7 +63,7 @@ def test_a_reload_that_would_shrink_an_open_store_says_so(limited):
 
 
 def test_a_log_that_no_longer_fits_names_the_limit_and_loses_no_key(limited):
-    if keeps_what_it_frees():
+    if is_sanitized():
         pytest.skip(not_applicable("a sanitizer's own memory counts against the limit"))
     with limited(64, "log") as sidecar:
         stored = fill(sidecar)

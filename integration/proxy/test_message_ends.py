@@ -1,10 +1,12 @@
-"""Upstreams that err about where a message ends: what they say then must never be the answer to another request."""
+"""Upstreams that err about where a message ends: what they say then must never be the response to another
+request."""
 import socket
 import threading
 
 import pytest
 
-from harness.sidecar import RawClient, Sidecar, cluster, request_bytes, route
+from harness.sidecar import Sidecar, cluster, request_bytes, route
+from harness.wire import RawClient
 
 POISON = b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\npoison"
 
@@ -43,8 +45,9 @@ class Upstream:
         self.listener.close()
 
 
-def test_an_answer_that_comes_with_the_connections_end_costs_no_post():
-    """The FIN is in the same packet as the answer, which says nothing of it: the connection must not be used again."""
+def test_a_response_that_comes_with_the_connections_end_costs_no_post():
+    """The FIN is in the same packet as the response, which says nothing of it: the connection must not be
+    used again."""
     def serve(sock, heads):
         data = b""
         while b"hello" not in data:
@@ -57,13 +60,15 @@ def test_an_answer_that_comes_with_the_connections_end_costs_no_post():
         sock.shutdown(socket.SHUT_WR)
         sock.recv(1)
 
-    with Upstream(serve) as upstream, Sidecar(route(cluster="app") + cluster("app", upstream.port), workers=2) as sidecar:
+    with Upstream(serve) as upstream, \
+         Sidecar(route(cluster="app") + cluster("app", upstream.port), workers=2) as sidecar:
         statuses = []
 
         def client():
             with sidecar.client() as one:
                 for _ in range(50):
-                    statuses.append(one.request(b"POST /pay HTTP/1.1\r\nHost: test\r\nContent-Length: 5\r\n\r\nhello").status)
+                    statuses.append(one.request(
+                        b"POST /pay HTTP/1.1\r\nHost: test\r\nContent-Length: 5\r\n\r\nhello").status)
 
         clients = [threading.Thread(target=client) for _ in range(8)]
         for one in clients:
@@ -87,7 +92,7 @@ def heads_of(sock, heads):
         yield head.split(b" ")[:2]
 
 
-def answer(target):
+def response(target):
     return b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(target), target)
 
 
@@ -103,9 +108,10 @@ def test_a_body_where_none_may_be_comes_late(method, head):
         for number, (_, target) in enumerate(heads_of(sock, heads)):
             if number == 1 and b" /first " in heads[0]:
                 sock.sendall(POISON)  # the first one's body
-            sock.sendall(head if target == b"/first" else answer(target))
+            sock.sendall(head if target == b"/first" else response(target))
 
-    with Upstream(serve) as upstream, Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar:
+    with Upstream(serve) as upstream, \
+         Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar:
         with RawClient(sidecar.port) as client:
             assert client.request(request_bytes("/first", method=method)).status == int(head[9:12])
             for number in range(3):
@@ -117,19 +123,21 @@ def test_a_body_where_none_may_be_comes_late(method, head):
 @pytest.mark.parametrize("mirrored", [False, True])
 @pytest.mark.parametrize("method", ["GET", "HEAD", "DELETE", "OPTIONS"])
 def test_an_upstream_that_knows_no_body_of_this_method(method, mirrored):
-    """It takes the body for the next request. Its answer to that reaches nobody."""
+    """It takes the body for the next request. Its response to that reaches no client."""
     def serve(sock, heads):
         for _, target in heads_of(sock, heads):
-            sock.sendall(answer(target) if heads[-1][:4] != b"HEAD" else b"HTTP/1.1 200 OK\r\n\r\n")
+            sock.sendall(response(target) if heads[-1][:4] != b"HEAD" else b"HTTP/1.1 200 OK\r\n\r\n")
 
     smuggled = b"GET /smuggled HTTP/1.1\r\nHost: test\r\n\r\n"
     with Upstream(serve) as upstream, Upstream(serve) as other:
         keys = {"mirror": {"cluster": "app"}} if mirrored else {}
         body = route(cluster="other" if mirrored else "app", **keys) + cluster("app", upstream.port)
-        with Sidecar(body + (cluster("other", other.port) if mirrored else "")) as sidecar, RawClient(sidecar.port) as client:
+        with Sidecar(body + (cluster("other", other.port) if mirrored else "")) as sidecar, \
+             RawClient(sidecar.port) as client:
             client.request(request_bytes("/first", method=method, body=smuggled))
             for number in range(3):
                 assert client.request(request_bytes(f"/{number}")).body == b"/%d" % number
         first = next(heads for heads in upstream.heads if b" /first " in heads[0])
         assert b"connection: close" in first[0].lower(), "one that heeds it executes nothing of the body"
-        assert not [head for head in first[1:] if b" /smuggled " not in head], "the connection is not used again"
+        assert not [head for head in first[1:] if b" /smuggled " not in head], \
+               "the connection is not used again"

@@ -1,11 +1,14 @@
-"""The JSON behind the page for people on call, the page as it is sent, and `outrider top`. test_page.py opens it in a browser."""
+"""The JSON behind the page for people on call, the page as it is sent, and `outrider top`. test_page.py opens
+it in a browser."""
 import json
 import re
 
 import pytest
 
-from harness.on_call import eject, evil_sidecar, half_well
-from harness.sidecar import RawClient, Sidecar, app, cluster, free_port, request_bytes, route, run, wait_until
+from harness import free_port
+from harness.on_call import eject, evil_sidecar, half_healthy
+from harness.sidecar import Sidecar, app, cluster, request_bytes, route, run, wait_until
+from harness.wire import RawClient
 
 HTML = [("Accept", "text/html,*/*;q=0.8")]
 
@@ -16,17 +19,17 @@ def overview(sidecar, query=""):
 
 @pytest.fixture
 def pair():
-    with half_well() as sidecar:
+    with half_healthy() as sidecar:
         yield sidecar
 
 
-# ---- the JSON ------------------------------------------------------------------------------------------------------------------
+# ---- the JSON ----------------------------------------------------------------------------------------------
 
 
 def test_all_is_well_and_since_when(pair):
-    answer = overview(pair)
-    assert answer["alerts"] == [] and answer["well_since"] <= answer["time"]
-    assert pair.json("/").keys() == answer.keys()
+    response = overview(pair)
+    assert response["alerts"] == [] and response["well_since"] <= response["time"]
+    assert pair.json("/").keys() == response.keys()
 
 
 def test_an_ejected_endpoint_is_an_alert_with_its_time_and_reason(pair):
@@ -48,8 +51,9 @@ def test_the_newest_failures_say_who_failed_and_keep_no_query(pair):
     assert len(pay["newest_failures"]) == 3 and other["newest_failures"] == []
     failure = pay["newest_failures"][0]
     assert (failure["path"], failure["status"], failure["endpoint"]) == ("/pay/1", 500, pair.bad)
-    assert failure["reason"] == "the application answered 500"
-    wait_until(lambda: failure["request_id"] in {line["request_id"] for line in pair.access_lines()}, 10, "its line in the access log")
+    assert failure["reason"] == "the application returned 500"
+    wait_until(lambda: failure["request_id"] in {line["request_id"] for line in pair.access_lines()}, 10,
+               "its line in the access log")
 
 
 def test_only_the_newest_failures_are_kept_and_a_reload_keeps_them():
@@ -84,31 +88,34 @@ def test_the_hour_counts_every_request_once_and_marks_reloads(pair):
     assert sum(hour["routes"]["all"]["requests"]) == 20 and sum(hour["routes"]["pay"]["requests"]) == 0
     assert hour["reloads"][0]["generation"] == 2
     newer = overview(pair, f"?after={hour['last'] - 3}")["hour"]
-    assert newer["first"] == hour["last"] - 2 and len(newer["all"]["p99_us"]) == newer["last"] - newer["first"] + 1
+    assert (newer["first"] == hour["last"] - 2
+            and len(newer["all"]["p99_us"]) == newer["last"] - newer["first"] + 1)
     for odd in ("-5", "99999999999999999999", "x", "9223372036854775807", "-9223372036854775808"):
         assert len(overview(pair, "?after=" + odd)["hour"]["all"]["requests"]) in (0, 720)
 
 
 def test_requests_that_wait_and_a_cluster_without_endpoints():
-    with Sidecar(route("all", cluster="app") + cluster("app", free_port(), limits={"hold": "30s"})) as sidecar:
+    with Sidecar(route("all", cluster="app")
+                 + cluster("app", free_port(), limits={"hold": "30s"})) as sidecar:
         with RawClient(sidecar.port) as client:
             client.send(request_bytes("/", last=True))
-            alerts = wait_until(lambda: len(found := overview(sidecar)["alerts"]) == 2 and found, 10, "the alert")
+            alerts = wait_until(lambda: len(found := overview(sidecar)["alerts"]) == 2 and found, 10,
+                                "the alert")
         assert {a["what"] for a in alerts} == {"Cluster app: no endpoint is usable",
                                                "Cluster app: 1 request waits for an endpoint or a connection"}
         assert all(a["failing"] for a in alerts)
 
 
-# ---- the page ------------------------------------------------------------------------------------------------------------------
+# ---- the page ----------------------------------------------------------------------------------------------
 
 
 def test_the_page_is_small_needs_nothing_else_and_runs_only_its_own_script(pair):
-    answer = pair.admin("/", fields=HTML)
-    text = answer.body.decode()
-    assert answer.one("content-type") == b"text/html; charset=utf-8"
-    assert len(answer.body) < 100_000
+    response = pair.admin("/", fields=HTML)
+    text = response.body.decode()
+    assert response.one("content-type") == b"text/html; charset=utf-8"
+    assert len(response.body) < 100_000
     assert not re.search(r"""(src|href)=["']?(https?:)?//""", text)
-    policy = answer.one("content-security-policy").decode()
+    policy = response.one("content-security-policy").decode()
     (nonce,) = set(re.findall(r"'nonce-(\w+)'", policy))
     assert "default-src 'none'" in policy and "unsafe" not in policy and "frame-ancestors 'none'" in policy
     assert text.count(f'nonce="{nonce}"') == 2
@@ -120,7 +127,8 @@ def test_a_foreign_name_gets_neither_page_nor_json(pair):
         with_name = pair.admin(path, fields=HTML)
         assert with_name.status == 200
         with RawClient(pair.admin_port) as client:
-            assert client.request(f"GET {path} HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n".encode()).status == 403
+            assert client.request(f"GET {path} HTTP/1.1\r\nHost: evil.example\r\n"
+                                  "Connection: close\r\n\r\n".encode()).status == 403
 
 
 def test_what_comes_from_outside_is_escaped():
@@ -129,7 +137,7 @@ def test_what_comes_from_outside_is_escaped():
         assert b"<img" not in body and body.count(b"</script>") == 2
 
 
-# ---- outrider top ------------------------------------------------------------------------------------------------------------
+# ---- outrider top ------------------------------------------------------------------------------------------
 
 
 def test_top_prints_once_when_stdout_is_no_terminal(pair):
@@ -142,9 +150,10 @@ def test_top_prints_once_when_stdout_is_no_terminal(pair):
 
 
 def test_top_passes_no_control_byte_on():
-    with half_well() as sidecar:
-        answer = json.dumps(overview(sidecar)).replace("healthy", "a\\u001b[2Jb\\u009bc")
-    with app(script=lambda exchange: exchange.reply(fields=[(b"Server", b"outrider")], body=answer.encode())) as other:
+    with half_healthy() as sidecar:
+        response = json.dumps(overview(sidecar)).replace("healthy", "a\\u001b[2Jb\\u009bc")
+    with app(script=lambda exchange: exchange.reply(fields=[(b"Server", b"outrider")],
+                                                    body=response.encode())) as other:
         done = run("top", "--once", "--admin", f"127.0.0.1:{other.port}")
     assert "a?[2Jb??c" in done.stdout, done.stdout
 

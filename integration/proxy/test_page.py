@@ -1,16 +1,18 @@
-"""The page for people on call in a real browser: what it shows and how quickly, without a mouse, without scripts."""
+"""The page for people on call in a real browser: what it shows and how quickly, without a mouse, without
+scripts."""
 import os
 import signal
 import time
 
 import pytest
 
-from harness.browser import MISSING, Browser
 from harness import not_applicable
-from harness.on_call import EVIL, eject, evil_sidecar, half_well
+from harness.browser import MISSING, Browser
+from harness.on_call import EVIL, eject, evil_sidecar, half_healthy
 from harness.sidecar import wait_until
 
-pytestmark = pytest.mark.skipif(bool(MISSING), reason=f"no {' and no '.join(MISSING)}: apt-get install chromium chromium-driver")
+pytestmark = pytest.mark.skipif(
+    bool(MISSING), reason=f"no {' and no '.join(MISSING)}: apt-get install chromium chromium-driver")
 
 
 @pytest.fixture(scope="module")
@@ -21,7 +23,7 @@ def browser():
 
 @pytest.fixture
 def pair():
-    with half_well() as sidecar:
+    with half_healthy() as sidecar:
         yield sidecar
 
 
@@ -33,10 +35,11 @@ def test_the_page_shows_an_ejected_endpoint_within_two_seconds(pair, browser):
     wait_until(lambda: "1 of 2 endpoints out" in browser.text(), 5, "the alert")
     assert time.monotonic() - began < 2
     assert "ejected" in browser.text("#clusters") and browser.text("h1") != "All is well"
-    assert browser.complaints() == []
+    assert browser.console_errors() == []
 
 
-@pytest.mark.skipif("OUTRIDER_MEASURE" not in os.environ, reason=not_applicable("a measurement for a quiet machine (OUTRIDER_MEASURE=1)"))
+@pytest.mark.skipif("OUTRIDER_MEASURE" not in os.environ,
+                    reason=not_applicable("a measurement for a quiet machine (OUTRIDER_MEASURE=1)"))
 def test_the_first_paint_takes_less_than_100_ms(pair, browser):
     """Other work on the machine can only make it later, so one of several counts."""
     times = []
@@ -58,18 +61,18 @@ def test_the_keyboard_alone_opens_a_route(pair, browser):
             break
         browser.press("Tab")
     browser.press("Enter")
-    assert "the application answered 500" in browser.text("#routes")
+    assert "the application returned 500" in browser.text("#routes")
     before = pair.json("/overview")["time"]
     wait_until(lambda: browser.run("return data.time") > before, 10, "a newer answer")
-    assert "the application answered 500" in browser.text("#routes")  # it stays open
+    assert "the application returned 500" in browser.text("#routes")  # it stays open
     assert browser.run("return document.activeElement.tagName") == "SUMMARY"
 
 
-def test_the_page_says_when_the_sidecar_does_not_answer(pair, browser):
+def test_the_page_says_when_the_sidecar_does_not_respond(pair, browser):
     browser.open(f"http://127.0.0.1:{pair.admin_port}/")
     pair.child.send_signal(signal.SIGSTOP)
     try:
-        wait_until(lambda: browser.text("h1") == "The sidecar does not answer", 15, "the sentence")
+        wait_until(lambda: browser.text("h1") == "The sidecar does not respond", 15, "the sentence")
     finally:
         pair.child.send_signal(signal.SIGCONT)
     wait_until(lambda: browser.text("h1") == "All is well", 15, "the recovery")
@@ -88,4 +91,4 @@ def test_names_from_outside_run_no_script(browser):
         browser.open(f"http://127.0.0.1:{sidecar.admin_port}/")
         assert EVIL in browser.text("#now")
         assert browser.run("return document.querySelectorAll('img').length") == 0
-        assert browser.complaints() == []
+        assert browser.console_errors() == []

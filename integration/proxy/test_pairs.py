@@ -9,7 +9,7 @@ from harness.http2_upstream import CANCEL, Http2Upstream
 from harness.keyed import StoreKind
 from harness.ledger_group import Group
 from harness.pki import LEDGER, WEB, TlsSidecar
-from harness.resilience import calm
+from harness.resilience import wait_until_idle
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
 from test_grpc import Hangs, Talk
 
@@ -17,7 +17,8 @@ from test_grpc import Hangs, Talk
 def grpc_group(**keys):
     group = Group(kind=GrpcServer, **keys)
     for sidecar in group.sidecars:
-        sidecar.body = sidecar.body.partition("[[cluster]]")[0] + cluster("app", sidecar.ledger.port, health={"kind": "grpc", "timeout": "2s"})
+        sidecar.body = (sidecar.body.partition("[[cluster]]")[0]
+                        + cluster("app", sidecar.ledger.port, health={"kind": "grpc", "timeout": "2s"}))
     return group
 
 
@@ -37,7 +38,8 @@ def test_a_follower_lets_a_client_repeat_a_call_with_a_key_after_the_leaders_dea
     with StoreKind("redis") as store:
         group = grpc_group(hold="15s")
         for sidecar in group.sidecars:
-            sidecar.body = sidecar.body.replace("leader_guard", 'idempotency = { store = "keys", in_flight = "conflict" }\nleader_guard') + store.table()
+            sidecar.body = sidecar.body.replace("leader_guard", 'idempotency = { store = "keys", '
+                                                'in_flight = "conflict" }\nleader_guard') + store.table()
         with group:
             leader = group.leader()
             follower = next(one for one in group.sidecars if one is not leader)
@@ -57,7 +59,8 @@ def test_the_end_of_a_lease_drops_a_body_that_waits_for_its_window():
     group = Group()
     with Http2Upstream() as upstream:
         for sidecar in group.sidecars:
-            sidecar.body = sidecar.body.partition("[[cluster]]")[0] + cluster("app", upstream.port, protocol="http2", health={"kind": "tcp"})
+            sidecar.body = (sidecar.body.partition("[[cluster]]")[0]
+                            + cluster("app", upstream.port, protocol="http2", health={"kind": "tcp"}))
         with group, (leader := group.leader()).client() as client:
             client.send(request_bytes("/no-window", method="POST", body=bytes(70_000)))
             stream, = wait_until(lambda: upstream.streams)
@@ -91,35 +94,44 @@ def test_calls_pages_and_tunnels_share_an_http2_cluster_on_a_unix_socket(tmp_pat
     address = f"unix:{tmp_path}/s"
     secure = {"tls": tls, "server_name": LEDGER.name} if tls != "off" else {}
     with GrpcServer() as server, app(script=serve) as pages, \
-            TlsSidecar(route("calls", match={"path_prefix": "/t.T"}, cluster="calls") + route(cluster="pages") + cluster("calls", server.port)
-                       + cluster("pages", pages.port), tls=tls, inbound={"listen": address}, workers=2), \
-            TlsSidecar(route(cluster="far") + cluster("far", address, protocol="http2", health={"path": "/", "timeout": "2s"}, **secure),
-                       own=WEB, tls="off") as near, near.client() as client, channel(near.port) as through:
+         TlsSidecar(route("calls", match={"path_prefix": "/t.T"}, cluster="calls")
+                    + route(cluster="pages") + cluster("calls", server.port) + cluster("pages", pages.port),
+                    tls=tls, inbound={"listen": address}, workers=2), \
+         TlsSidecar(route(cluster="far") + cluster("far", address, protocol="http2",
+                                                   health={"path": "/", "timeout": "2s"}, **secure),
+                    own=WEB, tls="off") as near, near.client() as client, channel(near.port) as through:
         assert near.get().body == b"page"
         (talk := Talk(through)).say(b"x" * 500_000)
         client.send(request_bytes(fields=[("Connection", "Upgrade"), ("Upgrade", "websocket")]))
         assert client.sock.recv(4096).startswith(b"HTTP/1.1 101")
-        assert near.reload(near.body.replace('"http2"', '"http1"').replace(LEDGER.name, "ledger.internal"))[0] == 200
+        assert near.reload(near.body.replace('"http2"',
+                                             '"http1"').replace(LEDGER.name, "ledger.internal"))[0] == 200
         assert near.get().body == b"page"
         talk.say(b"after")
         client.send(b"a")
         assert (client.sock.recv(1), talk.end().code) == (b"a", 0)
 
 
-@pytest.mark.parametrize("keys", [{"batch": {"format": "json-array", "path": "/bulk"}}, {"collapse": {}, "safe": True},
-                                  {"mirror": {"cluster": "app"}}, {"safe": True, "hedge": {"after": "1ms"}}, {"fault": {"delay": "10ms"}}], ids=str)
+@pytest.mark.parametrize("keys", [{"batch": {"format": "json-array", "path": "/bulk"}},
+                                  {"collapse": {}, "safe": True}, {"mirror": {"cluster": "app"}},
+                                  {"safe": True, "hedge": {"after": "1ms"}}, {"fault": {"delay": "10ms"}}],
+                         ids=str)
 def test_streams_pass_routes_that_are_made_for_whole_requests(keys):
-    with GrpcServer() as server, Sidecar(route(cluster="app", **keys) + cluster("app", server.port, channel={"mode": "pipelined"})) as sidecar:
+    with GrpcServer() as server, \
+         Sidecar(route(cluster="app", **keys)
+                 + cluster("app", server.port, channel={"mode": "pipelined"})) as sidecar:
         with channel(sidecar.port) as through:
             talk = Talk(through)
             for message in (b"a", b"b" * 300_000):
                 talk.say(message)
             assert talk.end().code == 0
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_a_batch_leaves_by_http2():
     with Http2Upstream(lambda stream: stream.reply(stream.body)) as upstream, \
-            Sidecar(route(cluster="app", batch={"format": "json-array", "path": "/bulk"}) + cluster("app", upstream.port, protocol="http2")) as sidecar:
-        assert json.loads(sidecar.get(method="POST", body=b'{"a":1}', fields=[("Content-Type", "application/json")]).body) == {"a": 1}
+         Sidecar(route(cluster="app", batch={"format": "json-array", "path": "/bulk"})
+                 + cluster("app", upstream.port, protocol="http2")) as sidecar:
+        assert json.loads(sidecar.get(method="POST", body=b'{"a":1}',
+                                      fields=[("Content-Type", "application/json")]).body) == {"a": 1}
         assert upstream.streams[0].path == "/bulk"

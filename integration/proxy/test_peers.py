@@ -1,10 +1,12 @@
-"""The same malformed requests to outrider, haproxy and nginx: outrider accepts nothing that both of them refuse.
+"""The same malformed requests to outrider, haproxy and nginx: outrider accepts nothing that both of them
+refuse.
 
-Every run prints where the three differ. A verdict is what counts for the service behind, not the status alone:
-  refused   an error answer or a close, and nothing whole reached the upstream
+Every run prints where the three differ. An outcome is what counts for the service behind, not the status
+alone:
+  refused   an error response or a close, and nothing whole reached the upstream
   accepted  a whole request reached the upstream
   served    the request hidden behind the malformed one reached the upstream as well
-  waits     neither within the patience (the peers end it with a timeout of their own)
+  waits     neither within the timeout (the peers end it with a timeout of their own)
 """
 import concurrent.futures
 import os
@@ -12,21 +14,24 @@ import shutil
 
 import pytest
 
+from harness import Haproxy, Nginx, not_applicable
 from harness.corpus import CASES, GET, SMUGGLED
-from harness import Haproxy, Nginx, not_applicable, subject
+from harness.under_test import subject
 from harness.upstream import ScriptedUpstream
 from harness.wire import ProtocolError, RawClient, TimedOut
 
-PATIENCE = 1.5
-HIDDEN = SMUGGLED.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n")  # when it is served, the connection ends
+TIMEOUT = 1.5
+# When it is served, the connection ends.
+HIDDEN = SMUGGLED.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n")
 CANDIDATES = [case for case in CASES if len(case.raw) < 100000]
 
 
-def verdict(port, upstream, raw):
-    """What becomes of the bytes; the upstream answers whatever comes. One case at a time for each proxy."""
+def outcome(port, upstream, raw):
+    """What becomes of the bytes; the upstream responds to whatever comes. One case at a time for each
+    proxy."""
     upstream.clear()
     status = "-"
-    client = RawClient(port, patience=PATIENCE)
+    client = RawClient(port, timeout=TIMEOUT)
     waits = False
     with client:
         client.send(raw)
@@ -38,7 +43,7 @@ def verdict(port, upstream, raw):
         except ProtocolError:
             pass
     # A request of our own shows that everything before it has passed.
-    with RawClient(port, patience=10) as fence:
+    with RawClient(port, timeout=10) as fence:
         fence.request(b"GET /fence HTTP/1.1\r\nHost: fence.example\r\nConnection: close\r\n\r\n")
     targets = [request.target for request in list(upstream.requests)]
     if b"/smuggled" in targets:
@@ -52,24 +57,26 @@ def verdict(port, upstream, raw):
     return word, status
 
 
-def verdicts(make, cases):
+def outcomes(make, cases):
     with ScriptedUpstream() as upstream, make(upstream.port) as proxy:
         out = {}
         for case in cases:
             assert proxy.alive(), f"{proxy.name} ended before {case}"
-            out[case] = verdict(proxy.port, upstream, case.raw + HIDDEN)
+            out[case] = outcome(proxy.port, upstream, case.raw + HIDDEN)
         return out
 
 
 @pytest.fixture(scope="module")
 def table():
     path = os.environ["PATH"] + ":/usr/sbin"
-    peers = {"haproxy": lambda port: Haproxy(port, patience="1s"), "nginx": lambda port: Nginx(port, patience="1s")}
+    peers = {"haproxy": lambda port: Haproxy(port, timeout="1s"),
+             "nginx": lambda port: Nginx(port, timeout="1s")}
     for name in peers:
         if not shutil.which(name, path=path):
             pytest.skip(f"{name} is not installed")
     with concurrent.futures.ThreadPoolExecutor(3) as pool:
-        jobs = {name: pool.submit(verdicts, make, CANDIDATES) for name, make in {"subject": subject, **peers}.items()}
+        jobs = {name: pool.submit(outcomes, make, CANDIDATES)
+                for name, make in {"subject": subject, **peers}.items()}
         return {name: job.result() for name, job in jobs.items()}
 
 
@@ -89,7 +96,8 @@ def test_nothing_is_accepted_that_both_peers_refuse(table, report):
     report.append(f"{len(CANDIDATES)} malformed requests")
     for name, count in counts.items():
         name = os.environ.get("OUTRIDER_AS", "outrider") if name == "subject" else name
-        report.append(f"  {name:<10}" + "  ".join(f"{word} {number}" for word, number in sorted(count.items())))
+        report.append(f"  {name:<10}"
+                      + "  ".join(f"{word} {number}" for word, number in sorted(count.items())))
     report.append(f"{'where they differ':<44}{'outrider':<16}{'haproxy':<16}{'nginx':<16}")
     for case, *three in differing:
         report.append(f"  {str(case):<42}" + "".join(f"{word + ' ' + status:<16}" for word, status in three))
@@ -107,5 +115,5 @@ def test_the_measure_itself(table):
     """A good request is seen as accepted and the one behind it as served, by each of the peers."""
     for make in (Haproxy, Nginx):
         with ScriptedUpstream() as upstream, make(upstream.port) as proxy:
-            assert verdict(proxy.port, upstream, GET + b"\r\n")[0] == "accepted"
-            assert verdict(proxy.port, upstream, GET + b"\r\n" + HIDDEN)[0] == "served"
+            assert outcome(proxy.port, upstream, GET + b"\r\n")[0] == "accepted"
+            assert outcome(proxy.port, upstream, GET + b"\r\n" + HIDDEN)[0] == "served"

@@ -5,8 +5,7 @@ import subprocess
 
 import pytest
 
-from harness import frames as f
-from harness import Process, accepts, free_port
+from harness import Process, accepts, frames as f, free_port
 from harness.sidecar import Sidecar, cluster, route, wait_until
 
 MODULES = "/usr/lib/apache2/modules"
@@ -110,5 +109,5 @@ def test_no_spelling_forges_a_field_that_outrider_vouches_for(php, name):
     with sidecar.client() as client:
         trailer = f"POST {target} HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n" \
                   f"1\r\nx\r\n0\r\n{name}: forged\r\n\r\n"
-        answer = client.request(trailer.encode())
-        assert answer.status == 200 and b"forged" not in answer.body
+        response = client.request(trailer.encode())
+        assert response.status == 200 and b"forged" not in response.body

@@ -1,7 +1,9 @@
-"""Pipelined connections to an upstream ([cluster.channel]): who rides, in which order, and what an end of the socket costs.
+"""Pipelined connections to an upstream ([cluster.channel]): which requests are pipelined, in which order, and
+what an end of the socket costs.
 
-The upstreams here answer in order whatever is written to them, some milliseconds after it came, so that what they can do
-stands out from what a busy machine adds: a request rides only while answers are quick and alike.
+The upstreams here respond in order to whatever is written to them, some milliseconds after it came, so that
+what they can do stands out from what a busy machine adds: a request is pipelined only while responses are
+quick and alike.
 """
 import asyncio
 import contextlib
@@ -14,25 +16,25 @@ import pytest
 
 from harness import not_applicable
 from harness.pki import LEDGER, WEB, TlsSidecar, server_context
-from harness.sidecar import RawClient, Sidecar, ask, cluster, request_bytes, route, wait_until
-from harness.wire import ProtocolError
+from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
+from harness.wire import ProtocolError, RawClient
 
 LATENCY = 0.005
 CLIENTS = 16
 
 
 class PipeliningUpstream:
-    """Answers GET /x with the body /x, in order, LATENCY after each request came. `hook(connection, target)` may return
-    bytes to send instead, "reset", or seconds to be later."""
+    """Responds to GET /x with the body /x, in order, LATENCY after each request came. `hook(connection,
+    target)` may return bytes to send instead, "reset", or seconds to be later."""
 
     def __init__(self, hook=None, tls=None):
         self.tls = tls
         self.hook = hook or (lambda connection, target: None)
-        self.waiting = {}      # by connection: requests behind the one that is being answered
+        self.waiting = {}      # by connection: requests behind the one that is being served
         self.connections = []  # lists of targets, in the order of arrival
         self.most = 0          # requests that waited on one connection at once
-        self.answered = {}     # by connection: how many
-        self.shared = set()    # connections on which a request came before the one in front of it was answered
+        self.responded = {}     # by connection: how many
+        self.shared = set()    # connections on which a request came before the one in front of it was served
         self.loop = asyncio.new_event_loop()
         self.thread = threading.Thread(target=self.loop.run_forever, daemon=True)
 
@@ -62,7 +64,7 @@ class PipeliningUpstream:
         number = len(self.connections)
         self.connections.append(seen)
         queue = asyncio.Queue()
-        answering = asyncio.ensure_future(self.answer(number, queue, writer))
+        responding = asyncio.ensure_future(self.respond(number, queue, writer))
         try:
             while True:
                 head = await reader.readuntil(b"\r\n\r\n")
@@ -72,33 +74,33 @@ class PipeliningUpstream:
                 if length:
                     await reader.readexactly(int(length[0].split(b":")[1]))
                 seen.append((method, target))
-                if len(seen) - self.answered.get(number, 0) >= 2:
+                if len(seen) - self.responded.get(number, 0) >= 2:
                     self.shared.add(number)
                 queue.put_nowait((self.loop.time() + LATENCY, target))
                 self.most = max(self.most, queue.qsize())
         except (asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError):
             pass
         finally:
-            answering.cancel()
+            responding.cancel()
             with contextlib.suppress(Exception):
                 writer.close()
 
-    async def answer(self, number, queue, writer):
+    async def respond(self, number, queue, writer):
         while True:
             due, target = await queue.get()
             self.waiting[number] = queue.qsize()
-            verdict = self.hook(number, target)
-            if isinstance(verdict, float):
-                due += verdict
+            action = self.hook(number, target)
+            if isinstance(action, float):
+                due += action
             await asyncio.sleep(max(0.0, due - self.loop.time()))
-            if verdict == "reset":
+            if action == "reset":
                 sock = writer.get_extra_info("socket")
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
                 writer.transport.abort()
                 return
             body = target.encode()
-            self.answered[number] = self.answered.get(number, 0) + 1
-            writer.write(verdict if isinstance(verdict, bytes) else
+            self.responded[number] = self.responded.get(number, 0) + 1
+            writer.write(action if isinstance(action, bytes) else
                          b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
 
     def deepest(self):
@@ -106,13 +108,14 @@ class PipeliningUpstream:
 
 
 class Clients:
-    """Many clients that ask one thing after the other, until told to stop; whatever is not their own answer is wrong."""
+    """Many clients that ask one thing after the other, until they are stopped; whatever is not their own
+    response is wrong."""
 
     def __init__(self, port, count=CLIENTS, method="GET"):
         self.port, self.method = port, method
         self.stopping = threading.Event()
         self.lock = threading.Lock()
-        self.answers, self.wrong, self.statuses = 0, [], {}
+        self.responses, self.wrong, self.statuses = 0, [], {}
         self.threads = [threading.Thread(target=self.run, args=(i,), daemon=True) for i in range(count)]
 
     def run(self, number):
@@ -122,16 +125,16 @@ class Clients:
                 count += 1
                 target = f"/{number}/{count}"
                 try:
-                    answer = ask(client, target, method=self.method)
+                    response = ask(client, target, method=self.method)
                 except ProtocolError as error:
                     self.wrong.append(f"{target}: {error}")
                     return
                 with self.lock:
-                    self.answers += 1
-                    self.statuses[answer.status] = self.statuses.get(answer.status, 0) + 1
-                    if answer.status == 200 and answer.body != target.encode():
-                        self.wrong.append(f"{target}: {answer.body[:100]!r}")
-                if answer.closes:
+                    self.responses += 1
+                    self.statuses[response.status] = self.statuses.get(response.status, 0) + 1
+                    if response.status == 200 and response.body != target.encode():
+                        self.wrong.append(f"{target}: {response.body[:100]!r}")
+                if response.closes:
                     return
 
     def __enter__(self):
@@ -147,7 +150,8 @@ class Clients:
 
 
 def pipelined(port, route_keys=None, **keys):
-    return route(cluster="app", **(route_keys or {})) + cluster("app", port, channel={"mode": "pipelined", **keys})
+    return route(cluster="app",
+                 **(route_keys or {})) + cluster("app", port, channel={"mode": "pipelined", **keys})
 
 
 def counted(sidecar, name):
@@ -158,31 +162,32 @@ def counted(sidecar, name):
     return total
 
 
-def rides(sidecar):
+def pipelined_count(sidecar):
     return counted(sidecar, "pipeline_requests_total")
 
 
 @contextlib.contextmanager
-def riding(upstream, at_least=200, patience=60, must=False, **keys):
-    """A sidecar before it and clients, once that many requests have ridden. On a machine so busy that one answer in 200 is
-    late nothing rides, as it should: then a test that is not the one to show that anything does (`must`) is skipped."""
+def pipelining(upstream, at_least=200, timeout=60, must=False, **keys):
+    """A sidecar before it and clients, once that many requests were pipelined. On a machine so busy that one
+    response in 200 is late nothing is pipelined, as it should: then a test that is not the one to show that
+    pipelining happens (`must`) is skipped."""
     with upstream, Sidecar(pipelined(upstream.port, **keys)) as sidecar, Clients(sidecar.port) as clients:
-        wait_or_skip(lambda: rides(sidecar) >= at_least, patience, f"{at_least} rides", must)
+        wait_or_skip(lambda: pipelined_count(sidecar) >= at_least, timeout, f"{at_least} rides", must)
         yield sidecar, clients
 
 
-def wait_or_skip(condition, patience, what, must=False):
+def wait_or_skip(condition, timeout, what, must=False):
     try:
-        wait_until(condition, patience, what)
+        wait_until(condition, timeout, what)
     except AssertionError:
         if must:
             raise
         pytest.skip(not_applicable("answers vary too much on this machine now for anything to ride"))
 
 
-def test_many_requests_share_a_socket_and_nobody_gets_anothers_answer():
+def test_many_requests_share_a_socket_and_each_gets_its_own_response():
     upstream = PipeliningUpstream()
-    with riding(upstream, 200, must=True) as (sidecar, clients):
+    with pipelining(upstream, 200, must=True) as (sidecar, clients):
         wait_until(lambda: upstream.most >= 3, 20, "requests that wait behind others")
         endpoint = sidecar.json("/clusters")["clusters"][0]["endpoints"][0]
         assert endpoint["channels"] >= 1 and "channel_depth" in endpoint and "stalls" in endpoint
@@ -190,18 +195,20 @@ def test_many_requests_share_a_socket_and_nobody_gets_anothers_answer():
     assert set(clients.statuses) == {200}
 
 
-def test_requests_ride_inside_tls():
-    with PipeliningUpstream(tls=server_context(LEDGER)) as upstream, TlsSidecar(pipelined(upstream.port) + 'tls = "mutual"\n', WEB, "off") as sidecar, \
-            Clients(sidecar.port) as clients:
+def test_requests_are_pipelined_inside_tls():
+    with PipeliningUpstream(tls=server_context(LEDGER)) as upstream, \
+         TlsSidecar(pipelined(upstream.port) + 'tls = "mutual"\n', WEB, "off") as sidecar, \
+         Clients(sidecar.port) as clients:
         wait_until(lambda: upstream.most >= 3, 60, "requests that wait behind others")
     assert set(clients.statuses) == {200}
 
 
 def test_with_one_connection_requests_arrive_in_the_order_in_which_they_were_sent():
     upstream = PipeliningUpstream()
-    with riding(upstream, 200, connections=1) as (sidecar, clients):
+    with pipelining(upstream, 200, connections=1) as (sidecar, clients):
         assert sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["channels"] == 1
-        # One client, many requests at once: they come to the upstream in its order, but for those that did not ride.
+        # One client, many requests at once: they come to the upstream in its order, but for those that were
+        # not pipelined.
         with RawClient(sidecar.port) as client:
             client.send(b"".join(request_bytes(f"/ordered/{i}") for i in range(8)))
             for i in range(8):
@@ -214,53 +221,53 @@ def test_with_one_connection_requests_arrive_in_the_order_in_which_they_were_sen
     assert order == sorted(order)
 
 
-def test_a_reset_costs_no_client_its_answer():
-    answered, broken = {}, []
+def test_a_reset_costs_no_client_its_response():
+    responded, broken = {}, []
 
     def hook(connection, _):
         # The first sockets on which others wait break off in the middle of their line.
-        answered[connection] = answered.get(connection, 0) + 1
-        if upstream.waiting[connection] >= 1 and answered[connection] > 20 and len(broken) < 3:
+        responded[connection] = responded.get(connection, 0) + 1
+        if upstream.waiting[connection] >= 1 and responded[connection] > 20 and len(broken) < 3:
             broken.append(connection)
             return "reset"
         return None
 
     upstream = PipeliningUpstream(hook)
-    with riding(upstream, 100) as (sidecar, clients):
+    with pipelining(upstream, 100) as (sidecar, clients):
         wait_until(lambda: counted(sidecar, "pipeline_replays_total") >= 1, 60, "a replay")
-        before = clients.answers
-        wait_until(lambda: clients.answers > before + 200, 20, "more answers")
+        before = clients.responses
+        wait_until(lambda: clients.responses > before + 200, 20, "more answers")
     assert set(clients.statuses) == {200}, clients.statuses
 
 
-def test_a_reset_after_each_number_of_answers_repeats_each_request_once_at_most():
-    """On sockets on which others wait: reset before the first of them is answered, after one, after two, …"""
-    left, answered, done = {}, {}, []
+def test_a_reset_after_each_number_of_responses_repeats_each_request_once_at_most():
+    """On sockets on which others wait: reset before the first of them is served, after one, after two, …"""
+    left, responded, done = {}, {}, []
     wanted = list(range(4))
 
     def hook(connection, _):
-        answered[connection] = answered.get(connection, 0) + 1
+        responded[connection] = responded.get(connection, 0) + 1
         if connection in left:
             left[connection][1] -= 1
             if left[connection][1] < 0:
                 done.append(left.pop(connection)[0])
                 return "reset"
-        elif not left and len(done) < len(wanted) and answered[connection] > 20:
+        elif not left and len(done) < len(wanted) and responded[connection] > 20:
             k = wanted[len(done)]
             if upstream.waiting[connection] >= k + 1:
                 left[connection] = [k, k]
         return None
 
     upstream = PipeliningUpstream(hook)
-    with riding(upstream, 100, depth=8) as (sidecar, clients):
+    with pipelining(upstream, 100, depth=8) as (sidecar, clients):
         try:
             wait_until(lambda: len(done) == len(wanted), 60, "resets")
         except AssertionError:
             if not done:
                 pytest.skip(not_applicable("too busy a machine for requests to wait behind others"))
         assert counted(sidecar, "pipeline_replays_total") >= 1
-        before = clients.answers
-        wait_until(lambda: clients.answers > before + 200, 30, "more answers")
+        before = clients.responses
+        wait_until(lambda: clients.responses > before + 200, 30, "more answers")
     assert set(clients.statuses) == {200}, clients.statuses
     seen = {}
     for connection in upstream.connections:
@@ -269,9 +276,9 @@ def test_a_reset_after_each_number_of_answers_repeats_each_request_once_at_most(
     assert max(seen.values()) <= 2, [request for request, times in seen.items() if times > 2]
 
 
-def test_a_post_without_a_key_never_rides():
+def test_a_post_without_a_key_is_never_pipelined():
     upstream = PipeliningUpstream()
-    with riding(upstream, 100) as (sidecar, clients):
+    with pipelining(upstream, 100) as (sidecar, clients):
         for i in range(30):
             assert sidecar.get(f"/post/{i}", method="POST", body=b"x").body == b"/post/%d" % i
     assert upstream.shared
@@ -279,16 +286,16 @@ def test_a_post_without_a_key_never_rides():
         assert not any(method == "POST" for method, _ in upstream.connections[number])
 
 
-def test_head_never_rides():
-    """This upstream answers HEAD with a body: all answers behind it would be another client's."""
-    with riding(PipeliningUpstream(), 200) as (sidecar, clients):
+def test_head_is_never_pipelined():
+    """This upstream responds to HEAD with a body: all responses behind it would be another client's."""
+    with pipelining(PipeliningUpstream(), 200) as (sidecar, clients):
         for number in range(50):
             assert sidecar.get(f"/head/{number}", method="HEAD").status == 200
-        before = clients.answers
-        wait_until(lambda: clients.answers > before + 100)
+        before = clients.responses
+        wait_until(lambda: clients.responses > before + 100)
 
 
-def test_an_upstream_that_closes_after_each_answer_gets_pooled_connections():
+def test_an_upstream_that_closes_after_each_response_gets_pooled_connections():
     def hook(_, target):
         body = target.encode()
         return b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
@@ -298,8 +305,8 @@ def test_an_upstream_that_closes_after_each_answer_gets_pooled_connections():
         wait_or_skip(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, 40, "the fall-back")
         endpoint = sidecar.json("/clusters")["clusters"][0]["endpoints"][0]
         assert "closes" in endpoint["pooled_because"]
-        before = clients.answers
-        wait_until(lambda: clients.answers > before + 50, 20, "more answers")
+        before = clients.responses
+        wait_until(lambda: clients.responses > before + 50, 20, "more answers")
         assert sidecar.log(limit=None).count("takes pooled connections") == 1
     assert set(clients.statuses) == {200}, clients.statuses
 
@@ -330,42 +337,44 @@ def test_a_stall_is_counted_and_new_requests_go_elsewhere():
     def self_depth():
         return upstream.deepest()
 
-    with riding(upstream, 100, stall_timeout="100ms") as (sidecar, clients):
+    with pipelining(upstream, 100, stall_timeout="100ms") as (sidecar, clients):
         stalled.set()
         wait_until(lambda: slow, 20, "the slow answer")
         began = time.monotonic()
-        before = clients.answers
-        wait_until(lambda: clients.answers > before + 50, 2.5, "answers beside the one that is late")
+        before = clients.responses
+        wait_until(lambda: clients.responses > before + 50, 2.5, "answers beside the one that is late")
         assert time.monotonic() - began < 3
     assert set(clients.statuses) == {200}
 
 
 def test_who_leaves_costs_the_others_nothing():
     upstream = PipeliningUpstream()
-    with riding(upstream, 100) as (sidecar, clients):
+    with pipelining(upstream, 100) as (sidecar, clients):
         for i in range(50):
             with RawClient(sidecar.port) as client:
                 client.send(request_bytes(f"/gone/{i}"))
-        before = clients.answers
-        wait_until(lambda: clients.answers > before + 200, 20, "more answers")
-        wait_until(lambda: all(e["in_flight"] <= CLIENTS for e in
-                               sidecar.json("/clusters")["clusters"][0]["endpoints"]), 5, "nothing left behind")
+        before = clients.responses
+        wait_until(lambda: clients.responses > before + 200, 20, "more answers")
+        wait_until(lambda: all(e["in_flight"] <= CLIENTS
+                               for e in sidecar.json("/clusters")["clusters"][0]["endpoints"]),
+                   5, "nothing left behind")
     assert set(clients.statuses) == {200}
 
 
 def test_reloads_and_the_end_lose_nothing():
     upstream, other = PipeliningUpstream(), PipeliningUpstream()
-    with other, riding(upstream, 100) as (sidecar, clients):
+    with other, pipelining(upstream, 100) as (sidecar, clients):
         status, _ = sidecar.reload(route(cluster="app") + cluster("app", upstream.port))  # pooled
         assert status == 200
-        wait_until(lambda: "channels" not in sidecar.json("/clusters")["clusters"][0]["endpoints"][0], 20, "pooled")
+        wait_until(lambda: "channels" not in sidecar.json("/clusters")["clusters"][0]["endpoints"][0], 20,
+                   "pooled")
         wait_until(lambda: counted(sidecar, "pipeline_depth") == 0, 10, "the last answers")
-        before = clients.answers
-        wait_until(lambda: clients.answers > before + 100, 20, "answers from the pool")
+        before = clients.responses
+        wait_until(lambda: clients.responses > before + 100, 20, "answers from the pool")
         status, _ = sidecar.reload(pipelined(upstream.port))
         assert status == 200
-        ridden = rides(sidecar)
-        wait_until(lambda: rides(sidecar) > ridden + 100, 30, "rides again")
+        pipeline_counts = pipelined_count(sidecar)
+        wait_until(lambda: pipelined_count(sidecar) > pipeline_counts + 100, 30, "rides again")
         sidecar.reload(pipelined(other.port))  # the endpoint goes, another comes
         wait_until(lambda: other.deepest() > 20, 20, "requests at the other")
     assert set(clients.statuses) == {200}, clients.statuses

@@ -1,4 +1,5 @@
-"""[route.ranges]: the cluster for a request's key, a range that is split under load, and what requests for two clusters never share."""
+"""[route.ranges]: the cluster for a request's key, a range that is split under load, and what requests for
+two clusters never share."""
 import json
 import threading
 
@@ -7,7 +8,8 @@ import pytest
 from harness.exposition import scrape
 from harness.ledger_group import Group
 from harness.resilience import Gate
-from harness.sidecar import RawClient, Sidecar, apps, ask, cluster, request_bytes, route, wait_until
+from harness.sidecar import Sidecar, apps, ask, cluster, request_bytes, route, wait_until
+from harness.wire import RawClient
 
 STORE = '\n[store.keys]\nkind = "memory"\n'
 
@@ -36,17 +38,22 @@ def test_each_key_goes_to_its_cluster(two):
     assert {key: sidecar.get(fields=account(key)).one("x-app") for key in keys} == keys
     refused = sidecar.get()
     assert refused.status == 400 and refused.one("content-type") == b"application/problem+json"
-    assert json.loads(refused.body)["detail"] == "The request lacks the header field X-Account, which this route requires."
+    assert (json.loads(refused.body)["detail"]
+            == "The request lacks the header field X-Account, which this route requires.")
     shown = sidecar.json("/routes")["routes"][0]
-    assert shown["ranges"] == {"key": "header:X-Account", "from": [{"from": "", "cluster": "accounts-a", "requests": 3},
-                                                                  {"from": "m", "cluster": "accounts-m", "requests": 3}]}
+    assert shown["ranges"] == {"key": "header:X-Account",
+                               "from": [{"from": "", "cluster": "accounts-a", "requests": 3},
+                                        {"from": "m", "cluster": "accounts-m", "requests": 3}]}
     assert shown["requests"] == 7
-    assert scrape(sidecar).value("outrider_range_requests_total", **{"listener": "inbound", "route": "all", "from": "m"}) == 3
+    assert scrape(sidecar).value("outrider_range_requests_total",
+                                 **{"listener": "inbound", "route": "all", "from": "m"}) == 3
 
 
 @pytest.mark.parametrize("key, low, high", [
-    ("query:account", ["/?account=l+1", "/?x=z&account=l%201"], ["/?account=m", "/?account=%6D", "/?account=%6d&other=a"]),
-    ("path:2", ["/accounts/l", "/accounts/%6C/z"], ["/accounts/m", "/accounts/%6D", "//accounts/x/../%6d?a"])])
+    ("query:account",
+     ["/?account=l+1", "/?x=z&account=l%201"], ["/?account=m", "/?account=%6D", "/?account=%6d&other=a"]),
+    ("path:2", ["/accounts/l", "/accounts/%6C/z"],
+     ["/accounts/m", "/accounts/%6D", "//accounts/x/../%6d?a"])])
 def test_two_spellings_of_a_key_are_one_key(two, key, low, high):
     sidecar, clusters, _, _ = two
     assert sidecar.reload(ranges({"": "accounts-a", "m": "accounts-m"}, key=key) + clusters)[0] == 200
@@ -58,35 +65,38 @@ def test_a_key_that_the_application_could_read_otherwise_is_refused(two):
     sidecar, clusters, _, _ = two
     for second in ("x-account", "X_Account"):
         assert sidecar.get(fields=[*account("a"), (second, "m")]).status == 400
-    assert sidecar.reload(ranges({"": "accounts-a", "m": "accounts-m"}, key="query:account") + clusters)[0] == 200
-    assert [sidecar.get(f"/?account=a&{second}=m").status for second in ("account", "%61ccount", "other")] == [400, 400, 200]
+    assert sidecar.reload(ranges({"": "accounts-a", "m": "accounts-m"}, key="query:account")
+                          + clusters)[0] == 200
+    assert [sidecar.get(f"/?account=a&{second}=m").status
+            for second in ("account", "%61ccount", "other")] == [400, 400, 200]
 
 
-def more_answers(answers):
-    enough = len(answers) + 100
-    wait_until(lambda: len(answers) > enough)
+def more_responses(responses):
+    enough = len(responses) + 100
+    wait_until(lambda: len(responses) > enough)
 
 
 @pytest.mark.parametrize("two", [2], indirect=True)
 def test_a_range_is_split_under_load(two):
-    """During a reload a request goes by the old ranges or by the new ones, before and after it by those in use alone."""
+    """During a reload a request goes by the old ranges or by the new ones, before and after it by those in
+    use alone."""
     sidecar, clusters, _, _ = two
     whole, split = {"": "accounts-a"}, {"": "accounts-a", "m": "accounts-m", "x": "accounts-a"}
     assert sidecar.reload(ranges(whole) + clusters)[0] == 200
     homes = {"a": (b"a", b"a"), "m": (b"a", b"m"), "w": (b"a", b"m"), "x": (b"a", b"a")}
     phase = 0  # 0: whole, 1: reload, 2: split, 3: reload, 4: whole, and so on
-    answers, wrong, stopping = [], [], threading.Event()
+    responses, wrong, stopping = [], [], threading.Event()
 
     def client():
         with RawClient(sidecar.port) as connection:
             while not stopping.is_set():
                 for key, home in homes.items():
                     began = phase
-                    answer = ask(connection, fields=account(key), method="POST", body=b"1")
+                    response = ask(connection, fields=account(key), method="POST", body=b"1")
                     right = home if began % 2 or phase != began else home[began % 4 // 2:][:1]
-                    answers.append(answer)
-                    if answer.status != 200 or answer.one("x-app") not in right:
-                        wrong.append((key, began, phase, answer))
+                    responses.append(response)
+                    if response.status != 200 or response.one("x-app") not in right:
+                        wrong.append((key, began, phase, response))
 
     threads = [threading.Thread(target=client) for _ in range(6)]
     for thread in threads:
@@ -95,9 +105,9 @@ def test_a_range_is_split_under_load(two):
         for starts in [split, whole] * 10:
             phase += 1
             assert sidecar.reload(ranges(starts) + clusters)[0] == 200
-            more_answers(answers)  # each worker takes the new ranges a moment later
+            more_responses(responses)  # each worker takes the new ranges a moment later
             phase += 1
-            more_answers(answers)
+            more_responses(responses)
     finally:
         stopping.set()
         for thread in threads:
@@ -105,7 +115,7 @@ def test_a_range_is_split_under_load(two):
     assert not wrong, wrong[:3]
 
 
-def test_a_request_under_way_is_retried_in_the_cluster_with_which_it_began(two):
+def test_a_request_in_flight_is_retried_in_the_cluster_with_which_it_began(two):
     sidecar, clusters, low, high = two
     gate = Gate(lambda exchange: exchange.connection.reset())
     assert sidecar.reload(ranges({"": "accounts-a"}) + clusters)[0] == 200
@@ -126,7 +136,8 @@ def test_an_idempotency_key_of_another_account_is_another_request(two):
     assert sidecar.reload(ranges({"": "accounts-a"}, **keyed) + clusters)[0] == 200
 
     def pay(name):
-        return sidecar.get("/pay", method="POST", body=b"1", fields=[*account(name), ("Idempotency-Key", "k1")])
+        return sidecar.get("/pay", method="POST", body=b"1",
+                           fields=[*account(name), ("Idempotency-Key", "k1")])
 
     assert pay("m").one("x-app") == b"a"
     assert sidecar.reload(ranges({"": "accounts-a", "m": "accounts-m"}, **keyed) + clusters)[0] == 200
@@ -138,8 +149,9 @@ def test_an_idempotency_key_of_another_account_is_another_request(two):
 
 @pytest.mark.parametrize("request_of, shared", [
     (lambda name: request_bytes(fields=account(name)), {"collapse": {"vary": []}}),
-    (lambda name: request_bytes(fields=[*account(name), ("Content-Type", "application/json")], method="POST", body=b"{}"),
-     {"batch": {"format": "json-array", "path": "/bulk"}})], ids=["collapse", "batch"])
+    (lambda name: request_bytes(fields=[*account(name), ("Content-Type", "application/json")], method="POST",
+                                body=b"{}"), {"batch": {"format": "json-array", "path": "/bulk"}})],
+                         ids=["collapse", "batch"])
 def test_requests_for_two_clusters_share_no_call(two, request_of, shared):
     sidecar, clusters, low, high = two
     low.script, high.script = gates = [Gate(app.script) for app in (low, high)]
@@ -168,6 +180,7 @@ def test_a_range_may_have_a_leader_of_its_own(two):
                 + cluster("ledger", *(member.port for member in group.sidecars), balance="round-robin"))
         assert sidecar.reload(body)[0] == 200
         for number in range(6):
-            assert sidecar.get("/append", method="POST", body=b"%d" % number, fields=account("m")).status == 200
+            assert sidecar.get("/append", method="POST", body=b"%d" % number,
+                               fields=account("m")).status == 200
         assert [written for _, written in leader.ledger.writes] == [b"%d" % number for number in range(6)]
         assert sidecar.get(fields=account("a")).one("x-app") == b"a"

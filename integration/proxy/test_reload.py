@@ -1,12 +1,14 @@
-"""What a request keeps when the configuration changes under it: everything that it began with, until its end."""
+"""What a request keeps when the configuration changes under it: everything that it began with, until its
+end."""
 import contextlib
 import time
 
 import pytest
 
-from harness.exposition import scrape
 from harness import accepts, toml_table
-from harness.resilience import AMPLE, Gate, Subject, Waiting, calm, cluster_of, echo, endpoints, status, wait_for_state
+from harness.exposition import scrape
+from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Waiting, cluster_of, echo, endpoints, status,
+                                wait_for_state, wait_until_idle)
 from harness.sidecar import Sidecar, cluster, listener, request_bytes, route, wait_until
 from harness.wire import RawClient
 
@@ -20,7 +22,8 @@ def subject():
 
 @contextlib.contextmanager
 def waiting(sidecar, gate, target="/first", count=1, besides=0):
-    """Clients whose requests wait at the application. `besides` counts the requests that wait there already."""
+    """Clients whose requests wait at the application. `besides` counts the requests that wait there
+    already."""
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(RawClient(sidecar.port)) for _ in range(count)]
         for client in clients:
@@ -30,15 +33,17 @@ def waiting(sidecar, gate, target="/first", count=1, besides=0):
 
 
 def is_left_alone(app):
-    """Closed connections alone do not show that the checks have ended: there is none between two checks, either."""
+    """Closed connections alone do not show that the checks have ended: there is none between two checks,
+    either."""
     asked = len(app.heads)
     time.sleep(1)  # four intervals
-    return app.settled() and len(app.heads) == asked and all(c.closed_by_proxy.is_set() for c in app.connections)
+    return app.settled() and len(app.heads) == asked and all(c.closed_by_proxy.is_set()
+                                                             for c in app.connections)
 
 
 RATE = {"rate_limit": {"rate": 1000}}
 POLICIES = {
-    "retry": {"retry": {**AMPLE, "attempts": 3}},
+    "retry": {"retry": {**GENEROUS_RETRY, "attempts": 3}},
     "hedge": {"hedge": {"after": "20s"}},
     "concurrency": {"concurrency": {"min": 1, "max": 100}},
     "fault": {"fault": {"percent": 0, "abort": 500}},
@@ -50,7 +55,8 @@ POLICIES = {
 @pytest.mark.parametrize("after", POLICIES)
 @pytest.mark.parametrize("before", POLICIES)
 def test_policies_change_while_a_request_waits(subject, before, after):
-    """In each pair the request ends as its own configuration says, and what follows on its connection as the new one does."""
+    """In each pair the request ends as its own configuration says, and what follows on its connection as the
+    new one does."""
     gate = Gate(status(503))
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port, **POLICIES[before])
@@ -63,7 +69,7 @@ def test_policies_change_while_a_request_waits(subject, before, after):
             subject.serve(app.port)
             for _ in range(3):
                 assert client.request(request_bytes("/next")).status == 503
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_a_place_under_a_limit_is_given_back_to_that_limit(subject):
@@ -80,23 +86,24 @@ def test_a_place_under_a_limit_is_given_back_to_that_limit(subject):
                 assert sidecar.get("/shed").status == 503
                 gate.open()
                 assert [client.response().status for client in late] == [200, 200]
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_a_request_keeps_the_settings_of_its_cluster(subject):
     """read_timeout is the cluster's, and yet the request's own."""
     gate = Gate()
     with endpoints(gate) as (app,):
-        sidecar = subject.serve(app.port, cluster_keys={"read_timeout": "20s"}, retry={**AMPLE, "attempts": 2, "per_try_timeout": "300ms"})
+        sidecar = subject.serve(app.port, cluster_keys={"read_timeout": "20s"},
+                                retry={**GENEROUS_RETRY, "attempts": 2, "per_try_timeout": "300ms"})
         with waiting(sidecar, gate) as (client,):
             subject.serve(app.port, cluster_keys={"read_timeout": "1ms"})
             wait_until(lambda: gate.waiting == 2)  # the second attempt begins after the reload
             gate.open()
             assert client.response().status == 200
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
-def test_no_answer_of_the_old_configuration_is_shared_with_the_new_one(subject):
+def test_no_response_of_the_old_configuration_is_shared_with_the_new_one(subject):
     gate = Gate()
     with endpoints(gate, echo) as (old, new):
         sidecar = subject.serve(old.port, collapse={})
@@ -107,24 +114,25 @@ def test_no_answer_of_the_old_configuration_is_shared_with_the_new_one(subject):
             gate.open()
             assert client.response().status == 200
         assert len(old.heads) == len(new.heads) == 1
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 class Sick:
     """Well or not, as its health page says."""
 
     def __init__(self):
-        self.well = False
+        self.healthy = False
 
     def __call__(self, exchange):
-        if exchange.request.target == b"/healthz" and not self.well:
+        if exchange.request.target == b"/healthz" and not self.healthy:
             status(500)(exchange)
         else:
             echo(exchange)
 
 
 # One late check makes the endpoint unhealthy, so the timeout must cover a busy machine.
-QUICK = {"path": "/healthz", "interval": "250ms", "timeout": "250ms", "unhealthy_after": 1, "healthy_after": 1}
+QUICK = {"path": "/healthz", "interval": "250ms", "timeout": "250ms", "unhealthy_after": 1,
+         "healthy_after": 1}
 
 
 @pytest.mark.parametrize("after", ["renamed", "removed", "back again"])
@@ -138,34 +146,36 @@ def test_requests_that_wait_for_a_cluster_that_is_gone(subject, after):
         clients = [waiting.send(f"/{number}") for number in range(3)]
         wait_until(lambda: cluster_of(sidecar)["pending"] == 3)
         gone = route(respond={"body": "x"})
-        assert sidecar.reload(gone if after == "removed" else route(cluster="new") + cluster("new", app.port, **keys))[0] == 200
+        assert sidecar.reload(gone if after == "removed"
+                              else route(cluster="new") + cluster("new", app.port, **keys))[0] == 200
         if after == "back again":
             assert sidecar.reload(gone)[0] == 200
             subject.serve(app.port, cluster_keys=keys)
-        script.well = True
-        assert [waiting.answer(client).status for client in clients] == [200] * 3
+        script.healthy = True
+        assert [waiting.response(client).status for client in clients] == [200] * 3
         assert sidecar.reload(gone)[0] == 200
         wait_until(lambda: is_left_alone(app), what="the end of the health checks")
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 @pytest.mark.parametrize("way", ["idle", "within a request"])
 def test_a_listener_that_is_gone_lets_its_clusters_go(way):
     """Its routes are kept for the connections that it still has, and no longer."""
     script = Sick()
-    script.well = True
+    script.healthy = True
     gate = Gate()
 
-    def answer(exchange):
+    def respond(exchange):
         (gate if exchange.request.target == b"/gate" else script)(exchange)
 
     def both(sidecar):
         return listener(sidecar.port) + listener(sidecar.status_port, name="other")
 
     body = route(cluster="app") + cluster("app", 1)
-    with endpoints(answer) as (app,):
+    with endpoints(respond) as (app,):
         other = toml_table("[[route]]", {"name": "other", "listener": "other", "cluster": "second"})
-        with Sidecar(body + other + cluster("second", app.port, health=QUICK), workers=2, listeners=both) as sidecar:
+        with Sidecar(body + other + cluster("second", app.port, health=QUICK), workers=2,
+                     listeners=both) as sidecar:
             with RawClient(sidecar.status_port) as client:
                 assert client.request(request_bytes("/first")).status == 200
                 if way != "idle":

@@ -1,4 +1,5 @@
-"""A restart of the application costs nobody a request, with the smallest configuration: a listener, a route, a cluster."""
+"""A restart of the application loses no request, with the smallest configuration: a listener, a route, a
+cluster."""
 import concurrent.futures
 import signal
 import socket
@@ -8,10 +9,10 @@ import time
 
 import pytest
 
-from harness import not_applicable
-from harness.resilience import calm, cluster_of, endpoint_of
+from harness import free_port, not_applicable
+from harness.resilience import cluster_of, endpoint_of, wait_until_idle
 from harness.restarts import Application, Requests, kill_and_start, lost
-from harness.sidecar import Sidecar, cluster, free_port, route, wait_until
+from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.upstream import ScriptedUpstream
 
 
@@ -19,16 +20,18 @@ from harness.upstream import ScriptedUpstream
 @pytest.mark.parametrize("threads", [True, False], ids=["threads", "one at a time"])
 def test_kill_9_and_a_start_two_seconds_later(threads, keep_alive):
     if keep_alive and not threads:
-        pytest.skip(not_applicable("an application that serves one kept connection at a time is stuck without a proxy, too"))
+        pytest.skip(not_applicable(
+            "an application that serves one kept connection at a time is stuck without a proxy, too"))
     with Application(threads, keep_alive) as application:
         with Sidecar(route(cluster="app") + cluster("app", application.port), workers=2) as sidecar:
             requests = kill_and_start(sidecar.port, application)
             assert not lost(requests, application), requests.failed
-            calm(sidecar)
+            wait_until_idle(sidecar)
 
 
 def test_a_process_that_dies_closes_its_listener_last():
-    """The kernel ends its connections first. Who comes back at once finds a queue that nobody will look at."""
+    """The kernel ends its connections first. A client that reconnects at once lands in a queue that is never
+    accepted."""
     dying = socket.create_server(("127.0.0.1", 0))
     port = dying.getsockname()[1]
 
@@ -44,29 +47,32 @@ def test_a_process_that_dies_closes_its_listener_last():
         process = threading.Thread(target=die)
         process.start()
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            answer = pool.submit(sidecar.get)
+            response = pool.submit(sidecar.get)
             process.join(20)
             wait_until(lambda: cluster_of(sidecar)["pending"] == 1)
             with ScriptedUpstream(port=port) as born_again:
-                assert answer.result(20).status == 200
+                assert response.result(20).status == 200
                 assert len(born_again.requests) == 1
 
 
 def test_a_reload_while_the_application_is_away():
-    """Whoever refused a connection is asked until it is back, whatever is read anew meanwhile."""
+    """An endpoint that refused a connection is probed until it is back, also across reloads."""
     with Application() as application:
         with Sidecar(route(cluster="app") + cluster("app", application.port), workers=2) as sidecar:
-            events = [(0.2, application.kill), (0.8, sidecar.reload), (1.0, application.start), (1.6, sidecar.reload)]
+            events = [(0.2, application.kill), (0.8, sidecar.reload), (1.0, application.start),
+                      (1.6, sidecar.reload)]
             requests = Requests(sidecar.port, count=100, rate=50).run(events)
             assert not lost(requests, application), requests.failed
-            calm(sidecar)
+            wait_until_idle(sidecar)
 
 
 def test_a_reload_names_an_application_before_it_listens():
     """What waits is for the new address, which is not used before a check has passed there."""
     old, new = free_port(), free_port()
+
     def body(port):
-        return route(cluster="app") + cluster("app", port, health={"path": "/healthz", "interval": "200ms", "timeout": "100ms"}, limits={"hold": "6s"})
+        return route(cluster="app") + cluster("app", port, health={"path": "/healthz", "interval": "200ms",
+                                                                   "timeout": "100ms"}, limits={"hold": "6s"})
     with Sidecar(body(old), workers=2) as sidecar:
         load = Requests(sidecar.port, count=50, rate=20)
 
@@ -87,7 +93,7 @@ def test_three_restarted_in_turn():
                 events.append((0.8 + number, one.start))
             requests = Requests(sidecar.port, count=1000, rate=250).run(events)
             assert not lost(requests, a, b, c), requests.failed
-            calm(sidecar)
+            wait_until_idle(sidecar)
 
 
 def test_a_sidecar_that_starts_before_its_application():
@@ -107,7 +113,8 @@ def test_a_sidecar_that_starts_before_its_application():
 
 
 def test_the_last_endpoint_is_never_ejected():
-    """One of two hangs up on everybody and is out; then the other one is gone: a doubtful endpoint beats none."""
+    """One of two closes every connection and is ejected; then the other one is gone: a doubtful endpoint
+    beats none."""
     def hangs_up(exchange):
         if exchange.request.target == b"/good":
             exchange.read_body()
@@ -119,23 +126,25 @@ def test_the_last_endpoint_is_never_ejected():
         body = route(cluster="app") + cluster("app", doubtful.port, good.port, balance="round-robin",
                                               outlier={"consecutive_failures": 3, "ejection": "1m"})
         with Sidecar(body) as sidecar:
-            wait_until(lambda: (sidecar.get("/bad"), endpoint_of(sidecar, doubtful.port)["state"] == "ejected")[1], 10, "the ejection")
+            wait_until(lambda: (sidecar.get("/bad"),
+                                endpoint_of(sidecar, doubtful.port)["state"] == "ejected")[1],
+                       10, "the ejection")
             good.stop()
             assert [sidecar.get("/good").status for _ in range(5)] == [200] * 5
             assert endpoint_of(sidecar, doubtful.port)["state"] == "healthy"
 
 
-def test_without_hold_the_refusal_is_told_at_once():
+def test_without_hold_the_refusal_is_sent_at_once():
     with Sidecar(route(cluster="app") + cluster("app", free_port(), limits={"hold": "0s"})) as sidecar:
-        answer = sidecar.get()
-        assert answer.status == 502 and b"connection_refused" in answer.one("proxy-status")
-        assert sidecar.get().status == 503  # the next one is not sent to nobody
+        response = sidecar.get()
+        assert response.status == 502 and b"connection_refused" in response.one("proxy-status")
+        assert sidecar.get().status == 503  # the next one still finds an endpoint
 
 
 def test_a_name_with_two_addresses_of_which_one_refuses():
     """`localhost` is 127.0.0.1 and ::1; the application listens on one of them."""
     with ScriptedUpstream() as application:
-        body = route(cluster="app") + cluster("app", f"[::1]:{application.port}", application.port, limits={"hold": "0s"},
-                                              balance="round-robin")
+        body = route(cluster="app") + cluster("app", f"[::1]:{application.port}", application.port,
+                                              limits={"hold": "0s"}, balance="round-robin")
         with Sidecar(body) as sidecar:
             assert [sidecar.get(method="POST", body=b"x").status for _ in range(20)] == [200] * 20

@@ -4,10 +4,12 @@ import time
 
 import pytest
 
-from harness.resilience import (AMPLE, PerTarget, Subject, Turns, calm, closes, echo, endpoints, flags_of, heads, line_of, ports, resets,
-                        scrape, silent, status)
-from harness.sidecar import Sidecar, ask, cluster, free_port, request_bytes, route, wait_until
-from harness.wire import RawClient, Truncated, chunked, spelled
+from harness import free_port
+from harness.exposition import scrape
+from harness.resilience import (GENEROUS_RETRY, PerTarget, Subject, Turns, closes, echo, endpoints, flags_of,
+                                heads, line_of, ports, resets, silent, status, wait_until_idle)
+from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
+from harness.wire import RawClient, Truncated, chunked, wire_name
 
 
 @pytest.fixture(scope="module")
@@ -20,23 +22,24 @@ def subject():
 @pytest.fixture
 def serve(subject):
     def with_retry(*ports, retry=None, **keys):
-        return subject.serve(*ports, retry={**AMPLE, **(retry or {})}, **keys)
+        return subject.serve(*ports, retry={**GENEROUS_RETRY, **(retry or {})}, **keys)
 
     yield with_retry
-    calm(subject.sidecar)
+    wait_until_idle(subject.sidecar)
 
 
-# ---- which failures --------------------------------------------------------------------------------------------------------
+# ---- which failures ----------------------------------------------------------------------------------------
 
 
 def early_close(exchange):
     exchange.connection.close()
 
 
-# Connecting counts, too: a shorter time may pass before a busy machine has connected, and then the endpoint is out.
+# Connecting counts, too: a shorter time may pass before a busy machine has connected, and then the endpoint
+# is out.
 DEFAULT_KINDS = {"reset": (resets, {}), "closed": (closes, {}), "closed at the head": (early_close, {}),
-                 "timeout": (silent, {"per_try_timeout": "300ms"}), "502": (status(502), {}), "503": (status(503), {}),
-                 "504": (status(504), {})}
+                 "timeout": (silent, {"per_try_timeout": "300ms"}), "502": (status(502), {}),
+                 "503": (status(503), {}), "504": (status(504), {})}
 
 
 @pytest.mark.parametrize("kind", DEFAULT_KINDS)
@@ -45,8 +48,8 @@ def test_what_is_repeated_by_default(serve, kind):
     turns = Turns(script, echo)
     with endpoints(turns, turns) as (a, b):
         sidecar = serve(*ports([a, b]), retry=keys)
-        answer = sidecar.get(f"/{kind.replace(' ', '-')}")
-        assert answer.status == 200, answer
+        response = sidecar.get(f"/{kind.replace(' ', '-')}")
+        assert response.status == 200, response
         assert len(a.heads) == len(b.heads) == 1, "at the other endpoint"
         line = line_of(sidecar, f"/{kind.replace(' ', '-')}")
         assert (line["attempts"], line["flags"]) == (2, ""), line
@@ -56,19 +59,21 @@ def test_a_refused_connection_is_tried_elsewhere_at_once(serve, subject):
     """Once: the endpoint is out from then on. It is no retry, of which the budget would have to know."""
     dead = free_port()
     with endpoints(echo) as (good,):
-        sidecar = serve(good.port, dead, retry={"backoff": {"base": "300s", "max": "300s"}})  # any backoff would hang
+        # Any backoff would hang.
+        sidecar = serve(good.port, dead, retry={"backoff": {"base": "300s", "max": "300s"}})
         with sidecar.client() as client:
             for number in range(8):
                 assert ask(client, f"/refused/{number}").status == 200
         attempts = [line_of(sidecar, f"/refused/{n}")["attempts"] for n in range(8)]
         assert attempts.count(2) <= 1 and set(attempts) <= {1, 2}
         assert subject.counted("outrider_retries_total", route="all") == 0
-        assert subject.counted("outrider_upstream_attempts_total", outcome="connect_failed") == attempts.count(2)
+        assert subject.counted("outrider_upstream_attempts_total",
+                               outcome="connect_failed") == attempts.count(2)
         assert subject.counted("outrider_upstream_attempts_total", outcome="success") == 8
 
 
-@pytest.mark.parametrize("code, on", [(500, ["5xx"]), (501, ["5xx"]), (599, ["5xx"]), (429, ["429"]), (500, ["500"]),
-                                      (408, ["408", "reset"])])
+@pytest.mark.parametrize("code, on", [(500, ["5xx"]), (501, ["5xx"]), (599, ["5xx"]), (429, ["429"]),
+                                      (500, ["500"]), (408, ["408", "reset"])])
 def test_listed_statuses(serve, code, on):
     turns = Turns(status(code), echo)
     with endpoints(turns, turns) as (a, b):
@@ -78,21 +83,21 @@ def test_listed_statuses(serve, code, on):
 
 
 @pytest.mark.parametrize("script, on, expected", [
-    (status(500), None, 500), (status(429), None, 429), (status(404), ["5xx"], 404), (status(503), ["reset"], 503),
-    (resets, ["503"], 502)])
+    (status(500), None, 500), (status(429), None, 429), (status(404), ["5xx"], 404),
+    (status(503), ["reset"], 503), (resets, ["503"], 502)])
 def test_what_is_not_listed_is_passed_on(serve, script, on, expected):
     with endpoints(Turns(script, echo)) as (a,):
         sidecar = serve(a.port, retry={} if on is None else {"on": on})
-        answer = sidecar.get("/unlisted-%d-%s" % (expected, "".join(on or ["default"])))
-        assert answer.status == expected
+        response = sidecar.get("/unlisted-%d-%s" % (expected, "".join(on or ["default"])))
+        assert response.status == expected
         assert heads(a) == 1
 
 
 def test_per_try_timeout_ends_an_attempt_that_is_not_listed(serve):
     with endpoints(silent) as (a,):
         sidecar = serve(a.port, retry={"on": ["connect"], "per_try_timeout": "60ms"})
-        answer = sidecar.get("/not-listed")
-        assert (answer.status, flags_of(sidecar, "/not-listed")) == (504, {"UT"})
+        response = sidecar.get("/not-listed")
+        assert (response.status, flags_of(sidecar, "/not-listed")) == (504, {"UT"})
         assert heads(a) == 1
         assert a.wait_for(lambda: a.connections[0].closed_by_proxy.is_set())
 
@@ -110,17 +115,17 @@ def test_without_the_table_nothing_is_repeated(subject):
         sidecar = subject.serve(a.port)
         assert sidecar.get().status == 503
         assert heads(a) == 1
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
-# ---- which requests --------------------------------------------------------------------------------------------------------
+# ---- which requests ----------------------------------------------------------------------------------------
 
 BODY = bytes(range(256)) * 150
 FORMS = {
-    "none": (b"", b"\r\n"),
-    "empty": (b"", b"Content-Length: 0\r\n\r\n"),
+    "none": (b"", b"\r\n"), "empty": (b"", b"Content-Length: 0\r\n\r\n"),
     "length": (BODY, b"Content-Length: %d\r\n\r\n" % len(BODY) + BODY),
-    "chunked": (BODY, b"Transfer-Encoding: chunked\r\nTrailer: X-Sum\r\n\r\n" + chunked(BODY, trailers=[(b"X-Sum", b"42")])),
+    "chunked": (BODY, b"Transfer-Encoding: chunked\r\nTrailer: X-Sum\r\n\r\n"
+                + chunked(BODY, trailers=[(b"X-Sum", b"42")])),
 }
 
 
@@ -134,13 +139,13 @@ def test_the_whole_request_comes_again(serve, method, form, first):
         sidecar = serve(*ports([a, b]))
         with sidecar.client() as client:
             client.send(f"{method} /whole?q=1 HTTP/1.1\r\nHost: test\r\nX-Own: yes\r\n".encode() + rest)
-            answer = client.response()
-            assert (answer.status, answer.body) == (200, body or b"/whole?q=1")
+            response = client.response()
+            assert (response.status, response.body) == (200, body or b"/whole?q=1")
             assert ask(client, "/next").body == b"/next", "the connection goes on"
         assert a.wait_for(lambda: len(a.requests) + len(b.requests) == 3)
         one, two = [next(r for r in up.requests if r.target == b"/whole?q=1") for up in (a, b)]
         assert one.body == two.body == body
-        assert one.trailers == two.trailers == ([(spelled(b"X-Sum"), b"42")] if form == "chunked" else [])
+        assert one.trailers == two.trailers == ([(wire_name(b"X-Sum"), b"42")] if form == "chunked" else [])
         fields = [[f for f in request.fields if f[0] != b"Outrider-Deadline-Ms"] for request in (one, two)]
         assert fields[0] == fields[1], "the same request, also its id"
 
@@ -150,14 +155,15 @@ def test_head(serve):
     with endpoints(turns, turns) as (a, b):
         sidecar = serve(*ports([a, b]))
         with sidecar.client() as client:
-            answer = ask(client, "/head", method="HEAD")
-            assert (answer.status, answer.body) == (200, b"")
+            response = ask(client, "/head", method="HEAD")
+            assert (response.status, response.body) == (200, b"")
             assert ask(client, "/after").body == b"/after"
         assert heads(a, b) == 3
 
 
 @pytest.mark.parametrize("method", ["POST", "PATCH", "SEARCH"])
-@pytest.mark.parametrize("script, expected", [(status(503), 503), (resets, 502), (silent, 504)], ids=["503", "reset", "timeout"])
+@pytest.mark.parametrize("script, expected", [(status(503), 503), (resets, 502), (silent, 504)],
+                         ids=["503", "reset", "timeout"])
 def test_an_unsafe_method_is_sent_once(serve, method, script, expected):
     turns = Turns(script, echo)
     with endpoints(turns, turns) as (a, b):
@@ -174,8 +180,8 @@ def test_an_unsafe_method_whose_connection_was_refused_goes_elsewhere(serve, bod
         sidecar = serve(free_port(), good.port)
         with sidecar.client() as client:
             for number in range(4):
-                answer = ask(client, f"/post/{number}", method="POST", body=body)
-                assert (answer.status, answer.body) == (200, body or b"/post/%d" % number)
+                response = ask(client, f"/post/{number}", method="POST", body=body)
+                assert (response.status, response.body) == (200, body or b"/post/%d" % number)
         assert heads(good) == 4
 
 
@@ -197,8 +203,8 @@ def test_max_body(serve, size, again):
         sidecar = serve(*ports([a, b]), retry={"max_body": "1KiB"})
         path = f"/max-body/{size}"
         with sidecar.client() as client:
-            answer = ask(client, path, method="PUT", body=b"x" * size)
-            assert answer.status == (200 if again else 503), answer
+            response = ask(client, path, method="PUT", body=b"x" * size)
+            assert response.status == (200 if again else 503), response
         assert heads(a, b) == (2 if again else 1)
 
 
@@ -226,7 +232,7 @@ def test_no_body_is_kept_with_max_body_0(serve):
         assert sidecar.get("/zero-none", method="PUT").status == 200, "there is nothing to keep"
 
 
-# ---- how often and where ---------------------------------------------------------------------------------------------------
+# ---- how often and where -----------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("attempts", [1, 2, 5])
@@ -234,12 +240,14 @@ def test_attempts_count_the_first(serve, attempts):
     turns = Turns(status(503, b"busy", [(b"X-From", b"upstream")]))
     with endpoints(turns, turns) as (a, b):
         retry = {"attempts": attempts}
-        sidecar = serve(*ports([a, b]), retry=retry) if attempts > 1 else serve(*ports([a, b]), retry=None, route_name="once")
+        sidecar = serve(*ports([a, b]),
+                        retry=retry) if attempts > 1 else serve(*ports([a, b]), retry=None, route_name="once")
         if attempts == 1:
             body = route("once", cluster="app", retry={"attempts": 1}) + cluster("app", a.port, b.port)
             assert sidecar.reload(body)[0] == 200
-        answer = sidecar.get(f"/attempts/{attempts}")
-        assert (answer.status, answer.body, answer.one("x-from")) == (503, b"busy", b"upstream"), "the last answer is passed on"
+        response = sidecar.get(f"/attempts/{attempts}")
+        assert (response.status, response.body, response.one("x-from")) == (503, b"busy", b"upstream"), \
+               "the last answer is passed on"
         assert turns.count() == attempts
         assert abs(len(a.heads) - len(b.heads)) <= 1, "they alternate"
         line = line_of(sidecar, f"/attempts/{attempts}")
@@ -255,8 +263,8 @@ def test_the_only_endpoint_is_tried_again(serve):
 
 def test_all_refused(serve, subject):
     sidecar = serve(free_port(), free_port(), cluster_keys={"limits": {"hold": "0s"}})
-    answer = sidecar.get("/all-refused")
-    assert answer.status == 502 and b"error=connection_refused" in answer.one("proxy-status")
+    response = sidecar.get("/all-refused")
+    assert response.status == 502 and b"error=connection_refused" in response.one("proxy-status")
     line = line_of(sidecar, "/all-refused")
     assert (line["attempts"], line["flags"]) == (2, "UF")
     assert subject.counted("outrider_upstream_attempts_total", outcome="connect_failed") == 2
@@ -289,7 +297,7 @@ def test_the_budget_bounds_the_load_of_an_outage(script, workers):
             metrics = scrape(sidecar)
             assert metrics.sum("outrider_retries_total") == extra
             assert metrics.sum("outrider_retry_budget_exhausted_total") >= requests * 0.7
-            calm(sidecar)
+            wait_until_idle(sidecar)
             assert {line["flags"] for line in sidecar.access_lines()} <= {"URX", "UC,URX"}
 
 
@@ -305,7 +313,8 @@ def test_the_very_first_request_has_a_budget(subject):
 
 
 def test_the_floor_of_the_budget(serve):
-    """What was used under another configuration counts: a reload grants nothing twice. So this route is a new one."""
+    """What was used under another configuration counts: a reload grants nothing twice. So this route is a new
+    one."""
     with endpoints(Turns(status(503))) as (a,):
         sidecar = serve(a.port, retry={"budget": {"ratio": 0.0, "min_per_second": 3}}, route_name="floor")
         began = time.monotonic()
@@ -316,7 +325,7 @@ def test_the_floor_of_the_budget(serve):
         assert 3 <= heads(a) - 50 <= 3 + 3 * took + 1
 
 
-# ---- when ------------------------------------------------------------------------------------------------------------------
+# ---- when --------------------------------------------------------------------------------------------------
 
 
 def test_backoff_is_bounded(serve):
@@ -344,7 +353,8 @@ def test_retry_after_is_respected(serve):
 
 
 def test_retry_after_does_not_speak_of_other_endpoints(serve):
-    """Two sidecars in a row: the first one's 503 asks for more patience than the second one has, and another instance is well."""
+    """Two sidecars in a row: the first one's 503 asks for a longer wait than the second one allows, and
+    another instance is healthy."""
     turns = Turns(status(503, fields=[(b"Retry-After", b"30")]), echo)
     with endpoints(turns, turns) as (a, b):
         assert serve(*ports([a, b])).get().status == 200
@@ -354,8 +364,8 @@ def test_retry_after_does_not_speak_of_other_endpoints(serve):
 @pytest.mark.parametrize("value", [b"30", b"Fri, 31 Dec 2199 23:59:59 GMT"])
 def test_a_long_retry_after_is_the_clients_to_hear(serve, value):
     with endpoints(Turns(status(503, b"later", [(b"Retry-After", value)]), echo)) as (a,):
-        answer = serve(a.port).get()
-        assert (answer.status, answer.body, answer.one("retry-after")) == (503, b"later", value)
+        response = serve(a.port).get()
+        assert (response.status, response.body, response.one("retry-after")) == (503, b"later", value)
         assert heads(a) == 1
 
 
@@ -371,17 +381,17 @@ def test_the_route_timeout_bounds_all_attempts(serve):
     with endpoints(turns) as (a,):
         sidecar = serve(a.port, timeout="250ms", retry={"attempts": 10, "per_try_timeout": "60ms"})
         began = time.monotonic()
-        answer = sidecar.get("/route-timeout")
+        response = sidecar.get("/route-timeout")
         took = time.monotonic() - began
-        assert answer.status == 504 and 0.2 <= took
+        assert response.status == 504 and 0.2 <= took
         assert "UT" in flags_of(sidecar, "/route-timeout")
         assert 2 <= turns.count() <= 5
 
 
-# ---- while the request is being sent ---------------------------------------------------------------------------------------
+# ---- while the request is being sent -----------------------------------------------------------------------
 
 
-def answers_early(exchange):
+def responds_early(exchange):
     """Before the body; then reads on as a server should."""
     exchange.reply(status=503, body=b"early")
     exchange.read_body()
@@ -392,7 +402,7 @@ def cuts_early(exchange):
 
 
 @pytest.mark.parametrize("framing", ["length", "chunked"])
-@pytest.mark.parametrize("first", [answers_early, cuts_early, early_close])
+@pytest.mark.parametrize("first", [responds_early, cuts_early, early_close])
 def test_a_failure_while_the_body_is_being_sent(serve, first, framing):
     turns = Turns(first, echo)
     body = bytes(range(256)) * 100
@@ -400,44 +410,49 @@ def test_a_failure_while_the_body_is_being_sent(serve, first, framing):
         sidecar = serve(*ports([a, b]))
         with sidecar.client() as client:
             if framing == "length":
-                client.send(b"PUT /early HTTP/1.1\r\nHost: test\r\nContent-Length: %d\r\n\r\n" % len(body) + body[:5000])
+                client.send(b"PUT /early HTTP/1.1\r\nHost: test\r\nContent-Length: %d\r\n\r\n" % len(body)
+                            + body[:5000])
             else:
-                client.send(b"PUT /early HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n1388\r\n" + body[:5000] + b"\r\n")
+                client.send(b"PUT /early HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n1388\r\n"
+                            + body[:5000] + b"\r\n")
             assert a.wait_for(lambda: heads(a, b) == 2), "the repetition begins before the request's end"
             if framing == "length":
                 client.send(body[5000:])
             else:
                 client.send(b"%x\r\n" % (len(body) - 5000) + body[5000:] + b"\r\n0\r\n\r\n")
-            answer = client.response()
-            assert (answer.status, answer.body) == (200, body)
+            response = client.response()
+            assert (response.status, response.body) == (200, body)
             assert ask(client, "/on").body == b"/on"
 
 
 def test_the_rest_of_the_body_comes_during_the_backoff(serve):
-    turns = Turns(answers_early, echo)
+    turns = Turns(responds_early, echo)
     with endpoints(turns, turns) as (a, b):
         sidecar = serve(*ports([a, b]), retry={"backoff": {"base": "200ms", "max": "200ms"}})
         for number in range(4):
             turns.times.clear()
             with sidecar.client() as client:
-                client.send(b"PUT /b/%d HTTP/1.1\r\nHost: test\r\nContent-Length: 50000\r\n\r\n" % number + b"x" * 10)
+                client.send(b"PUT /b/%d HTTP/1.1\r\nHost: test\r\nContent-Length: 50000\r\n\r\n" % number
+                            + b"x" * 10)
                 assert a.wait_for(lambda: turns.count() >= 1)
                 client.send(b"y" * 49990)
-                answer = client.response()
-                assert (answer.status, answer.body) == (200, b"x" * 10 + b"y" * 49990)
+                response = client.response()
+                assert (response.status, response.body) == (200, b"x" * 10 + b"y" * 49990)
 
 
 def test_a_body_that_outgrows_max_body_during_the_backoff(serve):
     """What has come meanwhile is sent once more, or refused honestly: never cut."""
-    turns = Turns(answers_early, echo)
+    turns = Turns(responds_early, echo)
     with endpoints(turns, turns) as (a, b):
-        sidecar = serve(*ports([a, b]), retry={"max_body": "1KiB", "backoff": {"base": "100ms", "max": "100ms"}})
+        sidecar = serve(*ports([a, b]),
+                        retry={"max_body": "1KiB", "backoff": {"base": "100ms", "max": "100ms"}})
         with sidecar.client() as client:
-            client.send(b"PUT /outgrows HTTP/1.1\r\nHost: test\r\nContent-Length: 3000000\r\n\r\n" + b"x" * 10)
+            client.send(b"PUT /outgrows HTTP/1.1\r\nHost: test\r\nContent-Length: 3000000\r\n\r\n"
+                        + b"x" * 10)
             assert a.wait_for(lambda: turns.count() >= 1)
             client.send_in_background(b"y" * 2999990)
-            answer = client.response()
-            assert (answer.status, len(answer.body)) in ((200, 3000000), (503, 5))
+            response = client.response()
+            assert (response.status, len(response.body)) in ((200, 3000000), (503, 5))
             assert client.sent()
 
 
@@ -451,14 +466,15 @@ def test_100_continue_and_a_repetition(serve):
     with endpoints(turns, turns) as (a, b):
         sidecar = serve(*ports([a, b]))
         with sidecar.client() as client:
-            client.send(b"PUT /expect HTTP/1.1\r\nHost: test\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n")
+            client.send(
+                b"PUT /expect HTTP/1.1\r\nHost: test\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n")
             assert client.wire.response_head().status == 100
             client.send(b"hello")
-            answer = client.response()
-            assert (answer.status, answer.body) == (200, b"hello")
+            response = client.response()
+            assert (response.status, response.body) == (200, b"hello")
 
 
-def test_informational_answers_of_both_attempts_are_passed_on(serve):
+def test_informational_responses_of_both_attempts_are_passed_on(serve):
     def hints(then):
         def script(exchange):
             exchange.read_body()
@@ -469,12 +485,12 @@ def test_informational_answers_of_both_attempts_are_passed_on(serve):
 
     turns = Turns(hints(status(503)), hints(echo))
     with endpoints(turns, turns) as (a, b):
-        answer = serve(*ports([a, b])).get()
-        assert answer.status == 200
-        assert [interim.status for interim in answer.interim] == [103, 103]
+        response = serve(*ports([a, b])).get()
+        assert response.status == 200
+        assert [interim.status for interim in response.interim] == [103, 103]
 
 
-# ---- once the response has begun -------------------------------------------------------------------------------------------
+# ---- once the response has begun ---------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("head", [b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf",
@@ -511,9 +527,9 @@ def test_a_head_that_breaks_off_is_no_beginning(serve):
 
     turns = Turns(half, echo)
     with endpoints(turns, turns) as (a, b):
-        answer = serve(*ports([a, b])).get("/half-a-head")
-        assert answer.status in (200, 502)
-        assert turns.count() == (2 if answer.status == 200 else 1)
+        response = serve(*ports([a, b])).get("/half-a-head")
+        assert response.status in (200, 502)
+        assert turns.count() == (2 if response.status == 200 else 1)
 
 
 def test_garbage_is_not_repeated(serve):
@@ -529,7 +545,7 @@ def test_garbage_is_not_repeated(serve):
         assert (turns.count(), flags_of(sidecar, "/garbage")) == (1, {"UPE"})
 
 
-def test_a_discarded_answer_may_be_endless(serve, subject):
+def test_a_discarded_response_may_be_endless(serve, subject):
     def endless(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 503 Busy\r\nTransfer-Encoding: chunked\r\n\r\n")
@@ -547,10 +563,10 @@ def test_a_discarded_answer_may_be_endless(serve, subject):
         assert subject.counted("outrider_upstream_attempts_total", outcome="discarded") == 1
 
 
-# ---- the client's side -----------------------------------------------------------------------------------------------------
+# ---- the client's side -------------------------------------------------------------------------------------
 
 
-def test_pipelined_answers_keep_their_order(serve):
+def test_pipelined_responses_keep_their_order(serve):
     scripts = PerTarget(status(503), resets, echo)
     with endpoints(scripts, scripts) as (a, b):
         sidecar = serve(*ports([a, b]), retry={"attempts": 4, "backoff": {"base": "10ms", "max": "20ms"}})
@@ -567,10 +583,10 @@ def test_a_client_that_leaves_during_the_backoff(serve):
         client = RawClient(sidecar.port)
         client.send(request_bytes("/leaves"))
         assert a.wait_for(lambda: turns.count() == 1)
-        client.reset()  # after a mere FIN it might still want the answer
+        client.reset()  # after a mere FIN it might still want the response
         line = line_of(sidecar, "/leaves", 2)
         assert (line["flags"], line["status"], line["attempts"]) == ("DC", 0, 1)
-        calm(sidecar)
+        wait_until_idle(sidecar)
         assert turns.count() == 1
 
 
@@ -588,8 +604,9 @@ def test_a_client_that_leaves_during_the_second_attempt(serve):
 
 
 def test_the_pool_is_not_left_with_bad_connections(serve):
-    """After failures of every kind the next requests are answered, each its own answer."""
-    scripts = Turns(status(503), resets, answers_early, closes, status(503, b"x" * 100000), status(502), echo)
+    """After failures of every kind the next requests each get their own response."""
+    scripts = Turns(status(503), resets, responds_early, closes, status(503, b"x" * 100000),
+                    status(502), echo)
     with endpoints(scripts, scripts) as group:
         sidecar = serve(*ports(group), retry={"attempts": 10})
         with sidecar.client() as client:
@@ -600,7 +617,7 @@ def test_the_pool_is_not_left_with_bad_connections(serve):
         assert metrics.value("outrider_upstream_connections", cluster="app") <= 3
 
 
-# ---- deadlines -------------------------------------------------------------------------------------------------------------
+# ---- deadlines ---------------------------------------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")
@@ -617,68 +634,72 @@ def deadlines(group):
 def test_the_deadline_shrinks_with_each_attempt(trusting):
     turns = Turns(silent, silent, echo)
     with endpoints(turns) as group:
-        sidecar = trusting.serve(*ports(group), timeout="20s", retry={**AMPLE, "per_try_timeout": "8s", "on": ["timeout", "503"]},
+        sidecar = trusting.serve(*ports(group), timeout="20s",
+                                 retry={**GENEROUS_RETRY, "per_try_timeout": "8s", "on": ["timeout", "503"]},
                                  cluster_keys={"read_timeout": "100ms"})
         assert sidecar.get(fields=[("Outrider-Deadline-Ms", "5000")]).status == 200
         first, second, third = deadlines(group)
         assert 4000 < third <= second - 90 <= first - 180 <= 5000 - 180
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_per_try_timeout_bounds_the_deadline(trusting):
     with endpoints(echo) as group:
-        sidecar = trusting.serve(*ports(group), timeout="20s", retry={**AMPLE, "per_try_timeout": "700ms"})
+        sidecar = trusting.serve(*ports(group), timeout="20s",
+                                 retry={**GENEROUS_RETRY, "per_try_timeout": "700ms"})
         assert sidecar.get().status == 200
         assert 200 <= deadlines(group)[0] <= 700
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_a_deadline_that_ends(trusting):
     turns = Turns(silent)
     with endpoints(turns) as group:
-        sidecar = trusting.serve(*ports(group), retry=AMPLE)
+        sidecar = trusting.serve(*ports(group), retry=GENEROUS_RETRY)
         began = time.monotonic()
-        answer = sidecar.get("/deadline-ends", fields=[("Outrider-Deadline-Ms", "150")])
-        assert answer.status == 504 and 0.14 <= time.monotonic() - began
-        assert b"error=http_response_timeout" in answer.one("proxy-status")
+        response = sidecar.get("/deadline-ends", fields=[("Outrider-Deadline-Ms", "150")])
+        assert response.status == 504 and 0.14 <= time.monotonic() - began
+        assert b"error=http_response_timeout" in response.one("proxy-status")
         assert flags_of(sidecar, "/deadline-ends") == {"UT"}
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_a_deadline_leaves_no_time_for_a_backoff(trusting):
     with endpoints(Turns(status(503, b"mine", [(b"Retry-After", b"2")]), echo)) as group:
-        sidecar = trusting.serve(*ports(group), retry={**AMPLE, "backoff": {"base": "1ms", "max": "5s"}})
-        answer = sidecar.get(fields=[("Outrider-Deadline-Ms", "500")])
-        assert (answer.status, answer.body) == (503, b"mine"), "the answer there is, at once"
+        sidecar = trusting.serve(*ports(group),
+                                 retry={**GENEROUS_RETRY, "backoff": {"base": "1ms", "max": "5s"}})
+        response = sidecar.get(fields=[("Outrider-Deadline-Ms", "500")])
+        assert (response.status, response.body) == (503, b"mine"), "the answer there is, at once"
         assert heads(*group) == 1
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 def test_no_time_left(trusting):
     with endpoints(echo) as group:
-        sidecar = trusting.serve(*ports(group), retry=AMPLE)
+        sidecar = trusting.serve(*ports(group), retry=GENEROUS_RETRY)
         with sidecar.client() as client:
-            answer = ask(client, "/zero-deadline", fields=[("Outrider-Deadline-Ms", "0")])
-            assert answer.status == 504
-            assert b"error=http_response_timeout" in answer.one("proxy-status")
+            response = ask(client, "/zero-deadline", fields=[("Outrider-Deadline-Ms", "0")])
+            assert response.status == 504
+            assert b"error=http_response_timeout" in response.one("proxy-status")
             assert ask(client, "/goes-on").status == 200
         assert heads(*group) == 1
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
 @pytest.mark.parametrize("value", ["", "soon", "-1", "1.5", "1e3", "0x10", "99999999999", " "])
 def test_garbage_is_no_deadline(trusting, value):
     with endpoints(echo) as group:
-        sidecar = trusting.serve(*ports(group), timeout="30s", retry=AMPLE)
+        sidecar = trusting.serve(*ports(group), timeout="30s", retry=GENEROUS_RETRY)
         assert sidecar.get(fields=[("Outrider-Deadline-Ms", value)]).status == 200
         assert 29000 < deadlines(group)[0] <= 30000, "one line, our own"
 
 
 def test_two_deadlines(trusting):
-    """Whichever counts, the upstream is told one."""
+    """Whichever counts, the upstream receives one."""
     with endpoints(echo) as group:
         sidecar = trusting.serve(*ports(group), timeout="30s")
-        assert sidecar.get(fields=[("Outrider-Deadline-Ms", "4000"), ("Outrider-Deadline-Ms", "3000")]).status == 200
+        assert sidecar.get(fields=[("Outrider-Deadline-Ms", "4000"),
+                                   ("Outrider-Deadline-Ms", "3000")]).status == 200
         assert 2000 < deadlines(group)[0] <= 4000
 
 
@@ -689,8 +710,8 @@ def test_a_client_that_is_not_trusted_sets_no_deadline(serve, value, timeout):
         sidecar = serve(*ports(group), timeout=timeout)
         assert sidecar.get(fields=[("Outrider-Deadline-Ms", value)]).status == 200
         (request,) = group[0].heads
-        told = [int(v) for v in request.all("outrider-deadline-ms")]
-        assert (len(told) == 1 and 29000 < told[0] <= 30000) if timeout == "30s" else told == []
+        observed = [int(v) for v in request.all("outrider-deadline-ms")]
+        assert (len(observed) == 1 and 29000 < observed[0] <= 30000) if timeout == "30s" else observed == []
 
 
 def test_a_deadline_without_a_route_timeout(trusting):
@@ -698,10 +719,10 @@ def test_a_deadline_without_a_route_timeout(trusting):
         sidecar = trusting.serve(*ports(group), timeout="0s")
         assert sidecar.get(fields=[("Outrider-Deadline-Ms", "120")]).status == 504
         assert 0 < deadlines(group)[0] <= 120
-        calm(sidecar)
+        wait_until_idle(sidecar)
 
 
-# ---- reloads ---------------------------------------------------------------------------------------------------------------
+# ---- reloads -----------------------------------------------------------------------------------------------
 
 
 def test_a_reload_during_the_backoff(serve, subject):

@@ -8,7 +8,7 @@ import pytest
 from harness.frames import FrameClient
 from harness.http2_upstream import Http2Upstream
 from harness.ledger_group import Group, Ledger
-from harness.resilience import Gate, Subject, calm, cluster_of, endpoints, ports
+from harness.resilience import Gate, Subject, cluster_of, endpoints, ports, wait_until_idle
 from harness.sidecar import Sidecar, ask, cluster, namespace_or_skip, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 
@@ -26,17 +26,17 @@ def running():
 @pytest.fixture
 def serve(running):
     yield lambda *arguments, more="", **keys: running.serve(*arguments, more=STORE + more, **keys)
-    calm(running.sidecar)
+    wait_until_idle(running.sidecar)
 
 
 def numbered(exchange):
-    """Answers with the number of the connection."""
+    """Responds with the number of the connection."""
     exchange.read_body()
     exchange.reply(body=b"%d" % exchange.connection.number)
 
 
 def with_login(exchange):
-    """Authenticates connections in two steps, as NTLM does, and answers with the user's name."""
+    """Authenticates connections in two steps, as NTLM does, and responds with the user's name."""
     exchange.read_body()
     connection = exchange.connection
     said = exchange.request.one("authorization") or exchange.request.one("proxy-authorization") or b""
@@ -251,9 +251,9 @@ def test_tied_requests_are_not_batched(serve):
         sidecar = serve(app.port, batch={"format": "json-array", "path": "/bulk"})
         with sidecar.client() as alice:
             log_in(alice)
-            answer = ask(alice, "/item", method="POST", body=json.dumps({}).encode(),
-                         fields=[("Content-Type", "application/json")])
-        assert (answer.body, app.requests[-1].target) == (b"alice", b"/item")
+            response = ask(alice, "/item", method="POST", body=json.dumps({}).encode(),
+                           fields=[("Content-Type", "application/json")])
+        assert (response.body, app.requests[-1].target) == (b"alice", b"/item")
 
 
 def test_the_tied_connection_is_the_credential_of_a_key_at_any_age(serve):

@@ -1,4 +1,5 @@
-"""Where a request goes and what it looks like there: matches, weights, rewrites, header rules, mirrors, balancers, DNS."""
+"""Where a request goes and what it looks like there: matches, weights, rewrites, header rules, mirrors,
+balancers, DNS."""
 import collections
 import socket
 import threading
@@ -6,9 +7,10 @@ import time
 
 import pytest
 
+from harness import free_port
 from harness.dns_server import DnsServer
 from harness.exposition import scrape
-from harness.sidecar import (Load, Sidecar, app, apps, ask, cluster, free_port, namespace_or_skip, request_bytes, route, wait_until)
+from harness.sidecar import Load, Sidecar, app, apps, ask, cluster, namespace_or_skip, route, wait_until
 from harness.upstream import ScriptedUpstream
 
 
@@ -32,16 +34,16 @@ def serve(shared, upstream):
 
     def echo(exchange):
         exchange.read_body()
-        exchange.reply(body=exchange.request.body or exchange.request.target, fields=[(b"X-App", b"app"), (b"X-Old", b"1"),
-                                                                                     (b"X-Old", b"2")])
+        exchange.reply(body=exchange.request.body or exchange.request.target,
+                       fields=[(b"X-App", b"app"), (b"X-Old", b"1"), (b"X-Old", b"2")])
 
     upstream.script = echo
 
     def with_routes(*routes, clusters=None, **inbound):
         shared.inbound = inbound
         body = "".join(routes) + (cluster("app", upstream.port) if clusters is None else clusters)
-        status, answer = shared.reload(body)
-        assert status == 200, answer
+        status, response = shared.reload(body)
+        assert status == 200, response
         return shared
 
     return with_routes
@@ -51,12 +53,12 @@ def name(text):
     return {"status": 200, "body": text}
 
 
-# ---- matches -------------------------------------------------------------------------------------------------------------------
+# ---- matches -----------------------------------------------------------------------------------------------
 
 
 def which(sidecar, *arguments, **options):
-    answer = sidecar.get(*arguments, **options)
-    return answer.body.decode() if answer.status == 200 else answer.status
+    response = sidecar.get(*arguments, **options)
+    return response.body.decode() if response.status == 200 else response.status
 
 
 def test_hosts(serve):
@@ -78,8 +80,9 @@ def test_paths_and_prefixes(serve):
     sidecar = serve(route("a", match={"path": "/exact"}, respond=name("exact")),
                     route("b", match={"path_prefix": "/pay"}, respond=name("pay")),
                     route("c", match={"path_prefix": "/dir/"}, respond=name("dir")))
-    for target, expected in {"/exact": "exact", "/exact?q=1": "exact", "/exact/": 404, "/Exact": 404, "/pay": "pay",
-                             "/pay/": "pay", "/pay/x": "pay", "/pay?x": "pay", "/payments": 404, "/pa": 404, "/dir": 404,
+    for target, expected in {"/exact": "exact", "/exact?q=1": "exact",
+                             "/exact/": 404, "/Exact": 404, "/pay": "pay", "/pay/": "pay",
+                             "/pay/x": "pay", "/pay?x": "pay", "/payments": 404, "/pa": 404, "/dir": 404,
                              "/dir/": "dir", "/dir/x": "dir", "/?/pay": 404, "/x/pay": 404}.items():
         assert which(sidecar, target) == expected, target
 
@@ -88,22 +91,26 @@ def test_a_path_cannot_be_disguised(serve):
     """Whatever an application takes for /admin meets the route that refuses it."""
     routes = [route("a", match={"path_prefix": "/admin"}, respond=name("guarded")), route("b", cluster="app")]
     sidecar = serve(*routes)
-    for target in ("/x/../admin", "/x/%2e%2E/admin", "/%61dmin", "//admin", "/./admin?q", "/x//..//admin/y", "http://test/x/../admin"):
+    for target in ("/x/../admin", "/x/%2e%2E/admin", "/%61dmin", "//admin", "/./admin?q", "/x//..//admin/y",
+                   "http://test/x/../admin"):
         assert which(sidecar, target) == "guarded", target
     for target in ("/admin%2fx", "/x/..%2fadmin", "/x\\..\\admin", "/x/..;/admin", "/admin%00", "/%%61dmin"):
-        answer = sidecar.get(target)
-        assert (answer.status, answer.one("content-type")) == (400, b"application/problem+json"), target
+        response = sidecar.get(target)
+        assert (response.status, response.one("content-type")) == (400, b"application/problem+json"), target
 
 
 def test_the_upstream_gets_the_path_that_was_routed(serve, upstream):
     sidecar = serve(route("a", cluster="app"))
-    for target, sent in {"/a/./b//c/../%64?x=/../%64//": "/a/b/d?x=/../%64//", "/..": "/", "/a%3ab%20": "/a:b%20"}.items():
+    for target, sent in {"/a/./b//c/../%64?x=/../%64//": "/a/b/d?x=/../%64//", "/..": "/",
+                         "/a%3ab%20": "/a:b%20"}.items():
         assert which(sidecar, target) == sent, target
-        assert wait_until(lambda: [line for line in sidecar.access_lines() if line["path"] == target]), "the log has what came"
+        assert wait_until(lambda: [line for line in sidecar.access_lines() if line["path"] == target]), \
+               "the log has what came"
 
 
 def test_a_listener_can_pass_raw_paths(serve):
-    sidecar = serve(route("a", match={"path_prefix": "/admin"}, respond=name("guarded")), route("b", cluster="app"), normalize_path=False)
+    sidecar = serve(route("a", match={"path_prefix": "/admin"}, respond=name("guarded")),
+                    route("b", cluster="app"), normalize_path=False)
     for target in ("/projects/group%2Fname", "/x/../admin", "//admin", "/%61dmin", "/x\\y"):
         assert which(sidecar, target) == target
 
@@ -119,11 +126,13 @@ def test_methods_and_headers(serve):
     assert which(sidecar, fields=[("x-canary", "1"), ("X-TWO", "b")]) == "canary"
     assert which(sidecar, fields=[("X-Canary", "1")]) == "read"
     assert which(sidecar, fields=[("X-Canary", "1"), ("X-Two", "B")]) == "read", "values are exact"
-    assert which(sidecar, fields=[("X-Canary", "0"), ("X-Canary", "1"), ("X-Two", "b")]) == "canary", "any line of it"
+    assert which(sidecar, fields=[("X-Canary", "0"), ("X-Canary", "1"), ("X-Two", "b")]) == "canary", \
+           "any line of it"
 
 
 def test_file_order_decides(serve):
-    routes = [route("a", match={"path_prefix": "/a"}, respond=name("a")), route("ab", match={"path_prefix": "/a/b"}, respond=name("ab")),
+    routes = [route("a", match={"path_prefix": "/a"}, respond=name("a")),
+              route("ab", match={"path_prefix": "/a/b"}, respond=name("ab")),
               route("rest", respond=name("rest"))]
     sidecar = serve(*routes)
     assert [which(sidecar, target) for target in ("/a/b", "/a", "/")] == ["a", "a", "rest"]
@@ -135,30 +144,32 @@ def test_file_order_decides(serve):
 
 def test_no_route_is_a_404_with_a_reason(serve):
     sidecar = serve(route("a", match={"path": "/a"}, respond=name("a")))
-    answer = sidecar.get("/b")
-    assert answer.status == 404
-    assert b"error=destination_not_found" in answer.one("proxy-status")
-    assert answer.one("content-type") == b"application/problem+json"
+    response = sidecar.get("/b")
+    assert response.status == 404
+    assert b"error=destination_not_found" in response.one("proxy-status")
+    assert response.one("content-type") == b"application/problem+json"
 
 
-# ---- answers of its own ----------------------------------------------------------------------------------------------------------
+# ---- responses of its own ----------------------------------------------------------------------------------
 
 
 def test_direct_responses(serve):
-    sidecar = serve(route("a", match={"path": "/json"}, respond={"status": 201, "body": "{}", "content_type": "application/json"},
+    sidecar = serve(route("a", match={"path": "/json"},
+                          respond={"status": 201, "body": "{}", "content_type": "application/json"},
                           headers={"response": {"set": {"X-Own": "yes"}}}),
                     route("b", match={"path": "/empty"}, respond={"status": 204}),
                     route("c", match={"path": "/long"}, respond={"status": 200, "body": "x" * 100000}))
-    answer = sidecar.get("/json")
-    assert (answer.status, answer.body, answer.one("content-type"), answer.one("x-own")) == (201, b"{}", b"application/json", b"yes")
+    response = sidecar.get("/json")
+    assert (response.status, response.body, response.one("content-type"),
+            response.one("x-own")) == (201, b"{}", b"application/json", b"yes")
     assert sidecar.get("/empty").status == 204
     assert sidecar.get("/long").body == b"x" * 100000
     head = sidecar.get("/long", method="HEAD")
     assert (head.status, head.one("content-length")) == (200, b"100000")
-    with sidecar.client() as client:  # a body that nobody wants, then the next request
-        answer = ask(client, "/json", method="POST", body=b"z" * 50000)
-        assert answer.status == 201
-        if not answer.closes:
+    with sidecar.client() as client:  # an unused body, then the next request
+        response = ask(client, "/json", method="POST", body=b"z" * 50000)
+        assert response.status == 201
+        if not response.closes:
             assert ask(client, "/json").status == 201
 
 
@@ -168,36 +179,42 @@ def test_redirects(serve):
         route("b", match={"path": "/s"}, redirect={"scheme": "https", "status": 301}),
         route("c", match={"path": "/h"}, redirect={"host": "other.example:8443", "status": 302}),
         route("d", match={"path": "/p"}, redirect={"path": "/there", "keep_query": False, "status": 303}))
-    for target, status, location in [("/old/x?q=1", 308, b"http://test/new/x?q=1"), ("/old", 308, b"http://test/new"),
-                                     ("/s?a=b", 301, b"https://test/s?a=b"),
-                                     ("/h", 302, b"http://other.example:8443/h"), ("/p?gone", 303, b"http://test/there")]:
-        answer = sidecar.get(target)
-        assert answer.status == status
-        place = answer.one("location")
+    for target, status, location in [
+            ("/old/x?q=1", 308, b"http://test/new/x?q=1"), ("/old", 308, b"http://test/new"),
+            ("/s?a=b", 301, b"https://test/s?a=b"),
+            ("/h", 302, b"http://other.example:8443/h"), ("/p?gone", 303, b"http://test/there")]:
+        response = sidecar.get(target)
+        assert response.status == status
+        place = response.one("location")
         assert place == location or (place.startswith(b"/") and location.endswith(place)), (target, place)
 
 
 def test_a_redirect_stays_on_its_host(serve):
-    """What follows the prefix is the client's: it must not turn a relative Location into one that names a host."""
+    """What follows the prefix is the client's: it must not turn a relative Location into one that names a
+    host."""
     sidecar = serve(route("a", match={"path_prefix": "/old"}, redirect={"prefix": "/"}),
                     route("b", match={"path_prefix": "/deep/"}, redirect={"prefix": "/"}),
                     route("c", match={"path_prefix": "/new"}, redirect={"prefix": "/other"}),
                     route("d", match={"path": "/fixed"}, redirect={"path": "//fixed"}), normalize_path=False)
-    for target, location in {"/old//evil.example/x": b"/evil.example/x", "/old///evil.example": b"/evil.example",
-                             "/old/\\evil.example/": b"/evil.example/", "/old//\\/evil.example?q=//": b"/evil.example?q=//",
-                             "/old//": b"/", "/old": b"/", "/old?q": b"/?q", "/old/x//y": b"/x//y", "/deep//evil.example": b"/evil.example",
-                             "/deep/\\evil.example": b"/evil.example", "/new//x": b"/other//x", "/fixed": b"/fixed"}.items():
+    for target, location in {
+            "/old//evil.example/x": b"/evil.example/x", "/old///evil.example": b"/evil.example",
+            "/old/\\evil.example/": b"/evil.example/", "/old//\\/evil.example?q=//": b"/evil.example?q=//",
+            "/old//": b"/",
+            "/old": b"/", "/old?q": b"/?q", "/old/x//y": b"/x//y", "/deep//evil.example": b"/evil.example",
+            "/deep/\\evil.example": b"/evil.example", "/new//x": b"/other//x", "/fixed": b"/fixed"}.items():
         assert sidecar.get(target).one("location") == location, target
 
 
-# ---- rewrite and header rules ------------------------------------------------------------------------------------------------------
+# ---- rewrite and header rules ------------------------------------------------------------------------------
 
 
 def test_rewrite(serve, upstream):
-    sidecar = serve(route("a", match={"path_prefix": "/pay"}, cluster="app", rewrite={"prefix": "/v2/pay", "host": "inner.example:99"}),
+    sidecar = serve(route("a", match={"path_prefix": "/pay"},
+                          cluster="app", rewrite={"prefix": "/v2/pay", "host": "inner.example:99"}),
                     route("b", match={"path_prefix": "/strip"}, cluster="app", rewrite={"prefix": "/"}),
                     route("c", cluster="app", rewrite={"prefix": "/all"}))
-    for target, expected in {"/pay": "/v2/pay", "/pay/x?y=1": "/v2/pay/x?y=1", "/pay?z": "/v2/pay?z", "/strip/x": "/x", "/strip": "/",
+    for target, expected in {"/pay": "/v2/pay", "/pay/x?y=1": "/v2/pay/x?y=1", "/pay?z": "/v2/pay?z",
+                             "/strip/x": "/x", "/strip": "/",
                              "/strip?q": "/?q", "/other": "/all/other"}.items():
         assert which(sidecar, target, host="outer.example") == expected, target
     hosts = {request.target: request.one("host") for request in upstream.requests}
@@ -210,24 +227,28 @@ def test_a_rewrite_makes_no_double_slash(serve):
                     route("b", match={"path_prefix": "/deep/"}, cluster="app", rewrite={"prefix": "/"}),
                     route("c", match={"path_prefix": "/keep"}, cluster="app", rewrite={"prefix": "/v2/"}),
                     route("d", cluster="app"), normalize_path=False)
-    for target, expected in {"/strip//evil.example/x": "/evil.example/x", "/strip/\\evil.example": "/evil.example", "/strip//": "/",
-                             "/strip//?a=//b": "/?a=//b", "/strip/x//y": "/x//y", "/deep//x": "/x", "/deep/\\x": "/x", "/keep//x": "/v2//x",
-                             "//own": "//own"}.items():
+    for target, expected in {"/strip//evil.example/x": "/evil.example/x",
+                             "/strip/\\evil.example": "/evil.example", "/strip//": "/",
+                             "/strip//?a=//b": "/?a=//b", "/strip/x//y": "/x//y", "/deep//x": "/x",
+                             "/deep/\\x": "/x", "/keep//x": "/v2//x", "//own": "//own"}.items():
         assert which(sidecar, target) == expected, target
 
 
 def test_header_rules(serve, upstream):
     sidecar = serve(route("a", cluster="app", headers={
-        "request": {"set": {"X-Set": "new", "X-Fresh": "f"}, "add": {"X-Add": ["2", "3"]}, "remove": ["X-Secret", "Cookie"]},
+        "request": {"set": {"X-Set": "new", "X-Fresh": "f"},
+                    "add": {"X-Add": ["2", "3"]}, "remove": ["X-Secret", "Cookie"]},
         "response": {"set": {"X-App": "renamed"}, "add": {"X-More": "m"}, "remove": ["x-old"]}}))
-    answer = sidecar.get(fields=[("X-Set", "a"), ("x-set", "b"), ("X-Add", "1"), ("X-Secret", "s"), ("Cookie", "c"), ("X-Kept", "k")])
+    response = sidecar.get(fields=[("X-Set", "a"), ("x-set", "b"), ("X-Add", "1"), ("X-Secret", "s"),
+                                   ("Cookie", "c"), ("X-Kept", "k")])
     (request,) = upstream.requests
     assert request.all("x-set") == [b"new"]
     assert request.all("x-fresh") == [b"f"]
     assert request.all("x-add") == [b"1", b"2", b"3"]
     assert request.all("x-secret") == request.all("cookie") == []
     assert request.all("x-kept") == [b"k"]
-    assert (answer.all("x-app"), answer.all("x-more"), answer.all("x-old")) == ([b"renamed"], [b"m"], [])
+    assert (response.all("x-app"), response.all("x-more"),
+            response.all("x-old")) == ([b"renamed"], [b"m"], [])
 
 
 def test_a_rule_holds_for_what_cgi_takes_for_the_field(serve, upstream):
@@ -242,54 +263,58 @@ def test_a_rule_holds_for_what_cgi_takes_for_the_field(serve, upstream):
 
 def test_fields_that_cgi_takes_for_ours_do_not_pass(serve, upstream):
     sidecar = serve(route("a", cluster="app"))
-    names = ["X_Forwarded_For", "X_Real_IP", "Transfer_Encoding", "Content_Length", "Proxy", "Outrider_Deadline_Ms"]
+    names = ["X_Forwarded_For", "X_Real_IP", "Transfer_Encoding", "Content_Length", "Proxy",
+             "Outrider_Deadline_Ms"]
     sidecar.get(fields=[(name, "6.6.6.6") for name in names])
     (request,) = upstream.requests
     assert b"6.6.6.6" not in [value for _, value in request.fields], request.fields
 
 
 def test_via_can_be_left_out(serve, upstream):
-    sidecar = serve(route("a", match={"path": "/without"}, cluster="app", headers={"request": {"remove": ["Via"]}}), route("b", cluster="app"))
+    sidecar = serve(route("a", match={"path": "/without"}, cluster="app",
+                          headers={"request": {"remove": ["Via"]}}), route("b", cluster="app"))
     sidecar.get("/with")
     sidecar.get("/without")
     assert [len(request.all("via")) for request in upstream.requests] == [1, 0]
 
 
-def test_response_rules_hold_for_its_own_answers_too(serve):
+def test_response_rules_hold_for_its_own_responses_too(serve):
     sidecar = serve(route("dead", cluster="dead", headers={"response": {"set": {"X-From": "sidecar"}}}),
                     clusters=cluster("dead", free_port()))
-    answer = sidecar.get()
-    assert (answer.status, answer.one("x-from")) == (502, b"sidecar")
+    response = sidecar.get()
+    assert (response.status, response.one("x-from")) == (502, b"sidecar")
 
 
-# ---- weights -------------------------------------------------------------------------------------------------------------------
+# ---- weights -----------------------------------------------------------------------------------------------
 
 
 def spread(sidecar, count, **options):
-    """Which application answered how often."""
+    """Which application responded how often."""
     seen = collections.Counter()
     with sidecar.client() as client:
         for number in range(count):
             fields = options.get("fields", lambda _: ())(number)
-            answer = ask(client, options.get("target", lambda n: f"/{n}")(number), fields=fields)
-            assert answer.status == 200, answer
-            seen[answer.one("x-app").decode()] += 1
+            response = ask(client, options.get("target", lambda n: f"/{n}")(number), fields=fields)
+            assert response.status == 200, response
+            seen[response.one("x-app").decode()] += 1
     return seen
 
 
 def test_weighted_clusters():
     with apps("a", "b", "never") as (a, b, never):
         weights = [{"name": "a", "weight": 9}, {"name": "b", "weight": 1}, {"name": "never", "weight": 0}]
-        body = route(clusters=weights) + cluster("a", a.port) + cluster("b", b.port) + cluster("never", never.port)
+        body = route(clusters=weights) + cluster("a",
+                                                 a.port) + cluster("b", b.port) + cluster("never", never.port)
         with Sidecar(body) as sidecar:
             seen = spread(sidecar, 1000)
             assert seen["never"] == 0
             assert 50 <= seen["b"] <= 160, seen  # 100 +- 5 standard deviations, and some
             metrics = scrape(sidecar)
-            assert metrics.value("outrider_http_requests_total", listener="inbound", route="all", cluster="b", code="200") == seen["b"]
+            assert metrics.value("outrider_http_requests_total", listener="inbound", route="all", cluster="b",
+                                 code="200") == seen["b"]
 
 
-# ---- mirror --------------------------------------------------------------------------------------------------------------------
+# ---- mirror ------------------------------------------------------------------------------------------------
 
 
 def mirrored(upstream, shadow_port, **keys):
@@ -303,10 +328,12 @@ def test_the_shadow_gets_a_copy():
         with sidecar.client() as client:
             assert ask(client, "/get?q=1", fields=[("X-A", "b")]).body == b"/get?q=1"
             assert ask(client, "/post", method="POST", body=big).body == big
-            client.send(b"POST /chunked HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n6\r\n world\r\n0\r\n\r\n")
+            client.send(b"POST /chunked HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n"
+                        b"hello\r\n6\r\n world\r\n0\r\n\r\n")
             assert client.response().body == b"hello world"
             assert ask(client, "/head", method="HEAD").status == 200
-        assert shadow.wait_for(lambda: len(shadow.requests) == 4), (shadow.requests, shadow.errors, shadow.truncated)
+        assert shadow.wait_for(lambda: len(shadow.requests) == 4), \
+               (shadow.requests, shadow.errors, shadow.truncated)
         copies = {request.target: request for request in shadow.requests}
         originals = {request.target: request for request in upstream.requests}
         assert set(copies) == set(originals) == {b"/get?q=1", b"/post", b"/chunked", b"/head"}
@@ -322,7 +349,7 @@ def lost(sidecar):
 
 
 def test_a_copy_that_falls_behind_is_counted():
-    """The shadow reads when it is told to: by then all of the body has come."""
+    """The shadow reads on request: by then all of the body has come."""
     gate = threading.Event()
 
     def late(exchange):
@@ -331,7 +358,8 @@ def test_a_copy_that_falls_behind_is_counted():
         exchange.reply()
 
     body = b"m" * 3_000_000
-    with app() as upstream, app(script=late) as shadow, Sidecar(mirrored(upstream, shadow.port, max_lag="8MiB")) as sidecar:
+    with app() as upstream, app(script=late) as shadow, \
+         Sidecar(mirrored(upstream, shadow.port, max_lag="8MiB")) as sidecar:
         assert sidecar.get("/held", method="POST", body=body).body == body
         gate.set()
         assert shadow.wait_for(lambda: shadow.requests), "within max_lag"
@@ -344,7 +372,8 @@ def test_a_copy_that_falls_behind_is_counted():
 
 
 def test_percent_of_a_mirror():
-    with apps("app", "shadow") as (upstream, shadow), Sidecar(mirrored(upstream, shadow.port, percent=20)) as sidecar:
+    with apps("app", "shadow") as (upstream, shadow), \
+         Sidecar(mirrored(upstream, shadow.port, percent=20)) as sidecar:
         spread(sidecar, 500)
         assert shadow.wait_for(lambda: len(shadow.requests) >= 55)
         assert 55 <= len(shadow.requests) <= 150
@@ -352,7 +381,7 @@ def test_percent_of_a_mirror():
 
 
 def silent(exchange):
-    """Takes the request and never answers."""
+    """Takes the request and never responds."""
     exchange.read_body()
     exchange.connection.wait_closed(30)
 
@@ -375,7 +404,7 @@ def broken(exchange):
 
 
 def early(exchange):
-    """Answers before the request's body has come, and goes on."""
+    """Responds before the request's body has come, and goes on."""
     exchange.send(b"HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n")
     exchange.read_body()
 
@@ -421,8 +450,8 @@ def test_a_hung_shadow_is_bounded():
     """However many copies hang there, the sidecar neither keeps a descriptor for each nor loses a request."""
     with app() as upstream, app(script=silent) as shadow, Sidecar(mirrored(upstream, shadow.port)) as sidecar:
         with Load(sidecar.port, clients=4) as load:
-            load.wait_for_answers(1500)
-        load.verdict()
+            load.wait_for_responses(1500)
+        load.assert_no_failures()
         held = scrape(sidecar).value("outrider_upstream_connections", cluster="shadow")
         assert held <= 1024, held
 
@@ -430,14 +459,14 @@ def test_a_hung_shadow_is_bounded():
 def test_the_shadow_is_counted_on_its_own():
     with apps("app", "shadow") as (upstream, shadow), Sidecar(mirrored(upstream, shadow.port)) as sidecar:
         spread(sidecar, 10)
-        wait_until(lambda: scrape(sidecar).value("outrider_upstream_attempts_total", cluster="shadow", outcome="success") == 10, 5,
-                   "ten copies")
+        wait_until(lambda: scrape(sidecar).value("outrider_upstream_attempts_total", cluster="shadow",
+                                                 outcome="success") == 10, 5, "ten copies")
         metrics = scrape(sidecar)
         assert metrics.value("outrider_upstream_attempts_total", cluster="app", outcome="success") == 10
         assert metrics.sum("outrider_http_requests_total") == 10
 
 
-# ---- balancers -----------------------------------------------------------------------------------------------------------------
+# ---- balancers ---------------------------------------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")
@@ -465,13 +494,15 @@ def test_least_request_avoids_a_slow_endpoint():
 
     with apps("b", "c") as (b, c), app(script=slow) as one:
         with Sidecar(route(cluster="app") + cluster("app", one.port, b.port, c.port)) as sidecar:
-            # Enough clients that exploration (one pick in 64 is not compared) cannot hang them all within these answers.
-            with Load(sidecar.port, clients=24, check=lambda answer, *_: answer.status == 200) as load:
-                load.wait_for_answers(300)
+            # Enough clients that exploration (one pick in 64 is not compared) cannot hang them all within
+            # these responses.
+            with Load(sidecar.port, clients=24, check=lambda response, *_: response.status == 200) as load:
+                load.wait_for_responses(300)
                 held = len(one.heads)
                 gate.set()
-            load.verdict()
-            # A third of the clients at first; whatever hangs there counts as load: two choices find the other two ever after.
+            load.assert_no_failures()
+            # A third of the clients at first; whatever hangs there counts as load: two choices find the other
+            # two ever after.
             assert held <= 18, held
 
 
@@ -482,14 +513,15 @@ def test_least_request_avoids_a_slow_endpoint():
     ("query:user", lambda n: {"target": f"/x?a=b&user=u{n}"}),
     ("path", lambda n: {"target": f"/u{n}?q={n}"})])
 def test_hashing_balancers_stick(four, balance, key, request_of):
-    with Sidecar(route(cluster="app") + cluster("app", *ports(four), balance=balance, hash_key=key), workers=2) as sidecar:
+    with Sidecar(route(cluster="app") + cluster("app", *ports(four), balance=balance, hash_key=key),
+                 workers=2) as sidecar:
         homes = {}
         for turn in range(3):
             with sidecar.client() as client:  # another connection, perhaps another worker
                 for user in range(60):
-                    answer = ask(client, **request_of(user))
-                    assert answer.status == 200
-                    home = answer.one("x-app")
+                    response = ask(client, **request_of(user))
+                    assert response.status == 200
+                    home = response.one("x-app")
                     assert homes.setdefault(user, home) == home, f"user {user} moved"
         counts = collections.Counter(homes.values())
         assert len(counts) == 4 and max(counts.values()) <= 35, counts
@@ -513,23 +545,26 @@ def test_few_keys_move_when_an_endpoint_goes(four, balance, moved_most):
 
 
 def test_dead_endpoints():
-    """A dead endpoint costs nobody an answer: one request finds out, and goes to the other one."""
+    """A dead endpoint loses no request: one request finds out, and goes to the other one."""
     with apps("alive") as (alive,):
         dead = free_port()
-        with Sidecar(route(cluster="app") + cluster("app", alive.port, dead, balance="round-robin")) as sidecar, sidecar.client() as client:
-            answers = [ask(client, f"/{n}") for n in range(20)]
-            assert {a.status for a in answers} == {200}
+        with Sidecar(route(cluster="app")
+                     + cluster("app", alive.port, dead, balance="round-robin")) as sidecar, \
+             sidecar.client() as client:
+            responses = [ask(client, f"/{n}") for n in range(20)]
+            assert {a.status for a in responses} == {200}
             endpoints = {e["endpoint"]: e for e in sidecar.json("/clusters")["clusters"][0]["endpoints"]}
             assert endpoints[f"127.0.0.1:{dead}"]["failures"] == 1
             assert endpoints[f"127.0.0.1:{alive.port}"]["failures"] == 0
 
 
-# ---- names ---------------------------------------------------------------------------------------------------------------------
+# ---- names -------------------------------------------------------------------------------------------------
 
 
 def test_an_endpoint_by_name(upstream):
-    with Sidecar(route(cluster="app") + cluster("app", f"localhost:{upstream.port}", connect_timeout="2s")) as sidecar:
-        assert sidecar.get().status == 200  # [::1] is an address of localhost, too, and nobody listens there
+    with Sidecar(route(cluster="app")
+                 + cluster("app", f"localhost:{upstream.port}", connect_timeout="2s")) as sidecar:
+        assert sidecar.get().status == 200  # [::1] is an address of localhost, too, and nothing listens there
         names = [e["endpoint"] for e in sidecar.json("/clusters")["clusters"][0]["endpoints"]]
         assert f"127.0.0.1:{upstream.port}" in names
 
@@ -538,11 +573,11 @@ class Somewhere(ScriptedUpstream):
     """An application at an address of its own."""
 
     def __init__(self, address, port, label):
-        def answer(exchange):
+        def respond(exchange):
             exchange.read_body()
             exchange.reply(fields=[(b"X-App", label.encode())])
 
-        super().__init__(answer)
+        super().__init__(respond)
         self._listener.shutdown(socket.SHUT_RDWR)
         self._acceptor.join(5)
         self._listener.close()
@@ -581,17 +616,20 @@ def test_a_records_change_the_endpoints_after_their_ttl(namespace):
         with Sidecar(body, prefix=namespace.prefix, workers=2) as sidecar:
             assert endpoints_of(sidecar) == ["127.0.0.1:18080"]
             assert spread(sidecar, 4) == {"one": 4}
-            with Load(sidecar.port, clients=3, check=lambda answer, *_: answer.status == 200) as load:
+            with Load(sidecar.port, clients=3, check=lambda response, *_: response.status == 200) as load:
                 dns.zone[name, "A"] = (1, ["127.0.0.2", "127.0.0.1"])
-                wait_until(lambda: endpoints_of(sidecar) == ["127.0.0.1:18080", "127.0.0.2:18080"], 20, "the second endpoint")
-                load.wait_for_answers(20)
+                wait_until(lambda: endpoints_of(sidecar) == ["127.0.0.1:18080", "127.0.0.2:18080"], 20,
+                           "the second endpoint")
+                load.wait_for_responses(20)
                 dns.zone[name, "A"] = (1, ["127.0.0.2"])
                 wait_until(lambda: endpoints_of(sidecar) == ["127.0.0.2:18080"], 20, "the first one's end")
-                load.wait_for_answers(20)
-            load.verdict()
+                load.wait_for_responses(20)
+            load.assert_no_failures()
             assert spread(sidecar, 4) == {"two": 4}
-            assert not any(c.sock.fileno() >= 0 and not c.closed_by_proxy.is_set() for c in one.connections) or one.wait_for(
-                lambda: all(c.closed_by_proxy.is_set() for c in one.connections)), "pooled connections to it are closed"
+            assert not any(c.sock.fileno() >= 0 and not c.closed_by_proxy.is_set()
+                           for c in one.connections) or one.wait_for(
+                               lambda: all(c.closed_by_proxy.is_set() for c in one.connections)), \
+                   "pooled connections to it are closed"
             # NXDOMAIN, SERVFAIL and silence keep the last good addresses.
             asked = dns.count(name)
             del dns.zone[name, "A"]
@@ -610,7 +648,8 @@ def test_srv_records_bring_ports_and_weights(namespace):
             ("a.ledger", "A"): (1, ["127.0.0.1"]), ("b.ledger", "A"): (1, ["127.0.0.2"])}
     with DnsServer(zone) as dns, Somewhere("127.0.0.1", 18081, "one"), Somewhere("127.0.0.2", 18082, "two"), \
             Somewhere("127.0.0.1", 18083, "spare"):
-        body = route(cluster="app") + cluster("app", discover="dns-srv:_http._tcp.ledger", balance="round-robin")
+        body = route(cluster="app") + cluster("app", discover="dns-srv:_http._tcp.ledger",
+                                              balance="round-robin")
         with Sidecar(body, prefix=namespace.prefix) as sidecar:
             assert endpoints_of(sidecar) == ["127.0.0.1:18081", "127.0.0.2:18082"]
             seen = spread(sidecar, 80)
@@ -627,7 +666,8 @@ def test_srv_records_of_a_lower_priority_take_over(namespace):
     with DnsServer(zone) as dns, Somewhere("127.0.0.1", 18083, "spare"):
         body = route(cluster="app") + cluster("app", discover="dns-srv:_http._tcp.ledger", health=health)
         with Sidecar(body, prefix=namespace.prefix) as sidecar:
-            wait_until(lambda: sidecar.get().status == 200 and spread(sidecar, 4) == {"spare": 4}, 10, "the spare one's turn")
+            wait_until(lambda: sidecar.get().status == 200 and spread(sidecar, 4) == {"spare": 4}, 10,
+                       "the spare one's turn")
             with Somewhere("127.0.0.1", 18081, "one"):
                 wait_until(lambda: spread(sidecar, 4) == {"one": 4}, 10, "the return of the preferred one")
                 assert endpoints_of(sidecar) == ["127.0.0.1:18081", "127.0.0.1:18083"]
@@ -638,18 +678,20 @@ def test_srv_records_of_a_lower_priority_take_over(namespace):
 def test_a_name_that_never_resolves(namespace):
     with DnsServer({}) as dns:
         body = route(cluster="app") + cluster("app", discover="dns:absent.default:80")
-        with Sidecar(body, prefix=namespace.prefix) as sidecar:  # ready once the answer is known
-            answer = sidecar.get()
-            assert answer.status == 503
-            assert b"error=destination_unavailable" in answer.one("proxy-status") and answer.one("retry-after")
+        with Sidecar(body, prefix=namespace.prefix) as sidecar:  # ready once the response is known
+            response = sidecar.get()
+            assert response.status == 503
+            assert (b"error=destination_unavailable" in response.one("proxy-status")
+                    and response.one("retry-after"))
             assert "absent.default" in failure_of(sidecar)
             assert "absent.default" in sidecar.log()
-            wait_until(lambda: [line["flags"] for line in sidecar.access_lines()] == ["UH"], 20, "the log's line")
+            wait_until(lambda: [line["flags"] for line in sidecar.access_lines()] == ["UH"], 20,
+                       "the log's line")
             dns.zone["absent.default", "A"] = (1, ["127.0.0.1"])
             wait_until(lambda: endpoints_of(sidecar) == ["127.0.0.1:80"], 20, "the first address")
 
 
-def test_not_ready_before_the_first_dns_answer(namespace):
+def test_not_ready_before_the_first_dns_response(namespace):
     with DnsServer({("late.default", "A"): (60, ["127.0.0.1"])}) as dns:
         dns.silent = True
         body = route(cluster="app") + cluster("app", discover="dns:late.default:80")
@@ -657,8 +699,8 @@ def test_not_ready_before_the_first_dns_answer(namespace):
         sidecar = Sidecar(body, prefix=namespace.prefix)
         sidecar.ready = lambda: live(sidecar)
         with sidecar:
-            answer = sidecar.admin("/ready")
-            assert answer.status == 503 and b"DNS" in answer.body
+            response = sidecar.admin("/ready")
+            assert response.status == 503 and b"DNS" in response.body
             dns.silent = False
             wait_until(lambda: sidecar.admin("/ready").status == 200, 20, "the first answer")
 
@@ -672,17 +714,18 @@ def live(sidecar):
 
 def test_a_reload_to_a_name_goes_on_with_what_it_had(namespace):
     """From literal endpoints to a name whose server is slow: no gap."""
-    with DnsServer({("slow.default", "A"): (60, ["127.0.0.2"])}) as dns, Somewhere("127.0.0.1", 18080, "one"), \
-            Somewhere("127.0.0.2", 18080, "two"):
+    with DnsServer({("slow.default", "A"): (60, ["127.0.0.2"])}) as dns, \
+         Somewhere("127.0.0.1", 18080, "one"), Somewhere("127.0.0.2", 18080, "two"):
         dns.silent = True
         with Sidecar(route(cluster="app") + cluster("app", 18080), prefix=namespace.prefix) as sidecar:
-            with Load(sidecar.port, clients=3, check=lambda answer, *_: answer.status == 200) as load:
-                load.wait_for_answers(20)
-                assert sidecar.reload(route(cluster="app") + cluster("app", discover="dns:slow.default:18080"))[0] == 200
+            with Load(sidecar.port, clients=3, check=lambda response, *_: response.status == 200) as load:
+                load.wait_for_responses(20)
+                assert sidecar.reload(route(cluster="app")
+                                      + cluster("app", discover="dns:slow.default:18080"))[0] == 200
                 assert sidecar.admin("/ready").status == 200
-                load.wait_for_answers(50)
+                load.wait_for_responses(50)
                 dns.silent = False
                 wait_until(lambda: endpoints_of(sidecar) == ["127.0.0.2:18080"], 20, "the name's address")
-                load.wait_for_answers(20)
-            load.verdict()
+                load.wait_for_responses(20)
+            load.assert_no_failures()
             assert spread(sidecar, 4) == {"two": 4}

@@ -10,9 +10,10 @@ import time
 
 import pytest
 
-from harness.sidecar import (PROGRAM, Load, RawClient, Sidecar, accepts, app, apps, ask, cluster, free_port, listener,
-                     request_bytes, route, run, run_unprivileged, wait_until)
-from harness.wire import ProtocolError
+from harness import accepts, free_port
+from harness.sidecar import (PROGRAM, Load, Sidecar, app, apps, ask, cluster, listener, request_bytes, route,
+                             run, run_unprivileged, wait_until)
+from harness.wire import ProtocolError, RawClient
 
 WORKERS = 3
 
@@ -32,7 +33,7 @@ def ended_cleanly(sidecar, code=0):
 
 
 class Gate:
-    """A script that holds answers back until it is opened."""
+    """A script that holds responses back until it is opened."""
 
     def __init__(self):
         self.open = threading.Event()
@@ -45,31 +46,32 @@ class Gate:
         exchange.reply(body=b"late")
 
 
-# ---- SIGTERM -----------------------------------------------------------------------------------------------------------------
+# ---- SIGTERM -----------------------------------------------------------------------------------------------
 
 
 def test_sigterm_under_load_loses_no_request(upstream):
     with Sidecar(plain(upstream), workers=WORKERS, drain={"delay": "500ms", "timeout": "10s"}) as sidecar:
         with Load(sidecar.port, clients=12, until_refused=True) as load:
-            load.wait_for_answers(300)
+            load.wait_for_responses(300)
             sidecar.signal(signal.SIGTERM)
             load.join(20)  # every client goes on until its connection is refused
-        load.verdict()
+        load.assert_no_failures()
         assert load.closes >= 12, "connections that were in use were told to close"
         ended_cleanly(sidecar)
-    assert len(upstream.requests) == load.answers, "each request was executed exactly once"
+    assert len(upstream.requests) == load.responses, "each request was executed exactly once"
     assert not upstream.truncated
 
 
 def test_sigterm_without_delay_loses_no_request(upstream):
-    """New connections come in all the time, so that some wait in the accept queue when the listeners close."""
+    """New connections come in all the time, so that some wait in the accept queue when the listeners
+    close."""
     for _ in range(3):
         with Sidecar(plain(upstream), workers=WORKERS, drain={"delay": "0s", "timeout": "10s"}) as sidecar:
             with Load(sidecar.port, clients=8, until_refused=True, requests_per_connection=3) as load:
-                load.wait_for_answers(100)
+                load.wait_for_responses(100)
                 sidecar.signal(signal.SIGTERM)
                 load.join(20)
-            load.verdict()
+            load.assert_no_failures()
             ended_cleanly(sidecar)
 
 
@@ -77,8 +79,8 @@ def test_ready_fails_at_once_and_listeners_close_after_the_delay(upstream):
     with Sidecar(plain(upstream), workers=WORKERS, drain={"delay": "2s", "timeout": "5s"}) as sidecar:
         began = time.monotonic()
         sidecar.signal(signal.SIGTERM)
-        answer = wait_until(lambda: not_ready(sidecar), 1.5, "the 503 of /ready")
-        assert b"draining" in answer.body
+        response = wait_until(lambda: not_ready(sidecar), 1.5, "the 503 of /ready")
+        assert b"draining" in response.body
         assert sidecar.admin("/live").status == 200
         assert sidecar.get("/still").status == 200, "requests are accepted until the delay is over"
         assert time.monotonic() - began < 2.0, "the machine is too slow for this test to say anything"
@@ -89,11 +91,11 @@ def test_ready_fails_at_once_and_listeners_close_after_the_delay(upstream):
 
 
 def not_ready(sidecar):
-    answer = sidecar.admin("/ready")
-    return answer if answer.status == 503 else None
+    response = sidecar.admin("/ready")
+    return response if response.status == 503 else None
 
 
-def test_answers_of_a_draining_sidecar_close_their_connections(upstream):
+def test_responses_of_a_draining_sidecar_close_their_connections(upstream):
     gate = Gate()
     upstream.script = gate
     with Sidecar(plain(upstream), drain={"delay": "0s", "timeout": "10s"}) as sidecar:
@@ -107,18 +109,19 @@ def test_answers_of_a_draining_sidecar_close_their_connections(upstream):
             sidecar.signal(signal.SIGTERM)
             wait_until(lambda: not accepts(sidecar.port), 20, "the listener's end")
             gate.open.set()
-            answer = busy.response()
-            assert (answer.status, answer.body, answer.closes) == (200, b"late", True)
+            response = busy.response()
+            assert (response.status, response.body, response.closes) == (200, b"late", True)
             busy.assert_closed()
             idle.assert_closed()       # idle connections end by themselves, soon
             untouched.assert_closed()
         ended_cleanly(sidecar)
 
 
-def test_a_pipeline_in_flight_is_answered_whole(upstream):
+def test_a_pipeline_in_flight_is_served_whole(upstream):
     gate = Gate()
-    with Sidecar(plain(upstream), drain={"delay": "0s", "timeout": "10s"}) as sidecar, sidecar.client() as client:
-        for _ in range(4):  # as many answers that it has read allow as many requests at a time
+    with Sidecar(plain(upstream), drain={"delay": "0s", "timeout": "10s"}) as sidecar, \
+         sidecar.client() as client:
+        for _ in range(4):  # as many responses that it has read allow as many requests at a time
             assert ask(client).status == 200
         upstream.script = gate
         client.send(b"".join(request_bytes(f"/{number}") for number in range(4)))
@@ -127,9 +130,10 @@ def test_a_pipeline_in_flight_is_answered_whole(upstream):
         sidecar.signal(signal.SIGTERM)
         wait_until(lambda: not accepts(sidecar.port), 20, "the listener's end")
         gate.open.set()
-        answers = [client.response() for _ in range(4)]
-        assert [answer.body for answer in answers] == [b"late"] * 4
-        assert [answer.closes for answer in answers[:3]] == [False] * 3, "an answer after `close` would be lost"
+        responses = [client.response() for _ in range(4)]
+        assert [response.body for response in responses] == [b"late"] * 4
+        assert [response.closes for response in responses[:3]] == [False] * 3, \
+               "an answer after `close` would be lost"
         client.assert_closed()
         ended_cleanly(sidecar)
 
@@ -143,7 +147,8 @@ def test_a_body_that_streams_is_finished(upstream):
         exchange.reply(body=exchange.request.body)
 
     upstream.script = slowly
-    with Sidecar(plain(upstream), drain={"delay": "0s", "timeout": "10s"}) as sidecar, sidecar.client() as client:
+    with Sidecar(plain(upstream), drain={"delay": "0s", "timeout": "10s"}) as sidecar, \
+         sidecar.client() as client:
         client.send(b"POST /up HTTP/1.1\r\nHost: test\r\nContent-Length: 10\r\n\r\n12345")
         assert received.wait(10)
         sidecar.signal(signal.SIGTERM)
@@ -156,7 +161,8 @@ def test_a_body_that_streams_is_finished(upstream):
 def test_drain_timeout_cuts_a_hung_exchange(upstream):
     gate = Gate()
     upstream.script = gate
-    with Sidecar(plain(upstream), drain={"delay": "0s", "timeout": "1s"}) as sidecar, sidecar.client() as client:
+    with Sidecar(plain(upstream), drain={"delay": "0s", "timeout": "1s"}) as sidecar, \
+         sidecar.client() as client:
         client.send(request_bytes("/hangs"))
         assert gate.reached.acquire(timeout=10)
         began = time.monotonic()
@@ -164,7 +170,7 @@ def test_drain_timeout_cuts_a_hung_exchange(upstream):
         ended_cleanly(sidecar)
         took = time.monotonic() - began
         assert 0.95 <= took, took
-        assert "1 exchanges were cut" in sidecar.log()
+        assert "1 exchanges were aborted" in sidecar.log()
         assert client.wire.rest() == b""
         gate.open.set()
 
@@ -197,7 +203,7 @@ def test_sigint_under_load_ends_it_at_once(upstream):
     for _ in range(4):
         with Sidecar(plain(upstream), workers=4) as sidecar:
             with Load(sidecar.port, clients=12, until_refused=True, requests_per_connection=1) as load:
-                load.wait_for_answers(60)
+                load.wait_for_responses(60)
                 sidecar.signal(signal.SIGINT)
                 ended_cleanly(sidecar)
 
@@ -210,14 +216,15 @@ def test_a_tunnel_ends_with_the_drain_timeout(upstream):
         exchange.connection.close()
 
     upstream.script = upgrade
-    with Sidecar(plain(upstream), drain={"delay": "0s", "timeout": "1s"}) as sidecar, sidecar.client() as client:
-        answer = ask(client, fields=[("Upgrade", "echo"), ("Connection", "Upgrade")])
-        assert answer.status == 101
+    with Sidecar(plain(upstream), drain={"delay": "0s", "timeout": "1s"}) as sidecar, \
+         sidecar.client() as client:
+        response = ask(client, fields=[("Upgrade", "echo"), ("Connection", "Upgrade")])
+        assert response.status == 101
         sidecar.signal(signal.SIGTERM)
         ended_cleanly(sidecar)
 
 
-# ---- SIGHUP ------------------------------------------------------------------------------------------------------------------
+# ---- SIGHUP ------------------------------------------------------------------------------------------------
 
 
 def test_sighup_under_load_loses_no_request():
@@ -230,16 +237,19 @@ def test_sighup_under_load_loses_no_request():
             yield base, route(cluster="a") + cluster("a", one.port) + cluster("b", two.port)
             yield base, (route("narrow", match={"path_prefix": "/c1"}, cluster="b") + route(cluster="a")
                          + cluster("b", two.port, three.port) + cluster("a", one.port))
-            yield base + listener(more, "extra"), (route(clusters=weights) + route("extra", listener="extra", cluster="b")
-                                                   + cluster("b", two.port) + cluster("a", one.port, balance="round-robin"))
-            yield base, route("renamed", cluster="c") + cluster("c", three.port, two.port, balance="maglev", hash_key="path")
+            yield base + listener(
+                more, "extra"), (route(clusters=weights) + route("extra", listener="extra", cluster="b")
+                                 + cluster("b", two.port) + cluster("a", one.port, balance="round-robin"))
+            yield base, route("renamed", cluster="c") + cluster("c", three.port, two.port, balance="maglev",
+                                                                hash_key="path")
             yield base, route(cluster="a") + cluster("a", f"localhost:{one.port}", two.port)
 
         first = route(cluster="a") + cluster("a", one.port)
         with Sidecar(first, workers=WORKERS) as sidecar:
             listener_text = listener(sidecar.port)
-            with Load(sidecar.port, clients=8) as kept, Load(sidecar.port, clients=4, requests_per_connection=2) as fresh:
-                kept.wait_for_answers(100)
+            with Load(sidecar.port, clients=8) as kept, \
+                 Load(sidecar.port, clients=4, requests_per_connection=2) as fresh:
+                kept.wait_for_responses(100)
                 for turn in range(3):
                     for listeners, body in bodies():
                         generation = sidecar.generation()
@@ -248,13 +258,13 @@ def test_sighup_under_load_loses_no_request():
                         sidecar.write()
                         sidecar.signal(signal.SIGHUP)
                         wait_until(lambda: sidecar.generation() > generation, 10, "the reload")
-                        kept.wait_for_answers(20)
-                        fresh.wait_for_answers(5)
-            kept.verdict()
-            fresh.verdict()
+                        kept.wait_for_responses(20)
+                        fresh.wait_for_responses(5)
+            kept.assert_no_failures()
+            fresh.assert_no_failures()
             assert sidecar.generation() == 16
             assert sidecar.rejected() == 0
-        assert len(one.requests) + len(two.requests) + len(three.requests) == kept.answers + fresh.answers
+        assert len(one.requests) + len(two.requests) + len(three.requests) == kept.responses + fresh.responses
         assert one.requests and two.requests and three.requests
 
 
@@ -262,7 +272,8 @@ def test_a_bad_file_on_sighup_changes_nothing(upstream):
     with Sidecar(plain(upstream)) as sidecar, sidecar.client() as client:
         assert ask(client).status == 200
         before = sidecar.admin("/config").body
-        bad = sidecar.text().replace('cluster = "app"', 'cluster = "ap"').replace("[drain]", "[drain]\ntimeuot = \"1s\"")
+        bad = sidecar.text().replace('cluster = "app"',
+                                     'cluster = "ap"').replace("[drain]", "[drain]\ntimeuot = \"1s\"")
         for count in (1, 2):
             sidecar.write(bad)
             sidecar.signal(signal.SIGHUP)
@@ -289,20 +300,21 @@ def test_a_reload_whose_port_is_taken_changes_nothing(upstream):
         free = free_port()
         sidecar.listeners = (listener(sidecar.port) + listener(free, "free")
                              + listener(taken.getsockname()[1], "taken"))
-        status, answer = sidecar.reload()
-        assert (status, answer["ok"]) == (422, False)
-        assert "in use" in answer["messages"][-1]
+        status, response = sidecar.reload()
+        assert (status, response["ok"]) == (422, False)
+        assert "in use" in response["messages"][-1]
         assert not accepts(free), "all or nothing"
         assert sidecar.get().status == 200
 
 
-# ---- other signals -----------------------------------------------------------------------------------------------------------
+# ---- other signals -----------------------------------------------------------------------------------------
 
 
 def test_sigusr1_reopens_a_renamed_access_log(upstream):
     with Sidecar(plain(upstream), workers=2) as sidecar:
         assert sidecar.get("/before").status == 200
-        wait_until(lambda: [line["path"] for line in sidecar.access_lines()] == ["/before"], 20, "the first line")
+        wait_until(lambda: [line["path"] for line in sidecar.access_lines()] == ["/before"], 20,
+                   "the first line")
         rotated = sidecar.access_log.with_suffix(".1")
         sidecar.access_log.rename(rotated)
         assert sidecar.get("/between").status == 200
@@ -310,8 +322,10 @@ def test_sigusr1_reopens_a_renamed_access_log(upstream):
         sidecar.signal(signal.SIGUSR1)
         wait_until(sidecar.access_log.exists, 20, "the new file")
         assert sidecar.get("/after").status == 200
-        wait_until(lambda: [line["path"] for line in sidecar.access_lines()] == ["/after"], 20, "the line in the new file")
-        assert [json.loads(line)["path"] for line in rotated.read_text().splitlines()] == ["/before", "/between"]
+        wait_until(lambda: [line["path"] for line in sidecar.access_lines()] == ["/after"], 20,
+                   "the line in the new file")
+        assert [json.loads(line)["path"]
+                for line in rotated.read_text().splitlines()] == ["/before", "/between"]
 
 
 def test_rotation_under_load_loses_no_line(upstream):
@@ -319,35 +333,38 @@ def test_rotation_under_load_loses_no_line(upstream):
         rotated = []
         with Load(sidecar.port, clients=6) as load:
             for number in range(5):
-                load.wait_for_answers(50)
+                load.wait_for_responses(50)
                 target = sidecar.access_log.with_suffix(f".{number}")
                 sidecar.access_log.rename(target)
                 rotated.append(target)
                 sidecar.signal(signal.SIGUSR1)
                 wait_until(sidecar.access_log.exists, 20, "the new file")
-        load.verdict()
+        load.assert_no_failures()
         sidecar.signal(signal.SIGTERM)
         ended_cleanly(sidecar)
-        lines = [json.loads(line) for path in (*rotated, sidecar.access_log) for line in path.read_text().splitlines()]
-    assert len(lines) == load.answers
-    assert len({line["path"] for line in lines}) == load.answers, "each once"
+        lines = [json.loads(line) for path in (*rotated, sidecar.access_log)
+                 for line in path.read_text().splitlines()]
+    assert len(lines) == load.responses
+    assert len({line["path"] for line in lines}) == load.responses, "each once"
 
 
 def test_sigpipe_is_ignored(upstream):
     with Sidecar(plain(upstream)) as sidecar:
         sidecar.signal(signal.SIGPIPE)
         assert sidecar.get().status == 200
-        ignored = int(re.search(r"^SigIgn:\s*([0-9a-f]+)", open(f"/proc/{sidecar.child.pid}/status").read(), re.M)[1], 16)
+        ignored = int(re.search(r"^SigIgn:\s*([0-9a-f]+)", open(f"/proc/{sidecar.child.pid}/status").read(),
+                                re.M)[1], 16)
         assert ignored & (1 << (signal.SIGPIPE - 1))
 
 
 def test_a_log_reader_that_goes_away_does_not_end_it(upstream):
     with Sidecar(plain(upstream), log={"access": "stdout"}) as sidecar:
-        # Its own process with a pipe as stdout that nobody reads any more.
+        # Its own process with a pipe as stdout without a reader.
         second = Sidecar(plain(upstream), log={"access": "stdout"})
         second.write()
         reading, writing = os.pipe()
-        child = subprocess.Popen(second.command(), stdin=subprocess.DEVNULL, stdout=writing, stderr=subprocess.DEVNULL)
+        child = subprocess.Popen(second.command(), stdin=subprocess.DEVNULL, stdout=writing,
+                                 stderr=subprocess.DEVNULL)
         os.close(writing)
         try:
             wait_until(second.ready, 10, "the start")
@@ -355,7 +372,8 @@ def test_a_log_reader_that_goes_away_does_not_end_it(upstream):
             for _ in range(3):
                 assert second.get().status == 200
             metrics = wait_until(lambda: re.search(rb"^outrider_access_log_dropped_total ([1-9])$",
-                                                   second.admin("/metrics").body, re.M), 5, "the dropped lines' count")
+                                                   second.admin("/metrics").body, re.M),
+                                 5, "the dropped lines' count")
             assert metrics
             child.send_signal(signal.SIGTERM)
             assert child.wait(10) == 0
@@ -365,7 +383,7 @@ def test_a_log_reader_that_goes_away_does_not_end_it(upstream):
         assert sidecar.get().status == 200
 
 
-# ---- starts that fail --------------------------------------------------------------------------------------------------------
+# ---- starts that fail --------------------------------------------------------------------------------------
 
 
 def failed_start(sidecar, text=None):
@@ -422,7 +440,8 @@ endpoints = ["127.0.0.1"]
 def test_a_file_with_five_mistakes_names_all_five(upstream):
     sidecar = Sidecar("")
     reason = failed_start(sidecar, FIVE_MISTAKES)
-    for place, key in [("2:11", "runtime.workers"), ("7:18", "listener[1].header_timeout"), ("10:12", "route[1].listener"),
+    for place, key in [("2:11", "runtime.workers"),
+                       ("7:18", "listener[1].header_timeout"), ("10:12", "route[1].listener"),
                        ("12:1", "route[1].retries"), ("16:14", "cluster[1].endpoints[1]")]:
         assert re.search(rf"outrider\.toml:{place}: {re.escape(key)}: \S", reason), f"{key} in {reason}"
     assert "did you mean 'inbound'" in reason

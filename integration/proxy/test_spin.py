@@ -1,7 +1,7 @@
-"""[runtime] spin: a worker that waits for an answer polls before it sleeps, and only then.
+"""[runtime] spin: a worker that waits for a response polls before it sleeps, and only then.
 
-What it does is seen in what it costs: the CPU time of a process whose answers take 20 ms. Two processes with the same work
-side by side, one spinning, so that a busy machine changes both.
+What it does is seen in what it costs: the CPU time of a process whose responses take 20 ms. Two processes
+with the same work side by side, one spinning, so that a busy machine changes both.
 """
 import os
 import time
@@ -45,7 +45,7 @@ def shown_spin(sidecar):
     return [line for line in sidecar.admin("/config").body.decode().splitlines() if "spin" in line]
 
 
-def test_answers_come_alike_and_only_waiting_for_them_costs():
+def test_responses_come_alike_and_only_waiting_for_them_costs():
     with ScriptedUpstream(late) as app, Sidecar(body_for(app.port), runtime={"spin": "10ms"}) as spinning, \
             Sidecar(body_for(app.port)) as sleeping:
         with RawClient(spinning.port) as one, RawClient(sleeping.port) as other:
@@ -56,12 +56,13 @@ def test_answers_come_alike_and_only_waiting_for_them_costs():
                 nonlocal count
                 count += 1
                 for client in (one, other):
-                    answer = ask(client, f"/{count}")
-                    assert (answer.status, answer.body) == (200, f"/{count}".encode())
+                    response = ask(client, f"/{count}")
+                    assert (response.status, response.body) == (200, f"/{count}".encode())
                 return costs[0].now() > 0.1 + 3 * costs[1].now()
 
             wait_until(dearer, 60, "polling")
-            # Connections that stand and wait for nothing cost what they cost without. Bounded by the time that passes here.
+            # Connections that stand and wait for nothing cost what they cost without. Bounded by the time
+            # that passes here.
             idle = Cost(spinning)
             began = time.monotonic()
             wait_until(lambda: time.monotonic() - began > 0.3, 10)

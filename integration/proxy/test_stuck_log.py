@@ -1,4 +1,5 @@
-"""Logs that nobody reads: a pipe that is full must stop neither a worker, nor the main thread, nor the end of the process."""
+"""Logs without a reader: a pipe that is full must stop neither a worker, nor the main thread, nor the end of
+the process."""
 import fcntl
 import os
 import signal
@@ -51,20 +52,21 @@ class Unread:
 
 @pytest.fixture
 def upstream():
-    def answer(exchange):
+    def respond(exchange):
         exchange.read_body()
         if exchange.request.target.startswith(b"/bad"):
             exchange.connection.reset()
         else:
             exchange.reply(body=exchange.request.target)
 
-    with app(script=answer) as one:
+    with app(script=respond) as one:
         yield one
 
 
 def body_of(upstream):
     return (route("bad", match={"path_prefix": "/bad"}, cluster="bad") + route("good", cluster="good")
-            + cluster("bad", upstream.port, f"127.0.0.2:{upstream.port}", outlier={"consecutive_failures": 1, "ejection": "10ms", "max_ejected_percent": 100})
+            + cluster("bad", upstream.port, f"127.0.0.2:{upstream.port}",
+                      outlier={"consecutive_failures": 1, "ejection": "10ms", "max_ejected_percent": 100})
             + cluster("good", upstream.port))
 
 
@@ -79,7 +81,7 @@ def fill(unread):
         assert ask(client, "/good/after").status == 200
 
 
-def test_nobody_waits_for_a_full_pipe(upstream):
+def test_nothing_blocks_on_a_full_pipe(upstream):
     with Unread(body_of(upstream), workers=2) as unread:
         sidecar = unread.sidecar
         fill(unread)
@@ -96,7 +98,7 @@ def test_nobody_waits_for_a_full_pipe(upstream):
         assert time.monotonic() - began < 8
 
 
-def test_the_last_lines_are_written_when_somebody_reads_again(upstream):
+def test_the_last_lines_are_written_when_the_reader_resumes(upstream):
     with Unread(body_of(upstream), workers=2) as unread:
         fill(unread)
         unread.sidecar.signal(signal.SIGTERM)

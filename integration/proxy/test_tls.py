@@ -10,9 +10,11 @@ import time
 import pytest
 from cryptography import x509
 
+from harness import toml_table
 from harness.exposition import scrape
-from harness.pki import DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, TlsUpstream, client_context, echo, get_as, tls_section
-from harness.sidecar import Load, Sidecar, app, ask, cluster, request_bytes, route, run, toml_table, wait_until
+from harness.pki import (DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, TlsUpstream,
+                         client_context, echo, get_as, tls_section)
+from harness.sidecar import Load, Sidecar, app, ask, cluster, request_bytes, route, run, wait_until
 from harness.wire import RawClient, Truncated
 
 VERSIONS = [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3]
@@ -40,7 +42,7 @@ def server(served):
     return served
 
 
-# ---- listeners ---------------------------------------------------------------------------------------------------------------
+# ---- listeners ---------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("version", VERSIONS)
@@ -86,7 +88,8 @@ def test_a_wrong_certificate_gets_an_alert_and_reaches_nothing(server, kind, ver
 def test_no_session_is_resumed(server, version):
     context, session = client_context(WEB, version), None
     for _ in range(2):
-        with context.wrap_socket(socket.create_connection(("127.0.0.1", server.port), 10), session=session) as sock:
+        with context.wrap_socket(socket.create_connection(("127.0.0.1", server.port), 10),
+                                 session=session) as sock:
             sock.sendall(request_bytes())
             assert sock.recv(12) == b"HTTP/1.1 200"
             session = sock.session
@@ -95,11 +98,13 @@ def test_no_session_is_resumed(server, version):
 
 @pytest.mark.parametrize("option, version", [("--http1.1", "1.1"), ("--http2", "2")])
 def test_curl(server, option, version):
-    done = subprocess.run(["curl", "-sS", "--noproxy", "*", option, "--cacert", ROOT.ca, "--cert", WEB.certificate, "--key", WEB.key,
-                           "-H", "Outrider-Caller: forged", "-H", "Outrider_Caller: forged", "-w", " %{http_version}",
+    done = subprocess.run(["curl", "-sS", "--noproxy", "*", option, "--cacert", ROOT.ca,
+                           "--cert", WEB.certificate, "--key", WEB.key, "-H", "Outrider-Caller: forged",
+                           "-H", "Outrider_Caller: forged", "-w", " %{http_version}",
                            f"https://127.0.0.1:{server.port}/x"], capture_output=True, text=True, timeout=20)
     assert done.stdout == f"/x {version}", done.stderr
-    assert [value for name, value in server.upstream.requests[0].fields if b"caller" in name.lower()] == [WEB.name.encode()]
+    assert ([value for name, value in server.upstream.requests[0].fields if b"caller" in name.lower()]
+            == [WEB.name.encode()])
 
 
 def test_a_public_listener_asks_for_no_certificate(server):
@@ -117,7 +122,7 @@ def test_a_fleet_moves_to_tls_without_losing_a_request(server):
     with TlsSidecar(to(server.upstream.port), tls="off") as inner, outbound(inner.port, tls="off") as outer, \
             Load(outer.port, 3) as load, RawClient(inner.port) as old:
         def plain():
-            load.wait_for_answers(30)
+            load.wait_for_responses(30)
             return scrape(inner).value("outrider_plaintext_requests_total", listener="inbound")
         assert ask(old).status == 200
         inner.inbound["tls"] = "optional"
@@ -127,30 +132,33 @@ def test_a_fleet_moves_to_tls_without_losing_a_request(server):
         wait_until(lambda: plain() == plain())
         inner.inbound["tls"] = "mutual"
         assert inner.reload()[0] == 200
-        load.wait_for_answers(30)
+        load.wait_for_responses(30)
         refusal = ask(old)
         assert (refusal.status, refusal.closes) == (400, True)
-    load.verdict()
+    load.assert_no_failures()
 
 
 def test_a_client_above_the_limit_hears_503_inside_tls(server):
-    with TlsSidecar(to(server.upstream.port), runtime={"max_connections": 1}) as sidecar, TlsClient(sidecar.port) as busy:
+    with TlsSidecar(to(server.upstream.port), runtime={"max_connections": 1}) as sidecar, \
+         TlsClient(sidecar.port) as busy:
         busy.send(request_bytes(method="POST", body=b"12")[:-1])
         assert server.upstream.wait_for(lambda: server.upstream.heads)
         assert get_as(WEB, sidecar).status == 503
 
 
-# ---- clusters ----------------------------------------------------------------------------------------------------------------
+# ---- clusters ----------------------------------------------------------------------------------------------
 
 
 def test_the_name_that_a_server_must_show():
     """Each reload must also drop the connection that the name before it allowed."""
     with TlsUpstream() as upstream, outbound(upstream.port) as sidecar:
-        for host, name, status, sni in [("127.0.0.1", None, 200, None), ("127.0.0.1", "other.internal", 502, "other.internal"),
-                                        ("localhost", None, 200, "localhost"), ("localhost", WEB.name, 502, None),
-                                        ("127.0.0.1", LEDGER.name, 200, None), ("127.0.0.1", "127.0.0.2", 502, None),
-                                        ("127.0.0.1", "Ledger.internal.", 200, "Ledger.internal")]:
-            assert sidecar.reload(to(f"{host}:{upstream.port}", tls="mutual", **({"server_name": name} if name else {})))[0] == 200
+        for host, name, status, sni in [
+                ("127.0.0.1", None, 200, None), ("127.0.0.1", "other.internal", 502, "other.internal"),
+                ("localhost", None, 200, "localhost"), ("localhost", WEB.name, 502, None),
+                ("127.0.0.1", LEDGER.name, 200, None), ("127.0.0.1", "127.0.0.2", 502, None),
+                ("127.0.0.1", "Ledger.internal.", 200, "Ledger.internal")]:
+            assert sidecar.reload(to(f"{host}:{upstream.port}", tls="mutual",
+                                     **({"server_name": name} if name else {})))[0] == 200
             wait_until(lambda: sidecar.get().status == status, what=f"{status} for {name}")
             assert upstream.names[-1] == sni
         assert upstream.connections[0].peer["subjectAltName"] == (("URI", WEB.name),)
@@ -161,7 +169,8 @@ def test_public_trusts_the_system_alone_and_shows_no_certificate():
             outbound(public.port, tls="public", environment={"SSL_CERT_FILE": str(STRANGER.ca)}) as sidecar:
         assert sidecar.get().status == 200
         assert public.connections[0].peer is None
-        for port, mode, status in ((private.port, "public", 502), (private.port, "mutual", 200), (public.port, "mutual", 502)):
+        for port, mode, status in ((private.port, "public", 502), (private.port, "mutual", 200),
+                                   (public.port, "mutual", 502)):
             sidecar.reload(to(port, tls=mode))
             wait_until(lambda: sidecar.get().status == status)
 
@@ -179,10 +188,12 @@ def test_failures_are_named(server, protocol):
         for port, own, error, words in [(impostor.port, WEB, b"tls_certificate_error", b"certificate"),
                                         (server.port, foreigner(), b"tls_alert_received", b"unknown ca"),
                                         (plain.port, WEB, b"tls_protocol_error", b"does not speak TLS"),
-                                        (plain.admin_port, WEB, b"tls_protocol_error", b"does not speak TLS")]:
+                                        (plain.admin_port, WEB, b"tls_protocol_error",
+                                         b"does not speak TLS")]:
             with outbound(port, own=own, protocol=protocol) as sidecar:
-                for answer in (sidecar.get(), sidecar.get(method="POST", body=b"secret")):
-                    assert answer.status == 502 and error in answer.one("proxy-status") and words in answer.body, answer
+                for response in (sidecar.get(), sidecar.get(method="POST", body=b"secret")):
+                    assert (response.status == 502 and error in response.one("proxy-status")
+                            and words in response.body), response
                 assert wait_until(sidecar.access_lines)[0]["flags"] == "UF"
         wait_until(lambda: "the client speaks TLS" in plain.log())
         assert not impostor.heads and not server.upstream.heads
@@ -206,8 +217,10 @@ def test_a_key_stays_free_when_our_certificate_is_refused(server):
 
 @pytest.mark.parametrize("health", [None, "http", "tcp"])
 def test_an_endpoint_with_a_wrong_certificate_costs_no_request(health):
-    keys = {"health": {"kind": health, "interval": "2s", "timeout": "2s", "unhealthy_after": 1}} if health else {}
-    with TlsUpstream() as good, TlsUpstream(WEB) as bad, outbound(bad.port, good.port, balance="round-robin", **keys) as sidecar:
+    keys = ({"health": {"kind": health, "interval": "2s", "timeout": "2s", "unhealthy_after": 1}}
+            if health else {})
+    with TlsUpstream() as good, TlsUpstream(WEB) as bad, \
+         outbound(bad.port, good.port, balance="round-robin", **keys) as sidecar:
         assert [sidecar.get(method="POST", body=b"x").status for _ in range(6)] == [200] * 6
         assert bad.names and not bad.heads
         if health:
@@ -220,17 +233,20 @@ def test_a_silent_server_meets_connect_timeout():
         assert sidecar.get().status == 504
 
 
-@pytest.mark.parametrize("length, notify, whole", [(False, True, True), (False, False, False), (True, False, True)])
+@pytest.mark.parametrize("length, notify, whole",
+                         [(False, True, True), (False, False, False), (True, False, True)])
 def test_a_fin_without_close_notify_cuts_only_a_body_that_ends_with_it(length, notify, whole):
     body = b"x" * 3_000_000
 
-    def answer(exchange):
-        exchange.send(b"HTTP/1.1 200 OK\r\n" + (b"Content-Length: %d\r\n" % len(body) if length else b"") + b"\r\n" + body)
+    def respond(exchange):
+        exchange.send(b"HTTP/1.1 200 OK\r\n" + (b"Content-Length: %d\r\n" % len(body) if length else b"")
+                      + b"\r\n" + body)
         if notify:
-            exchange.connection.sock.unwrap()  # sends no FIN until it is answered
+            exchange.connection.sock.unwrap()  # sends no FIN until it gets a response
         exchange.connection.close()
 
-    with TlsUpstream(script=answer) as upstream, outbound(upstream.port) as sidecar, RawClient(sidecar.port, receive_buffer=32768) as client:
+    with TlsUpstream(script=respond) as upstream, outbound(upstream.port) as sidecar, \
+         RawClient(sidecar.port, receive_buffer=32768) as client:
         if whole:
             assert ask(client).body == body
         else:
@@ -253,14 +269,15 @@ def test_a_tunnel_passes_two_sidecars_and_each_direction_ends_by_itself(server, 
 
 
 def test_a_mirror_writes_before_its_handshake_has_ended(server, rng):
-    with TlsUpstream() as shadow, TlsSidecar(route(cluster="app", mirror={"cluster": "shadow"}) + cluster("app", server.upstream.port)
-                                             + cluster("shadow", shadow.port, tls="mutual"), WEB, "off") as sidecar:
+    with TlsUpstream() as shadow, \
+         TlsSidecar(route(cluster="app", mirror={"cluster": "shadow"}) + cluster("app", server.upstream.port)
+                    + cluster("shadow", shadow.port, tls="mutual"), WEB, "off") as sidecar:
         body = rng.randbytes(300_000)
         assert sidecar.get(method="POST", body=body).body == body
         assert wait_until(lambda: shadow.requests)[0].body == body
 
 
-# ---- renewal and expiry ------------------------------------------------------------------------------------------------------
+# ---- renewal and expiry ------------------------------------------------------------------------------------
 
 
 def test_without_files_a_sidecar_waits_and_finds_them_by_itself(server):
@@ -270,7 +287,8 @@ def test_without_files_a_sidecar_waits_and_finds_them_by_itself(server):
 
     with Waiting(to(server.upstream.port), None) as sidecar:
         checked = run("validate", "-c", sidecar.config)
-        assert checked.returncode == 0 and "warning: tls: the certificate file cannot be read" in checked.stderr
+        assert (checked.returncode == 0
+                and "warning: tls: the certificate file cannot be read" in checked.stderr)
         ready = sidecar.admin("/ready")
         assert ready.status == 503 and b"certificates" in ready.body
         with pytest.raises(OSError):
@@ -283,15 +301,16 @@ def test_without_files_a_sidecar_waits_and_finds_them_by_itself(server):
 
 def test_a_reload_cannot_add_unusable_files(server):
     with Sidecar(to(server.upstream.port)) as sidecar:
-        status, answer = sidecar.reload(sidecar.body + tls_section("/nowhere"))
-        assert status != 200 and "cannot be read" in str(answer) and sidecar.ready()
+        status, response = sidecar.reload(sidecar.body + tls_section("/nowhere"))
+        assert status != 200 and "cannot be read" in str(response) and sidecar.ready()
 
 
 def test_new_files_are_used_together_or_not_at_all(server):
     damages = [("does not fit", {}, lambda new: new.key.write_bytes(WEB.key.read_bytes())),
                ("has expired", {"lasts": -5}, lambda new: None),
                ("not valid yet", {"begins": 3600}, lambda new: None),
-               ("intermediate", {}, lambda new: new.certificate.write_bytes(new.chain + ROOT.issue(signs=True, lasts=-5).chain)),
+               ("intermediate", {},
+                lambda new: new.certificate.write_bytes(new.chain + ROOT.issue(signs=True, lasts=-5).chain)),
                ("key file cannot be read", {}, lambda new: new.key.unlink()),
                ("key file is empty", {}, lambda new: (new.key.unlink(), os.mkfifo(new.key))),
                ("no private key", {}, lambda new: new.key.write_bytes(new.key.read_bytes()[:100])),
@@ -304,7 +323,8 @@ def test_new_files_are_used_together_or_not_at_all(server):
             sidecar.mount(new)
             assert sidecar.reload()[0] == 200  # reads the files at once
             problem = sidecar.json("/certificates")["problem"]
-            assert words in problem and scrape(sidecar).value("outrider_tls_files_refused", reason=problem) == 1
+            assert (words in problem
+                    and scrape(sidecar).value("outrider_tls_files_refused", reason=problem) == 1)
             wait_until(lambda: problem in sidecar.log())
             with TlsClient(sidecar.port) as client:
                 assert (client.serial(), ask(client).status, sidecar.ready()) == (LEDGER.serial, 200, True)
@@ -317,12 +337,13 @@ def test_new_files_are_used_together_or_not_at_all(server):
                 assert (client.serial(), ask(client).status) == (new.serial, 200)
         assert ask(old).status == 200
         shown = sidecar.json("/certificates")
-        assert (shown["caller"], shown["problem"], len(shown["certificates"]), len(shown["ca"])) == (LEDGER.name, None, 2, 2)
+        assert (shown["caller"], shown["problem"], len(shown["certificates"]),
+                len(shown["ca"])) == (LEDGER.name, None, 2, 2)
         assert 900 < scrape(sidecar).value("outrider_tls_certificate_expiry_seconds") <= 1000
 
 
 def test_when_a_peer_expires_its_connections_finish_and_take_nothing_new(server):
-    def answer(exchange):
+    def respond(exchange):
         if exchange.request.target == b"/across":  # its head promises to keep the connection
             exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n")
             wait_until(lambda: time.time() > brief.expires + 0.2)
@@ -331,7 +352,7 @@ def test_when_a_peer_expires_its_connections_finish_and_take_nothing_new(server)
             wait_until(lambda: time.time() > brief.expires + 0.2)
         echo(exchange)
 
-    server.upstream.clear(answer)
+    server.upstream.clear(respond)
     with outbound(server.port) as outer, TlsSidecar(to(server.upstream.port)) as inner, \
             outbound(server.port) as renewed, RawClient(renewed.port) as across:
         brief = ROOT.issue(WEB.name, "127.0.0.1", lasts=5)
@@ -343,7 +364,8 @@ def test_when_a_peer_expires_its_connections_finish_and_take_nothing_new(server)
         renewed.mount(WEB)
         renewed.reload()
         outer.reload(to(inner.port, tls="mutual"))
-        with TlsClient(server.port, brief) as idle, TlsClient(server.port, brief) as busy, TlsClient(server.port, brief) as sly:
+        with TlsClient(server.port, brief) as idle, TlsClient(server.port, brief) as busy, \
+             TlsClient(server.port, brief) as sly:
             assert ask(idle).status == ask(sly).status == 200
             wait_until(lambda: outer.get().status == 200 and inner.handshakes("ok"))
             sly.send(request_bytes("/expired")[:-1])
@@ -363,7 +385,7 @@ def test_a_mix_of_renewals_expiries_reloads_and_vanishing_clients_loses_nothing(
     """OUTRIDER_TLS_SECONDS makes it longer."""
     def client(chance):
         while time.monotonic() < end:
-            with TlsClient(outer.port, version=chance.choice(VERSIONS), patience=30) as connection:
+            with TlsClient(outer.port, version=chance.choice(VERSIONS), timeout=30) as connection:
                 for _ in range(chance.randrange(6)):
                     body = chance.randbytes(chance.choice([1, 300, 16384, 70_000, 500_000]))
                     sent = request_bytes(method="POST", body=body)
@@ -371,15 +393,16 @@ def test_a_mix_of_renewals_expiries_reloads_and_vanishing_clients_loses_nothing(
                         connection.send(sent[:chance.choice([len(sent), chance.randrange(len(sent))])])
                         connection.reset()
                         break
-                    answer = connection.request(sent)
-                    assert (answer.status, answer.body == body) == (200, True), answer.body[:300]
+                    response = connection.request(sent)
+                    assert (response.status, response.body == body) == (200, True), response.body[:300]
                     time.sleep(chance.random() / 50)  # spares the machine
 
     def settings(name):
         return to(inner.port, tls="mutual", protocol=protocol, server_name=name, connect_timeout="10s")
 
-    with TlsSidecar(to(server.upstream.port), workers=2) as inner, TlsSidecar(settings(LEDGER.name), workers=2) as outer, \
-            concurrent.futures.ThreadPoolExecutor(3) as pool:
+    with TlsSidecar(to(server.upstream.port), workers=2) as inner, \
+         TlsSidecar(settings(LEDGER.name), workers=2) as outer, \
+         concurrent.futures.ThreadPoolExecutor(3) as pool:
         def renew():
             for sidecar in (inner, outer):
                 sidecar.mount(ROOT.issue(LEDGER.name, "ledger.internal", lasts=rng.choice([5, 6])))

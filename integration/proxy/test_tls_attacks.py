@@ -14,15 +14,15 @@ import time
 import pytest
 
 from harness.pki import WEB, TlsClient, TlsSidecar, client_context, get_as
-from harness.sidecar import ask, closed_already, request_bytes, route, wait_until
+from harness.sidecar import ask, is_closed, request_bytes, route, wait_until
 from harness.wire import RawClient, Wire
 
-ANSWERS = route(respond={"body": "ok"})
+RESPONSES = route(respond={"body": "ok"})
 
 
 @pytest.fixture(scope="module")
 def served():
-    with TlsSidecar(ANSWERS, tls="public", inbound={"header_timeout": "60s"}) as one:
+    with TlsSidecar(RESPONSES, tls="public", inbound={"header_timeout": "60s"}) as one:
         yield one
 
 
@@ -45,7 +45,8 @@ def sidecar(served, report, request):
         stopping.set()
         thread.join()
     assert alive, "the probe lost a request"
-    report.append(f"{request.node.name}: the probe's p99 is {1000 * sorted(times)[len(times) * 99 // 100]:.1f} ms of {len(times)}")
+    report.append(f"{request.node.name}: "
+                  f"the probe's p99 is {1000 * sorted(times)[len(times) * 99 // 100]:.1f} ms of {len(times)}")
 
 
 class Bytes:
@@ -77,7 +78,7 @@ class Bytes:
 
 
 @pytest.mark.parametrize("part", [0.5, 1], ids=["half a hello", "a whole hello"])
-def test_unfinished_handshakes_are_bounded_and_keep_nobody_out(sidecar, part):
+def test_unfinished_handshakes_are_bounded_and_lock_no_client_out(sidecar, part):
     hello, before, closed = Bytes().hello, sidecar.handshakes("overflow"), sidecar.handshakes("closed")
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(RawClient(sidecar.port)) for _ in range(400)]
@@ -85,7 +86,7 @@ def test_unfinished_handshakes_are_bounded_and_keep_nobody_out(sidecar, part):
             client.send(hello[:int(len(hello) * part)])
         wait_until(lambda: sidecar.handshakes("overflow") == before + 400 - 256, 30)
         if part < 1:
-            assert sum(not closed_already(client.sock) for client in clients) == 256
+            assert sum(not is_closed(client.sock) for client in clients) == 256
         assert get_as(WEB, sidecar).status == 200
     wait_until(lambda: sidecar.handshakes("closed") == closed + 255)
 
@@ -97,7 +98,8 @@ def test_a_request_does_not_wait_for_a_crowd_of_handshakes(served):
         crowd = [stack.enter_context(RawClient(served.port)) for _ in range(200)]
         honest = stack.enter_context(TlsClient(served.port))
         assert ask(honest).status == 200
-        arrivals = stack.enter_context(select.epoll())  # lists sockets in the order in which they became readable
+        # Lists sockets in the order in which they became readable.
+        arrivals = stack.enter_context(select.epoll())
         for client in [*crowd, honest]:
             arrivals.register(client.sock, select.EPOLLIN)
         served.signal(signal.SIGSTOP)
@@ -105,13 +107,13 @@ def test_a_request_does_not_wait_for_a_crowd_of_handshakes(served):
             client.send(hello)
         honest.send(request_bytes())
         served.signal(signal.SIGCONT)
-        wait_until(lambda: all(closed_already(client.sock) for client in [*crowd, honest]))
+        wait_until(lambda: all(is_closed(client.sock) for client in [*crowd, honest]))
         assert [fd for fd, _ in arrivals.poll(0)].index(honest.sock.fileno()) < 100
 
 
 def test_silence_half_a_hello_and_a_trickle_end_with_header_timeout():
     hello = Bytes().hello
-    with TlsSidecar(ANSWERS, inbound={"header_timeout": "300ms"}) as own, \
+    with TlsSidecar(RESPONSES, inbound={"header_timeout": "300ms"}) as own, \
             RawClient(own.port) as silent, RawClient(own.port) as half, RawClient(own.port) as slow:
         half.send(hello[:100])
         for byte in hello[:-1]:
@@ -129,7 +131,8 @@ def test_silence_half_a_hello_and_a_trickle_end_with_header_timeout():
 def test_a_request_may_come_with_the_handshake_in_any_pieces(sidecar, rng, cut):
     with RawClient(sidecar.port, rng=rng if cut else None) as client:
         client.send((peer := Bytes()).hello)
-        client.send(peer.finish(client.sock, request_bytes(fields=[("X-Long", "x" * 20000)] * cut, last=True)))
+        client.send(peer.finish(client.sock,
+                                request_bytes(fields=[("X-Long", "x" * 20000)] * cut, last=True)))
         assert peer.rest(client).startswith(b"HTTP/1.1 200")
 
 
@@ -156,20 +159,21 @@ def test_damaged_hellos(sidecar, rng):
     assert sidecar.log(None).count("TLS with") < 30
 
 
-@pytest.mark.parametrize("sent", [request_bytes(), request_bytes(method="POST", body=b"x" * 100_000), b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"],
-                         ids=["GET", "POST", "HTTP/2"])
+@pytest.mark.parametrize("sent", [request_bytes(), request_bytes(method="POST", body=b"x" * 100_000),
+                                  b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"], ids=["GET", "POST", "HTTP/2"])
 def test_plain_text_gets_a_400_that_says_so(sidecar, sent):
     before = sidecar.handshakes("plain_text")
     with RawClient(sidecar.port) as client:
-        answer = client.request(sent)
-        assert answer.status == 400 and b"this port speaks TLS" in answer.body
+        response = client.request(sent)
+        assert response.status == 400 and b"this port speaks TLS" in response.body
         client.assert_closed()
     wait_until(lambda: sidecar.handshakes("plain_text") == before + 1)
 
 
 @contextlib.contextmanager
 def libssl(port, version):
-    """Python's ssl can neither renegotiate nor update keys. Yields call(name, arguments…) on a connected SSL, and its socket."""
+    """Python's ssl can neither renegotiate nor update keys. Yields call(name, arguments…) on a connected SSL,
+    and its socket."""
     set_max_version = 124
     library = ctypes.CDLL("libssl.so.3")
 
@@ -192,12 +196,12 @@ def libssl(port, version):
 
 def test_the_33rd_key_update_closes(sidecar):
     with libssl(sidecar.port, ssl.TLSVersion.TLSv1_3) as (call, _):
-        answered = []
+        responded = []
         for _ in range(33):
             assert call("key_update", 1) == 1
             call("write", request_bytes(), len(request_bytes()))
-            answered.append(call("read", ctypes.create_string_buffer(4096), 4096) > 0)
-        assert answered == [True] * 32 + [False]
+            responded.append(call("read", ctypes.create_string_buffer(4096), 4096) > 0)
+        assert responded == [True] * 32 + [False]
         wait_until(lambda: sidecar.handshakes("key_updates") == 1)
 
 
@@ -209,8 +213,10 @@ def test_renegotiation_closes(sidecar):
 
 
 def test_sslscan_finds_only_modern_ciphers(sidecar):
-    found = subprocess.run(["sslscan", "--no-colour", f"127.0.0.1:{sidecar.port}"], capture_output=True, text=True, timeout=120).stdout
+    found = subprocess.run(["sslscan", "--no-colour", f"127.0.0.1:{sidecar.port}"], capture_output=True,
+                           text=True, timeout=120).stdout
     assert re.findall(r"^(\S+) +enabled", found, re.M) == ["TLSv1.2", "TLSv1.3"], found
     ciphers = re.findall(r"^(?:Preferred|Accepted) +\S+ +\d+ bits +(\S+)", found, re.M)
-    assert len(ciphers) == 6 and all(re.match(r"(TLS_|ECDHE-).*(GCM|POLY1305)", cipher) for cipher in ciphers), found
+    assert len(ciphers) == 6 and all(re.match(r"(TLS_|ECDHE-).*(GCM|POLY1305)", cipher)
+                                     for cipher in ciphers), found
     assert "ffdhe" not in found

@@ -1,14 +1,15 @@
-"""Traces: what a collector learns of requests and their attempts, and that nobody waits for it."""
+"""Traces: what a collector learns of requests and their attempts, and that no request waits for it."""
 import signal
 import time
 
 import pytest
 
+from harness import free_port, toml_table
 from harness.collector import Collector
 from harness.dns_server import DnsServer
-from harness import toml_table
-from harness.resilience import AMPLE, Subject, Turns, calm, closes, echo, endpoints, ports, silent, status, wait_for_state
-from harness.sidecar import Sidecar, ask, cluster, free_port, namespace_or_skip, route, wait_until
+from harness.resilience import (GENEROUS_RETRY, Subject, Turns, closes, echo, endpoints, ports, silent,
+                                status, wait_for_state, wait_until_idle)
+from harness.sidecar import Sidecar, ask, cluster, namespace_or_skip, route, wait_until
 
 TRACE, CALLER = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
 
@@ -36,7 +37,7 @@ def serve(subject, collector):
         return subject.serve(*where, more=more + trace_table(collector.port, sample), **keys)
 
     yield with_traces
-    calm(subject.sidecar)
+    wait_until_idle(subject.sidecar)
 
 
 def parent(flags="01"):
@@ -48,13 +49,14 @@ def sent(upstream):
     return [tuple(request.one("traceparent").decode().split("-")[1:]) for request in upstream.heads]
 
 
-# ---- what a span says ------------------------------------------------------------------------------------------------------
+# ---- what a span says --------------------------------------------------------------------------------------
 
 
 def test_a_request_and_its_attempt(serve, collector):
     with endpoints(echo) as (upstream,):
         sidecar = serve(upstream.port)
-        assert sidecar.get("/one?card=4111", host="shop.example", fields=[("Authorization", "Bearer 4111")]).status == 200
+        assert sidecar.get("/one?card=4111", host="shop.example",
+                           fields=[("Authorization", "Bearer 4111")]).status == 200
         request, (attempt,) = collector.of("/one")
         assert (request.name, request.parent, request.failed) == ("GET all", "", False)
         assert request["http.request.method"] == "GET"
@@ -66,7 +68,8 @@ def test_a_request_and_its_attempt(serve, collector):
         assert abs(request.end / 1e9 - time.time()) < 30
         assert (attempt.name, attempt.failed, attempt["outrider.outcome"]) == ("GET", False, "success")
         assert (attempt["server.address"], attempt["server.port"]) == ("127.0.0.1", upstream.port)
-        assert sent(upstream) == [(request.trace, attempt.id, "01")], "the upstream's spans are the attempt's children"
+        assert sent(upstream) == [(request.trace, attempt.id, "01")], \
+               "the upstream's spans are the attempt's children"
         assert collector.resources[0]["service.name"] == "outrider"
         assert not any(b"4111" in request.body for request in collector.requests)
 
@@ -82,7 +85,7 @@ def test_the_callers_span_is_the_parent(serve, collector):
 def test_a_retry(serve, collector):
     turns = Turns(status(503), closes, echo)
     with endpoints(turns, turns, turns) as group:
-        sidecar = serve(*ports(group), retry={"attempts": 3, "on": ["503", "reset"], **AMPLE})
+        sidecar = serve(*ports(group), retry={"attempts": 3, "on": ["503", "reset"], **GENEROUS_RETRY})
         assert sidecar.get("/retry").status == 200
         request, attempts = collector.of("/retry")
         assert (request.failed, request["outrider.attempts"]) == (False, 3)
@@ -90,13 +93,15 @@ def test_a_retry(serve, collector):
         assert [one["error.type"] for one in attempts] == ["503", "reset", None]
         assert [one.failed for one in attempts] == [True, True, False]
         by_port = {one["server.port"]: one.id for one in attempts}
-        assert {one.port: sent(one)[0][1] for one in group} == by_port, "each upstream has its own attempt as the parent"
+        assert {one.port: sent(one)[0][1] for one in group} == by_port, \
+               "each upstream has its own attempt as the parent"
 
 
 def test_a_hedge(serve, collector):
     turns = Turns(silent, echo)
     with endpoints(turns, turns) as group:
-        assert serve(*ports(group), hedge={"after": "50ms"}, retry={"attempts": 1, "budget": AMPLE["budget"]}).get("/hedge").status == 200
+        assert serve(*ports(group), hedge={"after": "50ms"},
+                     retry={"attempts": 1, "budget": GENEROUS_RETRY["budget"]}).get("/hedge").status == 200
         request, (first, second) = collector.of("/hedge")
         assert [first["outrider.outcome"], second["outrider.outcome"]] == ["discarded", "success"]
         assert not first.failed, "it was only slower"
@@ -108,9 +113,11 @@ def test_an_idempotent_replay(serve, collector):
     with endpoints(echo) as (upstream,):
         sidecar = serve(upstream.port, more=store, route_name="pay", idempotency={"store": "keys"})
         for path, expected in (("/pay?1", 200), ("/pay?1", 200)):
-            assert sidecar.get(path, method="POST", body=b"x", fields=[("Idempotency-Key", "k-1")]).status == expected
+            assert sidecar.get(path, method="POST", body=b"x",
+                               fields=[("Idempotency-Key", "k-1")]).status == expected
         wait_until(lambda: sum(span["url.path"] == "/pay" for span in collector.spans) == 2)
-        first, second = sorted((span for span in collector.spans if span["url.path"] == "/pay"), key=lambda span: span.begin)
+        first, second = sorted((span for span in collector.spans if span["url.path"] == "/pay"),
+                               key=lambda span: span.begin)
         assert [first["outrider.idempotency"], second["outrider.idempotency"]] == ["first", "replayed"]
         assert (second["outrider.flags"], second["outrider.attempts"], second.failed) == ("IR", 0, False)
         assert not any(span.parent == second.id for span in collector.spans)
@@ -127,7 +134,8 @@ def test_an_endpoint_that_refuses(serve, collector):
 
 def test_an_ejected_endpoint(serve, collector):
     with endpoints(status(500), echo) as (bad, good):
-        sidecar = serve(*ports((bad, good)), cluster_keys={"outlier": {"consecutive_failures": 1, "ejection": "60s"}})
+        sidecar = serve(*ports((bad, good)),
+                        cluster_keys={"outlier": {"consecutive_failures": 1, "ejection": "60s"}})
         while not bad.heads:
             sidecar.get("/fails")
         wait_for_state(sidecar, bad.port, "ejected")
@@ -135,10 +143,11 @@ def test_an_ejected_endpoint(serve, collector):
         _, attempts = collector.of("/after")
         assert [one["server.port"] for one in attempts] == [good.port]
         (failed,) = [span for span in collector.spans if span["server.port"] == bad.port]
-        assert (failed.failed, failed["http.response.status_code"], failed["error.type"]) == (True, 500, "500")
+        assert (failed.failed, failed["http.response.status_code"],
+                failed["error.type"]) == (True, 500, "500")
 
 
-# ---- which requests --------------------------------------------------------------------------------------------------------
+# ---- which requests ----------------------------------------------------------------------------------------
 
 
 def test_the_flag_says_what_was_decided(serve, collector):
@@ -151,12 +160,13 @@ def test_the_flag_says_what_was_decided(serve, collector):
         assert sidecar.get("/last", fields=parent()).status == 200
         collector.of("/last")
         flagged = {trace for trace, _, flags in sent(upstream) if flags == "01"}
-        wait_until(lambda: {span.trace for span in collector.spans} == flagged, 10, "the spans of all that were sampled")
+        wait_until(lambda: {span.trace for span in collector.spans} == flagged, 10,
+                   "the spans of all that were sampled")
         assert 1 < len(flagged) < 65
         assert sent(upstream)[64][::2] == (TRACE, "00")
 
 
-# ---- a collector that is no good -------------------------------------------------------------------------------------------
+# ---- a collector that is no good ---------------------------------------------------------------------------
 
 
 def garbage(exchange):
@@ -164,9 +174,9 @@ def garbage(exchange):
     exchange.connection.close()
 
 
-@pytest.mark.parametrize("answer", [silent, garbage, status(503)], ids=["slow", "garbage", "503"])
-def test_requests_do_not_wait_for_it(subject, answer):
-    with Collector(answer) as bad, endpoints(echo) as (upstream,):
+@pytest.mark.parametrize("response", [silent, garbage, status(503)], ids=["slow", "garbage", "503"])
+def test_requests_do_not_wait_for_it(subject, response):
+    with Collector(response) as bad, endpoints(echo) as (upstream,):
         sidecar = subject.serve(upstream.port, more=trace_table(bad.port))
         with sidecar.client() as client:
             began = time.monotonic()
@@ -179,7 +189,8 @@ def test_requests_do_not_wait_for_it(subject, answer):
                 assert time.monotonic() - began < 60
         assert bad.wait_for(lambda: bad.spans)
         assert subject.counted("outrider_trace_spans_sent_total") == 0
-        assert "takes no spans" in wait_until(lambda: "takes no spans" in sidecar.log() and sidecar.log(), 10)
+        assert ("cannot export spans"
+                in wait_until(lambda: "cannot export spans" in sidecar.log() and sidecar.log(), 10))
         sidecar.reload(route("none", respond={"body": "x"}))
 
 
@@ -188,14 +199,15 @@ def test_it_is_away_and_comes_back(subject):
     with endpoints(echo) as (upstream,):
         sidecar = subject.serve(upstream.port, more=trace_table(port))
         assert sidecar.get("/lost").status == 200
-        wait_until(lambda: subject.counted("outrider_trace_spans_dropped_total") >= 2, 10, "the count of what was dropped")
+        wait_until(lambda: subject.counted("outrider_trace_spans_dropped_total") >= 2, 10,
+                   "the count of what was dropped")
         with Collector(port=port) as collector:
             assert sidecar.get("/back").status == 200
             collector.of("/back")
             wait_until(lambda: subject.counted("outrider_trace_spans_sent_total") >= 2)
 
 
-# ---- reload, names, drain --------------------------------------------------------------------------------------------------
+# ---- reload, names, drain ----------------------------------------------------------------------------------
 
 
 def test_a_reload_changes_and_removes_it(subject, collector):
@@ -223,7 +235,7 @@ def test_it_has_a_name(tmp_path):
         body = route(respond={"body": "x"}) + trace_table(collector.port, host="collector.default")
         with Sidecar(body, prefix=namespace.prefix) as sidecar:
             sidecar.get("/unknown")
-            wait_until(lambda: "takes no spans" in sidecar.log(), 10)
+            wait_until(lambda: "cannot export spans" in sidecar.log(), 10)
             dns.zone["collector.default", "A"] = (1, ["127.0.0.1"])
             collector.of("/unknown")
     namespace.close()
@@ -231,7 +243,8 @@ def test_it_has_a_name(tmp_path):
 
 def test_the_last_spans_leave_with_a_drain(collector):
     with endpoints(echo) as (upstream,):
-        with Sidecar(route(cluster="app") + cluster("app", upstream.port) + trace_table(collector.port)) as sidecar:
+        with Sidecar(route(cluster="app") + cluster("app", upstream.port)
+                     + trace_table(collector.port)) as sidecar:
             with sidecar.client() as client:
                 for number in range(1200):  # more than the buffers hold
                     assert ask(client, f"/{number}").status == 200
@@ -242,7 +255,8 @@ def test_the_last_spans_leave_with_a_drain(collector):
 
 def test_a_slow_collector_does_not_hold_up_the_end():
     with endpoints(echo) as (upstream,), Collector(silent) as collector:
-        with Sidecar(route(cluster="app") + cluster("app", upstream.port) + trace_table(collector.port)) as sidecar:
+        with Sidecar(route(cluster="app") + cluster("app", upstream.port)
+                     + trace_table(collector.port)) as sidecar:
             assert sidecar.get("/last").status == 200
             began = time.monotonic()
             sidecar.signal(signal.SIGTERM)

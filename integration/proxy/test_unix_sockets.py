@@ -11,11 +11,13 @@ import threading
 
 import pytest
 
-from harness.sidecar import PROGRAM, RawClient, Sidecar, cluster, free_port, route, toml_table, wait_until
+from harness import free_port, toml_table
+from harness.sidecar import PROGRAM, Sidecar, cluster, route, wait_until
+from harness.wire import RawClient
 
 
 class Application(socketserver.ThreadingUnixStreamServer):
-    """Answers with the request's Host and X-Forwarded-For."""
+    """Responds with the request's Host and X-Forwarded-For."""
     daemon_threads = True
     request_queue_size = 5  # Python's default
 
@@ -60,8 +62,8 @@ def ask(path, target="/", method="GET"):
     connection = Connection(path)
     try:
         connection.request(method, target)
-        answer = connection.getresponse()
-        return answer.status, answer.read().decode()
+        response = connection.getresponse()
+        return response.status, response.read().decode()
     finally:
         connection.close()
 
@@ -77,48 +79,52 @@ def inbound(path, name="inbound"):
 @pytest.mark.parametrize("workers", [1, 3])
 def test_a_request_goes_through_two_sockets(tmp_path, workers):
     application, door = tmp_path / "app.sock", tmp_path / "door.sock"
-    with Application(application), Sidecar(body(application), workers=workers, listeners=inbound(door)) as sidecar:
+    with Application(application), \
+         Sidecar(body(application), workers=workers, listeners=inbound(door)) as sidecar:
         for number in range(30):
             assert ask(door, f"/{number}") == (200, f"/{number} localhost unix:")
         assert sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["endpoint"] == f"unix:{application}"
         wait_until(lambda: len(sidecar.access_lines()) == 30)
-        assert {(line["endpoint"], line["client"]) for line in sidecar.access_lines()} == {(f"unix:{application}", "unix:")}
+        assert {(line["endpoint"], line["client"])
+                for line in sidecar.access_lines()} == {(f"unix:{application}", "unix:")}
 
 
 def test_many_at_once_lose_nothing(tmp_path):
     """More than the application's queue holds: a full queue is no refusal."""
     application, door = tmp_path / "app.sock", tmp_path / "door.sock"
     with Application(application), Sidecar(body(application), listeners=inbound(door)):
-        answers = []
-        clients = [threading.Thread(target=lambda: answers.append(ask(door)[0])) for _ in range(60)]
+        responses = []
+        clients = [threading.Thread(target=lambda: responses.append(ask(door)[0])) for _ in range(60)]
         for client in clients:
             client.start()
         for client in clients:
             client.join(30)
-        assert answers == [200] * 60
+        assert responses == [200] * 60
 
 
 def test_a_request_waits_while_the_application_is_away(tmp_path):
     application = tmp_path / "app.sock"
     with Sidecar(body(application)) as sidecar:
-        answers = []
-        for there in (False, True):  # no file yet; a file on which nobody listens any more
+        responses = []
+        for there in (False, True):  # no file yet; a file on which nothing listens any more
             assert application.exists() == there
-            client = threading.Thread(target=lambda: answers.append(sidecar.get("/").status))
+            client = threading.Thread(target=lambda: responses.append(sidecar.get("/").status))
             client.start()
             wait_until(lambda: sidecar.json("/clusters")["clusters"][0]["pending"] == 1)
             with Application(application, keeps=False):
                 client.join(20)
-        assert answers == [200, 200]
+        assert responses == [200, 200]
 
 
 def test_health_checks(tmp_path):
     """They go through the socket, and their outcome counts: sick, well again, gone."""
     path = tmp_path / "app.sock"
-    checked = body(path, health={"path": "/healthz", "interval": "100ms", "timeout": "50ms", "healthy_after": 1})
+    checked = body(path,
+                   health={"path": "/healthz", "interval": "100ms", "timeout": "50ms", "healthy_after": 1})
     with Sidecar(checked) as sidecar:
         def becomes(state):
-            wait_until(lambda: sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["state"] == state, what=state)
+            wait_until(lambda: sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["state"] == state,
+                       what=state)
 
         with Application(path, keeps=False) as application:
             becomes("healthy")
@@ -133,11 +139,14 @@ def test_the_complete_example(tmp_path):
     """examples/unix-sockets.toml in a folder of the test, with the ledger as its application."""
     example = pathlib.Path(__file__).parents[2] / "examples/unix-sockets.toml"
     config, folder, port = tmp_path / "sidecar.toml", f"unix:{tmp_path}", free_port()
-    config.write_text(example.read_text().replace("unix:/run/outrider", folder).replace("0.0.0.0:8080", f"127.0.0.1:{port}"))
-    with subprocess.Popen([PROGRAM, "ledger", "--quiet", "--listen", f"{folder}/app.sock"], stdout=subprocess.PIPE, text=True) as ledger:
+    config.write_text(example.read_text().replace("unix:/run/outrider",
+                                                  folder).replace("0.0.0.0:8080", f"127.0.0.1:{port}"))
+    with subprocess.Popen([PROGRAM, "ledger", "--quiet", "--listen", f"{folder}/app.sock"],
+                          stdout=subprocess.PIPE, text=True) as ledger:
         try:
             assert ledger.stdout.readline() == f"listening on {folder}/app.sock\n"
-            with subprocess.Popen([PROGRAM, "run", "-c", str(config)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as sidecar:
+            with subprocess.Popen([PROGRAM, "run", "-c", str(config)], stdout=subprocess.DEVNULL,
+                                  stderr=subprocess.DEVNULL) as sidecar:
                 try:
                     subprocess.run([PROGRAM, "wait", "-c", str(config)], check=True, timeout=20)
                     with RawClient(port) as client:
@@ -176,7 +185,8 @@ def test_another_file_is_left_alone(tmp_path):
 
 def test_the_admin_interface(tmp_path):
     config, admin = tmp_path / "sidecar.toml", tmp_path / "admin.sock"
-    config.write_text(toml_table("[admin]", {"listen": f"unix:{admin}"}) + inbound(tmp_path / "door.sock") + body(tmp_path / "app.sock"))
+    config.write_text(toml_table("[admin]", {"listen": f"unix:{admin}"}) + inbound(tmp_path / "door.sock")
+                      + body(tmp_path / "app.sock"))
     with subprocess.Popen([PROGRAM, "run", "-c", str(config)], stderr=subprocess.DEVNULL) as sidecar:
         try:
             wait_until(admin.exists)

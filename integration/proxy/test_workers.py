@@ -9,11 +9,13 @@ import time
 
 import pytest
 
+from harness import accepts, free_port
 from harness.exposition import scrape
 from harness.resilience import Gate
-from harness.sidecar import (Load, RawClient, Sidecar, accepts, app, apps, ask, closed_already, cluster, free_port, listener, request_bytes,
-                     route, wait_until)
-from harness.upstream import answer_ok
+from harness.sidecar import (Load, Sidecar, app, apps, ask, cluster, is_closed, listener, request_bytes,
+                             route, wait_until)
+from harness.upstream import respond_ok
+from harness.wire import RawClient
 
 WORKERS = 4
 
@@ -32,7 +34,7 @@ def by_worker(sidecar):
     return sidecar.json("/server_info")["connections_by_worker"]
 
 
-# ---- shares --------------------------------------------------------------------------------------------------------------------
+# ---- shares ------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("how", ["one by one", "all at once"])
@@ -66,20 +68,21 @@ def test_64_long_lived_connections_are_shared_evenly(upstream, how):
 def test_counts_come_back_to_zero_after_churn(upstream):
     with Sidecar(plain(upstream), workers=WORKERS) as sidecar:
         with Load(sidecar.port, clients=8, requests_per_connection=1) as load:
-            load.wait_for_answers(600)
-        load.verdict()
+            load.wait_for_responses(600)
+        load.assert_no_failures()
         wait_until(lambda: by_worker(sidecar) == [0] * WORKERS, 20, "zero connections")
         info = sidecar.json("/server_info")
         assert (info["connections"], info["in_flight"]) == (0, 0)
 
 
-# ---- limits --------------------------------------------------------------------------------------------------------------------
+# ---- limits ------------------------------------------------------------------------------------------------
 
 
 def test_above_max_connections_503_and_close(upstream):
     """While all of them are busy: an idle one would make room (test_clients.py)."""
     gate = Gate()
-    upstream.script = lambda exchange: gate(exchange) if exchange.request.target == b"/busy" else answer_ok(exchange)
+    upstream.script = lambda exchange: gate(exchange) if exchange.request.target == b"/busy" else respond_ok(
+        exchange)
     with Sidecar(plain(upstream), workers=WORKERS, runtime={"max_connections": 10}) as sidecar:
         kept = [sidecar.client() for _ in range(10)]
         for client in kept:
@@ -88,11 +91,11 @@ def test_above_max_connections_503_and_close(upstream):
         for _ in range(3):
             with sidecar.client() as extra:
                 extra.send(request_bytes("/extra"))
-                answer = extra.response()
-                assert (answer.status, answer.closes) == (503, True)
-                assert b"error=connection_limit_reached" in answer.one("proxy-status")
-                assert answer.one("retry-after")
-                assert answer.one("content-type") == b"application/problem+json"
+                response = extra.response()
+                assert (response.status, response.closes) == (503, True)
+                assert b"error=connection_limit_reached" in response.one("proxy-status")
+                assert response.one("retry-after")
+                assert response.one("content-type") == b"application/problem+json"
                 extra.assert_closed()
         assert sidecar.admin("/ready").status == 200, "the admin port has its own bound"
         gate.open()
@@ -112,8 +115,8 @@ def test_above_max_connections_503_and_close(upstream):
             assert ask(client).status == 200
             client.close()
         assert not any(line["path"] == "/extra" and line["status"] == 200 for line in sidecar.access_lines())
-        wait_until(lambda: [line["flags"] for line in sidecar.access_lines() if line["status"] == 503] == ["OM"] * 3, 5,
-                   "the refusals' lines")
+        wait_until(lambda: [line["flags"] for line in sidecar.access_lines() if line["status"] == 503]
+                   == ["OM"] * 3, 5, "the refusals' lines")
 
 
 def open_files(limit):
@@ -122,8 +125,10 @@ def open_files(limit):
 
 
 def test_max_connections_beyond_the_open_files_is_clamped_with_a_warning(upstream):
-    with Sidecar(plain(upstream), workers=2, runtime={"max_connections": 5000}, prefix=open_files(300)) as sidecar:
-        warned = r"max_connections = 5000 needs (\d+) open files and the limit is 300: only (\d+) client.*LimitNOFILE"
+    with Sidecar(plain(upstream), workers=2, runtime={"max_connections": 5000},
+                 prefix=open_files(300)) as sidecar:
+        warned = (r"max_connections = 5000 needs (\d+) open files and the limit is 300: "
+                  r"only (\d+) client.*LimitNOFILE")
         wait_until(lambda: re.search(warned, sidecar.log()), what="the warning")
         warning = re.search(warned, sidecar.log())
         needed, fits = map(int, warning.groups())
@@ -134,7 +139,8 @@ def test_max_connections_beyond_the_open_files_is_clamped_with_a_warning(upstrea
                 assert ask(client).status == 200
             time.sleep(0.2)  # who was served just now is not closed
             assert ask(stack.enter_context(sidecar.client())).status == 200
-            wait_until(lambda: sum(closed_already(client.sock) for client in kept) == 1, 5, "the end of one for it")
+            wait_until(lambda: sum(is_closed(client.sock) for client in kept) == 1, 5,
+                       "the end of one for it")
         assert sidecar.reload()[0] == 200
         assert sidecar.log().count("needs") == 1, "said once"
         sidecar.runtime["max_connections"] = 20
@@ -144,7 +150,8 @@ def test_max_connections_beyond_the_open_files_is_clamped_with_a_warning(upstrea
 
 def test_the_default_of_max_connections_adapts_without_a_warning(upstream):
     with Sidecar(plain(upstream), prefix=open_files(300)) as sidecar:
-        wait_until(lambda: "the limit of 300 open files allows" in sidecar.log(), what="the number in the log")
+        wait_until(lambda: "the limit of 300 open files allows" in sidecar.log(),
+                   what="the number in the log")
         assert "max_connections" not in sidecar.log() and "warning" not in sidecar.log()
 
 
@@ -165,14 +172,16 @@ def test_connections_and_exchanges_live_through_a_reload():
             client.send(request_bytes("/held"))
         for _ in range(4):
             assert begun.acquire(timeout=10)
-        body = route("other", cluster="renamed") + cluster("unused", free_port()) + cluster("renamed", new.port)
+        body = route("other",
+                     cluster="renamed") + cluster("unused", free_port()) + cluster("renamed", new.port)
         assert sidecar.reload(body)[0] == 200
         for client in clients[4:]:
             assert ask(client).one("x-app") == b"new", "exchanges that begin now follow the new file"
         gate.set()
         for client in clients[:4]:
-            answer = client.response()
-            assert (answer.status, answer.one("x-app"), answer.closes) == (200, b"old", False), "those in flight the old one"
+            response = client.response()
+            assert (response.status, response.one("x-app"), response.closes) == (200, b"old", False), \
+                   "those in flight the old one"
             assert ask(client).one("x-app") == b"new", "on the same connection"
         assert sidecar.json("/server_info")["connections"] == 8
         for client in clients:
@@ -185,8 +194,9 @@ def test_a_listener_is_added_and_removed():
         first = listener(sidecar.port)
         both = first + listener(extra, "extra")
         # The cluster of the second route has an index that the file without it does not have.
-        with_extra = route("all", cluster="app") + route("extra", listener="extra", cluster="second") + cluster(
-            "app", one.port) + cluster("second", two.port)
+        with_extra = route("all",
+                           cluster="app") + route("extra", listener="extra", cluster="second") + cluster(
+                               "app", one.port) + cluster("second", two.port)
         for turn in range(3):
             sidecar.listeners = both
             assert sidecar.reload(with_extra)[0] == 200
@@ -196,14 +206,15 @@ def test_a_listener_is_added_and_removed():
             kept = [RawClient(extra) for _ in range(8)]
             for client in kept:
                 for _ in range(2):
-                    answer = ask(client)
-                    assert (answer.one("x-app"), answer.closes) == (b"two", False), f"turn {turn}"
+                    response = ask(client)
+                    assert (response.one("x-app"), response.closes) == (b"two", False), f"turn {turn}"
             sidecar.listeners = first
             assert sidecar.reload(plain(one))[0] == 200
-            # At once: a connection that is idle for a second is closed. The worker may hear of the reload before or after the request.
+            # At once: a connection that is idle for a second is closed. The worker may hear of the reload
+            # before or after the request.
             for client in kept[:4]:
-                answer = ask(client, "/last")
-                assert (answer.status, answer.one("x-app")) == (200, b"two")
+                response = ask(client, "/last")
+                assert (response.status, response.one("x-app")) == (200, b"two")
             wait_until(lambda: not accepts(extra), 20, "the listener's end")
             for client in kept:
                 client.assert_closed()
@@ -220,12 +231,13 @@ def stays_open(sidecar):
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 def test_a_listener_is_renamed_or_moves(upstream, host):
-    with Sidecar(plain(upstream), workers=WORKERS, listeners=lambda sidecar: listener(sidecar.port, host=host)) as sidecar:
+    with Sidecar(plain(upstream), workers=WORKERS,
+                 listeners=lambda sidecar: listener(sidecar.port, host=host)) as sidecar:
         with sidecar.client() as old:
             assert ask(old).status == 200
             sidecar.listeners = listener(sidecar.port, "renamed", host=host)
-            status, answer = sidecar.reload(plain(upstream).replace('"inbound"', '"renamed"'))
-            assert status == 200, answer
+            status, response = sidecar.reload(plain(upstream).replace('"inbound"', '"renamed"'))
+            assert status == 200, response
             wait_until(lambda: stays_open(sidecar), 20, "a connection of the new listener")
             (line,) = sidecar.json("/listeners")["listeners"]
             assert (line["name"], line["address"]) == ("renamed", f"127.0.0.1:{sidecar.port}")
@@ -254,7 +266,8 @@ def test_the_upstream_pool_is_kept_over_a_reload(upstream):
             assert ask(client).status == 200
         before = len(upstream.connections)
         for number in range(5):
-            assert sidecar.reload(route(f"r{number}", cluster="app") + cluster("app", upstream.port, read_timeout=f"{number + 5}s"))[0] == 200
+            assert sidecar.reload(route(f"r{number}", cluster="app")
+                                  + cluster("app", upstream.port, read_timeout=f"{number + 5}s"))[0] == 200
             for client in clients:
                 assert ask(client).status == 200
         assert len(upstream.connections) == before, "no connection was opened anew"

@@ -1,23 +1,26 @@
-"""What clients see of the idempotent receiver while everything around it dies: a check of the promise from outside.
+"""Checks idempotency from the clients' side while sidecars, the application and Redis fail.
 
-Clients transfer money at the demonstration's ledger through sidecars. They lose patience, repeat, send duplicates at once to
-several sidecars and repeat what has long been answered. Meanwhile sidecars, the ledger and Redis are killed with kill -9 and
-stopped with SIGSTOP. The ledger counts nothing and recognises nobody: each transfer that takes effect is a line in its journal.
-
+Clients transfer money in the demo ledger through sidecars. They time out, retry, send concurrent duplicates
+to several sidecars, and resend completed requests. Meanwhile the sidecars, the ledger and Redis get SIGKILL
+and SIGSTOP. The ledger does not deduplicate, and journals each transfer that takes effect.
 At the end, for each key:
-  * its transfer took effect at most once
-  * … and exactly once if any client was told that it did
-  * all answers of success are the same, status, own fields and body, and at most one of them is not marked as a replay
-Nothing but 201, 409, 502, 503 and 504 is answered.
 
-  python3 -m soak.clients_view [--seed N] [--transfers N] [--seconds S] [--store log|redis|memory] [--sidecars N] [--break …]
+  * The transfer took effect at most once.
+  * It took effect exactly once if any client saw a success.
+  * All successful responses have the same status, application fields and body. At most one is not marked as a
+    replay.
 
-A store of kind log or memory belongs to one sidecar. A store in memory forgets when its sidecar is killed, so there it is only
-stopped. `--break unprotected` leaves [route.idempotency] out, `--break forgetful` takes a store in memory and kills the sidecar
-all the same: both must be found out, or the check itself is worth nothing. Which requests meet which failure depends on the machine;
-the seed gives the clients' and the killer's choices again, not their interleaving.
+The only permitted statuses are 201, 409, 502, 503 and 504.
 
-OUTRIDER_BIN names the program. Exit code: 0 no violation, 1 some, 2 usage.
+  python3 -m soak.clients_view [--seed N] [--transfers N] [--seconds S] [--store log|redis|memory]
+                               [--sidecars N] [--break …]
+
+A log or memory store belongs to one sidecar. A sidecar with a memory store is paused but never killed.
+`--break` tests the checker, which must report violations. `unprotected` omits [route.idempotency], and
+`forgetful` kills a sidecar with a memory store.
+The seed reproduces the choices of the clients and of the fault injector, but not their interleaving.
+
+OUTRIDER_BIN names the program. Exit code: 0 no violation, 1 violations, 2 usage.
 """
 import argparse
 import collections
@@ -34,19 +37,19 @@ import tempfile
 import threading
 import time
 
-from harness import keyed
+from harness import accepts, free_port, keyed
 from harness.keyed import StoreKind, own_fields, post_bytes
-from harness.sidecar import Sidecar, accepts, cluster, free_port, route, wait_until
+from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.wire import ProtocolError, RawClient
 
 ACCOUNTS = 1000
 ATTEMPTS_MAX = 12
-PATIENCE = 5.0
+TIMEOUT = 5.0
 REFUSALS = (409, 502, 503, 504)
 
 
 class JournalledLedger:
-    """`outrider ledger` with a journal; killed and started anew on the same port."""
+    """`outrider ledger` with a journal. It restarts on the same port."""
 
     def __init__(self, directory):
         self.journal = pathlib.Path(directory) / "journal"
@@ -54,10 +57,11 @@ class JournalledLedger:
         self.child = None
 
     def start(self):
-        command = [os.environ["OUTRIDER_BIN"], "ledger", "--listen", f"127.0.0.1:{self.port}", "--quiet", "--accounts", str(ACCOUNTS), "--initial",
+        command = [os.environ["OUTRIDER_BIN"], "ledger", "--listen", f"127.0.0.1:{self.port}", "--quiet",
+                   "--accounts", str(ACCOUNTS), "--initial",
                    "1000000000", "--latency", "3ms", "--journal", str(self.journal)]
-        self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *command], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-                                      stderr=subprocess.DEVNULL, process_group=0)
+        self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *command], stdin=subprocess.DEVNULL,
+                                      stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, process_group=0)
         wait_until(lambda: accepts(self.port), 20, "the ledger's start")
         return self
 
@@ -76,12 +80,13 @@ class JournalledLedger:
 
 
 class Transfer:
-    """One key, and all that was seen of it."""
+    """One key and its history."""
 
     def __init__(self, key, rng):
         self.key = key
         source = rng.randrange(1, ACCOUNTS)
-        self.body = json.dumps({"from": source, "to": source + 1, "amount": rng.randrange(1, 100), "reference": key}).encode()
+        self.body = json.dumps({"from": source, "to": source + 1, "amount": rng.randrange(1, 100),
+                                "reference": key}).encode()
         self.lock = threading.Lock()
         self.history = []
         self.successes = []
@@ -92,33 +97,35 @@ class Transfer:
         with self.lock:
             self.history.append((began, time.monotonic(), where, what))
 
-    def took(self, answer):
+    def took(self, response):
         with self.lock:
-            self.successes.append(answer)
+            self.successes.append(response)
 
     @property
     def settled(self):
         return bool(self.successes) or self.unknown
 
     def violations(self, effects):
-        """Sentences."""
+        """Returns the violations as sentences."""
         out = []
         if effects > 1:
             out.append(f"took effect {effects} times")
         if self.successes and effects == 0:
-            out.append("was answered with success and took no effect")
-        if len({(answer.status, tuple(own_fields(answer)), answer.body) for answer in self.successes}) > 1:
-            out.append(f"has answers of success that differ: {sorted({answer.body for answer in self.successes})}")
-        originals = [answer for answer in self.successes if not answer.all("idempotent-replayed")]
+            out.append("got a success and took no effect")
+        if len({(response.status, tuple(own_fields(response)), response.body)
+                for response in self.successes}) > 1:
+            out.append(f"has successful responses that differ: "
+                       f"{sorted({response.body for response in self.successes})}")
+        originals = [response for response in self.successes if not response.all("idempotent-replayed")]
         if len(originals) > 1:
-            out.append(f"was answered {len(originals)} times with success that is not marked as a replay")
-        if any(json.loads(answer.body)["reference"] != self.key for answer in self.successes):
-            out.append("has another transfer's answer")
+            out.append(f"got {len(originals)} successes that are not marked as a replay")
+        if any(json.loads(response.body)["reference"] != self.key for response in self.successes):
+            out.append("has another transfer's response")
         return out
 
 
 class World:
-    """The processes, and who may do what to them."""
+    """The processes of a run."""
 
     def __init__(self, options):
         self.options = options
@@ -142,13 +149,16 @@ class World:
         self.store = self.stack.enter_context(StoreKind(options.store))
         if self.store.redis:
             self.store.keys["operation_timeout"] = "250ms"
-        keys = {"idempotency": {"store": "keys", "wait_timeout": "300ms"}} if options.broken != "unprotected" else {}
-        # Repeated is what never left; the rest is the clients' business.
-        body = (route(cluster="app", timeout="1s", retry={"on": ["connect"], "budget": {"ratio": 1.0, "min_per_second": 1000}}, **keys)
+        keys = ({"idempotency": {"store": "keys", "wait_timeout": "300ms"}} if options.broken != "unprotected"
+                else {})
+        # The sidecar retries only failed connects. The clients retry the rest.
+        body = (route(cluster="app", timeout="1s",
+                      retry={"on": ["connect"], "budget": {"ratio": 1.0, "min_per_second": 1000}}, **keys)
                 + cluster("app", self.ledger.port) + (self.store.table() if keys else ""))
         self.sidecars = []
         for _ in range(options.sidecars):
-            sidecar = Sidecar(body, workers=2, log={"access": "off", "level": "error"}, drain={"timeout": "2s"})
+            sidecar = Sidecar(body, workers=2, log={"access": "off", "level": "error"},
+                              drain={"timeout": "2s"})
             self.stack.callback(shutil.rmtree, sidecar.directory, ignore_errors=True)
             self.stack.callback(sidecar.kill)
             sidecar.start()
@@ -168,7 +178,7 @@ class World:
 
 
 class Killer:
-    """One failure at a time, each kind once before chance decides."""
+    """Injects one fault at a time: first each kind once, then at random."""
 
     def __init__(self, world, seed):
         self.world = world
@@ -177,14 +187,15 @@ class Killer:
         self.pauses = 0
         self.done = []
         victims = world.victims()
-        self.all = [(name, "kill") for name, (_, may) in victims.items() if may] + [(name, "pause") for name in victims]
+        self.all = ([(name, "kill") for name, (_, may) in victims.items() if may]
+                    + [(name, "pause") for name in victims])
         self.next = self.rng.sample(self.all, len(self.all))
 
     def run(self, clients):
-        """Until they have ended. On the thread that outlives the processes: they are to die with it (setpriv --pdeathsig)."""
-        # Those of the first round are carried out whatever the clients' pace is.
+        """Injects faults until the clients finish. Call it on the main thread (setpriv --pdeathsig)."""
+        # The first round of faults runs even if the clients finish early.
         while self.next or any(client.thread.is_alive() for client in clients):
-            time.sleep(self.rng.uniform(0.05, 0.4))  # between two failures; nothing is waited for
+            time.sleep(self.rng.uniform(0.05, 0.4))  # pause between faults
             self._strike(*(self.next.pop() if self.next else self.rng.choice(self.all)))
 
     def _strike(self, name, what):
@@ -204,7 +215,7 @@ class Killer:
 
 
 class Client:
-    """One thread: transfers one after the other, each until it is settled or given up."""
+    """A thread that makes transfers in sequence, each until it settles or runs out of attempts."""
 
     def __init__(self, run, number):
         self.run = run
@@ -220,10 +231,10 @@ class Client:
                 transfer = Transfer(f"{self.run.name}-{self.number}-{number}", self.rng)
                 self.run.transfers.append(transfer)
                 self._settle(transfer)
-                if self.rng.random() < 0.2 and self.run.transfers:  # something long past, again
+                if self.rng.random() < 0.2 and self.run.transfers:  # resends an old transfer
                     old = self.rng.choice(self.run.transfers[:])
-                    self.run.send(old, self._sidecar(), PATIENCE)
-        except BaseException as error:  # said by the main thread
+                    self.run.send(old, self._sidecar(), TIMEOUT)
+        except BaseException as error:  # the main thread raises it
             self.error = error
         finally:
             for client in self.kept.values():
@@ -236,35 +247,37 @@ class Client:
         for _ in range(ATTEMPTS_MAX):
             how = self.rng.random()
             if how < 0.25:  # duplicates at once
-                others = [threading.Thread(target=self.run.send, args=(transfer, self._sidecar(), PATIENCE))
+                others = [threading.Thread(target=self.run.send, args=(transfer, self._sidecar(), TIMEOUT))
                           for _ in range(self.rng.randrange(1, 3))]
                 for other in others:
                     other.start()
-                self._send(transfer, PATIENCE)
+                self._send(transfer, TIMEOUT)
                 for other in others:
                     other.join()
-            elif how < 0.5:  # no patience
-                self.run.send(transfer, self._sidecar(), self.rng.uniform(0.0005, 0.03), leave=self.rng.choice(["reset", "close"]))
+            elif how < 0.5:  # a very short timeout
+                self.run.send(transfer, self._sidecar(), self.rng.uniform(0.0005, 0.03),
+                              leave=self.rng.choice(["reset", "close"]))
             else:
-                self._send(transfer, PATIENCE)
+                self._send(transfer, TIMEOUT)
             if transfer.settled:
                 return
-            time.sleep(self.rng.uniform(0, 0.05))  # a client's backoff: no test waits for it
+            time.sleep(self.rng.uniform(0, 0.05))  # backoff
 
-    def _send(self, transfer, patience):
-        """On a connection that is kept, when there is one."""
+    def _send(self, transfer, timeout):
+        """Sends the transfer, on a persistent connection if one exists."""
         number = self._sidecar()
         client = self.kept.pop(number, None)
-        client = self.run.send(transfer, number, patience, client)
+        client = self.run.send(transfer, number, timeout, client)
         if client:
             self.kept[number] = client
 
 
 def reaches_redis(sidecar):
-    """All its workers do."""
-    answer = sidecar.admin("/idempotency")
-    stores = json.loads(answer.body)["stores"] if answer.status == 200 else []
-    return bool(stores) and all(store["ok"] and store["workers_connected"] == store["workers"] for store in stores)
+    """Returns whether all workers are connected to Redis."""
+    response = sidecar.admin("/idempotency")
+    stores = json.loads(response.body)["stores"] if response.status == 200 else []
+    return bool(stores) and all(store["ok"] and store["workers_connected"] == store["workers"]
+                                for store in stores)
 
 
 class Run:
@@ -276,8 +289,8 @@ class Run:
         self.numbers = iter(range(options.transfers))
         self.deadline = time.monotonic() + options.seconds if options.seconds else None
         self.lock = threading.Lock()
-        self.answers = collections.Counter()
-        self.odd = []
+        self.responses = collections.Counter()
+        self.unexpected = []
 
     def take(self):
         with self.lock:
@@ -285,54 +298,55 @@ class Run:
                 return None
             return next(self.numbers, None)
 
-    def send(self, transfer, number, patience, client=None, leave="close"):
-        """One request and what comes of it, noted. The connection, if it can be used again."""
+    def send(self, transfer, number, timeout, client=None, leave="close"):
+        """Sends one request and records the outcome. Returns the connection if it is reusable."""
         began = time.monotonic()
         sidecar = self.world.sidecars[number]
         with transfer.lock:
             transfer.sent += 1
         try:
             if client is None:
-                client = RawClient(sidecar.port, patience)
-            client.wire.patience = patience
-            client.send(post_bytes(transfer.key, "/transfers", transfer.body, fields=[("Content-Type", "application/json")]))
-            answer = client.response(b"POST")
+                client = RawClient(sidecar.port, timeout)
+            client.wire.timeout = timeout
+            client.send(post_bytes(transfer.key, "/transfers", transfer.body,
+                                   fields=[("Content-Type", "application/json")]))
+            response = client.response(b"POST")
         except (OSError, ProtocolError) as error:
             transfer.note(began, f"sidecar {number}", f"{type(error).__name__}: {str(error)[:80]}")
             if client:
                 client.reset() if leave == "reset" else client.close()
             with self.lock:
-                self.answers["none"] += 1
+                self.responses["none"] += 1
             return None
-        self._judge(transfer, answer)
-        replayed = " replayed" if answer.all("idempotent-replayed") else ""
-        transfer.note(began, f"sidecar {number}", f"{answer.status}{replayed} {answer.body[:200]!r}")
-        if answer.closes:
+        self._judge(transfer, response)
+        replayed = " replayed" if response.all("idempotent-replayed") else ""
+        transfer.note(began, f"sidecar {number}", f"{response.status}{replayed} {response.body[:200]!r}")
+        if response.closes:
             client.close()
             return None
         return client
 
-    def _judge(self, transfer, answer):
+    def _judge(self, transfer, response):
         with self.lock:
-            self.answers[answer.status] += 1
-            if answer.all("idempotent-replayed"):
-                self.answers["replayed"] += 1
-        if answer.status == 201:
-            transfer.took(answer)
-        elif answer.status == 409 and b"idempotency:unknown" in answer.body:
+            self.responses[response.status] += 1
+            if response.all("idempotent-replayed"):
+                self.responses["replayed"] += 1
+        if response.status == 201:
+            transfer.took(response)
+        elif response.status == 409 and b"idempotency:unknown" in response.body:
             transfer.unknown = True
             with self.lock:
-                self.answers["unknown"] += 1
-        elif answer.status not in REFUSALS:
-            self.odd.append((transfer, f"was answered {answer.status} {answer.body[:300]!r}"))
+                self.responses["unknown"] += 1
+        elif response.status not in REFUSALS:
+            self.unexpected.append((transfer, f"got status {response.status} {response.body[:300]!r}"))
 
     def calm(self):
-        """All processes are there and serve."""
+        """Waits until every sidecar serves again."""
         last = []
 
         def serves(number):
             probe = Transfer(f"{self.name}-probe-{number}-{time.monotonic_ns()}", random.Random(0))
-            client = self.send(probe, number, PATIENCE)
+            client = self.send(probe, number, TIMEOUT)
             if client:
                 client.close()
             last[:] = [what for *_, what in probe.history]
@@ -340,7 +354,8 @@ class Run:
 
         for number, sidecar in enumerate(self.world.sidecars):
             try:
-                # One request shows that one worker serves: each has its own connection to Redis, which waits between two attempts.
+                # One request shows that one worker serves: each has its own connection to Redis, which waits
+                # between two attempts.
                 if self.world.store.redis:
                     wait_until(lambda one=sidecar: reaches_redis(one), 30)
                 wait_until(lambda n=number: serves(n), 30)
@@ -349,7 +364,7 @@ class Run:
                                      f"{self.world.sidecars[number].log()}") from None
 
     def ask_again(self):
-        """Each key once more, of any sidecar: what was answered is still answered, and what is open may be told now."""
+        """Resends each key to a random sidecar. A success must be replayed, and an open key may settle."""
         shared = iter(list(self.transfers))
         lock = threading.Lock()
 
@@ -362,18 +377,20 @@ class Run:
                 if transfer is None:
                     break
                 number = rng.randrange(len(self.world.sidecars))
-                told = len(transfer.successes)
-                client = self.send(transfer, number, PATIENCE, kept.pop(number, None))
-                # A kept connection may have ended, and a sidecar may notice only now that its Redis did. Nothing fails any more.
-                until = time.monotonic() + PATIENCE
-                while (client is None or transfer.history[-1][3].startswith("503")) and time.monotonic() < until:
+                observed = len(transfer.successes)
+                client = self.send(transfer, number, TIMEOUT, kept.pop(number, None))
+                # A kept connection may have ended, and a sidecar may notice only now that its Redis did.
+                # Nothing fails any more.
+                until = time.monotonic() + TIMEOUT
+                while (client is None
+                       or transfer.history[-1][3].startswith("503")) and time.monotonic() < until:
                     if client:
                         client.close()
-                    client = self.send(transfer, number, PATIENCE)
+                    client = self.send(transfer, number, TIMEOUT)
                 if client:
                     kept[number] = client
-                if told and len(transfer.successes) == told and not self.options.broken:
-                    self.odd.append((transfer, "was answered with success, and later with none"))
+                if observed and len(transfer.successes) == observed and not self.options.broken:
+                    self.unexpected.append((transfer, "got a success, but a later retry did not"))
             for client in kept.values():
                 client.close()
 
@@ -385,7 +402,7 @@ class Run:
 
 
 def check(options):
-    """Runs it all; a summary, with the violations as sentences with the history of their keys."""
+    """Runs the test. Returns a summary, and the violations with the history of their keys."""
     with World(options) as world:
         run = Run(world, options)
         began = time.monotonic()
@@ -400,25 +417,30 @@ def check(options):
                 raise client.error
         run.calm()
         run.ask_again()
-        for sidecar in world.sidecars:  # what they still do for clients that left is done then
+        # Draining completes the requests of clients that have left.
+        for sidecar in world.sidecars:
             sidecar.signal(signal.SIGTERM)
         for sidecar in world.sidecars:
             sidecar.wait()
-        # One connection more, behind all that the ledger has been sent: it has one loop, and answers after 3 ms.
+        # The ledger has one event loop and responds after 3 ms, so this request follows all earlier ones.
         with RawClient(world.ledger.port) as client:
             client.request(b"GET /accounts/1 HTTP/1.1\r\nHost: ledger\r\nConnection: close\r\n\r\n")
         effects = world.ledger.effects()
         found = {}
-        for transfer, sentence in run.odd + [(one, sentence) for one in run.transfers for sentence in one.violations(effects[one.key])]:
+        for transfer, sentence in run.unexpected + [(one, sentence) for one in run.transfers
+                                                    for sentence in one.violations(effects[one.key])]:
             found.setdefault(transfer, []).append(sentence)
         return {
-            "store": options.store, "sidecars": options.sidecars, "seed": options.seed, "seconds": round(time.monotonic() - began, 1),
+            "store": options.store,
+            "sidecars": options.sidecars, "seed": options.seed, "seconds": round(time.monotonic() - began, 1),
             "transfers": len(run.transfers), "succeeded": sum(bool(t.successes) for t in run.transfers),
-            "unknown": sum(t.unknown and not t.successes for t in run.transfers), "open": sum(not t.settled for t in run.transfers),
-            "requests": sum(t.sent for t in run.transfers), "duplicates": sum(max(0, t.sent - 1) for t in run.transfers),
-            "replays": run.answers["replayed"], "conflicts": run.answers[409] - run.answers["unknown"], "unanswered": run.answers["none"],
-            "refused": sum(run.answers[code] for code in (502, 503, 504)), "effects": sum(effects.values()), "kills": killer.kills,
-            "pauses": killer.pauses, "violations": len(found),  # keys
+            "unknown": sum(t.unknown and not t.successes for t in run.transfers),
+            "open": sum(not t.settled for t in run.transfers), "requests": sum(t.sent for t in run.transfers),
+            "duplicates": sum(max(0, t.sent - 1) for t in run.transfers),
+            "replays": run.responses["replayed"],
+            "conflicts": run.responses[409] - run.responses["unknown"], "no response": run.responses["none"],
+            "refused": sum(run.responses[code] for code in (502, 503, 504)), "effects": sum(effects.values()),
+            "kills": killer.kills, "pauses": killer.pauses, "violations": len(found),  # keys
         }, [describe(transfer, sentences, killer, began) for transfer, sentences in found.items()]
 
 
@@ -431,14 +453,18 @@ def describe(transfer, sentences, killer, zero):
 
 
 def parse(arguments):
-    parser = argparse.ArgumentParser(description="Checks from the clients' side that no key takes effect twice while everything is killed.")
+    parser = argparse.ArgumentParser(description="Checks from the clients' side that no key takes effect "
+                                     "twice while everything is killed.")
     parser.add_argument("--seed", type=int, default=None, help="default: a random one, which is printed")
-    parser.add_argument("--transfers", type=int, default=None, help="how many keys (default 3000, without a bound when --seconds is given)")
+    parser.add_argument("--transfers", type=int, default=None,
+                        help="how many keys (default 3000, without a bound when --seconds is given)")
     parser.add_argument("--seconds", type=float, default=None, help="no new keys after this time")
     parser.add_argument("--store", choices=["log", "redis", "memory"], default="log")
-    parser.add_argument("--sidecars", type=int, default=None, help="that share Redis (default 3); always 1 for the others")
+    parser.add_argument("--sidecars", type=int, default=None,
+                        help="that share Redis (default 3); always 1 for the others")
     parser.add_argument("--clients", type=int, default=12)
-    parser.add_argument("--break", dest="broken", choices=["unprotected", "forgetful"], default=None, help="this must be found out")
+    parser.add_argument("--break", dest="broken", choices=["unprotected", "forgetful"], default=None,
+                        help="this must be found out")
     options = parser.parse_args(arguments)
     if options.broken == "forgetful":
         options.store = "memory"

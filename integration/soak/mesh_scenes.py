@@ -1,13 +1,17 @@
-"""Scenes of test_gossip.py that need a machine for each sidecar: `python3 -m soak.mesh_scenes SCENE`. Exit 3: there are no network namespaces."""
+"""The scenes of test_gossip.py that need a network namespace for each sidecar.
+
+  python3 -m soak.mesh_scenes SCENE
+
+Exit code 3 means that network namespaces are unavailable.
+"""
 import socketserver
 import sys
 import threading
 import time
 
-from harness import links
+from harness import RUNNING, links, toml_table
 from harness.gossip_group import KEY, Member, OnMachine, agree, cut, running
-from harness import RUNNING
-from harness.sidecar import cluster, route, toml_table, wait_until
+from harness.sidecar import cluster, route, wait_until
 
 
 def a_cut_network_heals(network, start):
@@ -15,7 +19,8 @@ def a_cut_network_heals(network, start):
                                for name, machine in zip("abcde", network.ports[1:])]
     agree(members)
     cut(network, [a], [b])
-    wait_until(lambda: f"a at {a.gossip_at} cannot reach b at {b.gossip_at}" in a.log(), 60, "the pair in the log")
+    wait_until(lambda: f"a at {a.gossip_at} cannot reach b at {b.gossip_at}" in a.log(), 60,
+               "the pair in the log")
     assert not any(": dead" in member.log() for member in members)
 
     network.heal()
@@ -46,17 +51,21 @@ def one_prober_checks_for_all_and_a_bad_one_does_no_harm(network, start):
         def handle(self):
             self.request.recv(4096)
             asked.append(names[self.client_address[0]])
-            self.request.sendall(b"HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n" % (503 if asked[-1] in failing else 200))
+            self.request.sendall(b"HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n"
+                                 % (503 if asked[-1] in failing else 200))
 
     def only(name):
         asked.clear()
         wait_until(lambda: asked[-4:] == [name] * 4, 30, f"checks by {name} alone")
 
     def states(*wanted):
-        wait_until(lambda: tuple(state for one in members for state in one.endpoints("app").values()) == wanted, 30, wanted)
+        wait_until(lambda: tuple(state for one in members for state in one.endpoints("app").values())
+                   == wanted, 30, wanted)
 
-    threading.Thread(target=socketserver.TCPServer(("", 3000), Application).serve_forever, daemon=True).start()
-    checked = cluster("app", f"{links.address(0)}:3000", health={"interval": "200ms", "timeout": "200ms", "prober": "emergent-leader"})
+    threading.Thread(target=socketserver.TCPServer(("", 3000), Application).serve_forever,
+                     daemon=True).start()
+    checked = cluster("app", f"{links.address(0)}:3000",
+                      health={"interval": "200ms", "timeout": "200ms", "prober": "emergent-leader"})
     members = []
     for name, machine in zip("zab", network.ports[1:]):
         members.append(start(Member(name, members[:1], machine=machine, more=checked)))
@@ -83,7 +92,8 @@ class Voter(OnMachine):
         members = {other: f"{links.address(number)}:7000" for number, other in enumerate("abc", 1)}
         self.body = (toml_table("[node]", {"name": name, "state": str(self.directory / "state")})
                      + toml_table("[leadership.g]", {"secret": KEY, "lease": "2s", "members": members})
-                     + route(cluster="app", leader_guard="g") + cluster("app", self.admin_port, health={"path": "/live"}))
+                     + route(cluster="app", leader_guard="g")
+                     + cluster("app", self.admin_port, health={"path": "/live"}))
 
     def ready(self):
         return "admin on" in self.log()
@@ -97,11 +107,11 @@ def two_processes_of_one_name_never_both_lead(network, start):
     voters = [start(Voter(name, machine)) for name, machine in zip("abc", network.ports[1:])]
     first, = wait_until(lambda: [one for one in voters if one.token()], 30, "a leader")
     others = [one for one in voters if one is not first]
-    twin = start(Voter(first.member, network.ports[4]))
+    duplicate = start(Voter(first.member, network.ports[4]))
 
     def leader():
         # A member with the same token in two rounds has led all the time between them.
-        rounds = [{(one, token) for one in (*voters, twin) if (token := one.token())} for _ in range(2)]
+        rounds = [{(one, token) for one in (*voters, duplicate) if (token := one.token())} for _ in range(2)]
         steady = rounds[0] & rounds[1]
         assert len(steady) <= 1, "two processes lead"
         time.sleep(0.05)
@@ -110,16 +120,19 @@ def two_processes_of_one_name_never_both_lead(network, start):
     end = time.monotonic() + 7
     wait_until(lambda: leader() in others and time.monotonic() > end, 40, "the lead of another member")
     for one in others:
-        line, = (line for line in one.log().splitlines() if f"two processes run as member {first.member}" in line)
+        line, = (line
+                 for line in one.log().splitlines() if f"two processes run as member {first.member}" in line)
         assert f"{links.address(first.machine.number)}:7000" in line and f"{links.address(4)}:7000" in line
     # The name counts again when one process is left: no majority exists without it.
-    twin.kill()
+    duplicate.kill()
     wait_until(lambda: [one for one in others if one.token()])[0].kill()
-    wait_until(lambda: any(one.alive() and one.token() for one in voters), 60, "a leader with the vote of that name")
+    wait_until(lambda: any(one.alive() and one.token() for one in voters), 60,
+               "a leader with the vote of that name")
 
 
-SCENES = {scene.__name__: scene for scene in (a_cut_network_heals, one_prober_checks_for_all_and_a_bad_one_does_no_harm,
-                                              two_processes_of_one_name_never_both_lead)}
+SCENES = {scene.__name__: scene
+          for scene in (a_cut_network_heals, one_prober_checks_for_all_and_a_bad_one_does_no_harm,
+                        two_processes_of_one_name_never_both_lead)}
 
 
 def main():

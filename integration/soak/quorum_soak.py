@@ -1,9 +1,9 @@
-"""quorum_view.py for hours: so many failures of one kind (or of several), in rounds with a new cluster and a new seed each.
+"""Runs quorum_view.py for hours, in rounds that each have a new cluster and a new seed.
 
   python3 -m soak.quorum_soak --faults kill --cycles 1000 [--round 25] [--seed N]
 
-A cycle is one failure with all that follows from it: nodes end and start again, or are let go on. Ends with the first violation, and
-prints how to run that round again. OUTRIDER_BIN, OUTRIDER_FAULTY_DISK and OUTRIDER_FAULTY_CLOCK as for quorum_view.py.
+A cycle is one fault and its recovery. The run stops at the first violation and prints how to repeat that
+round. The environment variables are those of quorum_view.py.
 """
 import argparse
 import collections
@@ -18,7 +18,8 @@ TOTALS = ("nodes killed", "disks cut off", "calls", "acknowledged", "unknown", "
 
 
 def main(arguments):
-    parser = argparse.ArgumentParser(description="Many failures of a quorum, round after round, each judged by quorum_view.py.")
+    parser = argparse.ArgumentParser(
+        description="Many failures of a quorum, round after round, each judged by quorum_view.py.")
     parser.add_argument("--faults", default="kill")
     parser.add_argument("--cycles", type=int, default=50)
     parser.add_argument("--round", type=int, default=25, help="failures of one cluster before it is judged")
@@ -35,17 +36,21 @@ def main(arguments):
     longest = (0.0, "calm")
     while done < options.cycles:
         strikes = min(options.round, options.cycles - done)
-        again = ["--seed", str(seed), "--strikes", str(strikes), "--faults", options.faults, "--clients", str(options.clients)]
+        again = ["--seed", str(seed), "--strikes", str(strikes), "--faults", options.faults, "--clients",
+                 str(options.clients)]
         summary, found = quorum_view.check(quorum_view.parse(again))
         if found:
-            print("\n".join(found[:5]), f"VIOLATED; again with python3 -m soak.quorum_view {' '.join(again)}", sep="\n")
+            print("\n".join(found[:5]), f"VIOLATED; again with python3 -m soak.quorum_view {' '.join(again)}",
+                  sep="\n")
             return 1
         done += strikes
         seed += 1
         totals.update({name: summary[name] for name in TOTALS})
         longest = max(longest, (summary["longest without a write"], summary["in"]))
-        print(f"{done:6} cycles of {options.faults}: " + ", ".join(f"{name} {totals[name]}" for name in TOTALS)
-              + f", longest without a write {longest[0]} s ({longest[1]}), {time.monotonic() - began:.0f} s", flush=True)
+        print(f"{done:6} cycles of {options.faults}: "
+              + ", ".join(f"{name} {totals[name]}" for name in TOTALS)
+              + f", longest without a write {longest[0]} s ({longest[1]}), {time.monotonic() - began:.0f} s",
+              flush=True)
     return 0
 
 

@@ -1,13 +1,15 @@
-"""A short run of clients_view.py, and proof that it finds what it is there to find. At length: python3 -m soak.clients_view --help."""
+"""A short run of clients_view.py, and proof that it finds what it is there to find. At length: python3 -m
+soak.clients_view --help."""
 import pytest
 
-from soak import clients_view
 from harness import keyed
+from soak import clients_view
 
 
 def run(rng, *arguments, seconds=5):
     """The summary and the violations of a run of about so long."""
-    options = clients_view.parse(["--seed", str(rng.randrange(1 << 32)), "--seconds", str(seconds), "--clients", "6", *arguments])
+    options = clients_view.parse(["--seed", str(rng.randrange(1 << 32)), "--seconds", str(seconds),
+                                  "--clients", "6", *arguments])
     return clients_view.check(options)
 
 
@@ -19,7 +21,8 @@ def needs_redis(request):
 
 @pytest.mark.parametrize("store, sidecars", [("log", 1), ("redis", 3), ("memory", 1)])
 def test_at_most_once_from_the_clients_side(rng, report, store, sidecars):
-    summary, violations = run(rng, "--store", store, *(["--sidecars", str(sidecars)] if store == "redis" else []))
+    summary, violations = run(rng, "--store", store,
+                              *(["--sidecars", str(sidecars)] if store == "redis" else []))
     report.append("clients' view: " + ", ".join(f"{name} {value}" for name, value in summary.items()))
     assert not violations, "\n".join(violations[:3])
     # It has met what it is about.
@@ -32,11 +35,13 @@ def test_at_most_once_from_the_clients_side(rng, report, store, sidecars):
 def test_the_check_finds_a_broken_promise(rng, how):
     summary, violations = run(rng, "--break", how, seconds=2)
     assert summary["violations"] == len(violations) > 0, summary
-    assert any("took effect 2 times" in violation or "took effect 3 times" in violation for violation in violations), violations[0]
+    assert any("took effect 2 times" in violation or "took effect 3 times" in violation
+               for violation in violations), violations[0]
     assert "sidecar 0: 201" in violations[0], "with its history"
 
 
 def test_a_violation_is_an_exit_code(capfd):
-    assert clients_view.main(["--seed", "1", "--transfers", "20", "--clients", "4", "--break", "unprotected"]) == 1
+    assert clients_view.main(["--seed", "1", "--transfers", "20", "--clients", "4", "--break",
+                              "unprotected"]) == 1
     said = capfd.readouterr().out
     assert said.startswith("seed 1\n") and "VIOLATED; again with --seed 1" in said

@@ -1,7 +1,10 @@
-"""All features at once: a calling sidecar in front of a guarded service of three, while operators and failures take turns.
+"""All features at once: a calling sidecar in front of a guarded service of three, while operators and
+failures take turns.
 
-The caller finds the members by the registry or by gossip, and reaches them by mutual TLS with either protocol. Keys live in Redis.
-OUTRIDER_SEED repeats the choices of a run, and OUTRIDER_EVERYTHING_SECONDS makes it longer (`scripts/soak everything`).
+The caller finds the members by the registry or by gossip, and reaches them by mutual TLS with either
+protocol. Keys live in Redis.
+OUTRIDER_SEED repeats the choices of a run, and OUTRIDER_EVERYTHING_SECONDS makes it longer (`scripts/soak
+everything`).
 """
 import collections
 import concurrent.futures
@@ -13,6 +16,7 @@ import signal
 import threading
 import time
 
+from harness import free_port, toml_table
 from harness.coordination import KINDS
 from harness.exposition import scrape
 from harness.gossip_group import KEY
@@ -21,9 +25,9 @@ from harness.http2_upstream import Http2Upstream
 from harness.keyed import StoreKind
 from harness.ledger_group import NAMES, SECRET
 from harness.pki import ADMIN, LEDGER, ROOT, WEB, TlsSidecar
-from harness.resilience import AMPLE
-from harness.service import PATIENCE, Command, eventually
-from harness.sidecar import PROGRAM, app, cluster, free_port, request_bytes, route, toml_table
+from harness.resilience import GENEROUS_RETRY
+from harness.service import POLL_INTERVAL, TIMEOUT, Command
+from harness.sidecar import PROGRAM, app, cluster, request_bytes, route, wait_until
 from harness.wire import Truncated
 
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0))
@@ -38,10 +42,13 @@ class Node(TlsSidecar):
 
     def __init__(self, world, member, service, own, **options):
         super().__init__("", own=own, workers=2, drain={"timeout": "2s"}, **options)
-        self.world, self.rng, self.member, self.service, self.identity = world, world.rng, member, service, own.name
-        self.fixed = (toml_table("[node]", {"name": member, "service": service, "address": "127.0.0.1", "state": str(self.directory / "state")})
+        self.world, self.rng, self.member, self.service, self.identity = (world, world.rng, member, service,
+                                                                          own.name)
+        self.fixed = (toml_table("[node]", {"name": member, "service": service,
+                                            "address": "127.0.0.1", "state": str(self.directory / "state")})
                       + toml_table("[control]", {"endpoints": world.quorum.endpoints.split(",")})
-                      + toml_table("[gossip]", {"listen": world.gossip[member], "join": list(world.gossip.values()), "keys": [KEY]}))
+                      + toml_table("[gossip]", {"listen": world.gossip[member],
+                                                "join": list(world.gossip.values()), "keys": [KEY]}))
 
     def text(self):
         return super().text() + self.fixed + self.routes()
@@ -60,36 +67,45 @@ class Caller(Node):
     def routes(self):
         pick = self.rng.choice
         name = pick("ab")
-        return (route("safe", match={"path_prefix": "/safe"}, cluster=name, safe=True, retry=AMPLE, hedge={"after": "10ms"}, collapse={},
-                      mirror={"cluster": name})
-                + route(cluster=name, retry=AMPLE)
-                + cluster(name, discover=pick(["registry:ledger", "gossip:ledger"]), tls="mutual", server_name=LEDGER.name,
-                          protocol=pick(["http1", "http2"]), idle_timeout=pick(["20ms", "1m"]), limits={"max_connections": pick([0, 8])}))
+        return (route("safe", match={"path_prefix": "/safe"}, cluster=name, safe=True,
+                      retry=GENEROUS_RETRY, hedge={"after": "10ms"}, collapse={}, mirror={"cluster": name})
+                + route(cluster=name, retry=GENEROUS_RETRY)
+                + cluster(name, discover=pick(["registry:ledger", "gossip:ledger"]),
+                          tls="mutual", server_name=LEDGER.name, protocol=pick(["http1", "http2"]),
+                          idle_timeout=pick(["20ms", "1m"]), limits={"max_connections": pick([0, 8])}))
 
 
 class Member(Node):
-    """Has two applications, one for each protocol. Both answer with the request's name."""
+    """Has two applications, one for each protocol. Both respond with the request's name."""
 
     def __init__(self, world, member):
-        self.http1, self.http2 = world.enter_context(app(script=self.serve_http1)), world.enter_context(Http2Upstream(self.serve_http2))
-        super().__init__(world, member, "ledger", LEDGER, environment={"HTTP1": str(self.http1.port), "HTTP2": str(self.http2.port)})
-        self.fixed += world.store.table() + toml_table("[leadership.ledger]", {"secret": SECRET, "lease": "2s", "hold": "5s", **world.agreement})
+        self.http1, self.http2 = (world.enter_context(app(script=self.serve_http1)),
+                                  world.enter_context(Http2Upstream(self.serve_http2)))
+        super().__init__(world, member, "ledger", LEDGER,
+                         environment={"HTTP1": str(self.http1.port), "HTTP2": str(self.http2.port)})
+        self.fixed += world.store.table() + toml_table(
+            "[leadership.ledger]", {"secret": SECRET, "lease": "2s", "hold": "5s", **world.agreement})
 
     def routes(self):
         pick = self.rng.choice
-        keys = {"leader_guard": "ledger", "idempotency": {"store": "keys"}, "callers": pick([[WEB.name], [ADMIN.name, WEB.name], ["*"]])}
+        keys = {"leader_guard": "ledger", "idempotency": {"store": "keys"},
+                "callers": pick([[WEB.name], [ADMIN.name, WEB.name], ["*"]])}
         return (route("calls", match={"headers": {"x-by": "grpc"}}, cluster="http2", **keys)
                 + route(cluster=pick(["http1", "http2"]), **keys)
-                + cluster("http1", "127.0.0.1:${HTTP1}", health=HEALTH, channel={"mode": pick(["pooled", "pipelined"])})
-                + cluster("http2", "127.0.0.1:${HTTP2}", health=HEALTH, protocol="http2", idle_timeout=pick(["20ms", "1m"])))
+                + cluster("http1", "127.0.0.1:${HTTP1}",
+                          health=HEALTH, channel={"mode": pick(["pooled", "pipelined"])})
+                + cluster("http2", "127.0.0.1:${HTTP2}", health=HEALTH, protocol="http2",
+                          idle_timeout=pick(["20ms", "1m"])))
 
     def execute(self, path, body, field):
         name = body.strip() or path
-        self.world.executed.append(Execution(name, self.member, int(field("outrider-fencing-token")), field("outrider-caller")))
+        self.world.executed.append(Execution(name, self.member, int(field("outrider-fencing-token")),
+                                             field("outrider-caller")))
         return name, random.Random(name).choice([0, 0, 0.02, 0.2])
 
     def serve_http1(self, exchange):
-        name, delay = self.execute(exchange.request.target, exchange.read_body(), lambda field: exchange.request.one(field).decode())
+        name, delay = self.execute(exchange.request.target, exchange.read_body(),
+                                   lambda field: exchange.request.one(field).decode())
         time.sleep(delay)
         exchange.reply(body=name)
 
@@ -103,18 +119,22 @@ class World(contextlib.ExitStack):
     def build(self, rng):
         self.rng, self.executed, self.succeeded, self.commands = rng, [], [], []
         self.stopping = threading.Event()
-        self.quorum, self.store = self.enter_context(KINDS["outrider"](size=1)), self.enter_context(StoreKind("redis"))
+        self.quorum, self.store = (self.enter_context(KINDS["outrider"](size=1)),
+                                   self.enter_context(StoreKind("redis")))
         self.gossip = {name: f"127.0.0.1:{free_port()}" for name in (*NAMES, "web-0")}
-        self.agreement = rng.choice([{"backend": "control"}, {"members": {name: f"127.0.0.1:{free_port()}" for name in NAMES}}])
+        self.agreement = rng.choice([{"backend": "control"},
+                                     {"members": {name: f"127.0.0.1:{free_port()}" for name in NAMES}}])
         self.members = [self.enter_context(Member(self, name)) for name in NAMES]
         self.caller = self.enter_context(Caller(self))
         self.nodes = [*self.members, self.caller]
-        eventually(lambda: all(node.admin("/ready").status == 200 for node in self.nodes), "the readiness of all")
+        wait_until(lambda: all(node.admin("/ready").status == 200 for node in self.nodes), TIMEOUT,
+                   "the readiness of all", POLL_INTERVAL)
 
     # ---- clients: each way returns the body of a success, or None ----
 
     def by_grpc(self, through, rng, name, body, key):
-        running = begin(through, body, name, PATIENCE, wait_for_ready=True, x_by="grpc", **({"idempotency_key": key} if key else {}))
+        running = begin(through, body, name, TIMEOUT, wait_for_ready=True, x_by="grpc",
+                        **({"idempotency_key": key} if key else {}))
         if rng.random() < 0.1:
             time.sleep(rng.random() / 50)
             running.cancel()
@@ -123,16 +143,17 @@ class World(contextlib.ExitStack):
         return b"".join(got.messages) if got.code == 0 else None
 
     def by_http(self, _, rng, name, body, key):
-        data = request_bytes(name) if "safe" in name else request_bytes(name, "test", [("Idempotency-Key", key)] * bool(key), "POST", body)
-        with contextlib.suppress(ConnectionError, Truncated), self.caller.client(patience=PATIENCE) as client:
+        data = (request_bytes(name) if "safe" in name
+                else request_bytes(name, "test", [("Idempotency-Key", key)] * bool(key), "POST", body))
+        with contextlib.suppress(ConnectionError, Truncated), self.caller.client(timeout=TIMEOUT) as client:
             for piece in (data[:-3], data[-3:]):
                 client.send(piece)
                 time.sleep(rng.choice([0] * 8 + [0.01, 0.3]))
                 if rng.random() < 0.05:
                     return None
-            answer = client.response()
-            assert answer.status in (200, 409, 502, 503, 504), answer
-            return answer.body if answer.status == 200 else None
+            response = client.response()
+            assert response.status in (200, 409, 502, 503, 504), response
+            return response.body if response.status == 200 else None
 
     def client(self, way, through, rng):
         while not self.stopping.wait(0.2):
@@ -141,22 +162,24 @@ class World(contextlib.ExitStack):
             body = name.encode().rjust(rng.choice([0] * 6 + [20_000, 90_000]))
             for key in [number] * 2 if kind == "keyed" else [None]:
                 began = time.monotonic()
-                answer = way(through, rng, name, body, key)
-                assert time.monotonic() - began < 0.9 * PATIENCE, f"{name} hung"
-                assert answer in (None, name.encode())
-                if answer:
-                    self.succeeded.append(Success(answer, first, time.monotonic()))
+                response = way(through, rng, name, body, key)
+                assert time.monotonic() - began < 0.9 * TIMEOUT, f"{name} hung"
+                assert response in (None, name.encode())
+                if response:
+                    self.succeeded.append(Success(response, first, time.monotonic()))
 
     # ---- events ----
 
     def leader(self):
-        return eventually(lambda: next((one for one in self.members if one.admin("/leader/ledger").status == 200), None), "a leader")
+        return wait_until(lambda: next((one for one in self.members if one.admin("/leader/ledger").status
+                                        == 200), None), TIMEOUT, "a leader", POLL_INTERVAL)
 
     def roll_out(self, node, how=("--now",)):
         """Goes on in the background, so later events may refuse or undo it."""
         path = node.directory / f"version-{len(self.commands)}.toml"
         path.write_text(node.routes())
-        self.commands.append(Command([PROGRAM, "ctl", "--endpoints", self.quorum.endpoints, "rollout", "apply", path, "--service", node.service, *how]))
+        self.commands.append(Command([PROGRAM, "ctl", "--endpoints", self.quorum.endpoints, "rollout",
+                                      "apply", path, "--service", node.service, *how]))
         self.callback(shutil.rmtree, self.commands[-1].directory)
         self.callback(self.commands[-1].kill)
         return self.commands[-1].start()
@@ -167,8 +190,9 @@ class World(contextlib.ExitStack):
     def reload(self, node):
         if node is not self.caller:
             node.inbound["tls"] = self.rng.choice(["mutual", "optional"])
-        status, answer = node.reload()
-        assert status == 200 or "rollout is under way" in str(answer) or "still waits" in str(answer), answer
+        status, response = node.reload()
+        assert status == 200 or "rollout is in progress" in str(response) or "still waits" in str(response), \
+               response
 
     def renew(self, node):
         node.mount(ROOT.issue(node.identity))
@@ -178,7 +202,7 @@ class World(contextlib.ExitStack):
 
     def drain(self, node):
         node.signal(signal.SIGTERM)
-        assert node.wait(PATIENCE) == 0, node.log()
+        assert node.wait(TIMEOUT) == 0, node.log()
         self.kill(node)
 
     def kill(self, node):
@@ -200,20 +224,24 @@ class World(contextlib.ExitStack):
             for node in self.nodes:
                 assert node.alive(), node.log()
             return len(self.succeeded) > enough
-        eventually(progress, "progress")
+        wait_until(progress, TIMEOUT, "progress", POLL_INTERVAL)
 
     def check(self):
         for command in self.commands:
             command.signal(signal.SIGINT)
-            assert command.wait(PATIENCE) in (0, 1, -signal.SIGINT)
+            assert command.wait(TIMEOUT) in (0, 1, -signal.SIGINT)
             print(*command.ends(command.child.returncode).splitlines()[-1:])
         for node in self.nodes:
-            eventually(lambda: not any(map(scrape(node).sum, (f"outrider_{name}" for name in GAUGES))), f"the calm of {node.member}")
+            wait_until(lambda: not any(map(scrape(node).sum, (f"outrider_{name}" for name in GAUGES))),
+                       TIMEOUT, f"the calm of {node.member}", POLL_INTERVAL)
         writes = [one for one in self.executed if b"safe" not in one.name]
-        assert [name for name, times in collections.Counter(one.name for one in writes).items() if times > 1] == []
+        assert [name for name, times in collections.Counter(one.name for one in writes).items()
+                if times > 1] == []
         assert {one.caller for one in self.executed} == {WEB.name}
-        assert len({(one.token, one.member) for one in self.executed}) == len({one.token for one in self.executed}), "two had one token"
-        # A paused leader may still deliver a write. But no success has a lower token than one that ended before it began.
+        assert (len({(one.token, one.member) for one in self.executed})
+                == len({one.token for one in self.executed})), "two had one token"
+        # A paused leader may still deliver a write. But no success has a lower token than one that ended
+        # before it began.
         tokens, highest = {one.name: one.token for one in writes}, 0
         for _, ends, name in sorted((at, ends, one.name) for one in self.succeeded if b"safe" not in one.name
                                     for ends, at in enumerate((one.began, one.ended))):
@@ -224,9 +252,11 @@ class World(contextlib.ExitStack):
 def test_everything_at_once(rng):
     with World() as world:
         world.build(rng)
-        events = [world.roll_out, world.try_out, world.reload, world.renew, world.transfer, world.drain, world.kill, world.pause]
+        events = [world.roll_out, world.try_out, world.reload, world.renew, world.transfer, world.drain,
+                  world.kill, world.pause]
         with channel(world.caller.port) as through, concurrent.futures.ThreadPoolExecutor(6) as threads:
-            clients = [threads.submit(world.client, way, through, random.Random(rng.random())) for way in [world.by_grpc, world.by_http] * 3]
+            clients = [threads.submit(world.client, way, through, random.Random(rng.random()))
+                       for way in [world.by_grpc, world.by_http] * 3]
             try:
                 for node in (world.caller, world.members[0]):
                     world.roll_out(node).ends(0)
@@ -234,7 +264,8 @@ def test_everything_at_once(rng):
                 while not world.stopping.is_set():
                     for event in rng.sample(events, len(events)):
                         node = rng.choice([*world.nodes, world.leader()])
-                        print(time.strftime("%T"), event.__name__, node.member, f"after {len(world.succeeded)} successes")
+                        print(time.strftime("%T"), event.__name__, node.member,
+                              f"after {len(world.succeeded)} successes")
                         event(node)
                         world.goes_on(clients)
                     if time.monotonic() > until:

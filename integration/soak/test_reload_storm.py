@@ -8,4 +8,4 @@ from soak.reload_storm import storm
 def test_reloads_under_load(seed):
     summary, findings = storm(12, seed, clients=6)
     assert not findings, "\n".join(findings)
-    assert summary["reloads"] > 10 and summary["answers"].get(200, 0) > 100, summary
+    assert summary["reloads"] > 10 and summary["responses"].get(200, 0) > 100, summary

@@ -1,9 +1,11 @@
-"""Clients that are slow on purpose are gone within 10 s, and while they are there everybody else is served at once.
+"""Clients that are slow on purpose are gone within 10 s, and while they are there every other client is
+served at once.
 
-Those that only drip, or do not read, are cut while connections are scarce: as many as half of the limit may stay.
+Those that only drip, or do not read, are cut while connections are scarce: as many as half of the limit may
+stay.
 
-OUTRIDER_SLOW_CONNECTIONS=4000 is the large version; the figures are printed after the results. Each test takes about
-10 s of waiting; those of slowhttptest (Debian's package) are left out where it is not installed.
+OUTRIDER_SLOW_CONNECTIONS=4000 is the large version; the figures are printed after the results. Each test
+takes about 10 s of waiting; those of slowhttptest (Debian's package) are left out where it is not installed.
 """
 import os
 import re
@@ -37,17 +39,21 @@ def sidecar():
     if hard < wanted:
         pytest.skip(f"{wanted} open files are needed, {hard} are allowed")
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), hard))
-    # The applications are sidecars, too: quick, patient, and no part of this process. The probe has one of its own.
-    patient = {"min_body_rate": "0", "min_read_rate": "0", "header_timeout": "2m", "idle_timeout": "2m", "body_idle_timeout": "2m"}
+    # The applications are sidecars, too: quick, patient, and no part of this process. The probe has one of
+    # its own.
+    patient = {"min_body_rate": "0", "min_read_rate": "0", "header_timeout": "2m", "idle_timeout": "2m",
+               "body_idle_timeout": "2m"}
 
     def application(body):
         return Sidecar(route("rest", respond={"body": body}), inbound=patient, log={"access": "off"})
 
     # Bodies go to one that waits for them.
-    with application("fast") as fast, application("b" * min(3_000_000, 1_800_000_000 // CONNECTIONS)) as big, app() as sink:
+    with application("fast") as fast, \
+         application("b" * min(3_000_000, 1_800_000_000 // CONNECTIONS)) as big, app() as sink:
         sink._listener.listen(4096)  # all of them at once
-        body = (route("probe", match={"path": "/probe"}, cluster="fast") + route("bodies", match={"methods": ["POST"]}, cluster="sink")
-                + route("rest", cluster="big") + cluster("fast", fast.port) + cluster("big", big.port) + cluster("sink", sink.port))
+        body = (route("probe", match={"path": "/probe"}, cluster="fast")
+                + route("bodies", match={"methods": ["POST"]}, cluster="sink") + route("rest", cluster="big")
+                + cluster("fast", fast.port) + cluster("big", big.port) + cluster("sink", sink.port))
         with Sidecar(body, workers=2, inbound=LISTENER, runtime={"max_connections": MAX_CONNECTIONS}) as one:
             yield one
 
@@ -74,7 +80,7 @@ class Probe:
         while not self.stopping.is_set():
             began = time.monotonic()
             try:
-                with RawClient(self.sidecar.port, patience=5) as client:
+                with RawClient(self.sidecar.port, timeout=5) as client:
                     status = ask(client, "/probe", last=True).status
             except (ProtocolError, OSError) as error:
                 status = repr(error)
@@ -84,7 +90,7 @@ class Probe:
                 self.bad.append((status, round(took, 3)))
             self.stopping.wait(max(0.0, PROBE_EVERY - took))
 
-    def verdict(self):
+    def assert_no_failures(self):
         assert len(self.took) >= 20
         assert not self.bad, f"{len(self.bad)} of {len(self.took)} probes: {self.bad[:5]}"
 
@@ -99,14 +105,15 @@ def open_connections(sidecar):
 
 
 class Attackers:
-    """CONNECTIONS sockets driven by one thread: each sends `drip()` once a second and reads as slowly as it is told to."""
+    """CONNECTIONS sockets driven by one thread: each sends `drip()` once a second and reads at the given
+    rate."""
 
     def __init__(self, sidecar, first, drip=None, receive_buffer=None, reads=True):
         self.sockets = {}
         self.drip = drip
         self.reads = reads
         self.gone = []
-        self.answers = []
+        self.responses = []
         self.stopping = False
         for _ in range(CONNECTIONS):
             sock = socket.socket()
@@ -119,14 +126,14 @@ class Attackers:
             self.sockets[sock.fileno()] = sock
         self.began = time.monotonic()
 
-    def run(self, patience):
-        """Until every one has been closed by the sidecar; False when some are left after `patience`."""
+    def run(self, timeout):
+        """Until every one has been closed by the sidecar; False when some are left after `timeout`."""
         poller = select.poll()
         events = select.POLLIN | select.POLLRDHUP if self.reads else 0
         for number in self.sockets:
             poller.register(number, events)
         next_drip = time.monotonic() + 1
-        while self.sockets and not self.stopping and time.monotonic() - self.began < patience:
+        while self.sockets and not self.stopping and time.monotonic() - self.began < timeout:
             for number, event in poller.poll(100):
                 self._event(poller, number, event)
             if self.drip and time.monotonic() >= next_drip:
@@ -153,7 +160,7 @@ class Attackers:
         except OSError:
             data = b""
         if data:
-            self.answers.append(data[:12])
+            self.responses.append(data[:12])
         else:
             self._end(poller, number)
 
@@ -168,7 +175,8 @@ class Attackers:
 
 
 def attack(sidecar, report, title, left=2, **options):
-    """Own sockets: the verdict is that of the clients AND of the sidecar's own count. `left`: so many may stay, the probe's own included."""
+    """Own sockets: the result depends on the clients AND on the sidecar's own count. `left`: so many may
+    stay, the probe's own included."""
     with Probe(sidecar) as probe:
         attackers = Attackers(sidecar, **options)
         try:
@@ -176,9 +184,10 @@ def attack(sidecar, report, title, left=2, **options):
             watch_until_gone(sidecar, attackers, left)
         finally:
             attackers.close()
-    report.append(f"slow: {title}: {CONNECTIONS} connections, all gone after {attackers.last:.1f} s; {probe.figures()}")
+    report.append(
+        f"slow: {title}: {CONNECTIONS} connections, all gone after {attackers.last:.1f} s; {probe.figures()}")
     assert attackers.last <= GONE + SLACK, attackers.last
-    probe.verdict()
+    probe.assert_no_failures()
     return attackers
 
 
@@ -198,8 +207,9 @@ def watch_until_gone(sidecar, attackers, left):
 
 
 def test_heads_that_never_end(sidecar, report):
-    attackers = attack(sidecar, report, "head, a line a second", first=b"GET / HTTP/1.1\r\nHost: test\r\n", drip=b"X-a: b\r\n")
-    assert attackers.answers.count(b"HTTP/1.1 408") >= CONNECTIONS * 0.9, "they are told why"
+    attackers = attack(sidecar, report, "head, a line a second", first=b"GET / HTTP/1.1\r\nHost: test\r\n",
+                       drip=b"X-a: b\r\n")
+    assert attackers.responses.count(b"HTTP/1.1 408") >= CONNECTIONS * 0.9, "they are told why"
 
 
 def test_connections_that_say_nothing(sidecar, report):
@@ -208,8 +218,9 @@ def test_connections_that_say_nothing(sidecar, report):
 
 def test_bodies_that_drip(sidecar, report):
     attackers = attack(sidecar, report, "body, 10 bytes a second", left=MAY_DRIP,
-                       first=b"POST / HTTP/1.1\r\nHost: test\r\nContent-Length: 100000\r\n\r\n", drip=b"0123456789")
-    assert attackers.answers.count(b"HTTP/1.1 408") >= CONNECTIONS - MAY_DRIP
+                       first=b"POST / HTTP/1.1\r\nHost: test\r\nContent-Length: 100000\r\n\r\n",
+                       drip=b"0123456789")
+    assert attackers.responses.count(b"HTTP/1.1 408") >= CONNECTIONS - MAY_DRIP
 
 
 def test_chunks_that_drip(sidecar, report):
@@ -222,7 +233,7 @@ def test_readers_that_do_not_read(sidecar, report):
            first=b"GET /big HTTP/1.1\r\nHost: test\r\n\r\n", receive_buffer=4096, reads=False)
 
 
-# ---- Debian's slowhttptest ---------------------------------------------------------------------------------------------------------
+# ---- Debian's slowhttptest ---------------------------------------------------------------------------------
 
 ATTACKS = {
     "headers": ["-H", "-i", "2"],
@@ -237,13 +248,14 @@ def test_slowhttptest(sidecar, report, kind, tmp_path):
     if not program:
         pytest.skip("no slowhttptest on this machine")
     url = f"http://127.0.0.1:{sidecar.port}/{'big' if kind == 'read' else ''}"
-    command = [program, *ATTACKS[kind], "-c", str(CONNECTIONS), "-r", str(CONNECTIONS), "-l", "14", "-p", "5", "-u", url,
-               "-g", "-o", str(tmp_path / "figures")]
+    command = [program, *ATTACKS[kind], "-c", str(CONNECTIONS), "-r", str(CONNECTIONS), "-l", "14", "-p", "5",
+               "-u", url, "-g", "-o", str(tmp_path / "figures")]
     left = 2 if kind == "headers" else MAY_DRIP
     with Probe(sidecar) as probe:
-        child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                                 env={**os.environ, "TERM": "dumb"})
-        seen = threading.Thread(target=lambda: setattr(child, "text", child.stdout.read().decode(errors="replace")), daemon=True)
+        child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+                                 stderr=subprocess.STDOUT, env={**os.environ, "TERM": "dumb"})
+        seen = threading.Thread(
+            target=lambda: setattr(child, "text", child.stdout.read().decode(errors="replace")), daemon=True)
         seen.start()
         began = time.monotonic()
         peak, peak_at = 0, 0.0
@@ -268,6 +280,7 @@ def test_slowhttptest(sidecar, report, kind, tmp_path):
     said = re.sub(r"\x1b\[[0-9;]*m", "", getattr(child, "text", ""))
     assert peak >= CONNECTIONS * 0.5, f"only {peak} connections came:\n{said[-1500:]}"
     assert gone is not None, f"{open_connections(sidecar)} connections are left"
-    report.append(f"slow: slowhttptest {kind}: {peak} connections at the peak, all gone {gone - peak_at:.1f} s after it; {probe.figures()}")
+    report.append(f"slow: slowhttptest {kind}: {peak} connections at the peak, "
+                  f"all gone {gone - peak_at:.1f} s after it; {probe.figures()}")
     assert gone - peak_at <= GONE + SLACK, (gone, peak_at)  # the last of them came at the peak
-    probe.verdict()
+    probe.assert_no_failures()

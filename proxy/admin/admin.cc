@@ -13,12 +13,12 @@ namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
-constexpr std::size_t kConnectionsMax = 256;  // a port
-constexpr Duration kIdle = 60s;
-constexpr Duration kStatusIdle = 5s;           // `status_listen` is open to more peers
-constexpr std::uint64_t kBodyMax = 64 * 1024;  // read and thrown away
+constexpr std::size_t kConnectionsMax = 256;  // for each port
+constexpr Duration kAdminIdleTimeout = 60s;
+constexpr Duration kStatusIdleTimeout = 5s;    // `status_listen` faces more peers
+constexpr std::uint64_t kBodyMax = 64 * 1024;  // read and discarded
 
-// A client of a Unix socket is on this machine, too, and the file's permissions let it in.
+// A client of a Unix socket is local, too, and the file's permissions have admitted it.
 bool is_local(std::string_view ip) {
     return ip.substr(0, 4) == "127." || ip == "::1" || ip == "unix:";
 }
@@ -26,15 +26,16 @@ bool is_local(std::string_view ip) {
 http::ServerLimits port_limits(bool status_only) {
     http::ServerLimits limits;
     limits.header_timeout = 10s;
-    limits.idle_timeout = status_only ? kStatusIdle : kIdle;
+    limits.idle_timeout = status_only ? kStatusIdleTimeout : kAdminIdleTimeout;
     limits.body_idle_timeout = 10s;
-    limits.http2 = false;  // the bound on connections also bounds the pages being made
+    // With HTTP/1 only, the connection limit also bounds how many pages are built at once.
+    limits.http2 = false;
     return limits;
 }
 
 }  // namespace
 
-// ---- the connections -------------------------------------------------------------------------------------------------
+// ---- connections ----
 
 class Admin::AdminExchange final : public http::RequestHandler {
   public:
@@ -44,41 +45,41 @@ class Admin::AdminExchange final : public http::RequestHandler {
   private:
     void on_request() override {
         if (client_.request_complete()) {
-            answer();
+            dispatch();
         } else if (client_.request().content_length > kBodyMax) {
-            send(admin_problem(413, "no body is wanted here"));
+            send(admin_problem(413, "admin requests take no body"));
         } else {
-            client_.ask_for_body();
+            client_.send_continue();
         }
     }
     void on_request_body(std::span<const std::string_view>) override {
         if (client_.request_bytes() > kBodyMax && !client_.response_started())
-            send(admin_problem(413, "no body is wanted here"));
+            send(admin_problem(413, "admin requests take no body"));
     }
     void on_request_end(std::span<const http::Field>) override {
-        if (!client_.response_started()) answer();
+        if (!client_.response_started()) dispatch();
     }
     void on_bad_request(int status, const char* reason) override {
         if (client_.response_started()) {
-            client_.cut();
+            client_.abort();
         } else {
             send(admin_problem(status, reason));
         }
     }
     void on_aborted(http::AbortReason) override { *alive_ = false; }
-    void on_over() override {
+    void on_closed() override {
         *alive_ = false;
         delete this;
     }
 
-    // Dropped fields count: who writes `Connection: Origin` still sent an Origin.
-    bool carries(std::string_view name) const {
+    // Dropped fields count: a client that writes `Connection: Origin` has still sent an Origin.
+    bool has_field(std::string_view name) const {
         for (const http::FieldRef& field : client_.request().all()) {
             if (iequals(client_.request().name(field), name)) return true;
         }
         return false;
     }
-    bool is_for_us() const {
+    bool has_own_host() const {
         if (status_only_) return true;
         for (const http::FieldRef& field : client_.request().all()) {
             if (field.id == http::FieldId::kHost && !admin_.is_own_name(client_.request().value(field)))
@@ -87,22 +88,23 @@ class Admin::AdminExchange final : public http::RequestHandler {
         return admin_.is_own_name(client_.request().authority());
     }
 
-    void answer() {
-        if (!is_for_us()) {
+    void dispatch() {
+        if (!has_own_host()) {
             send(admin_problem(
                 403,
                 "the Host field must be an IP address, localhost, or the node's name or address: any "
                 "other name could be a web page's"));
             return;
         }
-        const bool may_change = is_local(client_.peer_ip()) && !carries("Origin") && !carries("Via");
-        const AdminRequest asked{std::string(client_.request().method_text()),
-                                 std::string(client_.request().path()),
-                                 std::string(client_.request().query()),
-                                 std::string(client_.request().value_of(http::FieldId::kAccept))};
-        admin_.handle(asked, status_only_, may_change, [this, alive = alive_](const AdminReply& reply) {
-            if (*alive) send(reply);
-        });
+        const bool may_change = is_local(client_.peer_ip()) && !has_field("Origin") && !has_field("Via");
+        const AdminRequest admin_request{std::string(client_.request().method_text()),
+                                         std::string(client_.request().path()),
+                                         std::string(client_.request().query()),
+                                         std::string(client_.request().value_of(http::FieldId::kAccept))};
+        admin_.handle(admin_request, status_only_, may_change,
+                      [this, alive = alive_](const AdminReply& reply) {
+                          if (*alive) send(reply);
+                      });
     }
 
     void send(const AdminReply& reply) {
@@ -115,7 +117,7 @@ class Admin::AdminExchange final : public http::RequestHandler {
                                       reply.content_policy.empty()
                                           ? "default-src 'none'; style-src 'unsafe-inline'"
                                           : std::string_view(reply.content_policy));
-                            // The commands `ready` and `drain` tell outrider from other servers by its name.
+                            // The commands `ready` and `drain` recognise outrider by the Server field.
                             out.text(
                                 "Server: outrider\r\nCache-Control: no-store\r\n"
                                 "X-Content-Type-Options: nosniff\r\n");
@@ -138,8 +140,9 @@ class Admin::Port final : public http2::Server {
 
   private:
     void make_room(int fd) override {
-        // The descriptors held back must go round: a third each for two ports, the rest so that accepting still works.
-        // Only one of them is worth closing a connection for; a lower one would be anybody's.
+        // The reserved descriptors are shared out: a third for each of the two ports, and the rest keeps
+        // accept() working. Only a reserved descriptor is worth closing a connection for; any listener could
+        // take a lower one.
         const uv::OpenFiles& files = admin_.server_.open_files();
         std::uint64_t scarce = 0;
         for (const http::AcceptedConnection& c : connections_)
@@ -149,20 +152,20 @@ class Admin::Port final : public http2::Server {
         if (connections() >= kConnectionsMax) close_one(0);
     }
 
-    // Closes a connection whose descriptor is `from` or above: the one idle longest. None idle: peers keep all of them
-    // busy, which no honest ones do, so the one whose last request began first goes.
+    // Closes the longest-idle connection whose descriptor is `from` or above. If none is idle, peers are
+    // hogging them all, so the connection whose last request began first is closed.
     void close_one(std::uint64_t from) {
-        http::AcceptedConnection* leaving = nullptr;
+        http::AcceptedConnection* victim = nullptr;
         for (http::AcceptedConnection& c : connections_) {
             if (c.transport().closing() || std::cmp_less(c.transport().fd(), from)) continue;
-            if (leaving == nullptr || (c.in_flight() == 0 && leaving->in_flight() != 0)) leaving = &c;
+            if (victim == nullptr || (c.in_flight() == 0 && victim->in_flight() != 0)) victim = &c;
         }
-        if (leaving != nullptr) leaving->kill(http::AbortReason::kShutdown);
+        if (victim != nullptr) victim->kill(http::AbortReason::kShutdown);
     }
 
     http::RequestHandler& new_handler(http::AcceptedConnection& connection,
                                       http::ServerStream& stream) override {
-        connections_.push_back(connection);  // the one whose last request began first is in front
+        connections_.push_back(connection);  // ordered by last request start
         return *new AdminExchange(admin_, stream, status_only_);
     }
 
@@ -179,7 +182,7 @@ Result<void> Admin::listen(const config::AdminSettings& settings) {
         const auto address = uv::SocketAddress::to_listen(where.host, where.port);
         if (!address) return Error{"admin: " + address.error()};
         ports_.push_back(std::make_unique<Port>(*this, status_only));
-        if (auto ok = ports_.back()->listen(*address, uv::Descriptors::kHeldBack); !ok)
+        if (auto ok = ports_.back()->listen(*address, uv::Descriptors::kReserved); !ok)
             return Error{"admin: " + ok.error()};
         return {};
     };
@@ -199,7 +202,7 @@ std::string Admin::address_text() const {
 }
 
 bool Admin::is_own_name(std::string_view authority) const {
-    if (authority.empty()) return true;  // HTTP/1.0 without a Host; no browser
+    if (authority.empty()) return true;  // HTTP/1.0 without Host: no browser
     const bool bracketed = authority.front() == '[';
     const std::string host(bracketed ? authority.substr(1, authority.find(']') - 1)
                                      : authority.substr(0, authority.find(':')));
@@ -208,7 +211,7 @@ bool Admin::is_own_name(std::string_view authority) const {
            iequals(host, node.address) || uv::SocketAddress::parse(host, 0);
 }
 
-// ---- the pages -----------------------------------------------------------------------------------------------------------
+// ---- pages ----
 
 struct Admin::Route {
     const char* path;
@@ -225,7 +228,7 @@ const std::vector<Admin::Route>& Admin::routes() {
         {"/overview", "GET",
          "the same as JSON; ?after=POINT leaves out the points of the hour up to that one", false},
         {"/help", "GET", "this list", false},
-        {"/ready", "GET", "200 when traffic should come here, else 503 with the reason", true},
+        {"/ready", "GET", "200 when this sidecar should receive traffic, else 503 with the reason", true},
         {"/live", "GET", "200 while the process works", true},
         {"/metrics", "GET", "Prometheus text, OpenMetrics when asked for", true},
         {"/config", "GET", "the configuration in use, defaults spelled out; ?format=toml as TOML", false},
@@ -254,8 +257,8 @@ const std::vector<Admin::Route>& Admin::routes() {
         {"/reload", "POST", "read the configuration again; ?dry_run only checks it", false},
         {"/drain", "POST", "become unready, stop accepting, end when idle", false},
         {"/logging", "POST", "?level=debug changes the log level", false},
-        {"/health/fail", "POST", "make /ready answer 503", false},
-        {"/health/ok", "POST", "let /ready tell the truth again", false},
+        {"/health/fail", "POST", "make /ready return 503", false},
+        {"/health/ok", "POST", "undo /health/fail", false},
         {"/shutdown", "POST", "end at once", false},
     };
     return all;
@@ -263,7 +266,7 @@ const std::vector<Admin::Route>& Admin::routes() {
 
 namespace {
 
-// "/idempotency/{store}/{key}": a segment in braces stands for any one segment that is not empty.
+// In "/idempotency/{store}/{key}", a segment in braces matches any one non-empty segment.
 bool path_matches(std::string_view pattern, std::string_view path) {
     while (!pattern.empty() && !path.empty()) {
         const std::string_view want = pattern.substr(0, std::min(pattern.find('/', 1), pattern.size()));
@@ -357,7 +360,7 @@ void Admin::reply_page(const AdminRequest& request, const Done& done) {
         server_.set_health_override(path == "/health/fail");
         return done(json_reply({{"ready", server_.not_ready_reason().empty()}}));
     }
-    // /shutdown: the answer leaves first.
+    // This is /shutdown. The delay lets the response leave first.
     done(json_reply({{"shutdown", true}}));
     server_.loop().after(20ms, [this] { server_.shutdown_now(); });
 }

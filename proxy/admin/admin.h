@@ -1,11 +1,14 @@
-// The admin HTTP endpoint: GET reads, POST changes. Runs on the main loop.
+// Serves the admin HTTP endpoint: GET reads, POST changes. Runs on the main loop.
 //
-// Two listeners: `listen` serves everything, changes only to loopback peers; `status_listen` serves /ready /live /metrics.
-// No web page may drain a sidecar, or read its configuration: a change with an Origin field is refused, and so is, on
-// `listen`, every request whose Host is a name that is not ours (DNS rebinding). A change with a Via field is refused, too:
-// its loopback peer is a proxy, and may be this very process.
+// There are two listeners. `listen` serves everything, but accepts changes only from loopback peers.
+// `status_listen` serves /ready, /live, /metrics and /leader/GROUP.
 //
-// A port that has all the connections it may have closes the one that has been idle longest for a new one.
+// No web page may drain a sidecar or read its configuration. So these requests are refused:
+//   * a change with an Origin field
+//   * on `listen`, any request whose Host is not one of this node's names (DNS rebinding)
+//   * a change with a Via field: its loopback peer is a proxy, and may be this very process
+//
+// A port at its connection limit closes the longest-idle connection to admit a new one.
 #pragma once
 
 #include <functional>
@@ -28,7 +31,7 @@ struct AdminReply {
     std::string content_type = "application/json";
     std::string body;
     std::string allow;             // with 405
-    std::string content_policy{};  // empty: the one for pages without scripts
+    std::string content_policy{};  // empty: the script-free default
 };
 
 struct AdminRequest {
@@ -46,10 +49,10 @@ class Admin {
     Result<void> listen(const config::AdminSettings& settings);
     void close();
     std::string address_text() const;
-    // An IP address, localhost, or what the configuration calls this node; a port behind it does not matter.
+    // True for an IP address, localhost, or this node's configured name or address. A port is ignored.
     bool is_own_name(std::string_view authority) const;
 
-    // Answers through `done`, at once or later.
+    // Responds through `done`, at once or later.
     using Done = std::function<void(AdminReply)>;
     void handle(const AdminRequest& request, bool status_only, bool may_change, const Done& done);
 

@@ -1,4 +1,4 @@
-// Stores of idempotency keys, and single keys, for an operator.
+// /idempotency shows operators the stores of idempotency keys, and single keys.
 #include <memory>
 #include <optional>
 #include <utility>
@@ -30,13 +30,13 @@ std::string_view phase_name(idempotency::KeyPhase phase) {
     return "";
 }
 
-std::string_view why_name(idempotency::UnknownWhy why) {
+std::string_view why_name(idempotency::UnknownReason why) {
     switch (why) {
-        case idempotency::UnknownWhy::kCut:
+        case idempotency::UnknownReason::kAborted:
             return "the exchange with the application broke off";
-        case idempotency::UnknownWhy::kLeasePassed:
+        case idempotency::UnknownReason::kLeasePassed:
             return "its sidecar was lost, or took longer than the route's timeout";
-        case idempotency::UnknownWhy::kRestart:
+        case idempotency::UnknownReason::kRestart:
             return "the sidecar was restarted before the response";
     }
     return "";
@@ -75,7 +75,7 @@ Json key_json(const idempotency::Digest& key, const idempotency::KeyView& view) 
     if (view.phase == idempotency::KeyPhase::kDone) {
         out["status"] = view.status;
         out["replayable"] = view.replayable;
-        if (view.replayable) out["answer_bytes"] = view.answer_bytes;
+        if (view.replayable) out["answer_bytes"] = view.response_bytes;
     }
     out["generation"] = view.generation;
     out["claimed"] = rfc3339(view.claimed);
@@ -84,7 +84,7 @@ Json key_json(const idempotency::Digest& key, const idempotency::KeyView& view) 
     return out;
 }
 
-// Every value of a parameter, decoded.
+// Returns every value of a parameter, percent-decoded.
 std::optional<std::vector<std::string>> all_parameters(std::string_view query, std::string_view name) {
     std::optional<std::vector<std::string>> out(std::in_place);
     http::for_each_parameter(query, [&](std::string_view each, std::optional<std::string_view> value) {
@@ -103,7 +103,7 @@ const config::RouteSettings* find_route_named(const Snapshot& snapshot, std::str
     return nullptr;
 }
 
-// The key that a path and query mean.
+// Computes the key that a path and query name.
 Result<idempotency::KeyNames> names_from(const Snapshot& snapshot, std::string_view store,
                                          std::string_view segment, std::string_view query) {
     const auto routes = all_parameters(query, "route");
@@ -112,7 +112,7 @@ Result<idempotency::KeyNames> names_from(const Snapshot& snapshot, std::string_v
     const auto callers = all_parameters(query, "caller");
     const auto text = percent_decoded(segment);
     if (!routes || !hosts || !scope || !callers || !text)
-        return Error{"a %XX in the path or query is not one"};
+        return Error{"the path or query has an invalid %XX escape"};
     if (routes->empty()) {
         if (const auto digest = idempotency::parse_digest(segment)) return idempotency::KeyNames{*digest};
         return Error{"the key is neither a digest (64 hexadecimal digits) nor followed by ?route=NAME"};
@@ -126,7 +126,7 @@ Result<idempotency::KeyNames> names_from(const Snapshot& snapshot, std::string_v
     if (scope->size() > settings.scope.size()) return Error{"more scope= than the route's scope has entries"};
     const std::string host = to_lower(hosts->front());
     std::vector<idempotency::ScopeValue> values;
-    for (std::size_t i = 0; i < settings.scope.size(); ++i) {  // those that are left out were absent
+    for (std::size_t i = 0; i < settings.scope.size(); ++i) {  // omitted values count as absent
         std::optional<std::string_view> value;
         if (i < scope->size()) value = (*scope)[i];
         if (settings.scope[i].kind != config::ScopeKind::kCaller)
@@ -169,7 +169,7 @@ void forget_key(const std::shared_ptr<idempotency::Store>& store, const std::str
 
 void show_key(const std::shared_ptr<idempotency::Store>& store, const idempotency::KeyNames& names,
               const Reply& done) {
-    store->look(names.key, [=, weak = std::weak_ptr(store)](const Result<idempotency::KeyView>& view) {
+    store->inspect(names.key, [=, weak = std::weak_ptr(store)](const Result<idempotency::KeyView>& view) {
         if (!view) return done(admin_problem(503, view.error()));
         const bool absent = view.value().phase == idempotency::KeyPhase::kAbsent;
         if (const auto again = weak.lock(); again && names.former_key && absent)
@@ -199,7 +199,7 @@ void collect_stores(Server& server, std::function<void(Json)> done) {
     }
 }
 
-// /idempotency/{store}/{key} and …/forget
+// Serves /idempotency/{store}/{key} and …/forget.
 void Admin::idempotency_key(const AdminRequest& request, const Done& done) const {
     std::string_view rest = request.path;
     rest.remove_prefix(std::string_view("/idempotency/").size());

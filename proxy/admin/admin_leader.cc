@@ -1,4 +1,4 @@
-// /leader: who leads the groups of [leadership].
+// /leader shows which member leads each group of [leadership].
 #include "base/units.h"
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
@@ -41,7 +41,7 @@ AdminReply Admin::leader(const AdminRequest& request) {
                 "a partition would return to its member at once; drain this sidecar to move its partitions");
         if (server_.leadership().transfer(name)) return json_reply({{"transfer", true}});
         return admin_problem(409, group.leader.empty()
-                                      ? "nobody leads " + name
+                                      ? "no member leads " + name
                                       : "this sidecar does not lead " + name + "; ask " + group.leader);
     }
     return admin_problem(404, "this sidecar is in no group named " + name);

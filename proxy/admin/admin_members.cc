@@ -1,4 +1,4 @@
-// /members: who takes part in gossip, and which endpoints operators have marked.
+// /members shows the members of gossip, and the endpoints that operators have marked.
 #include <algorithm>
 #include <tuple>
 

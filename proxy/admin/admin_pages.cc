@@ -1,4 +1,4 @@
-// The pages of the admin endpoint, but for those of stores (admin_idempotency.cc).
+// Builds the admin pages that have no file of their own.
 #include <algorithm>
 #include <charconv>
 #include <cmath>
@@ -36,7 +36,7 @@ AdminReply Admin::metrics(const AdminRequest& request) const {
 
 namespace {
 
-// The same tree; to_toml() writes no dates and no times.
+// Converts the tree as it is; to_toml() writes no dates and no times.
 Json to_json(const config::Value& value) {
     switch (value.kind) {
         case config::Value::Kind::kString:
@@ -97,21 +97,21 @@ AdminReply Admin::listeners() const {
 namespace {
 
 template <typename Get>
-std::uint64_t total(const std::vector<PolicyCells>& cells, Get get) {
+std::uint64_t total(const std::vector<PolicyMetrics>& workers, Get get) {
     std::uint64_t sum = 0;
-    for (const PolicyCells& c : cells)
+    for (const PolicyMetrics& c : workers)
         sum += static_cast<std::uint64_t>(get(c)->value());
     return sum;
 }
 
-// Calls by how many requests they carried: {"1": 10, "2": 3, "3-5": 0, …} up to what a call may carry.
+// Counts calls by batch size: {"1": 10, "2": 3, "3-5": 0, …}, up to max_items.
 Json sizes_json(const RouteEntry& route) {
     Json out = Json::object();
     std::uint64_t from = 1;
     for (std::size_t i = 0; i <= SizeHistogram::kBounds.size() && from <= route.settings->batch->max_items;
          ++i) {
         std::uint64_t calls = 0;
-        for (const BatchCells& cell : route.batch)
+        for (const BatchMetrics& cell : route.batch)
             calls += cell.size->bucket(i);
         const bool last = i == SizeHistogram::kBounds.size();
         const std::uint64_t to = last ? 0 : SizeHistogram::kBounds[i].limit;
@@ -127,7 +127,7 @@ Json batch_json(const RouteEntry& route) {
     std::uint64_t requests = 0;
     std::uint64_t calls = 0;
     std::int64_t waiting = 0;
-    for (const BatchCells& cell : route.batch) {
+    for (const BatchMetrics& cell : route.batch) {
         requests += cell.size->sum();
         calls += cell.size->count();
         waiting += cell.waiting->value();
@@ -143,17 +143,17 @@ Json batch_json(const RouteEntry& route) {
 
 void add_policies(Json& entry, const RouteEntry& route) {
     const config::RouteSettings& s = *route.settings;
-    const auto& cells = route.policy_cells;
+    const auto& workers = route.policy_metrics;
     if (s.retry) {
         entry["retry"] = {
             {"attempts", s.retry->attempts},
-            {"retries", total(cells, [](const PolicyCells& c) { return c.retries; })},
-            {"budget_exhausted", total(cells, [](const PolicyCells& c) { return c.budget_exhausted; })}};
+            {"retries", total(workers, [](const PolicyMetrics& c) { return c.retries; })},
+            {"budget_exhausted", total(workers, [](const PolicyMetrics& c) { return c.budget_exhausted; })}};
     }
     if (route.hedge) {
         Json hedge = {{"after", config::hedge_after(*s.hedge)},
-                      {"hedges", total(cells, [](const PolicyCells& c) { return c.hedges; })},
-                      {"won", total(cells, [](const PolicyCells& c) { return c.hedges_won; })}};
+                      {"hedges", total(workers, [](const PolicyMetrics& c) { return c.hedges; })},
+                      {"won", total(workers, [](const PolicyMetrics& c) { return c.hedges_won; })}};
         std::int64_t wait = 0;
         bool fallback = false;
         for (std::size_t w = 0; w < route.hedge->wait_us.size(); ++w) {
@@ -161,22 +161,23 @@ void add_policies(Json& entry, const RouteEntry& route) {
             fallback |= route.hedge->fallback[w].value() != 0;
         }
         if (wait != 0) hedge["wait_ms"] = static_cast<double>(wait) / 1000;
-        if (fallback) hedge["fallback"] = "too few recent answers for a percentile";
+        if (fallback) hedge["fallback"] = "too few recent responses for a percentile";
         entry["hedge"] = hedge;
     }
     if (route.rate_limiter) {
         const auto count = route.rate_limiter->count();
-        entry["rate_limit"] = {{"rate", s.rate_limit->rate},
-                               {"burst", s.rate_limit->burst},
-                               {"limited", total(cells, [](const PolicyCells& c) { return c.rate_limited; })},
-                               {"keys", count.keys},
-                               {"overflowed", count.overflowed}};
+        entry["rate_limit"] = {
+            {"rate", s.rate_limit->rate},
+            {"burst", s.rate_limit->burst},
+            {"limited", total(workers, [](const PolicyMetrics& c) { return c.rate_limited; })},
+            {"keys", count.keys},
+            {"overflowed", count.overflowed}};
     }
     if (s.concurrency) {
         entry["concurrency"] = {
-            {"limit", total(cells, [](const PolicyCells& c) { return c.concurrency_limit; })},
-            {"in_flight", total(cells, [](const PolicyCells& c) { return c.concurrency_in_flight; })},
-            {"shed", total(cells, [](const PolicyCells& c) { return c.shed; })}};
+            {"limit", total(workers, [](const PolicyMetrics& c) { return c.concurrency_limit; })},
+            {"in_flight", total(workers, [](const PolicyMetrics& c) { return c.concurrency_in_flight; })},
+            {"shed", total(workers, [](const PolicyMetrics& c) { return c.shed; })}};
     }
     if (s.collapse) {
         std::uint64_t collapsed = 0;
@@ -187,8 +188,8 @@ void add_policies(Json& entry, const RouteEntry& route) {
     if (s.batch) entry["batch"] = batch_json(route);
     if (s.fault) {
         entry["fault"] = {{"percent", s.fault->percent},
-                          {"delays", total(cells, [](const PolicyCells& c) { return c.fault_delays; })},
-                          {"aborts", total(cells, [](const PolicyCells& c) { return c.fault_aborts; })}};
+                          {"delays", total(workers, [](const PolicyMetrics& c) { return c.fault_delays; })},
+                          {"aborts", total(workers, [](const PolicyMetrics& c) { return c.fault_aborts; })}};
     }
 }
 
@@ -237,8 +238,8 @@ Json routes_json(const Snapshot& snapshot) {
             entry["timeout"] = to_string(s.timeout);
             add_policies(entry, route);
             std::uint64_t requests = 0;
-            for (const auto& choice : route.cells) {
-                for (const RouteCells& cell : choice) {
+            for (const auto& choice : route.metrics) {
+                for (const RouteMetrics& cell : choice) {
                     for (int code = 100; code < 600; ++code)
                         requests += cell.requests->value(code);
                 }
@@ -307,8 +308,8 @@ Json clusters_json(const Server& server, const std::vector<ClusterReport>& repor
                                  {"failures", e.failures},
                                  {"latency_ewma_ms", std::round(e.latency_ewma_us) / 1000.0}});
             if (report.pipelined) {
-                endpoints.back()["channels"] = e.channels;
-                endpoints.back()["channel_depth"] = e.channel_depth;
+                endpoints.back()["channels"] = e.pipelines;
+                endpoints.back()["channel_depth"] = e.pipeline_depth;
                 endpoints.back()["stalls"] = e.stalls;
                 if (!e.fallback.empty()) endpoints.back()["pooled_because"] = e.fallback;
             }
@@ -333,8 +334,8 @@ Json clusters_json(const Server& server, const std::vector<ClusterReport>& repor
 
 void Admin::overview(const AdminRequest& request, const Done& done) const {
     const bool page = request.path == "/" && wants_html(request);
-    std::int64_t after =
-        page ? std::numeric_limits<std::int64_t>::max() : 0;  // the page asks for the hour itself
+    // The HTML page fetches the hour's points itself.
+    std::int64_t after = page ? std::numeric_limits<std::int64_t>::max() : 0;
     const std::string text = query_parameter(request.query, "after");
     std::from_chars(text.data(), text.data() + text.size(), after);
     overview_->collect(after, [page, done](const Json& overview) {

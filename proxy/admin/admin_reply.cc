@@ -63,7 +63,7 @@ void append_html_text(std::string& out, const std::string& text) {
     if (good || bad) out += "</b>";
 }
 
-// A row for each object, a column for each key that any of them has.
+// Writes a row for each object, and a column for each key that any of them has.
 void append_html_rows(std::string& out, const Json& objects) {
     std::vector<std::string> columns;
     for (const Json& object : objects) {
@@ -92,7 +92,7 @@ void append_html_rows(std::string& out, const Json& objects) {
 
 }  // namespace
 
-// Objects as two-column tables, lists of objects as one table.
+// Renders an object as a two-column table, and a list of objects as one table.
 void append_html_value(std::string& out, const Json& json) {
     const auto is_object = [](const Json& value) { return value.is_object(); };
     if (json.is_array() && !json.empty() && std::all_of(json.begin(), json.end(), is_object)) {
@@ -151,7 +151,6 @@ bool wants_html(const AdminRequest& request) {
     return request.accept.find("text/html") != std::string::npos;
 }
 
-// A page for a person with a browser.
 AdminReply as_html(const AdminRequest& request, AdminReply reply) {
     if (!wants_html(request)) return reply;
     std::string body;

@@ -13,7 +13,7 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr std::size_t kDetailsMax = 10;
-constexpr std::uint64_t kFailuresPerThousand = 10;  // the alert OutriderErrorRate of docs/metrics.md
+constexpr std::uint64_t kFailuresPerThousand = 10;  // as OutriderErrorRate in docs/metrics.md
 
 std::string count_of(std::uint64_t n, const std::string& noun) {
     return std::to_string(n) + " " + noun + (n == 1 ? "" : "s");
@@ -32,7 +32,7 @@ void check_route(std::vector<Alert>& out, const std::string& route, const Traffi
     }
     if (minute.retries_refused != 0) {
         out.push_back({"budget " + route, true, "Route " + route + ": the retry budget is spent",
-                       "Mend the endpoints that fail. More retries would only add to their load."});
+                       "Fix the failing endpoints. More retries would only add to their load."});
     }
 }
 
@@ -55,7 +55,7 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
         }
     }
     if (statuses.empty() && config::is_leader_cluster(name)) {
-        if (cluster.settings->tls != tls::Mode::kOff) return;  // the plain one tells
+        if (cluster.settings->tls != tls::Mode::kOff) return;  // the plaintext cluster alerts instead
         endpoints.failing = true;
         endpoints.what = "This sidecar knows no leader (" + name + ")";
         endpoints.action =
@@ -67,7 +67,7 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
         endpoints.what = "Cluster " + name + ": no endpoint is usable";
         endpoints.action = statuses.empty()
                                ? "Look at the cluster's endpoints in the configuration, and at DNS."
-                               : "Look at the application on these endpoints. Until one is well, "
+                               : "Look at the application on these endpoints. Until one is healthy, "
                                  "requests wait and then get 502 or 503.";
     } else {
         endpoints.what = "Cluster " + name + ": " + std::to_string(statuses.size() - usable) + " of " +
@@ -78,13 +78,13 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
     if (!discovery.empty()) {
         out.push_back({"discovery " + name,
                        false,
-                       "Cluster " + name + ": DNS has no answer",
+                       "Cluster " + name + ": the DNS lookup failed",
                        "Look at the name and at the resolver. The endpoints known before stay in use.",
                        {discovery}});
     }
     std::int64_t waiting = 0;
-    for (const ClusterCells& cells : cluster.cells)
-        waiting += cells.pending->value();
+    for (const ClusterMetrics& metrics : cluster.metrics)
+        waiting += metrics.pending->value();
     if (waiting > 0) {
         out.push_back(
             {"waiting " + name,
@@ -163,7 +163,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
     std::vector<Alert> out;
     if (const std::string reason = server.not_ready_reason(); !reason.empty()) {
         out.push_back({"ready", false, "This sidecar is not ready: " + reason,
-                       "Load balancers send it nothing new until /ready answers 200."});
+                       "Load balancers send it nothing new until /ready returns 200."});
     }
     for (const auto& [route, minute] : minutes)
         check_route(out, route, minute);

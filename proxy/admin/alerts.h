@@ -1,4 +1,4 @@
-// Lists the present problems, in words for people on call: each alert says since when it lasts and what to do.
+// Lists the current problems for people on call: each alert says when it began and what to do.
 #pragma once
 
 #include <map>
@@ -13,23 +13,24 @@
 namespace outrider::proxy {
 
 struct Alert {
-    std::string id;        // stays the same while the alert lasts
+    std::string id;        // stable while the alert lasts
     bool failing = false;  // requests fail because of it
     std::string what;
     std::string action;
     std::vector<std::string> details{};
     std::optional<WallTime> since{};  // where the source knows
-    Duration grace{0};                // shorter ones are left out
+    Duration grace{0};                // younger alerts are hidden
 };
 
-// Remembers since when each alert lasts. Pure.
+// Remembers when each alert began. Pure.
 class AlertHistory {
   public:
     explicit AlertHistory(WallTime now) : well_since_(now) {}
 
-    // Drops alerts below their grace, gives each of the others its `since`, and puts failing ones first, then the oldest.
+    // Drops alerts younger than their grace, and sets `since` on the others. Sorts failing alerts first, then
+    // the oldest.
     std::vector<Alert> update(std::vector<Alert> alerts, WallTime now);
-    // Nothing is wrong since then; of use while update() returned nothing.
+    // Returns the time of the last alert. Meaningful only while update() returns no alerts.
     WallTime well_since() const { return well_since_; }
 
   private:
@@ -37,7 +38,7 @@ class AlertHistory {
     WallTime well_since_;
 };
 
-// Everything that is wrong with this sidecar at the moment. `minutes`: the last minute of each route by its name on the page.
+// Returns this sidecar's current problems. `minutes` has each route's last minute, by its name on the page.
 std::vector<Alert> find_alerts(const Server& server, const std::map<std::string, TrafficCounts>& minutes,
                                const Json& stores);
 

@@ -15,20 +15,20 @@ std::string page_name(const Snapshot& snapshot, const config::RouteSettings& rou
     return snapshot.listeners.size() == 1 ? route.name : route.listener + "/" + route.name;
 }
 
-void add(TrafficCounts& sum, const RouteCells& cells) {
+void add(TrafficCounts& sum, const RouteMetrics& metrics) {
     for (std::size_t i = 0; i < sum.durations.size(); ++i)
-        sum.durations[i] += cells.duration->bucket(i);
+        sum.durations[i] += metrics.duration->bucket(i);
     for (int status = 500; status < 600; ++status)
-        sum.failures += cells.requests->value(status);
+        sum.failures += metrics.requests->value(status);
 }
 
 TrafficCounts counts_of(const RouteEntry& route) {
     TrafficCounts sum;
-    for (const auto& choice : route.cells) {
-        for (const RouteCells& worker : choice)
+    for (const auto& choice : route.metrics) {
+        for (const RouteMetrics& worker : choice)
             add(sum, worker);
     }
-    for (const PolicyCells& worker : route.policy_cells)
+    for (const PolicyMetrics& worker : route.policy_metrics)
         sum.retries_refused += worker.budget_exhausted->value();
     return sum;
 }
@@ -39,8 +39,8 @@ std::string reason_of(const FailedRequest& failed) {
         {Flag::kUH, "no endpoint was usable"},
         {Flag::kUF, "no connection to the endpoint"},
         {Flag::kUO, "a limit of requests was reached"},
-        {Flag::kUT, "the endpoint did not answer in time"},
-        {Flag::kUC, "the endpoint closed the connection before its answer was complete"},
+        {Flag::kUT, "the endpoint did not respond in time"},
+        {Flag::kUC, "the endpoint closed the connection before its response was complete"},
         {Flag::kUPE, "the endpoint broke the protocol"},
         {Flag::kOM, "outrider protected its memory"},
         {Flag::kFI, "a fault was injected"},
@@ -55,7 +55,7 @@ std::string reason_of(const FailedRequest& failed) {
         if (failed.flags.has(flag)) out += (out.empty() ? "" : "; ") + std::string(text);
     }
     return out.empty() || failed.flags == Flag::kURX
-               ? "the application answered " + std::to_string(failed.status) + (out.empty() ? "" : "; " + out)
+               ? "the application returned " + std::to_string(failed.status) + (out.empty() ? "" : "; " + out)
                : out;
 }
 
@@ -125,7 +125,7 @@ void Overview::sample() {
     std::map<std::string, TrafficCounts> counts;
     TrafficCounts& all = counts[""];
     for (const ListenerEntry& listener : snapshot.listeners) {
-        for (const RouteCells& worker : listener.unrouted)
+        for (const RouteMetrics& worker : listener.unrouted)
             add(all, worker);
         for (const RouteEntry& route : listener.routes) {
             const TrafficCounts sum = counts_of(route);
@@ -146,7 +146,8 @@ void Overview::sample() {
     std::erase_if(reloads_,
                   [&](const Reload& reload) { return reload.point <= number - TrafficHour::kPoints; });
     collect_stores(server_, [this](Json stores) { stores_ = std::move(stores); });
-    alerts();  // so that each is known since it began, also when nobody looks
+    // Record when each alert begins, even while no page is open.
+    alerts();
     // A timer may fire within the millisecond before its time.
     server_.loop().after(TrafficHour::kStep - now.time_since_epoch() % TrafficHour::kStep + 10ms,
                          [this] { sample(); });

@@ -1,7 +1,7 @@
-// The first page of the admin endpoint: what is wrong now and since when, the last hour, routes and clusters.
+// Builds the admin overview: current problems and when they began, the last hour, routes and clusters.
 //
-// It lives on the main thread. Every 5 s it reads counters that the workers keep anyway, so the page has a past when it is
-// opened, and requests pay nothing for it.
+// Runs on the main thread. Every 5 s it samples counters that the workers keep anyway. So the page shows
+// history as soon as it is opened, at no cost to requests.
 //
 // Memory: 14 KB a route (TrafficHour) for the first kRoutesMax routes, 0.7 MB at most.
 #pragma once
@@ -25,10 +25,11 @@ class Overview {
 
     explicit Overview(Server& server);
 
-    // Points of the hour after the one with the number `after`; 0 for all of them.
+    // Includes the points of the hour whose number is above `after`; 0 includes all of them.
     void collect(std::int64_t after, const std::function<void(Json)>& done);
 
-    // The page for a browser, with `overview` in it: as data for its script, and as tables for a browser without scripts.
+    // Builds the HTML page. It embeds `overview` twice: as data for its script, and as tables for a browser
+    // without scripts.
     static AdminReply page(const Json& overview);
 
   private:
@@ -38,14 +39,15 @@ class Overview {
     Json overview_json(const WorkerReport& report, std::int64_t after);
 
     Server& server_;
-    std::map<std::string, TrafficHour> hours_;  // by the route's name on the page; "" for all requests
+    // The key is the route's name on the page, or "" for all requests.
+    std::map<std::string, TrafficHour> hours_;
     struct Reload {
         std::int64_t point;
         std::uint64_t generation;
     };
     std::vector<Reload> reloads_;  // of the last hour
     std::uint64_t generation_ = 0;
-    Json stores_ = Json::array();  // as they were at the last sample
+    Json stores_ = Json::array();  // as of the last sample
     AlertHistory history_;
 };
 

@@ -1,4 +1,4 @@
-// The page of the overview for a browser: page/page.html with what it shows at first.
+// Builds the overview for a browser: fills page/page.html with its initial data.
 #include <initializer_list>
 #include <string>
 
@@ -10,7 +10,7 @@ namespace outrider::proxy {
 
 namespace {
 
-// The text with each {{name}} replaced once; values are not searched again.
+// Replaces each {{name}} in the text once; inserted values are not searched again.
 std::string fill(std::string_view text,
                  std::initializer_list<std::pair<std::string_view, std::string_view>> values) {
     std::string out;
@@ -26,7 +26,7 @@ std::string fill(std::string_view text,
     }
 }
 
-// JSON within a script element: nothing in it may end the element.
+// Serialises JSON for a script element, escaping '<' so that no value can end the element.
 std::string script_data(const Json& json) {
     std::string out;
     for (const char c : json.dump(-1, ' ', false, Json::error_handler_t::replace))

@@ -12,20 +12,21 @@ namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
-constexpr Duration kHooksEvery = 200ms;
-constexpr Duration kJoinWithin = 2s;
-constexpr Duration kSeedsEvery = 30s;
-constexpr Duration kSeedsEveryAlone = 1s;
-constexpr Duration kGreetingWithin = 2s;
-constexpr std::size_t kWarningsEachMinute = 32;
-constexpr Duration kNeighbourWithin = 300ms;
+constexpr Duration kHookInterval = 200ms;
+constexpr Duration kJoinTimeout = 2s;
+constexpr Duration kSeedInterval = 30s;
+constexpr Duration kSeedIntervalAlone = 1s;
+constexpr Duration kHandshakeTimeout = 2s;
+constexpr std::size_t kWarningsPerMinuteMax = 32;
+constexpr Duration kNeighbourTimeout = 300ms;
 constexpr Duration kNeighbourPause = 80ms;
-constexpr Duration kNeighboursWithin = 700ms;
-// A new text is wanted by all at once. After each miss about this many members turn to the quorum, and the rest ask a neighbour again.
+constexpr Duration kTextFetchTimeout = 700ms;
+// All members want a new text at once. After each miss about this many of them read from the quorum, and the
+// rest ask a neighbour again.
 constexpr std::size_t kFirstReaders = 32;
-// The first byte of a question by TCP says what it asks for.
-constexpr char kAsksState = 's';
-constexpr char kAsksText = 't';
+// The first byte of a TCP request gives its type.
+constexpr char kStateRequest = 's';
+constexpr char kTextRequest = 't';
 static_assert(swim::kDatagramBytesMax <= mesh::Envelopes::kBodyMax);
 
 Result<uv::SocketAddress> member_address(const std::string& text) {
@@ -49,10 +50,10 @@ Gossip::Gossip(uv::Loop& loop, const config::Settings& settings, Discovery& disc
       health_(health),
       hooks_(std::move(hooks)),
       port_(loop, settings_.keys,
-            {[this](const uv::SocketAddress& from, const mesh::Envelopes::Letter& letter) {
-                 on_letter(from, letter);
+            {[this](const uv::SocketAddress& from, const mesh::Envelopes::Packet& packet) {
+                 on_packet(from, packet);
              },
-             [this](std::string_view question) { return answer(question); }}),
+             [this](std::string_view request) { return handle_request(request); }}),
       resolver_(loop.raw()),
       random_(uv::random_seed()),
       seeds_(settings_.join.size()) {}
@@ -81,7 +82,7 @@ Result<void> Gossip::open() {
     log_info("gossip on {}", swim_->self().address);
     const auto is_other = [&](const config::HostPort& seed) { return seed != own; };
     if (std::any_of(settings_.join.begin(), settings_.join.end(), is_other))
-        joining_until_ = uv::read_clock() + kJoinWithin;
+        joining_until_ = uv::read_clock() + kJoinTimeout;
 
     discovery_.follow(config::DiscoverKind::kGossip, [this](const std::set<std::string>& services) {
         wanted_ = services;
@@ -91,7 +92,7 @@ Result<void> Gossip::open() {
     });
     health_.share({[this](const std::string& check, const EndpointAddress& e) { return subject(check, e); },
                    [this](std::uint64_t checked, bool healthy) {
-                       swim_->tell_verdict(checked, healthy);
+                       swim_->publish_health(checked, healthy);
                        if (swim_->wake_at() < deadline()) refresh();
                    }});
     refresh();
@@ -103,7 +104,8 @@ void Gossip::on_timeout(Instant now) {
     if (joining_until_ && (swim_->self().joined != 0 || now >= *joining_until_)) {
         if (swim_->self().joined == 0)
             log_warning(
-                "gossip: no member of gossip.join has answered, will keep trying; check addresses, keys, and "
+                "gossip: no member of gossip.join has responded, will keep trying; check addresses, keys, "
+                "and "
                 "that UDP and TCP pass");
         joining_until_.reset();
     }
@@ -114,14 +116,14 @@ void Gossip::on_timeout(Instant now) {
     }
     swim_->advertise(hooks_.endpoint(), hooks_.ready());
     swim_->on_time(now);
-    loop_.schedule(*this, kHooksEvery);
+    loop_.schedule(*this, kHookInterval);
     carry_out();
 }
 
 // ---- joining ----
 
 void Gossip::resolve_seeds() {
-    resolve_at_ = loop_.now() + (swim_->living().size() == 1 ? kSeedsEveryAlone : kSeedsEvery);
+    resolve_at_ = loop_.now() + (swim_->living().size() == 1 ? kSeedIntervalAlone : kSeedInterval);
     for (std::size_t i = 0; i < settings_.join.size(); ++i) {
         const std::string& host = settings_.join[i].host;
         if (const auto literal = uv::SocketAddress::to_listen(host, 0)) {
@@ -150,27 +152,27 @@ void Gossip::set_seeds(std::size_t entry, const std::vector<std::string>& ips) {
 
 // ---- from the network ----
 
-void Gossip::on_letter(const uv::SocketAddress& from, const mesh::Envelopes::Letter& letter) {
-    const std::optional<swim::Message> message = swim::decode(letter.body, loop_.now());
+void Gossip::on_packet(const uv::SocketAddress& from, const mesh::Envelopes::Packet& packet) {
+    const std::optional<swim::Message> message = swim::decode(packet.body, loop_.now());
     if (!message) return port_.drop("malformed");
-    if (!letter.named && message->kind != swim::Message::Kind::kPing) return port_.drop("other_receiver");
-    swim_->on_message({swim::id_of(letter.sender), from.text()}, *message, loop_.now());
+    if (!packet.named && message->kind != swim::Message::Kind::kPing) return port_.drop("other_receiver");
+    swim_->on_message({swim::id_of(packet.sender), from.text()}, *message, loop_.now());
     carry_out();
 }
 
-// An empty answer means "I do not have it".
-std::string Gossip::answer(std::string_view question) {
-    if (question.starts_with(kAsksState)) {
-        take_state(question.substr(1));
+// An empty response means that this member does not have the text.
+std::string Gossip::handle_request(std::string_view request) {
+    if (request.starts_with(kStateRequest)) {
+        merge_state(request.substr(1));
         return swim::encode(swim_->state(), loop_.now());
     }
-    if (!question.starts_with(kAsksText)) return {};
-    const Text text = hooks_.text_of(std::string(question.substr(1)));
+    if (!request.starts_with(kTextRequest)) return {};
+    const Text text = hooks_.text_of(std::string(request.substr(1)));
     if (text) ++texts_given_;
     return text.value_or("");
 }
 
-void Gossip::take_state(std::string_view bytes) {
+void Gossip::merge_state(std::string_view bytes) {
     const std::optional<swim::Message> state = swim::decode(bytes, loop_.now());
     if (!state) return port_.drop("malformed");
     swim_->on_state(*state, loop_.now());
@@ -188,15 +190,15 @@ void Gossip::carry_out() {
     for (const std::string& address : effects.exchange) {
         const auto to = member_address(address);
         if (!to) continue;
-        port_.call(*to, kAsksState + swim::encode(swim_->state(), loop_.now()), mesh::Port::kAnswerWithin,
+        port_.call(*to, kStateRequest + swim::encode(swim_->state(), loop_.now()), mesh::Port::kCallTimeout,
                    [this](const mesh::Port::Outcome& outcome) {
-                       if (outcome.answer) take_state(*outcome.answer);
+                       if (outcome.response) merge_state(*outcome.response);
                    });
     }
     for (const swim::Effects::Note& note : effects.notes)
         on_note(note);
-    if (!effects.verdicts.empty()) health_.hear(effects.verdicts);
-    // The timer publishes the changes of a whole turn together.
+    if (!effects.health_results.empty()) health_.on_prober_results(effects.health_results);
+    // The timer publishes the changes of a whole loop iteration together.
     const Instant wake = effects.notes.empty() ? swim_->wake_at() : loop_.now();
     if (wake < deadline()) loop_.schedule(*this, std::max(Duration(0), wake - loop_.now()));
 }
@@ -210,11 +212,12 @@ void Gossip::send(const swim::Effects::Datagram& datagram) {
 void Gossip::probe(const swim::Effects::Probe& probe) {
     const auto to = member_address(probe.to.address);
     if (!to) return;
-    port_.call(*to, std::nullopt, kGreetingWithin,
+    port_.call(*to, std::nullopt, kHandshakeTimeout,
                [this, id = probe.to.id, number = probe.number](const mesh::Port::Outcome& outcome) {
                    if (!outcome.refused && !outcome.process) return;
-                   const bool answered = outcome.process == swim::to_bytes(id);
-                   swim_->on_probe(id, number, answered ? swim::Finding::kAnswered : swim::Finding::kRefused,
+                   const bool responded = outcome.process == swim::to_bytes(id);
+                   swim_->on_probe(id, number,
+                                   responded ? swim::ProbeResult::kAcked : swim::ProbeResult::kRefused,
                                    loop_.now());
                    carry_out();
                });
@@ -223,7 +226,7 @@ void Gossip::probe(const swim::Effects::Probe& probe) {
 void Gossip::on_note(const swim::Effects::Note& note) {
     const auto warn = [this](const std::string& text) {
         std::erase_if(warned_, [this](const auto& one) { return loop_.now() - one.second >= 1min; });
-        if (warned_.size() < kWarningsEachMinute && warned_.emplace(text, loop_.now()).second)
+        if (warned_.size() < kWarningsPerMinuteMax && warned_.emplace(text, loop_.now()).second)
             log_warning("gossip: {}", text);
     };
     const swim::Member& member = note.member;
@@ -232,15 +235,15 @@ void Gossip::on_note(const swim::Effects::Note& note) {
         case swim::Effects::Note::Kind::kUnreachable:
             return warn(self.name + " at " + self.address + " cannot reach " + member.name + " at " +
                         member.address + ", but another member can");
-        case swim::Effects::Note::Kind::kNamesake:
+        case swim::Effects::Note::Kind::kNameConflict:
             return warn("two sidecars have the name " + self.name + ", at " + self.address + " and at " +
                         member.address + "; give each its own [node] name");
-        case swim::Effects::Note::Kind::kAccused:
+        case swim::Effects::Note::Kind::kDeclaredDead:
             return warn(
                 "another member took this sidecar for dead; it was cut off, stood still, or shares its "
                 "address");
         case swim::Effects::Note::Kind::kState:
-            // A newcomer would write a line for each member.
+            // A joining member would otherwise log a line for each existing member.
             if (!joining_until_)
                 log_info("gossip: member {} at {}: {}", member.name, member.address, name_of(member.state));
             break;
@@ -250,7 +253,8 @@ void Gossip::on_note(const swim::Effects::Note& note) {
     note_endpoint(member);
 }
 
-// A cluster may spare a dead member's endpoint. It must not once a member of another service has that address.
+// A cluster may keep using a dead member's endpoint, but not after a member of another service has taken that
+// address.
 void Gossip::note_endpoint(const swim::Member& member) {
     if (member.state == swim::State::kAlive) {
         for (const std::string& service : wanted_)
@@ -275,7 +279,7 @@ void Gossip::publish() {
         discovery_.set_instances(config::DiscoverKind::kGossip, service, instances);
 }
 
-// ---- what members tell each other ----
+// ---- shared marks, health checks and texts ----
 
 bool Gossip::mark(const std::string& endpoint, std::optional<Duration> avoid_for) {
     if (!swim_->mark(endpoint, avoid_for, loop_.now())) return false;
@@ -293,18 +297,19 @@ std::uint64_t Gossip::subject(const std::string& check, const EndpointAddress& e
     return mesh::read_number({reinterpret_cast<const char*>(digest.data()), 8});
 }
 
-void Gossip::ask_text(const std::string& sha256, std::function<void(Text)> done) {
-    ask_text_until(loop_.now() + kNeighboursWithin, sha256, std::move(done));
+void Gossip::fetch_text(const std::string& sha256, std::function<void(Text)> done) {
+    fetch_text_until(loop_.now() + kTextFetchTimeout, sha256, std::move(done));
 }
 
-void Gossip::ask_text_until(Instant until, const std::string& sha256, std::function<void(Text)> done) {
+void Gossip::fetch_text_until(Instant until, const std::string& sha256, std::function<void(Text)> done) {
     const auto again = [=, this] {
         loop_.after(kNeighbourPause, [=, this, alive = std::weak_ptr(alive_)] {
-            if (alive.lock()) ask_text_until(until, sha256, done);
+            if (alive.lock()) fetch_text_until(until, sha256, done);
         });
     };
-    // A sidecar that starts mostly hears from the quorum a moment before it has joined.
-    if (joining_until_ && swim_->self().joined == 0 && loop_.now() + kNeighbourWithin < until) return again();
+    // A starting sidecar usually hears from the quorum a moment before it has joined gossip.
+    if (joining_until_ && swim_->self().joined == 0 && loop_.now() + kNeighbourTimeout < until)
+        return again();
     std::size_t others = 0;
     std::string chosen;
     swim_->living().for_each([&](const swim::Member& member) {
@@ -313,14 +318,14 @@ void Gossip::ask_text_until(Instant until, const std::string& sha256, std::funct
     });
     const auto to = member_address(chosen);
     if (!to || loop_.now() >= until) return done(std::nullopt);
-    port_.call(*to, kAsksText + sha256, kNeighbourWithin, [=, this](const mesh::Port::Outcome& outcome) {
-        if (outcome.answer && !outcome.answer->empty()) return done(outcome.answer);
+    port_.call(*to, kTextRequest + sha256, kNeighbourTimeout, [=, this](const mesh::Port::Outcome& outcome) {
+        if (outcome.response && !outcome.response->empty()) return done(outcome.response);
         if (random_.below(others) < kFirstReaders) return done(std::nullopt);
         again();
     });
 }
 
-// ---- what operators see ----
+// ---- admin pages and metrics ----
 
 std::vector<const swim::Member*> Gossip::members() const {
     std::map<std::string_view, const swim::Swim::Gone*> last;

@@ -1,7 +1,8 @@
-// Runs swim::Swim over a mesh::Port, and connects it with the sidecar: members become endpoints, marks and verdicts reach the health
-// checker, and texts pass between neighbours (docs/gossip.md).
+// Runs swim::Swim over a mesh::Port, and connects it to the sidecar (docs/gossip.md). Members become
+// endpoints, marks and health results reach the health checker, and neighbours exchange version texts.
 //
-// Main thread. Discovery and the health checker must be closed before this object ends, and the loop has to turn once more afterwards.
+// Runs on the main thread. Close discovery and the health checker before destroying this object, and run one
+// more loop iteration afterwards.
 #pragma once
 
 #include <functional>
@@ -26,24 +27,24 @@ class Gossip final : private Timer {
         std::function<Text(const std::string& sha256)> text_of;
     };
 
-    // `settings` has [gossip]. No hook is called before the loop turns.
+    // `settings` must have [gossip]. No hook is called before the loop runs.
     Gossip(uv::Loop& loop, const config::Settings& settings, Discovery& discovery, HealthChecker& health,
            Hooks hooks);
-    // Tells the others that this member leaves.
+    // Tells the other members that this one leaves.
     ~Gossip() override;
-    // Call it before discovery is configured, and before anything else.
+    // Call this first, and before discovery is configured.
     Result<void> open();
 
-    // Asks the hooks in this turn of the loop. They are also asked five times a second.
+    // Polls the hooks in this loop iteration. They are also polled five times a second.
     void refresh() { loop_.schedule(*this, Duration(0)); }
-    // As Swim::mark().
+    // See Swim::mark().
     bool mark(const std::string& endpoint, std::optional<Duration> avoid_for);
-    // Asks members of the own service for a text. `done` is called once, within about a second, and perhaps at once.
-    // The caller must compare the text's SHA-256.
-    void ask_text(const std::string& sha256, std::function<void(Text)> done);
+    // Requests a text from members of this sidecar's service. Calls `done` once, within about a second, and
+    // perhaps at once. The caller must verify the text's SHA-256.
+    void fetch_text(const std::string& sha256, std::function<void(Text)> done);
 
     const swim::Swim& core() const { return *swim_; }
-    // Lists the living members, and for each other address the member that went last.
+    // Lists the live members, and for each other address the member that left or died last.
     std::vector<const swim::Member*> members() const;
     void collect(Samples& samples) const;
 
@@ -51,10 +52,10 @@ class Gossip final : private Timer {
     void on_timeout(Instant now) override;
     void resolve_seeds();
     void set_seeds(std::size_t entry, const std::vector<std::string>& ips);
-    void on_letter(const uv::SocketAddress& from, const mesh::Envelopes::Letter& letter);
-    std::string answer(std::string_view question);
-    void take_state(std::string_view bytes);
-    void ask_text_until(Instant until, const std::string& sha256, std::function<void(Text)> done);
+    void on_packet(const uv::SocketAddress& from, const mesh::Envelopes::Packet& packet);
+    std::string handle_request(std::string_view request);
+    void merge_state(std::string_view bytes);
+    void fetch_text_until(Instant until, const std::string& sha256, std::function<void(Text)> done);
     void carry_out();
     void send(const swim::Effects::Datagram& datagram);
     void probe(const swim::Effects::Probe& probe);
@@ -72,15 +73,16 @@ class Gossip final : private Timer {
     mesh::Port port_;
     uv::Resolver resolver_;
     Random random_;
-    std::optional<swim::Swim> swim_;  // nothing before open()
+    std::optional<swim::Swim> swim_;  // empty before open()
     const std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 
     std::vector<std::vector<std::string>> seeds_;  // for each entry of `join`
     std::size_t resolving_ = 0;
     Instant resolve_at_{};
-    std::optional<Instant> joining_until_;  // clusters wait so long
+    std::optional<Instant> joining_until_;  // clusters wait until then
     std::set<std::string> wanted_;          // services that clusters name
-    // Holds the services whose members have changed, each with the endpoints that leave unless a ready member of it has them.
+    // Holds the services whose members have changed. Each lists the endpoints to withdraw unless a ready
+    // member of the service has them.
     std::map<std::string, policy::Instances> changed_;
     std::vector<std::string> avoided_;
     std::map<std::string, Instant> warned_;  // the last minute's warnings

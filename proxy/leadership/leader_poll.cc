@@ -11,91 +11,91 @@ namespace outrider::proxy {
 
 class LeaderPoll::Group final : private Timer {
   public:
-    Group(LeaderPoll& owner, std::shared_ptr<Gate> gate) : owner_(owner), gate_(std::move(gate)) {}
-    ~Group() override { forget(); }
+    Group(LeaderPoll& owner, std::shared_ptr<LeaderState> leader_state)
+        : owner_(owner), leader_state_(std::move(leader_state)) {}
+    ~Group() override { stop_polling(); }
 
-    // `clusters`: those of the group's application.
+    // `clusters` are the clusters of the group's application.
     void configure(const config::LeadershipSettings& settings, std::set<std::string> clusters) {
         const bool on = settings.reads == config::Reads::kFollowers;
-        every_ = settings.max_staleness / 4;
+        interval_ = settings.max_staleness / 4;
         clusters_ = std::move(clusters);
-        gate_->reads.configure(on ? settings.max_staleness : Duration(0));
-        on ? owner_.loop_.schedule(*this, Duration(0)) : forget();
+        leader_state_->reads.configure(on ? settings.max_staleness : Duration(0));
+        on ? owner_.loop_.schedule(*this, Duration(0)) : stop_polling();
     }
-    // `listener` is the mode of the guarded listener, which the other members have as well, or will soon.
+    // `listener` is the TLS mode of the guarded listener. The other members use the same mode, or soon will.
     void use_tls(tls::Mode listener, tls::Mode member) {
         tls_ = {listener == tls::Mode::kOff ? listener : member, owner_.identity_};
         may_fall_back_ = listener == tls::Mode::kOptional;
     }
     void on_applied(const std::string& cluster, const std::string& applied) {
-        if (gate_->reads.by_followers() && clusters_.contains(cluster))
-            gate_->reads.on_applied(applied, gate_->group());
+        if (leader_state_->reads.by_followers() && clusters_.contains(cluster))
+            leader_state_->reads.on_applied(applied, leader_state_->group());
     }
     void on_endpoints(const EndpointSet& endpoints) {
         leader_ = endpoints;
         if (endpoints->empty()) return;
         former_ = endpoints;
-        last_ = Last::kUnknown;
-        if (!gate_->reads.by_followers()) return;
-        forget();
+        fetch_ = FetchState::kUnknown;
+        if (!leader_state_->reads.by_followers()) return;
+        stop_polling();
         owner_.loop_.schedule(*this, Duration(0));
     }
 
     bool caught_up() {
-        if (!gate_->reads.by_followers() || !former_) return true;
-        if (last_ == Last::kUnknown) {
-            forget();
-            last_ = Last::kAsked;
-            owner_.loop_.schedule(*this, every_);
-            ask(former_->front(), [this](bool, const std::optional<leadership::Position>& last) {
-                last_ = Last::kKnown;  // or the former leader is gone
-                if (last) gate_->reads.on_former_leader(*last);
+        if (!leader_state_->reads.by_followers() || !former_) return true;
+        if (fetch_ == FetchState::kUnknown) {
+            stop_polling();
+            fetch_ = FetchState::kRequested;
+            owner_.loop_.schedule(*this, interval_);
+            poll_position(former_->front(), [this](bool, const std::optional<leadership::Position>& last) {
+                fetch_ = FetchState::kKnown;  // also if the poll failed
+                if (last) leader_state_->reads.on_former_leader(*last);
             });
         }
-        return last_ == Last::kKnown && gate_->reads.caught_up();
+        return fetch_ == FetchState::kKnown && leader_state_->reads.caught_up();
     }
 
   private:
-    enum class Last : std::uint8_t { kUnknown, kAsked, kKnown };
-    using Answered = std::function<void(bool leads, const std::optional<leadership::Position>& last)>;
+    enum class FetchState : std::uint8_t { kUnknown, kRequested, kKnown };
+    using PollCallback = std::function<void(bool leads, const std::optional<leadership::Position>& last)>;
 
     void on_timeout(Instant) override {
-        owner_.loop_.schedule(*this, every_);
-        if (probe_ != nullptr || !leader_ || leader_->empty() || LeadPass(*gate_)) return;
-        ask(leader_->front(), [this, asked = uv::read_boot_clock()](
-                                  bool leads, const std::optional<leadership::Position>& last) {
-            if (leads && last) gate_->reads.on_leader(*last, asked);
+        owner_.loop_.schedule(*this, interval_);
+        if (probe_ != nullptr || !leader_ || leader_->empty() || LeaseGuard(*leader_state_)) return;
+        poll_position(leader_->front(), [this, sent_at = uv::read_boot_clock()](
+                                            bool leads, const std::optional<leadership::Position>& last) {
+            if (leads && last) leader_state_->reads.on_leader(*last, sent_at);
         });
     }
-    void ask(EndpointAddress sidecar, Answered answered, bool plain = false) {
+    void poll_position(EndpointAddress sidecar, PollCallback done, bool plain = false) {
         sidecar.tls = plain ? tls::Options{} : tls_;
-        config::HealthSettings question;
-        question.path = "/leader/" + gate_->group();
-        question.timeout = 2 * every_;  // a second question may follow in time
-        probe_ =
-            new Probe(owner_.loop_, owner_.scratch_, question, sidecar, gate_->password(),
-                      [this, sidecar, answered = std::move(answered)](
-                          Probe::Result result, const std::string&, const std::string& applied) {
-                          probe_ = nullptr;
-                          if (result == Probe::Result::kNoTls && may_fall_back_)
-                              return ask(sidecar, answered, true);
-                          answered(result == Probe::Result::kPassed, leadership::parse_position(applied));
-                      });
+        config::HealthSettings request;
+        request.path = "/leader/" + leader_state_->group();
+        request.timeout = 2 * interval_;  // leaves time for another poll
+        probe_ = new Probe(owner_.loop_, owner_.scratch_, request, sidecar, leader_state_->password(),
+                           [this, sidecar, done = std::move(done)](Probe::Result result, const std::string&,
+                                                                   const std::string& applied) {
+                               probe_ = nullptr;
+                               if (result == Probe::Result::kNoTls && may_fall_back_)
+                                   return poll_position(sidecar, done, true);
+                               done(result == Probe::Result::kPassed, leadership::parse_position(applied));
+                           });
     }
-    void forget() {
+    void stop_polling() {
         owner_.loop_.cancel(*this);
         if (probe_ != nullptr) std::exchange(probe_, nullptr)->cancel();
     }
 
     LeaderPoll& owner_;
-    const std::shared_ptr<Gate> gate_;
+    const std::shared_ptr<LeaderState> leader_state_;
     std::set<std::string> clusters_;
-    Duration every_{};
+    Duration interval_{};
     tls::Options tls_;
     bool may_fall_back_ = false;
     EndpointSet leader_;
-    EndpointSet former_;          // the latest one; null: none since the start
-    Last last_ = Last::kUnknown;  // its last position
+    EndpointSet former_;                       // latest leader; null if none
+    FetchState fetch_ = FetchState::kUnknown;  // of `former_`'s last position
     Probe* probe_ = nullptr;
 };
 
@@ -107,11 +107,12 @@ void LeaderPoll::close() {
     groups_.clear();
 }
 
-void LeaderPoll::configure(const config::Settings& settings,
-                           const std::function<std::shared_ptr<Gate>(const std::string&)>& gate) {
+void LeaderPoll::configure(
+    const config::Settings& settings,
+    const std::function<std::shared_ptr<LeaderState>(const std::string&)>& leader_state) {
     for (const config::LeadershipSettings& group : settings.leadership) {
-        std::shared_ptr<Gate> its = gate(group.name);
-        if (!its) continue;  // it guards no route
+        std::shared_ptr<LeaderState> state = leader_state(group.name);
+        if (!state) continue;  // it guards no route
         std::set<std::string> clusters;
         tls::Mode listener = tls::Mode::kOff;
         for (const config::RouteSettings& route : settings.routes) {
@@ -121,7 +122,7 @@ void LeaderPoll::configure(const config::Settings& settings,
                 clusters.insert(choice.name);
         }
         std::unique_ptr<Group>& known = groups_[config::leader_cluster(group.name)];
-        if (!known) known = std::make_unique<Group>(*this, std::move(its));
+        if (!known) known = std::make_unique<Group>(*this, std::move(state));
         known->use_tls(listener, config::member_tls(settings));
         known->configure(group, std::move(clusters));
     }

@@ -1,7 +1,8 @@
-// For groups with reads = "followers": tells their Reads what health checks and the leader's sidecar report. Main thread.
+// Feeds the Reads of groups with reads = "followers" with the positions that health checks and the leader's
+// sidecar report. Runs on the main thread.
 //
-// Every max_staleness / 4 a sidecar that does not lead asks the one that leads for its last position. The question goes to the guarded
-// listener (Exchange::answer_member), on a connection of its own.
+// Every max_staleness / 4, a follower polls the leader's sidecar for its last position. The request goes to
+// the guarded listener (proxy/request/guard.cc), on a connection of its own.
 #pragma once
 
 #include <functional>
@@ -12,7 +13,7 @@
 #include "base/http1/parser.h"
 #include "base/uv/loop.h"
 #include "config/settings.h"
-#include "proxy/leadership/gate.h"
+#include "proxy/leadership/leader_state.h"
 #include "proxy/snapshot.h"
 
 namespace outrider::proxy {
@@ -22,17 +23,17 @@ class LeaderPoll {
     LeaderPoll(uv::Loop& loop, std::shared_ptr<const tls::Identity> identity);
     ~LeaderPoll();
 
-    // `gate` returns a group's gate, or null.
+    // `leader_state` returns a group's LeaderState, or null.
     void configure(const config::Settings& settings,
-                   const std::function<std::shared_ptr<Gate>(const std::string& group)>& gate);
-    // The Outrider-Applied of a health check's response.
+                   const std::function<std::shared_ptr<LeaderState>(const std::string& group)>& leader_state);
+    // Takes the Outrider-Applied field of a health check's response.
     void on_applied(const std::string& cluster, const std::string& applied);
-    // Of a group's leader_cluster(): its leader, or none. Other clusters are ignored.
+    // Takes the endpoints of a group's leader_cluster(): the leader, or none. Ignores other clusters.
     void on_endpoints(const std::string& cluster, const EndpointSet& endpoints);
-    // This process has won the lead: whether its application has the former leader's last write. The first call asks the former leader's
-    // sidecar for it.
+    // Tells a newly elected leader whether its application has the former leader's last write. The first call
+    // requests that position from the former leader's sidecar.
     bool caught_up(const std::string& group);
-    // Ends every question under way; the loop has to turn once more.
+    // Cancels all polls in flight. The loop must run one more iteration afterwards.
     void close();
 
   private:

@@ -1,7 +1,7 @@
-// The groups of [leadership] in which this sidecar takes part. Main thread.
+// Runs the elections for the groups of [leadership] that this sidecar belongs to. Runs on the main thread.
 //
-// A group takes part and may lead from start() until the process ends. How its members agree on a leader is up to its Agreement.
-// Workers see a group through its Gate.
+// The sidecar votes and may lead from start() until the process ends. Each group elects its leader through an
+// ElectionBackend. Workers see a group through its LeaderState.
 #pragma once
 
 #include <functional>
@@ -15,7 +15,7 @@
 #include "base/uv/loop.h"
 #include "config/settings.h"
 #include "control/client/client.h"
-#include "proxy/leadership/gate.h"
+#include "proxy/leadership/leader_state.h"
 #include "proxy/leadership/partitions.h"
 #include "proxy/leadership/token_files.h"
 
@@ -24,43 +24,45 @@ namespace outrider::proxy {
 class Leadership {
   public:
     struct Hooks {
-        // Where requests for the leader go now; nothing: nobody leads.
+        // Reports where requests for the leader go now; nullopt while there is no leader.
         std::function<void(const std::string& group, const std::optional<config::HostPort>& leader)>
             leader_changed;
-        // Worker::cut_guarded() of all workers.
-        std::function<void(const std::string& group, Cut which)> cut;
-        // LeaderPoll::caught_up().
+        // Aborts the group's guarded requests on all workers.
+        std::function<void(const std::string& group, AbortScope which)> abort_requests;
+        // Calls LeaderPoll::caught_up().
         std::function<bool(const std::string& group)> caught_up;
     };
     struct View {
         std::string group;  // or a partition
         bool leads = false;
         const char* state = "";
-        std::string leader;  // empty: nobody
+        std::string leader;  // empty: no leader
         std::uint64_t token = 0;
         Duration since{};
-        std::optional<Duration> remaining{};  // of its lease, if this member knows it
+        std::optional<Duration> remaining{};  // lease time left, if known
     };
 
     Leadership(uv::Loop& loop, Hooks hooks);
     ~Leadership();
 
-    // Opens the state and the sockets. `listeners`: where this process serves the guarded routes of each group. `quorum`: the client of
-    // [control], which must live until close(); null without it. An error is a sentence.
+    // Opens the state directory and the sockets. `listeners` says where this process serves the guarded
+    // routes of each group. `quorum` is the client of [control], or null without that table; it must live
+    // until close().
     Result<void> start(const config::Settings& settings,
                        const std::map<std::string, config::HostPort>& listeners, client::Client* quorum);
-    // A reload changes `hold` alone.
+    // A reload changes only `hold`.
     void configure(const config::Settings& settings);
-    // The group's gate, or one for each of its partitions. None of a group that guards no route.
-    std::vector<std::shared_ptr<Gate>> gates(const std::string& group) const;
+    // Returns the group's state, or one for each of its partitions. Empty for a group that guards no route.
+    std::vector<std::shared_ptr<LeaderState>> leader_states(const std::string& group) const;
 
-    // Whether the application behind the group's routes is healthy.
-    void set_well(const std::string& group, bool well);
-    // Hands every lead over, then calls `done`. This member goes on voting.
+    // Reports whether the application behind the group's routes is healthy.
+    void set_healthy(const std::string& group, bool healthy);
+    // Hands over every leadership, then calls `done`. This member keeps voting.
     void drain(std::function<void()> done);
-    // `part`: a group, or a partition such as "ledger/7". False: this process does not lead it.
-    bool transfer(const std::string& part);
-    // Empty: this member takes part in all groups. Else what it waits for, in a few words.
+    // `partition` names a group, or a partition such as "ledger/7". Returns false unless this process leads
+    // it.
+    bool transfer(const std::string& partition);
+    // Says in a few words what this member waits for. Empty once it has joined the elections of all groups.
     std::string waits_for() const;
     std::vector<View> view() const;
     struct Change {
@@ -69,21 +71,21 @@ class Leadership {
         std::uint64_t count = 0;
     };
     std::vector<Change> changes() const;  // since the start
-    // Ends; the loop has to turn once more.
+    // The loop must run one more iteration after this call.
     void close();
 
   private:
     class Group;
     void check_drained();
-    std::vector<Group*> parts() const;  // all leads of all groups
+    std::vector<Group*> all_groups() const;  // one for each election
 
     uv::Loop& loop_;
     const Hooks hooks_;
     TokenFiles files_;
     std::map<std::string, std::vector<std::unique_ptr<Group>>> groups_;  // one for each partition
-    std::map<std::string, std::unique_ptr<Partitions>> partitions_;      // of the groups that have them
+    std::map<std::string, std::unique_ptr<Partitions>> partitions_;      // only for partitioned groups
     std::function<void()> drained_;
-    bool drains_ = false;
+    bool draining_ = false;
 };
 
 }  // namespace outrider::proxy

@@ -15,18 +15,18 @@ namespace {
 using namespace std::chrono_literals;
 namespace v3 = client::v3;
 
-constexpr Duration kHandOverPoll = 20ms;  // while partitions are to be handed over
-constexpr Duration kLook = 1s;            // else
+constexpr Duration kHandOverPoll = 20ms;  // while handovers are pending
+constexpr Duration kIdlePoll = 1s;        // otherwise
 constexpr std::string_view kMembers = "members/";
 
 }  // namespace
 
-Partitions::Partitions(client::Client& quorum, Settings settings, std::vector<Seat*> seats)
+Partitions::Partitions(client::Client& quorum, Settings settings, std::vector<Candidate*> candidates)
     : quorum_(quorum),
       settings_(std::move(settings)),
-      seats_(std::move(seats)),
+      candidates_(std::move(candidates)),
       waits_for_("asking the quorum of control.endpoints for the number of partitions"),
-      own_(seats_.size()) {
+      own_(candidates_.size()) {
     compare_count();
 }
 
@@ -34,16 +34,16 @@ Partitions::~Partitions() {
     quorum_.loop().cancel(*this);
 }
 
-void Partitions::set_well(bool well) {
-    well_ = well;
-    if (!well && lease_) {
+void Partitions::set_healthy(bool healthy) {
+    healthy_ = healthy;
+    if (!healthy && lease_) {
         lease_->release();
         lease_.reset();
     }
     if (watch_) keep_registered();
 }
 
-// Writes the number if it is absent, and reads it in the same transaction.
+// Writes the partition count if it is absent, and otherwise reads it in the same transaction.
 void Partitions::compare_count() {
     const std::string key = settings_.keys + "partitions";
     v3::TxnRequest txn;
@@ -73,7 +73,7 @@ void Partitions::compare_count() {
                        : "waiting for the quorum of control.endpoints: " + reply.reason;
         if (why != waits_for_) log_error("{}: {}", settings_.group, why);
         waits_for_ = std::move(why);
-        quorum_.loop().schedule(*this, kLook);
+        quorum_.loop().schedule(*this, kIdlePoll);
     });
 }
 
@@ -83,12 +83,12 @@ void Partitions::watch() {
     watch_.emplace(quorum_, std::move(options),
                    [this](const client::WatchUpdate& update) { on_update(update); });
     keep_registered();
-    quorum_.loop().schedule(*this, kLook);
+    quorum_.loop().schedule(*this, kIdlePoll);
 }
 
 void Partitions::on_update(const client::WatchUpdate& update) {
     bool members = false;
-    std::vector<bool> told(seats_.size());
+    std::vector<bool> notified(candidates_.size());
     for (const v3::Event& event : update.events) {
         const std::string_view key = std::string_view(event.kv().key()).substr(settings_.keys.size());
         if (key.starts_with(kMembers)) {
@@ -98,18 +98,18 @@ void Partitions::on_update(const client::WatchUpdate& update) {
         } else if (key.ends_with("/leader")) {
             std::size_t partition = 0;
             const auto [end, error] = std::from_chars(key.data(), key.data() + key.size(), partition);
-            if (error != std::errc() || partition >= seats_.size() ||
+            if (error != std::errc() || partition >= candidates_.size() ||
                 key != fmt::format("{}/leader", partition))
                 continue;
-            seats_[partition]->leader_told(event);
-            told[partition] = true;
+            candidates_[partition]->on_leader_event(event);
+            notified[partition] = true;
         }
     }
-    if (update.why == client::WatchUpdate::Why::kFirst) {  // nobody leads the others
+    if (update.why == client::WatchUpdate::Why::kFirst) {  // the other partitions are leaderless
         v3::Event absent;
         absent.set_type(v3::Event::DELETE);
-        for (std::size_t i = 0; i < seats_.size(); ++i) {
-            if (!told[i]) seats_[i]->leader_told(absent);
+        for (std::size_t i = 0; i < candidates_.size(); ++i) {
+            if (!notified[i]) candidates_[i]->on_leader_event(absent);
         }
     }
     if (members) place();
@@ -119,22 +119,22 @@ void Partitions::place() {
     const std::vector<std::string> members(members_.begin(), members_.end());
     const auto self = std::find(members.begin(), members.end(), settings_.self);
     if (self == members.end()) return keep_registered();
-    const auto placed = leadership::place_partitions(static_cast<std::uint32_t>(seats_.size()), members);
-    for (std::size_t i = 0; i < seats_.size(); ++i) {
+    const auto placed = leadership::place_partitions(static_cast<std::uint32_t>(candidates_.size()), members);
+    for (std::size_t i = 0; i < candidates_.size(); ++i) {
         own_[i] = members[placed[i]] == settings_.self;
-        seats_[i]->set_patience(own_[i] ? Duration(0) : settings_.lease);
+        candidates_[i]->set_takeover_delay(own_[i] ? Duration(0) : settings_.lease);
     }
     quorum_.loop().schedule(*this, kHandOverPoll);
 }
 
-// The lease's end removes the key, so another lease writes it again.
+// The key disappears with its lease, so each new lease writes the key again.
 void Partitions::keep_registered() {
-    if (!well_) return;
+    if (!healthy_) return;
     if (!lease_) {
         const auto held = [this] { keep_registered(); };
         const auto lost = [this](const std::string& reason) {
             log_warning("{}: this sidecar is not registered any more: {}", settings_.group, reason);
-            lease_.reset();  // the next look makes another one
+            lease_.reset();  // the next poll replaces it
         };
         lease_ = std::make_unique<client::Lease>(
             quorum_, client::LeaseOptions{std::chrono::ceil<std::chrono::seconds>(settings_.lease).count()},
@@ -152,16 +152,17 @@ void Partitions::on_timeout(Instant) {
     const uv::Loop::Event event(quorum_.loop());
     if (!watch_) return compare_count();
     keep_registered();
-    quorum_.loop().schedule(*this, hand_over_next() ? kHandOverPoll : kLook);
+    quorum_.loop().schedule(*this, hand_over_next() ? kHandOverPoll : kIdlePoll);
 }
 
-// False: this member leads nothing that belongs to another one.
+// Returns false if this member leads no partition that is placed on another member.
 bool Partitions::hand_over_next() {
     if (!members_.contains(settings_.self)) return false;
-    if (std::any_of(seats_.begin(), seats_.end(), [](const Seat* seat) { return seat->hands_over(); }))
+    if (std::any_of(candidates_.begin(), candidates_.end(),
+                    [](const Candidate* candidate) { return candidate->handing_over(); }))
         return true;
-    for (std::size_t i = 0; i < seats_.size(); ++i) {
-        if (!own_[i] && seats_[i]->leads() && seats_[i]->transfer()) return true;
+    for (std::size_t i = 0; i < candidates_.size(); ++i) {
+        if (!own_[i] && candidates_[i]->leads() && candidates_[i]->transfer()) return true;
     }
     return false;
 }

@@ -1,12 +1,13 @@
-// Spreads the partitions of a group over its members, each with a leader of its own. Main thread.
+// Spreads the partitions of a group over its members; each partition has its own leader. Runs on the main
+// thread.
 //
-// The members register in the quorum while they may lead, and each computes the same placement (control/leadership/placement.h). A member
-// takes a free partition that belongs to it at once, and any other one after a lease. It hands over what belongs to another member,
-// one partition at a time.
+// Members register in the quorum while they may lead, and all compute the same placement
+// (control/leadership/placement.h). A member campaigns at once for a free partition that is placed on it, and
+// for any other one after one lease. It hands over partitions that are placed elsewhere, one at a time.
 //
-// Below PREFIXleadership/GROUP/ stand these keys, beside those of each partition:
-//   partitions      "64 by header:X-Account", written by the first member; a sidecar with other settings takes no part
-//   members/NODE    under that member's lease
+// These keys are under PREFIXleadership/GROUP/, beside the keys of each partition:
+//   partitions      "64 by header:X-Account", from the first member; a sidecar that differs does not join
+//   members/NODE    attached to that member's lease
 #pragma once
 
 #include <memory>
@@ -22,36 +23,38 @@ namespace outrider::proxy {
 
 class Partitions final : private Timer {
   public:
-    // One partition, as this sidecar sees it.
-    class Seat {
+    // Represents this sidecar in the election of one partition.
+    class Candidate {
       public:
-        // Its key `leader` was written or deleted.
-        virtual void leader_told(const client::v3::Event& event) = 0;
-        // See KeyElection::set_patience().
-        virtual void set_patience(Duration patience) = 0;
-        // This process leads it, and no change is under way.
+        // The partition's key `leader` was written or deleted.
+        virtual void on_leader_event(const client::v3::Event& event) = 0;
+        // Sets how long the partition must be leaderless before this member campaigns; see KeyElection.
+        virtual void set_takeover_delay(Duration delay) = 0;
+        // True if this process leads the partition and is not handing it over.
         virtual bool leads() const = 0;
-        virtual bool hands_over() const = 0;
+        virtual bool handing_over() const = 0;
         virtual bool transfer() = 0;
 
       protected:
-        ~Seat() = default;
+        ~Candidate() = default;
     };
     struct Settings {
         std::string group;
         std::string keys;  // PREFIXleadership/GROUP/
         std::string self;
         Duration lease{};
-        std::string division;  // "64 by header:X-Account": all members must divide the keys alike
+        // For example "64 by header:X-Account". All members must partition the keys in the same way.
+        std::string division;
     };
 
-    // `seats` outlive this object. The quorum's client is destroyed after it, before the loop turns again.
-    Partitions(client::Client& quorum, Settings settings, std::vector<Seat*> seats);
+    // `candidates` outlive this object. The quorum's client is destroyed after this object, before the loop
+    // runs again.
+    Partitions(client::Client& quorum, Settings settings, std::vector<Candidate*> candidates);
     ~Partitions() override;
 
-    // Whether this member may lead: while it does, it is registered.
-    void set_well(bool well);
-    // Empty: this member takes part. Else what it waits for.
+    // Only a healthy member may lead, and only such a member is registered.
+    void set_healthy(bool healthy);
+    // Says what this member waits for. Empty once it has joined.
     const std::string& waits_for() const { return waits_for_; }
 
   private:
@@ -65,13 +68,13 @@ class Partitions final : private Timer {
 
     client::Client& quorum_;
     const Settings settings_;
-    const std::vector<Seat*> seats_;
+    const std::vector<Candidate*> candidates_;
     std::string waits_for_;
-    bool well_ = false;
-    std::optional<client::Watch> watch_;  // from when the number of partitions is known to be the same
+    bool healthy_ = false;
+    std::optional<client::Watch> watch_;  // set once the count matches
     std::unique_ptr<client::Lease> lease_;
     std::set<std::string> members_;  // as registered
-    std::vector<bool> own_;          // by partition: it belongs to this member
+    std::vector<bool> own_;          // partitions placed on this member
 };
 
 }  // namespace outrider::proxy

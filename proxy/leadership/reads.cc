@@ -25,9 +25,9 @@ void Reads::on_applied(std::string_view text, const std::string& group) {
     freshness_.on_applied(*applied, uv::read_boot_clock());
 }
 
-void Reads::on_leader(leadership::Position last, Instant asked) {
+void Reads::on_leader(leadership::Position last, Instant sent_at) {
     const std::lock_guard lock(mutex_);
-    freshness_.on_leader(last, asked);
+    freshness_.on_leader(last, sent_at);
 }
 
 void Reads::on_former_leader(leadership::Position last) {
@@ -45,15 +45,15 @@ leadership::Position Reads::newest() const {
     return freshness_.newest();
 }
 
-std::optional<leadership::Position> Reads::needed(const std::string_view* session) const {
+std::optional<leadership::Position> Reads::min_position(const std::string_view* session) const {
     leadership::Position seen;
     if (session != nullptr) {
-        const std::optional<leadership::Position> said = leadership::parse_position(*session);
-        if (!said) return {};
-        seen = *said;
+        const std::optional<leadership::Position> parsed = leadership::parse_position(*session);
+        if (!parsed) return {};
+        seen = *parsed;
     }
     const std::lock_guard lock(mutex_);
-    const std::optional<leadership::Position> fresh = freshness_.needed(uv::read_boot_clock());
+    const std::optional<leadership::Position> fresh = freshness_.min_position(uv::read_boot_clock());
     return fresh ? std::optional(std::max(*fresh, seen)) : std::nullopt;
 }
 

@@ -1,6 +1,6 @@
-// What the threads of this process know about reads = "followers" in one group: Freshness behind a lock, with its clock.
+// Shares one group's state for reads = "followers" among threads: Freshness behind a lock, with its clock.
 //
-// The clock is CLOCK_BOOTTIME, read anew each time: a process that was stopped wakes up stale.
+// Each call reads CLOCK_BOOTTIME again, so a paused process wakes up stale.
 #pragma once
 
 #include <atomic>
@@ -12,24 +12,25 @@
 
 namespace outrider::proxy {
 
-// Any thread.
+// Thread-safe.
 class Reads {
   public:
-    // 0: followers answer no reads.
+    // With 0, followers serve no reads.
     void configure(Duration max_staleness);
     bool by_followers() const { return on_.load(std::memory_order_relaxed); }
 
-    // The application's Outrider-Applied, of each response. `group` is for the log, which names a malformed value once.
+    // Takes the Outrider-Applied field of each application response. The first malformed value is logged with
+    // `group`.
     void on_applied(std::string_view text, const std::string& group);
-    void on_leader(leadership::Position last, Instant asked);
-    // What a former leader had when its lead ended.
+    void on_leader(leadership::Position last, Instant sent_at);
+    // Takes the position that a former leader had when its term ended.
     void on_former_leader(leadership::Position last);
     bool caught_up() const;
     leadership::Position newest() const;
 
-    // What a follower's response to a read must have applied. `session`: the client's Outrider-Session, or null.
-    // Nothing: the leader answers this read.
-    std::optional<leadership::Position> needed(const std::string_view* session) const;
+    // Returns the lowest position that a follower's response to a read must report; nullopt if the leader
+    // must serve the read. `session` is the client's Outrider-Session, or null.
+    std::optional<leadership::Position> min_position(const std::string_view* session) const;
 
   private:
     std::atomic<bool> on_{false};

@@ -46,7 +46,7 @@ void TokenFiles::write(const std::string& group, std::uint64_t token, std::funct
         const Result<void> written = wal::write_file(wal::posix_files(), directory_, "leadership." + group,
                                                      fmt::format("{}\n", token));
         if (!written) log_error("{}: cannot vote: {}", group, written.error());
-        loop_.post([done = std::move(done), right = static_cast<bool>(written)] { done(right); });
+        loop_.post([done = std::move(done), ok = static_cast<bool>(written)] { done(ok); });
     });
 }
 

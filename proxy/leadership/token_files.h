@@ -1,4 +1,5 @@
-// The highest token that this member has accepted, in a file for each group below [node] state. Main thread; writes run on another one.
+// Stores the highest token that this member has accepted, in one file for each group under [node] state. Runs
+// on the main thread; another thread does the writes.
 #pragma once
 
 #include <cstdint>
@@ -17,13 +18,13 @@ class TokenFiles {
   public:
     explicit TokenFiles(uv::Loop& loop) : loop_(loop) {}
 
-    // Makes the directory, and locks it for this process. An error is a sentence.
+    // Creates the directory, and locks it for this process.
     Result<void> open(const std::string& directory);
-    // 0: this member has accepted none.
+    // Returns 0 if this member has accepted no token.
     Result<std::uint64_t> read(const std::string& group) const;
-    // `done` comes from the loop, when the token is durable or cannot be written.
+    // Calls `done` from the loop, once the token is durable or the write has failed.
     void write(const std::string& group, std::uint64_t token, std::function<void(bool written)> done);
-    // Waits for the writes that are under way.
+    // Waits for the writes in flight.
     void close() { writer_.reset(); }
 
   private:

@@ -9,47 +9,47 @@ namespace outrider::proxy {
 
 namespace {
 
-Counter* outcome_for(const ClusterCells& cells, http::ClientError error) {
+Counter* outcome_for(const ClusterMetrics& metrics, http::ClientError error) {
     switch (error) {
         case http::ClientError::kConnectRefused:
         case http::ClientError::kLocal:
         case http::ClientError::kTlsProtocol:
         case http::ClientError::kTlsCertificate:
         case http::ClientError::kTlsAlert:
-            return cells.connect_failed;
+            return metrics.connect_failed;
         case http::ClientError::kConnectTimeout:
-            return cells.connect_timeout;
+            return metrics.connect_timeout;
         case http::ClientError::kReset:
-            return cells.reset;
+            return metrics.reset;
         case http::ClientError::kIncomplete:
-            return cells.incomplete;
+            return metrics.incomplete;
         case http::ClientError::kHeadTooLarge:
-            return cells.refused;
+            return metrics.refused;
         case http::ClientError::kProtocol:
-            return cells.protocol_error;
+            return metrics.protocol_error;
         case http::ClientError::kReadTimeout:
         case http::ClientError::kWriteTimeout:
-            return cells.timeout;
+            return metrics.timeout;
     }
-    return cells.reset;
+    return metrics.reset;
 }
 
-// As the metric's label has it.
-std::string_view outcome_name(const ClusterCells& cells, const Counter* outcome) {
-    if (outcome == cells.success) return "success";
-    if (outcome == cells.connect_failed) return "connect_failed";
-    if (outcome == cells.connect_timeout) return "connect_timeout";
-    if (outcome == cells.reset) return "reset";
-    if (outcome == cells.incomplete) return "incomplete";
-    if (outcome == cells.protocol_error) return "protocol_error";
-    if (outcome == cells.timeout) return "timeout";
-    if (outcome == cells.canceled) return "canceled";
-    if (outcome == cells.discarded) return "discarded";
-    if (outcome == cells.refused) return "refused";
+// Returns the metric's label value.
+std::string_view outcome_name(const ClusterMetrics& metrics, const Counter* outcome) {
+    if (outcome == metrics.success) return "success";
+    if (outcome == metrics.connect_failed) return "connect_failed";
+    if (outcome == metrics.connect_timeout) return "connect_timeout";
+    if (outcome == metrics.reset) return "reset";
+    if (outcome == metrics.incomplete) return "incomplete";
+    if (outcome == metrics.protocol_error) return "protocol_error";
+    if (outcome == metrics.timeout) return "timeout";
+    if (outcome == metrics.canceled) return "canceled";
+    if (outcome == metrics.discarded) return "discarded";
+    if (outcome == metrics.refused) return "refused";
     return "returned";
 }
 
-std::string_view words_for(http::ClientError error) {
+std::string_view reason_for(http::ClientError error) {
     switch (error) {
         case http::ClientError::kConnectRefused:
             return "connection refused";
@@ -85,7 +85,7 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     endpoint_ = endpoint;
     uv::Loop& loop = call_.worker().loop();
     began_ = loop.now();
-    loop.answer_awaited();
+    loop.response_awaited();
     latency_ = Duration(-1);
     head_sent_ = all_written_ = blocked_ = good_head_ = was_paused_ = false;
     cls_ = options.cls;
@@ -94,21 +94,21 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     per_try_timeout_ = per_try_timeout;
     if (per_try_timeout_ != Duration(0)) loop.schedule(*this, per_try_timeout_);
     stream_ = &cluster_->begin(endpoint_, *this, call_.request().head(), options);
-    could_ride_ =
-        options.may_ride && !stream_->shared();  // a shared connection itself counts how long it takes
+    // A shared connection measures its latency itself.
+    could_pipeline_ = options.can_pipeline && !stream_->shared();
     if (stream_->connected()) call_.attempt_ready(*this);
 }
 
-// ---- its end ----------------------------------------------------------------------------------------------------------
+// ---- completion -------------------------------------------------------------------------------------------
 
 void Attempt::end(Counter* outcome, bool failed) {
     stream_ = nullptr;
     uv::Loop& loop = call_.worker().loop();
     loop.cancel(*this);
-    loop.answer_ended();
+    loop.response_ended();
     outcome->add();
     if (call_.request().context.trace != nullptr) trace(outcome, failed);
-    if (good_head_ && !failed) cluster_->judge_success(*endpoint_);
+    if (good_head_ && !failed) cluster_->record_success(*endpoint_);
     cluster_->end(*endpoint_, failed ? Duration(-1) : latency_, loop.now(), failed);
 }
 
@@ -121,17 +121,19 @@ void Attempt::trace(const Counter* outcome, bool failed) const {
     entry.cluster = cluster_->name();
     entry.endpoint = endpoint_->address.id;
     entry.path = context.target;
-    entry.outcome = outcome_name(cluster_->cells(), outcome);
+    entry.outcome = outcome_name(cluster_->metrics(), outcome);
     entry.status = status_;
     entry.failed = failed;
-    // A request reads the wall clock once. With a second reading an attempt could seem to begin before its request.
+    // A request reads the wall clock once. With a second reading an attempt could seem to begin before its
+    // request.
     entry.ended = {context.received.unix_micros +
                    (loop.now() - call_.request().began) / std::chrono::microseconds(1)};
     entry.duration = loop.now() - began_;
     call_.worker().traces().add(attempt_span(entry, *context.trace));
 }
 
-// The upstream's own spans are children of the attempt's: those of a retry or a hedge can be told from the first one's.
+// The upstream's spans become children of the attempt's span, which tells retries and hedges from the first
+// attempt.
 void Attempt::sending() {
     head_sent_ = true;
     if (filters::TraceIds* const ids = call_.request().context.trace) ids->set_parent(span_);
@@ -144,41 +146,42 @@ void Attempt::report_progress() const {
 void Attempt::request_sent() {
     all_written_ = true;
     report_progress();
-    if (could_ride_) sent_at_ = call_.worker().loop().now();
+    if (could_pipeline_) sent_at_ = call_.worker().loop().now();
     if (per_try_timeout_ != Duration(0) && active() && status_ == 0)
         call_.worker().loop().schedule(*this, per_try_timeout_);
 }
 
 void Attempt::succeeded() {
-    if (could_ride_ && !was_paused_)
-        cluster_->answered_alone(*endpoint_, cls_, call_.worker().loop().now() - sent_at_);
-    end(cluster_->cells().success, false);
+    if (could_pipeline_ && !was_paused_)
+        cluster_->record_unpipelined(*endpoint_, cls_, call_.worker().loop().now() - sent_at_);
+    end(cluster_->metrics().success, false);
 }
 
-void Attempt::ended_badly(const char* reason) {
+void Attempt::fail_invalid_response(const char* reason) {
     on_failed({.error = http::ClientError::kProtocol, .request_sent = true, .reason = reason});
 }
 
-void Attempt::give_up(Counter* outcome, bool failed) {
+void Attempt::cancel(Counter* outcome, bool failed) {
     http::ClientStream& stream = *stream_;
-    const bool canceled = outcome == cluster_->cells().canceled;
+    const bool canceled = outcome == cluster_->metrics().canceled;
     end(outcome, failed);
     canceled ? stream.cancel() : stream.abandon();
 }
 
-void Attempt::judge_status(int status) {
+void Attempt::record_status(int status) {
     call_.worker().loop().cancel(*this);
     latency_ = call_.worker().loop().now() - began_;
-    cluster_->answered(latency_);
-    judge_result(status);
+    cluster_->record_response(latency_);
+    record_result(status);
 }
 
-void Attempt::judge_result(int status) {
+void Attempt::record_result(int status) {
     status_ = status;
     good_head_ = status < 500;
     // Otherwise a client with short deadlines could eject every endpoint.
     if (!good_head_ && !call_.request().at_grpc_deadline(call_.worker().loop().now())) {
-        cluster_->judge_failure(*endpoint_, "status " + std::to_string(status), call_.worker().loop().wall());
+        cluster_->record_failure(*endpoint_, "status " + std::to_string(status),
+                                 call_.worker().loop().wall());
     }
 }
 
@@ -189,7 +192,7 @@ void Attempt::on_response_head(http::ResponseHead& head) {
     call_.attempt_head(*this, head);
 }
 void Attempt::on_response_body(std::span<const std::string_view> slices) {
-    call_.sink().on_body(slices, Until::kEventEnd);
+    call_.sink().on_body(slices, SliceLifetime::kEventEnd);
 }
 void Attempt::on_response_end(std::span<const http::Field> trailers) {
     call_.attempt_end(*this, trailers);
@@ -209,22 +212,23 @@ std::size_t Attempt::response_room() {
 }
 
 void Attempt::on_failed(const http::ClientFailure& failure) {
-    if (failure.returned) {  // one connection's end, not a verdict on each of those who rode on it
+    // One pipelined connection ended. Its returned requests do not each count against the endpoint.
+    if (failure.returned) {
         // Null after a reload to pooled connections.
-        Counter* const returned = cluster_->cells().pipeline.returned;
-        end(returned != nullptr ? returned : cluster_->cells().canceled, false);
+        Counter* const returned = cluster_->metrics().pipeline.returned;
+        end(returned != nullptr ? returned : cluster_->metrics().canceled, false);
         call_.attempt_failed(*this, failure);
         return;
     }
     const bool local = failure.error == http::ClientError::kLocal;  // no endpoint's fault
     const WallTime wall = call_.worker().loop().wall();
-    if (failure.unconnected() && !failure.of_tls()) {
-        if (!local) cluster_->judge_refusal(*endpoint_, words_for(failure.error), wall);
+    if (failure.is_connect_error() && !failure.is_tls_error()) {
+        if (!local) cluster_->record_refusal(*endpoint_, reason_for(failure.error), wall);
     } else if (at_fault(failure)) {
-        cluster_->judge_failure(*endpoint_, words_for(failure.error), wall);
+        cluster_->record_failure(*endpoint_, reason_for(failure.error), wall);
     }
     const bool refused = failure.unprocessed && failure.error == http::ClientError::kReset;
-    end(refused ? cluster_->cells().refused : outcome_for(cluster_->cells(), failure.error),
+    end(refused ? cluster_->metrics().refused : outcome_for(cluster_->metrics(), failure.error),
         !local && !refused);
     call_.attempt_failed(*this, failure);
 }
@@ -232,7 +236,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
 // True when the failure of an established connection says something about the endpoint's health.
 bool Attempt::at_fault(const http::ClientFailure& failure) const {
     if (failure.error == http::ClientError::kHeadTooLarge) return false;
-    // Upstreams close kept connections when they like.
+    // An upstream may close a keep-alive connection at any time.
     if (failure.reused && failure.error == http::ClientError::kReset) return false;
     const Request& request = call_.request();
     if (request.at_grpc_deadline(call_.worker().loop().now())) return false;
@@ -242,10 +246,10 @@ bool Attempt::at_fault(const http::ClientFailure& failure) const {
            failure.error == http::ClientError::kReadTimeout;
 }
 
-// per_try_timeout is over.
+// Handles per_try_timeout.
 void Attempt::on_timeout(Instant) {
     const uv::Loop::Event event(call_.worker().loop());
-    if (head_sent_ && !call_.request().body.complete()) {  // it is the client that we wait for
+    if (head_sent_ && !call_.request().body.complete()) {  // still waiting for the client
         call_.worker().loop().schedule(*this, per_try_timeout_);
         return;
     }
@@ -254,12 +258,12 @@ void Attempt::on_timeout(Instant) {
     failure.request_sent = head_sent_;
     if (head_sent_) {
         failure.error = http::ClientError::kReadTimeout;
-        cluster_->judge_failure(*endpoint_, "no answer within per_try_timeout", wall);
+        cluster_->record_failure(*endpoint_, "no response within per_try_timeout", wall);
     } else {
         failure.error = http::ClientError::kConnectTimeout;
-        cluster_->judge_refusal(*endpoint_, "no connection within per_try_timeout", wall);
+        cluster_->record_refusal(*endpoint_, "no connection within per_try_timeout", wall);
     }
-    give_up(cluster_->cells().timeout, true);
+    cancel(cluster_->metrics().timeout, true);
     call_.attempt_failed(*this, failure);
 }
 

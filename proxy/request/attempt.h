@@ -1,9 +1,11 @@
-// An attempt sends a call's request to one endpoint, and hears the response. It counts its outcome and tells the endpoint's
-// health; the call decides what the outcome means for the request.
+// An attempt sends a call's request to one endpoint and receives the response. It counts its outcome and
+// updates the endpoint's health. The call decides what the outcome means for the request.
 //
 // Invariants:
-//   * an attempt is active() from start() until its response has ended, it failed or it was given up; then it counts once
-//   * per_try_timeout runs from the start until the response's head, and begins anew when the whole request was sent
+//   * an attempt is active() from start() until its response ends, it fails or it is canceled; then it is
+//     counted once
+//   * per_try_timeout runs from the start until the response head, and restarts when the whole request was
+//     sent
 #pragma once
 
 #include "base/http/client_stream.h"
@@ -19,7 +21,8 @@ class Attempt final : private http::ClientHandler, private Timer {
   public:
     explicit Attempt(Call& call) : call_(call) {}
 
-    // The call hears attempt_ready() at once, or when the connection stands. `per_try_timeout`: 0 = none.
+    // The call gets attempt_ready() at once, or when the connection is established. `per_try_timeout`: 0 =
+    // none.
     void start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endpoint, const StreamOptions& options,
                Duration per_try_timeout);
 
@@ -32,23 +35,23 @@ class Attempt final : private http::ClientHandler, private Timer {
         stream_->pause_response();
     }
 
-    void sending();  // the request's head is being written
-    // The whole request was sent: from now on only the endpoint is waited for.
+    void sending();  // before the head is written
+    // Marks the whole request as sent. From now on, the attempt waits only for the endpoint.
     void request_sent();
     const Ref<Endpoint>& endpoint() const { return endpoint_; }
     Instant began() const { return began_; }
 
-    // The response ended whole, and its connection goes back to the pool.
+    // The response is complete, and its connection returns to the pool.
     void succeeded();
-    // The response ended, but is no valid one.
-    void ended_badly(const char* reason);
-    // Ends an attempt that runs, and counts it as `outcome`. `failed`: it counts against the endpoint.
-    void give_up(Counter* outcome, bool failed);
-    // Tells the endpoint's health which status came. Called once, with the response's head. A good status counts only when the
-    // attempt ends, since the response may still break off.
-    void judge_status(int status);
-    // The trailers of a gRPC call count as this status, in place of the head's.
-    void judge_result(int status);
+    // The response ended, but is invalid.
+    void fail_invalid_response(const char* reason);
+    // Ends an active attempt and counts it as `outcome`. If `failed`, it counts against the endpoint.
+    void cancel(Counter* outcome, bool failed);
+    // Reports the status to the endpoint's health. Called once, with the response head. A good status counts
+    // only when the attempt ends, since the response may still be truncated.
+    void record_status(int status);
+    // Replaces the head's status with the status that the trailers of a gRPC call map to.
+    void record_result(int status);
     int status() const { return status_; }
 
   private:
@@ -76,9 +79,10 @@ class Attempt final : private http::ClientHandler, private Timer {
     Duration latency_{-1};  // until the response's head
     bool head_sent_ = false;
     bool all_written_ = false;
-    bool blocked_ = false;  // written bytes wait for the upstream
+    bool blocked_ = false;  // the upstream applies backpressure
     bool good_head_ = false;
-    bool could_ride_ = false;  // it might ride, but does not
+    // True if the request was eligible for pipelining but got its own connection.
+    bool could_pipeline_ = false;
     bool was_paused_ = false;
     policy::ChannelDepth::Class cls_ = 0;
     int status_ = 0;          // of the response

@@ -1,5 +1,5 @@
-// A call's attempts: the first, those after a failure, the one beside it, and the waiting for an endpoint to try. What passes between an
-// attempt and the sink is call_streams.cc's.
+// Manages a call's attempts: the first one, retries, hedges, and the wait for an endpoint. call_streams.cc
+// moves the data between an attempt and the sink.
 #include "proxy/request/call.h"
 
 #include "filters/policy/deadline.h"
@@ -12,25 +12,28 @@ namespace outrider::proxy {
 
 namespace {
 
-// An upstream that closes a kept connection in the moment in which a request leaves on it makes an unknown outcome of it. Servers close what
-// has been idle for some seconds, so a request whose effect counts takes a connection that was in use just now, or a new one.
-constexpr Duration kIdleMaxOfCareful = std::chrono::seconds(1);
+// If an upstream closes a keep-alive connection just as a request is sent, the outcome is unknown. Servers
+// close connections after some idle seconds, so a request without implicit retry takes a recently used
+// connection or a new one.
+constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
 
-// Between attempts to connect, when the same endpoint is tried again: it is used although it refused a connection
-// (panic_percent), or this process had no descriptor left.
-constexpr Duration kConnectPause = std::chrono::milliseconds(50);
+// Separates connection attempts to the same endpoint. They happen when panic_percent keeps a refusing
+// endpoint in use, or when this process has run out of descriptors.
+constexpr Duration kConnectBackoff = std::chrono::milliseconds(50);
 
-// After a connection that was reset. A process that dies ends its connections before its listening socket, so that at once one could
-// still connect, and be reset again.
-constexpr Duration kDyingPause = std::chrono::milliseconds(10);
+// Delays the retry after a reset. A dying process closes its connections before its listening socket, so an
+// immediate retry could connect and be reset again.
+constexpr Duration kResetBackoff = std::chrono::milliseconds(10);
 
-// A body that is sent to the leader's sidecar is kept up to here until that has answered: it may have to go elsewhere.
+// A body for the leader's sidecar is kept up to this size until the response, because the leader may have
+// changed.
 constexpr std::size_t kForwardedBodyMax = 64 * 1024;
 
-// The largest body on a pipelined connection: other requests must not wait until it has left.
-constexpr std::size_t kRidingBodyMax = 64 * 1024;
+// Bounds the body of a pipelined request, so that other requests do not wait behind it.
+constexpr std::size_t kPipelinedBodyMax = 64 * 1024;
 
-// A request may wait for a new HTTP/2 connection that then has no stream for it. It tries so many connections more.
+// A new HTTP/2 connection may have no stream for the request that waited for it. This bounds the further
+// connections tried.
 constexpr std::uint8_t kUnprocessedMax = 4;
 
 // A mirrored copy may take this long if its route has no timeout.
@@ -73,7 +76,7 @@ policy::AttemptEnd end_for(http::ClientError error) {
         case http::ClientError::kReadTimeout:
         case http::ClientError::kWriteTimeout:
             return policy::AttemptEnd::kTimeout;
-        case http::ClientError::kConnectRefused:  // connect_again() has said no
+        case http::ClientError::kConnectRefused:  // retry_connect() has declined
         case http::ClientError::kTlsProtocol:
         case http::ClientError::kTlsCertificate:
         case http::ClientError::kTlsAlert:
@@ -94,9 +97,9 @@ bool is_refusal_of_proxy(const http::ResponseHead& head) {
 
 }  // namespace
 
-Pending CallLayer::ask(const Ref<Request>& request, ResponseSink& sink) {
-    return Pending(new (worker_.calls().take([] { return new Worker::CallMemory; }))
-                       Call(worker_, request, sink));
+ResponseHandle CallLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
+    return ResponseHandle(new (worker_.calls().take([] { return new Worker::CallMemory; }))
+                              Call(worker_, request, sink));
 }
 
 Call::Call(Worker& worker, const Ref<Request>& request, ResponseSink& sink)
@@ -105,9 +108,9 @@ Call::Call(Worker& worker, const Ref<Request>& request, ResponseSink& sink)
 Call::~Call() {
     worker_.guarded().erase(this);
     if (mirror_ != nullptr) mirror_->drop();
-    give_up(false);
-    give_place_back();
-    request_->body.read_by(nullptr);
+    cancel(false);
+    release_permit();
+    request_->body.set_reader(nullptr);
 }
 
 void Call::leave() {
@@ -117,13 +120,13 @@ void Call::leave() {
 }
 
 void Call::start() {
-    request_->body.read_by(this);
+    request_->body.set_reader(this);
     if (guarded()) worker_.guarded().insert(this);
     filters::Context& context = request_->context;
     if (forwards()) {
         // See config::tls_leader_cluster().
-        const auto parts = static_cast<std::uint32_t>(request_->route->gates.size());
-        context.choice = request_->part + (context.secured ? parts : 0);
+        const auto partitions = static_cast<std::uint32_t>(request_->route->leader_states.size());
+        context.choice = request_->partition + (context.secured ? partitions : 0);
     } else if (request_->route->pick) {
         // A tied client always draws the same cluster, where it is logged in.
         Random of_client(context.tie);
@@ -137,11 +140,12 @@ void Call::start() {
     }
     protocol_ = request_->protocol(request_->cluster());
     delivered_ = request_->sent ? 1 : 0;
-    if (!take_place()) return;
+    if (!acquire_permit()) return;
     if (forwards()) {
         request_->body.keep_up_to(kForwardedBodyMax);
         held_until_ = request_->began + request_->cluster().limits.hold;
-    } else if (request_->safe_to_repeat() || request_->careful || protocol_ == config::Protocol::kHttp2) {
+    } else if (request_->retryable() || request_->no_implicit_retry ||
+               protocol_ == config::Protocol::kHttp2) {
         request_->body.keep_up_to(kept_body_max());
     }
     if (request_->route->mirror && worker_.random().unit() * 100 < route().mirror->percent) start_mirror();
@@ -151,10 +155,10 @@ void Call::start() {
     begin_attempt(false);
 }
 
-// A body that others than the client made, or that a store waited for, is here already and has a bound of its own.
+// The body of a batch or of a request with a key is already buffered, under a bound of its own.
 std::size_t Call::kept_body_max() const {
     static const std::size_t usual = config::RetrySettings{}.max_body.value;
-    if (request_->careful) return std::numeric_limits<std::size_t>::max();
+    if (request_->no_implicit_retry) return std::numeric_limits<std::size_t>::max();
     return route().retry ? route().retry->max_body.value : usual;
 }
 
@@ -175,7 +179,7 @@ void Call::start_mirror() {
     if (request_->body.complete()) std::exchange(mirror_, nullptr)->finish();
 }
 
-// ---- attempts ---------------------------------------------------------------------------------------------------------
+// ---- attempts ---------------------------------------------------------------------------------------------
 
 StreamOptions Call::stream_options(const config::ClusterSettings& cluster) const {
     const filters::Context& context = request_->context;
@@ -193,7 +197,8 @@ Admission Call::admit(Ref<Endpoint>& endpoint) {
     return cluster_->admit(hash_, request_->endpoint.get(), protocol_, request_->downstream.get(), endpoint);
 }
 
-// `released`: from the waiting list, whose turn it is. Others do not overtake those that wait.
+// `released` is true when the request comes from the waiting list. Other requests do not overtake the
+// waiters.
 void Call::begin_attempt(bool fresh, bool released) {
     if (const std::optional<Failure> why = forbidden()) {
         fail(*why);
@@ -204,7 +209,7 @@ void Call::begin_attempt(bool fresh, bool released) {
     Admission admission = admit(endpoint);
     if (admission == Admission::kYes && !released && cluster_->waiting() != 0) {
         admission = Admission::kConnectionsBusy;
-        // Those in front may wait for a whole connection, while this request only needs a stream.
+        // Earlier waiters may need a whole connection, while this request only needs a stream.
         if (protocol_ == config::Protocol::kHttp2) cluster_->release_soon();
     }
     if (admission != Admission::kYes) {
@@ -214,10 +219,11 @@ void Call::begin_attempt(bool fresh, bool released) {
     try_endpoint(first_, endpoint, fresh);
 }
 
-// Nothing may leave for the upstream: the store may let another request with the same key go, or this process does not lead any more.
+// Returns why the request must not be sent: its idempotency lease has expired, or this process no longer
+// leads.
 std::optional<Failure> Call::forbidden() const {
     if (worker_.loop().now() >= request_->lease_end) return Failure::kRouteTimeout;
-    if (request_->pass.closed()) return request_->sent ? Failure::kLeaderLost : Failure::kNotLeading;
+    if (request_->lease_guard.closed()) return request_->sent ? Failure::kLeaderLost : Failure::kNotLeading;
     return {};
 }
 
@@ -225,42 +231,43 @@ void Call::try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fr
     request_->endpoint = endpoint;
     ++request_->attempts;
     if (attempts_++ == 0) {
-        tried_since_ = worker_.loop().now();
-        if (policies().extra) policies().extra->budget.on_request(tried_since_);
+        first_attempt_at_ = worker_.loop().now();
+        if (policies().extra) policies().extra->budget.on_request(first_attempt_at_);
     }
     sink_.on_progress(request_->sent ? Progress::kSent : Progress::kSending);
     StreamOptions options = stream_options(request_->cluster());
     // A tied client would lose its login with the old connection.
-    if (request_->careful && request_->context.tie == 0) options.idle_max = kIdleMaxOfCareful;
+    if (request_->no_implicit_retry && request_->context.tie == 0) options.idle_max = kIdleMaxWithoutRetry;
     if (fresh) options.idle_max = Duration(0);
-    options.sent_once = request_->careful || !request_->safe_to_repeat();
-    options.may_ride = may_ride(attempt);
+    options.sent_once = request_->no_implicit_retry || !request_->retryable();
+    options.can_pipeline = can_pipeline(attempt);
     options.cls = static_cast<std::uint32_t>(request_->route->index);
     if (&attempt == &first_) arm_hedge();
-    attempt.start(cluster_, endpoint, options, per_try_timeout());  // last: the sink may hear all of it
+    attempt.start(cluster_, endpoint, options, per_try_timeout());  // last: may finish the call
 }
 
-// Cutting the only attempt of a request with a key would gain nothing, and make its outcome unknown.
+// Aborting the only attempt of a request with a key would gain nothing, and make its outcome unknown.
 Duration Call::per_try_timeout() const {
-    if (!route().retry || (request_->owns_key() && !request_->safe_to_repeat())) return Duration(0);
+    if (!route().retry || (request_->owns_key() && !request_->retryable())) return Duration(0);
     return route().retry->per_try_timeout;
 }
 
-// Only what may be sent twice rides on a pipelined connection, whole and small, and only at first: a repetition and a hedge
-// are not to wait behind others. What is careful may be sent twice where the route asks for repetitions, as for a retry.
-bool Call::may_ride(const Attempt& attempt) const {
+// Only the first attempt of a small, complete, retryable request is pipelined: retries and hedges must not
+// wait behind other requests. A request with no_implicit_retry also needs [route.retry], which allows sending
+// it twice.
+bool Call::can_pipeline(const Attempt& attempt) const {
     const http::RequestHead& head = request_->head();
     const RequestBody& body = request_->body;
     if (request_->cluster().channel.mode != config::ChannelMode::kPipelined || attempts_ != 1 ||
-        &attempt != &first_ || !body.complete() || body.gone() || head.expects_continue ||
-        body.size() > kRidingBodyMax)
+        &attempt != &first_ || !body.complete() || body.lost() || head.expects_continue ||
+        body.size() > kPipelinedBodyMax)
         return false;
-    if (!request_->safe_to_repeat() || request_->context.tie != 0) return false;
-    // An upstream that errs about where these messages end would give its next answers to the wrong clients.
-    if (head.method == http::Method::kHead || http::has_doubtful_body(head)) return false;
-    // The body is still here when it comes back: without one there is nothing to keep.
+    if (!request_->retryable() || request_->context.tie != 0) return false;
+    // An upstream that misjudges where these messages end would send its next responses to the wrong clients.
+    if (head.method == http::Method::kHead || http::has_unexpected_body(head)) return false;
+    // A pipelined request may be returned for a retry, so its body must be kept.
     if (head.framing != http::Framing::kNone && !body.kept()) return false;
-    return !request_->careful || route().retry;
+    return !request_->no_implicit_retry || route().retry;
 }
 
 Attempt* Call::running() {
@@ -269,15 +276,15 @@ Attempt* Call::running() {
     return second_ && second_->active() ? &*second_ : nullptr;
 }
 
-// ---- waiting ----------------------------------------------------------------------------------------------------------
+// ---- waiting ----------------------------------------------------------------------------------------------
 
-// Called when there is no endpoint, or no connection to be had: the request waits, or fails.
+// Queues or fails the request when no endpoint or no connection is available.
 void Call::wait_for(Admission why) {
     const Instant now = worker_.loop().now();
-    const bool held = held_until_ != Instant{} &&
-                      now < held_until_;  // it was already: a release of many at once must not lose it
+    // A request that was already held must not be refused when many waiters are released at once.
+    const bool held = held_until_ != Instant{} && now < held_until_;
     if (why == Admission::kRequestsBusy && !held) {
-        cluster_->cells().overflow_requests->add();
+        cluster_->metrics().overflow_requests->add();
         fail(Failure::kTooManyRequests);
         return;
     }
@@ -289,14 +296,14 @@ void Call::wait_for(Admission why) {
         }
     }
     if (!cluster_->wait(*this, why)) {
-        cluster_->cells().overflow_pending->add();
+        cluster_->metrics().overflow_pending->add();
         fail(Failure::kTooManyPending);
         return;
     }
-    if (!was_held_) cluster_->cells().held->add();
+    if (!was_held_) cluster_->metrics().held->add();
     was_held_ = true;
-    // A request that waits must not take a place from one that has an endpoint.
-    give_place_back();
+    // A waiting request must not take a permit from a request that has an endpoint.
+    release_permit();
     phase_ = Phase::kWaiting;
     sink_.on_progress(Progress::kWaiting);
     if (held || why == Admission::kNoEndpoint) worker_.loop().schedule(*this, held_until_ - now);
@@ -304,36 +311,37 @@ void Call::wait_for(Admission why) {
 
 void Call::on_may_start() {
     leave_phase();
-    if (take_place()) begin_attempt(false, true);
+    if (acquire_permit()) begin_attempt(false, true);
 }
 
-// Under the route's adaptive limit. False when there is no place: who has waited goes on waiting as long as it may be held, others are refused.
-bool Call::take_place() {
+// Takes a permit under the route's adaptive limit. Without one it returns false: a held request waits until
+// `hold` is over, and any other request is shed.
+bool Call::acquire_permit() {
     const Ref<filters::AdaptiveLimit>& concurrency = policies().concurrency;
-    if (!concurrency || place_) return true;
+    if (!concurrency || permit_) return true;
     const Instant now = worker_.loop().now();
-    place_ = filters::LimitPlace::take(concurrency, now);
-    if (place_) return true;
+    permit_ = filters::ConcurrencyPermit::take(concurrency, now);
+    if (permit_) return true;
     if (held_until_ != Instant{} && now < held_until_) {
         wait_for(Admission::kNoEndpoint);
     } else {
-        cells().shed->add();
+        metrics().shed->add();
         fail(Failure::kShed, {}, concurrency->limit.retry_after());
     }
     return false;
 }
 
-void Call::give_place_back() {
-    if (!place_) return;
+void Call::release_permit() {
+    if (!permit_) return;
     using Outcome = policy::ConcurrencyLimit::Outcome;
-    // A response of the upstream's own: outrider's 503 for want of an endpoint says nothing of its load.
-    const bool answered = winner_ != nullptr;
-    const int status = answered ? winner_->status() : 0;
-    const bool overloaded = timed_out_ || (answered && (status == 503 || status == 429));
-    const Outcome outcome = overloaded                 ? Outcome::kDropped
-                            : answered && status < 500 ? Outcome::kSample
-                                                       : Outcome::kIgnored;
-    place_.give_back(worker_.loop().now(), answered ? head_at_ - place_.since() : Duration(-1), outcome);
+    // Only the upstream's own response counts: a local 503 for a missing endpoint says nothing about load.
+    const bool responded = winner_ != nullptr;
+    const int status = responded ? winner_->status() : 0;
+    const bool overloaded = timed_out_ || (responded && (status == 503 || status == 429));
+    const Outcome outcome = overloaded                  ? Outcome::kDropped
+                            : responded && status < 500 ? Outcome::kSample
+                                                        : Outcome::kIgnored;
+    permit_.release(worker_.loop().now(), responded ? head_at_ - permit_.since() : Duration(-1), outcome);
     if (cluster_->waiting() != 0) cluster_->release_soon();
 }
 
@@ -352,7 +360,8 @@ void Call::leave_phase() {
 void Call::on_timeout(Instant) {
     const uv::Loop::Event event(worker_.loop());
     const Phase phase = phase_;
-    // `hold` is over. With an endpoint that is back this one keeps its place in the list, and goes when its turn comes.
+    // `hold` is over. If an endpoint is back, the request keeps its position in the list and waits for its
+    // turn.
     if (phase == Phase::kWaiting && !cluster_->no_endpoint()) {
         cluster_->release_soon();
         return;
@@ -373,12 +382,12 @@ void Call::on_timeout(Instant) {
     }
 }
 
-// ---- hedging ----------------------------------------------------------------------------------------------------------
+// ---- hedging ----------------------------------------------------------------------------------------------
 
 void Call::arm_hedge() {
-    if (request_->context.tie != 0) return;  // a second connection has no login
+    if (request_->context.tie != 0) return;  // another connection lacks the login
     const auto& settings = route().hedge;
-    if (!settings || sent_attempts() != 1 || !request_->safe_to_repeat()) return;
+    if (!settings || sent_attempts() != 1 || !request_->retryable()) return;
     const policy::HedgeLimits limits{settings->after, settings->percentile, settings->fallback};
     const Instant now = worker_.loop().now();
     const policy::LatencyWindow& latency = policies().extra->latency;
@@ -390,41 +399,42 @@ void Call::arm_hedge() {
     enter(Phase::kHedging, wait);
 }
 
-// The first attempt is late: a second one beside it. Only with the whole request in hand, and within the budget.
+// Starts a second attempt beside a slow first one. This needs the complete request and room in the retry
+// budget.
 void Call::hedge() {
     const RequestBody& body = request_->body;
-    if (!first_.active() || winner_ != nullptr || !body.complete() || body.gone()) return;
-    // It has all come while the first attempt is connecting, and can be sent once only.
+    if (!first_.active() || winner_ != nullptr || !body.complete() || body.lost()) return;
+    // A larger body arrived while the first attempt was connecting, and can be sent only once.
     if (body.size() > kept_body_max()) return;
     Ref<Endpoint> endpoint;
     if (admit(endpoint) != Admission::kYes) return;
     if (!policies().extra->budget.try_retry(worker_.loop().now())) {
-        cells().budget_exhausted->add();
+        metrics().budget_exhausted->add();
         return;
     }
-    cells().hedges->add();
+    metrics().hedges->add();
     if (!second_) second_.emplace(*this);
     try_endpoint(*second_, endpoint, false);
 }
 
-// ---- repetitions ------------------------------------------------------------------------------------------------------
+// ---- retries ----------------------------------------------------------------------------------------------
 
 void Call::attempt_failed(Attempt& attempt, const http::ClientFailure& failure) {
     if (winner_ != &attempt) {
         if (attempt.head_sent()) request_->upstream_time = worker_.loop().now() - attempt.began();
-        if (failure.unconnected()) ++unconnected_;
+        if (failure.is_connect_error()) ++unconnected_;
         // TLS 1.3 refuses our certificate after the request has left, and reads nothing of the request.
-        if ((failure.unprocessed || failure.of_tls()) && attempt.head_sent()) not_delivered();
-        if (running() != nullptr) return;  // the other attempt of a hedge goes on
+        if ((failure.unprocessed || failure.is_tls_error()) && attempt.head_sent()) not_delivered();
+        if (running() != nullptr) return;  // the other attempt continues
         leave_phase();
-        if (connect_again(failure) || send_elsewhere(attempt, failure)) return;
-        if (may_try_again(failure)) {
+        if (retry_connect(failure) || retry_unprocessed(attempt, failure)) return;
+        if (may_retry_implicitly(failure)) {
             if (failure.returned) {
                 cluster_->count_replay();
                 begin_attempt(true);
             } else {
                 fresh_ = true;
-                enter(Phase::kBackoff, kDyingPause);
+                enter(Phase::kBackoff, kResetBackoff);
             }
             return;
         }
@@ -432,7 +442,7 @@ void Call::attempt_failed(Attempt& attempt, const http::ClientFailure& failure) 
             policy::AttemptResult result;
             result.end = end_for(failure.error);
             result.request_sent = failure.request_sent && !failure.unprocessed;
-            if (const std::optional<Duration> wait = wait_to_try_again(result)) {
+            if (const std::optional<Duration> wait = retry_backoff(result)) {
                 *wait == Duration(0) ? begin_attempt(false) : enter(Phase::kBackoff, *wait);
                 return;
             }
@@ -440,62 +450,68 @@ void Call::attempt_failed(Attempt& attempt, const http::ClientFailure& failure) 
     }
     if (request_->at_grpc_deadline(worker_.loop().now())) return fail(Failure::kRouteTimeout);
     fail(failure_for(failure.error),
-         failure.unprocessed || failure.of_tls() || failure.error == http::ClientError::kProtocol
+         failure.unprocessed || failure.is_tls_error() || failure.error == http::ClientError::kProtocol
              ? failure.reason
              : "");
 }
 
-// Without a connection nothing was sent, so that any request may be tried again. The endpoint is out until it accepts connections
-// (ClusterHealth::on_refused): another one is next, or the request waits for one until `hold` is over.
-bool Call::connect_again(const http::ClientFailure& failure) {
-    if (!failure.unconnected() || request_->body.gone()) return false;
+// Without a connection nothing was sent, so any request may be retried. The endpoint is unhealthy until it
+// accepts connections (ClusterHealth::on_refused). The request tries another endpoint, or waits for one until
+// `hold` is over.
+bool Call::retry_connect(const http::ClientFailure& failure) {
+    if (!failure.is_connect_error() || request_->body.lost()) return false;
     no_connection_ = failure_for(failure.error);
     const Instant now = worker_.loop().now();
     if (held_until_ == Instant{}) held_until_ = now + hold();
     const bool another = unconnected_ < cluster_->all().size() && cluster_->has_other(*request_->endpoint);
-    if (failure.of_tls() && !another) {
-        // Waiting does not mend a certificate. But an upstream may have died in the handshake, which one more connection shows.
-        if (failure.error != http::ClientError::kTlsProtocol || std::exchange(shook_again_, true))
+    if (failure.is_tls_error() && !another) {
+        // Waiting does not fix a certificate. But the upstream may have died in the handshake, which one more
+        // connection shows.
+        if (failure.error != http::ClientError::kTlsProtocol || std::exchange(handshake_retried_, true))
             return false;
-        enter(Phase::kBackoff, kDyingPause);
+        enter(Phase::kBackoff, kResetBackoff);
         return true;
     }
     if (now >= held_until_ && !another) return false;
     if (cluster_->panic() || failure.error == http::ClientError::kLocal) {
-        enter(Phase::kBackoff, kConnectPause);
+        enter(Phase::kBackoff, kConnectBackoff);
     } else {
         begin_attempt(false);
     }
     return true;
 }
 
-// A stream above GOAWAY's last id, or with REFUSED_STREAM, had no effect (RFC 9113 section 8.7). It costs the retry budget nothing.
-bool Call::send_elsewhere(const Attempt& attempt, const http::ClientFailure& failure) {
-    if (!failure.unprocessed || request_->body.gone() || unprocessed_ == kUnprocessedMax) return false;
+// A stream above GOAWAY's last id, or with REFUSED_STREAM, had no effect (RFC 9113 section 8.7). It costs the
+// retry budget nothing.
+bool Call::retry_unprocessed(const Attempt& attempt, const http::ClientFailure& failure) {
+    if (!failure.unprocessed || request_->body.lost() || unprocessed_ == kUnprocessedMax) return false;
     if (failure.error == http::ClientError::kHeadTooLarge) return false;
     // An endpoint that does not speak HTTP/2, or not in time, does no better at once.
     if (failure.error != http::ClientError::kReset && !cluster_->has_other(*attempt.endpoint())) return false;
     if (failure.request_sent && std::exchange(was_refused_, true)) return false;
     ++unprocessed_;
     fresh_ = failure.request_sent;
-    enter(Phase::kBackoff, failure.reused || failure.request_sent ? Duration(0) : kDyingPause);
+    enter(Phase::kBackoff, failure.reused || failure.request_sent ? Duration(0) : kResetBackoff);
     return true;
 }
 
-bool Call::may_try_again(const http::ClientFailure& failure) const {
+bool Call::may_retry_implicitly(const http::ClientFailure& failure) const {
     if (failure.unprocessed) return false;
-    // A ride is the first attempt, so this happens once. It was not answered, and costs the retry budget nothing.
-    if (failure.returned) return !request_->body.gone();
-    // The upstream closed the connection instead of answering: it ended, or had closed a kept connection already. The one case in
-    // which a sent request is repeated without being asked, once, and only when repeating is harmless (RFC 9110 section 9.2.2,
-    // RFC 9112 section 9.3.1). Never when it is careful, whatever the method: it leaves once unless the route asks
-    // for repetitions. A route with [route.retry] says itself how often a new connection may be reset.
+    // Only the first attempt is pipelined, so this happens once. It got no response, and costs no retry
+    // budget.
+    if (failure.returned) return !request_->body.lost();
+    // The upstream closed the connection without a response: it exited, or had already closed a keep-alive
+    // connection. This is the only other implicit retry of a sent request. It happens once, and only if it is
+    // harmless (RFC 9110 section 9.2.2, RFC 9112 section 9.3.1). no_implicit_retry forbids it for every
+    // method. With [route.retry], the route decides about resets of new connections.
     return failure.error == http::ClientError::kReset && (failure.reused || !route().retry) &&
-           sent_attempts() == 1 && !request_->careful && request_->safe_to_repeat() && !request_->body.gone();
+           sent_attempts() == 1 && !request_->no_implicit_retry && request_->retryable() &&
+           !request_->body.lost();
 }
 
-// A response that the route wants repeated, or that the other attempt of a hedge may better. False: it is to be passed on.
-bool Call::repeats_answer(Attempt& attempt, const http::ResponseHead& head) {
+// Discards a response that the route retries, or that the other attempt of a hedge may improve on. Returns
+// false if the response must be delivered.
+bool Call::retry_on_response(Attempt& attempt, const http::ResponseHead& head) {
     // A retry would close the connection with the login, and get 401 on a new one.
     if (request_->context.tie != 0) return false;
     const Attempt* other = &attempt != &first_ ? &first_ : second_ ? &*second_ : nullptr;
@@ -505,7 +521,7 @@ bool Call::repeats_answer(Attempt& attempt, const http::ResponseHead& head) {
     policy::AttemptResult result;
     result.end = policy::AttemptEnd::kStatus;
     result.status = attempt.status();
-    // It speaks of the endpoint that said it, not of the others.
+    // Retry-After applies only to the endpoint that sent it.
     const http::FieldRef* field = head.find("Retry-After");
     if (field != nullptr && !cluster_->has_other(*attempt.endpoint()))
         result.retry_after = policy::parse_retry_after(head.value(*field), worker_.loop().wall());
@@ -516,14 +532,14 @@ bool Call::repeats_answer(Attempt& attempt, const http::ResponseHead& head) {
         if (!wait && !another_runs) return false;
         if (!cluster_->has_other(*attempt.endpoint())) result.retry_after = wait;
     }
-    if (!another_runs) {  // otherwise that one's response is waited for
-        const std::optional<Duration> wait = wait_to_try_again(result);
+    if (!another_runs) {  // else await the other attempt
+        const std::optional<Duration> wait = retry_backoff(result);
         if (!wait) return false;
         leave_phase();
         enter(Phase::kBackoff, *wait);
     }
     if (not_executed(head)) not_delivered();
-    attempt.give_up(cluster_->cells().discarded, false);
+    attempt.cancel(cluster_->metrics().discarded, false);
     return true;
 }
 
@@ -533,74 +549,74 @@ bool Call::not_executed(const http::ResponseHead& head) const {
     return request_->not_executed(head.status, head.find("Retry-After") != nullptr, grpc::code_of(head));
 }
 
-// The next sidecar says "nothing was done", but knows only of the attempt that it has refused.
+// The next sidecar reports "not executed", but knows only the attempt that it refused.
 bool Call::hides_earlier_attempt(const http::ResponseHead& head) const {
-    return delivered_ > 1 && !request_->only_reads() && is_refusal_of_proxy(head);
+    return delivered_ > 1 && !request_->is_read_only() && is_refusal_of_proxy(head);
 }
 
-// The wait before the next attempt, if there is to be one.
-std::optional<Duration> Call::wait_to_try_again(const policy::AttemptResult& result) {
+// Returns the wait before the next attempt, or no value if there is no retry.
+std::optional<Duration> Call::retry_backoff(const policy::AttemptResult& result) {
     policy::RetrySituation situation;
     situation.attempts_made = sent_attempts();
-    situation.safe_to_repeat = request_->safe_to_repeat();
-    situation.body_kept = !request_->body.gone();
+    situation.retryable = request_->retryable();
+    situation.body_replayable = !request_->body.lost();
     const Instant now = worker_.loop().now();
     situation.time_left = request_->time_left(now);
     const policy::RetryDecision decision = policy::decide_retry(
         request_->route->retry, situation, result, policies().extra->budget, now, worker_.random());
     if (decision.again) {
-        cells().retries->add();
+        metrics().retries->add();
         return decision.wait;
     }
-    if (decision.why == policy::RetryRefusal::kBudget) cells().budget_exhausted->add();
+    if (decision.why == policy::RetryRefusal::kBudget) metrics().budget_exhausted->add();
     if (decision.why == policy::RetryRefusal::kBudget || decision.why == policy::RetryRefusal::kAttemptsSpent)
         request_->context.flags.set(filters::Flag::kURX);
     return {};
 }
 
-// ---- ends -------------------------------------------------------------------------------------------------------------
+// ---- ends -------------------------------------------------------------------------------------------------
 
-void Call::give_up(bool failed) {
+void Call::cancel(bool failed) {
     leave_phase();
     if (const Attempt* attempt = running(); attempt != nullptr && winner_ == nullptr && attempt->head_sent())
         request_->upstream_time = worker_.loop().now() - attempt->began();
-    give_up_attempts(failed);
+    cancel_attempts(failed);
     request_->body.drop();
 }
 
-void Call::give_up_attempts(bool failed) {
-    if (first_.active()) first_.give_up(cluster_->cells().canceled, failed);
-    if (second_ && second_->active()) second_->give_up(cluster_->cells().canceled, failed);
+void Call::cancel_attempts(bool failed) {
+    if (first_.active()) first_.cancel(cluster_->metrics().canceled, failed);
+    if (second_ && second_->active()) second_->cancel(cluster_->metrics().canceled, failed);
 }
 
-// That there was no response says something of the endpoint only when it had the whole request and most of the route's time:
-// not when the client was slow to send, or the caller's deadline or a wait before the attempt left it little.
+// A missing response counts against the endpoint only if the endpoint had the whole request and most of the
+// route's timeout. A slow client, a short deadline or a long wait before the attempt is not its fault.
 void Call::expire() {
     uv::Loop& loop = worker_.loop();
     for (const Attempt* attempt : {&first_, second_ ? &*second_ : nullptr}) {
         if (winner_ == nullptr && attempt != nullptr && attempt->active() && request_->body.complete() &&
             attempt->head_sent() && loop.now() - attempt->began() >= route().timeout / 2 &&
             !client_set_deadline())
-            cluster_->judge_failure(*attempt->endpoint(), "no answer within the route's timeout",
-                                    loop.wall());
+            cluster_->record_failure(*attempt->endpoint(), "no response within the route's timeout",
+                                     loop.wall());
     }
-    give_up(true);
+    cancel(true);
     fail(Failure::kRouteTimeout);
 }
 
-// The sink may keep the call for a while: by then nothing of it runs.
+// The sink may keep the call for a while, so all of the call's work stops first.
 void Call::fail(Failure failure, std::string_view detail, Duration retry_after) {
     worker_.guarded().erase(this);
-    give_up(false);
+    cancel(false);
     if (forwards() && failure != Failure::kRouteTimeout && failure != Failure::kHeadTooLarge &&
-        (request_->sent || !is_of_tls(failure))) {
+        (request_->sent || !is_tls_failure(failure))) {
         const Failure for_client = request_->sent ? Failure::kLeaderLost : Failure::kNoLeader;
         if (failure != for_client) detail = {};
         failure = for_client;
     }
     timed_out_ =
         problem_for(failure).status == 504 && !(failure == Failure::kRouteTimeout && client_set_deadline());
-    give_place_back();
+    release_permit();
     sink_.on_failed({failure, std::string(detail), retry_after, request_->sent});
 }
 

@@ -1,15 +1,18 @@
-// A call gets one response, or one failure, from a cluster. It finds an endpoint or waits for one, makes attempts, retries and
-// hedges. It knows no client.
+// A call gets one response, or one failure, from a cluster. It finds an endpoint or waits for one, makes
+// attempts, retries and hedges. It knows no client.
 //
 // Invariants:
-//   * a call has one attempt at a time, and two while it hedges; the first head that is accepted decides which one wins
-//   * a request of which nothing was sent is tried again until the cluster's `hold` is over (connect_again)
-//   * a request that was sent is sent again only as a retry (policy::decide_retry), as a hedge (policy::hedge_after), or once
-//     when its connection ended without a response and a second copy does no harm (may_try_again)
-//   * a request that an HTTP/2 upstream has not processed counts as not sent, and is sent once more (send_elsewhere)
-//   * a call never forgets an attempt that may have been executed: a response takes back only its own attempt
+//   * a call has one attempt at a time, and two while it hedges; the first head that is accepted decides
+//     which one wins
+//   * an unsent request is retried until the cluster's `hold` is over (retry_connect)
+//   * a sent request is resent only as a retry (policy::decide_retry), as a hedge (policy::hedge_after), or
+//     once when its connection ended without a response and a second copy is harmless (may_retry_implicitly)
+//   * a request that an HTTP/2 upstream has not processed counts as unsent, and is sent once more
+//     (retry_unprocessed)
+//   * a call never forgets an attempt that may have been executed: a "not executed" response clears only its
+//     own attempt
 //   * body bytes in either direction are written at once, or their source is paused
-//   * when a call ends, its attempts end, too, and its places in the waiting list and under the adaptive limit are free
+//   * when a call ends, it cancels its attempts, leaves the waiting list and releases its concurrency permit
 #pragma once
 
 #include <optional>
@@ -36,11 +39,11 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void resume() override;
     void expire() override;
 
-    // For Worker::cut_guarded().
-    bool concerned(const std::string& group, Cut which) const;
-    void cut();
+    // Worker::abort_guarded() calls these.
+    bool affected_by(const std::string& group, AbortScope which) const;
+    void on_leader_change();
 
-    // For its attempts.
+    // The call's attempts call these.
     void attempt_ready(Attempt& attempt);
     void attempt_head(Attempt& attempt, http::ResponseHead& head);
     void attempt_end(Attempt& attempt, std::span<const http::Field> trailers);
@@ -50,12 +53,12 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     ResponseSink& sink() const { return sink_; }
 
   private:
-    // What the call does besides an attempt that runs.
+    // Names what the call waits for, apart from an active attempt.
     enum class Phase : std::uint8_t {
         kNone,
         kWaiting,  // on the cluster's waiting list
         kBackoff,  // before the next attempt
-        kHedging,  // before a second attempt beside the first
+        kHedging,  // before the hedged attempt
     };
 
     void leave() override;
@@ -72,17 +75,17 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     Admission admit(Ref<Endpoint>& endpoint);
     void wait_for(Admission why);
     std::optional<Failure> forbidden() const;
-    bool lead_is_over();
-    void learn(http::ResponseHead& head) const;
-    bool told_elsewhere(Attempt& attempt, const http::ResponseHead& head);
-    bool take_place();
-    void give_place_back();
+    bool abort_if_lease_expired();
+    void read_leader_fields(http::ResponseHead& head) const;
+    bool retry_misdirected(Attempt& attempt, const http::ResponseHead& head);
+    bool acquire_permit();
+    void release_permit();
     void arm_hedge();
     void hedge();
     void enter(Phase phase, Duration time);
     void leave_phase();
-    void give_up(bool failed);
-    void give_up_attempts(bool failed);
+    void cancel(bool failed);
+    void cancel_attempts(bool failed);
     void accept(Attempt& attempt, int status);
     void begin_tunnel(Attempt& attempt, http::ResponseHead& head);
 
@@ -94,27 +97,27 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     std::uint32_t sent_attempts() const { return attempts_ - unconnected_ - unprocessed_; }
     std::size_t kept_body_max() const;
     Duration per_try_timeout() const;
-    bool may_ride(const Attempt& attempt) const;
+    bool can_pipeline(const Attempt& attempt) const;
     void not_delivered() { request_->sent = --delivered_ != 0; }
     bool not_executed(const http::ResponseHead& head) const;
     bool hides_earlier_attempt(const http::ResponseHead& head) const;
-    bool connect_again(const http::ClientFailure& failure);
-    bool send_elsewhere(const Attempt& attempt, const http::ClientFailure& failure);
-    bool may_try_again(const http::ClientFailure& failure) const;
-    bool repeats_answer(Attempt& attempt, const http::ResponseHead& head);
-    std::optional<Duration> wait_to_try_again(const policy::AttemptResult& result);
+    bool retry_connect(const http::ClientFailure& failure);
+    bool retry_unprocessed(const Attempt& attempt, const http::ClientFailure& failure);
+    bool may_retry_implicitly(const http::ClientFailure& failure) const;
+    bool retry_on_response(Attempt& attempt, const http::ResponseHead& head);
+    std::optional<Duration> retry_backoff(const policy::AttemptResult& result);
     void fail(Failure failure, std::string_view detail = {}, Duration retry_after = {});
 
-    // A follower's read waits for no endpoint: the leader answers it.
-    Duration hold() const { return request_->needed ? Duration(0) : request_->cluster().limits.hold; }
+    // A follower read does not wait for an endpoint: the leader serves it instead.
+    Duration hold() const { return request_->min_position ? Duration(0) : request_->cluster().limits.hold; }
     // Any client may send grpc-timeout, so its end says nothing about the upstream's health or load.
     bool client_set_deadline() const {
         return request_->context.grpc && request_->context.time_left != route().timeout;
     }
-    bool guarded() const { return request_->pass || forwards(); }
+    bool guarded() const { return request_->lease_guard || forwards(); }
     bool forwards() const { return !route().forwards.empty(); }
     const config::RouteSettings& route() const { return *request_->route->settings; }
-    const PolicyCells& cells() const { return request_->policy_cells(); }
+    const PolicyMetrics& metrics() const { return request_->policy_metrics(); }
     const filters::RoutePolicies& policies() const { return *request_->context.policies; }
 
     Worker& worker_;
@@ -122,36 +125,36 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     ResponseSink& sink_;
     Ref<WorkerCluster> cluster_;
     Attempt first_;
-    std::optional<Attempt> second_;  // while it hedges, or has hedged
-    Attempt* winner_ = nullptr;      // whose response the sink gets
-    Mirror* mirror_ = nullptr;       // while the request is being sent
-    Instant tried_since_{};          // the first attempt's begin
-    Instant head_at_{};              // when the winner's head came
-    Instant held_until_{};           // when waiting for an endpoint ends
-    std::uint64_t hash_ = 0;         // of the key that picks the endpoint
-    filters::LimitPlace place_;      // under the route's adaptive limit
+    std::optional<Attempt> second_;      // the hedged attempt
+    Attempt* winner_ = nullptr;          // whose response the sink gets
+    Mirror* mirror_ = nullptr;           // until the request is sent
+    Instant first_attempt_at_{};         // start of the first attempt
+    Instant head_at_{};                  // when the winner's head came
+    Instant held_until_{};               // deadline for getting an endpoint
+    std::uint64_t hash_ = 0;             // picks the endpoint
+    filters::ConcurrencyPermit permit_;  // under the route's adaptive limit
     std::uint32_t attempts_ = 0;
     std::uint32_t unconnected_ = 0;  // attempts that got no connection
-    std::uint8_t unprocessed_ = 0;   // attempts that send_elsewhere() made up for
+    std::uint8_t unprocessed_ = 0;   // attempts that retry_unprocessed() replaced
     bool was_refused_ = false;       // one of them was sent
     std::uint32_t delivered_ = 0;    // attempts that may take effect
     config::Protocol protocol_{};
-    std::optional<Failure> no_connection_;  // why the last of them got none
+    std::optional<Failure> no_connection_;  // the last connect failure
     Phase phase_ = Phase::kNone;
-    bool was_held_ = false;     // waited for an endpoint or a connection
-    bool shook_again_ = false;  // after a failed TLS handshake
-    bool fresh_ = false;        // the next attempt takes a new connection
+    bool was_held_ = false;           // was on the waiting list
+    bool handshake_retried_ = false;  // after a failed TLS handshake
+    bool fresh_ = false;              // next attempt connects afresh
     bool tunnel_ = false;
     bool speaks_grpc_ = false;      // by the response's content type
     bool grpc_status_due_ = false;  // in the trailers
-    bool timed_out_ = false;        // no response, or no whole one, for want of time
+    bool timed_out_ = false;        // no complete response in time
 };
 
 // The innermost layer. Its calls come from the worker's pool, so that a plain request allocates nothing.
 class CallLayer final : public Layer {
   public:
     explicit CallLayer(Worker& worker) : worker_(worker) {}
-    Pending ask(const Ref<Request>& request, ResponseSink& sink) override;
+    ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:
     Worker& worker_;

@@ -1,4 +1,4 @@
-// A call's two directions while an attempt runs: the request written upstream, the response passed to the sink.
+// Moves a call's data during an attempt: the request goes upstream, and the response goes to the sink.
 #include "filters/policy/deadline.h"
 #include "proxy/request/call.h"
 #include "proxy/request/mirror.h"
@@ -7,17 +7,17 @@
 namespace outrider::proxy {
 
 namespace {
-// The deadlines, TE, and the fencing token or the password of a member.
+// Leaves room for the deadlines, TE, and the fencing token or the password of a member.
 constexpr std::size_t kOwnFieldsMax = 240;
 
 constexpr const char* kNoGrpcStatus = "the response to a gRPC call has no grpc-status";
 }  // namespace
 
-// ---- the request -------------------------------------------------------------------------------------------------------
+// ---- the request ------------------------------------------------------------------------------------------
 
 void Call::attempt_ready(Attempt& attempt) {
-    if (const std::optional<Failure> why = forbidden()) {  // connecting took long, or a hedge came late
-        attempt.give_up(cluster_->cells().canceled, false);
+    if (const std::optional<Failure> why = forbidden()) {  // slow connect, or late hedge
+        attempt.cancel(cluster_->metrics().canceled, false);
         if (running() != nullptr) return;
         leave_phase();
         fail(*why);
@@ -28,12 +28,12 @@ void Call::attempt_ready(Attempt& attempt) {
     ++delivered_;
     // An upstream that deduplicates must finish the first attempt, so that the next one gets its response.
     const bool outlives_attempt =
-        route().upstream_deduplicates && request_->safe_to_repeat() && !request_->only_reads();
+        route().upstream_deduplicates && request_->retryable() && !request_->is_read_only();
     start_request(attempt.stream(), outlives_attempt ? Duration(0) : per_try_timeout());
     RequestBody& body = request_->body;
     if (const std::string_view text = body.text(); !text.empty()) {
         attempt.stream().write_body({&text, 1}, false);
-        body.sent_text();
+        body.on_text_sent();
     }
     if (body.complete()) {
         finish_request(attempt);
@@ -55,22 +55,23 @@ void Call::start_request(http::ClientStream& stream, Duration attempt_time) cons
                          context.request_fields.bytes() + kOwnFieldsMax, [&](http::HeadWriter& out) {
                              for (const http::Field& f : context.request_fields.all())
                                  out.field(f.name, f.value);
-                             if (request_->pass) {
+                             if (request_->lease_guard) {
                                  out.text("Outrider-Fencing-Token: ");
-                                 out.number(request_->pass.token());
+                                 out.number(request_->lease_guard.token());
                                  out.text("\r\n");
                                  if (request_->route->partition_by != nullptr) {
                                      out.text("Outrider-Partition: ");
-                                     out.number(request_->part);
+                                     out.number(request_->partition);
                                      out.text("\r\n");
                                  }
                              } else if (forwards()) {
-                                 out.field("Outrider-Member", request_->gate().password());
+                                 out.field("Outrider-Member", request_->leader_state().password());
                              }
                              if (context.grpc) out.field("te", "trailers");
                              if (!context.time_left) return;
                              Duration left = *request_->time_left(worker_.loop().now());
-                             // per_try_timeout ends with the head, but a gRPC server would end the whole stream.
+                             // per_try_timeout ends with the head, but a gRPC server would end the whole
+                             // stream.
                              if (context.grpc) out.field("grpc-timeout", grpc::timeout_text(left));
                              if (attempt_time != Duration(0) && !context.grpc)
                                  left = std::min(left, attempt_time);
@@ -89,7 +90,7 @@ void Call::finish_request(Attempt& attempt) const {
 
 void Call::on_request_body(std::span<const std::string_view> slices) {
     if (mirror_ != nullptr) mirror_->body(slices);
-    if (request_->body.dropped() || lead_is_over()) return;
+    if (request_->body.dropped() || abort_if_lease_expired()) return;
     Attempt* const attempt = running();
     if (tunnel_) {
         if (attempt != nullptr) attempt->stream().write_body(slices, true);
@@ -104,7 +105,7 @@ void Call::on_request_body(std::span<const std::string_view> slices) {
 
 void Call::on_request_end() {
     if (mirror_ != nullptr) std::exchange(mirror_, nullptr)->finish();
-    if (request_->body.dropped() || lead_is_over()) return;
+    if (request_->body.dropped() || abort_if_lease_expired()) return;
     Attempt* const attempt = running();
     if (tunnel_) {
         if (attempt != nullptr) attempt->stream().finish({});
@@ -115,16 +116,16 @@ void Call::on_request_end() {
 
 std::size_t Call::request_limit() const {
     const Attempt* const attempt = running();
-    // A body that is kept is not read in larger pieces: it is small, or it is no longer kept.
+    // A body that is kept for a retry is small, so it needs no larger reads.
     return attempt != nullptr && attempt->head_sent() && !request_->body.kept()
                ? attempt->stream().request_room()
                : uv::TcpStream::kRead;
 }
 
-// ---- the response -----------------------------------------------------------------------------------------------------
+// ---- the response -----------------------------------------------------------------------------------------
 
 void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
-    if (lead_is_over() || told_elsewhere(attempt, head)) return;
+    if (abort_if_lease_expired() || retry_misdirected(attempt, head)) return;
     if (head.status == 101) {
         begin_tunnel(attempt, head);
         return;
@@ -133,12 +134,12 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
         if (!second_ || !second_->active()) sink_.on_informational(head);
         return;
     }
-    if (request_->route->to_leader != nullptr) learn(head);
+    if (request_->route->to_leader != nullptr) read_leader_fields(head);
     const std::optional<grpc::Code> code = request_->context.grpc ? grpc::code_of(head) : std::nullopt;
-    attempt.judge_status(code ? grpc::status_for(*code) : head.status);
-    if (repeats_answer(attempt, head)) return;
+    attempt.record_status(code ? grpc::status_for(*code) : head.status);
+    if (retry_on_response(attempt, head)) return;
     if (hides_earlier_attempt(head)) {
-        attempt.give_up(cluster_->cells().discarded, false);
+        attempt.cancel(cluster_->metrics().discarded, false);
         return fail(Failure::kRetryRefused);
     }
     accept(attempt, head.status);
@@ -148,64 +149,65 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
     sink_.on_head(head);
 }
 
-// This attempt's response is the call's.
+// Makes this attempt the winner, and cancels the other one.
 void Call::accept(Attempt& attempt, int status) {
     leave_phase();
     winner_ = &attempt;
     request_->other_attempt_sent = delivered_ > 1;
     const Instant now = worker_.loop().now();
     const bool hedge_won = &attempt != &first_;
-    if (hedge_won) cells().hedges_won->add();
+    if (hedge_won) metrics().hedges_won->add();
     if (Attempt* other = hedge_won ? &first_
                          : second_ ? &*second_
                                    : nullptr;
         other != nullptr && other->active()) {
         const Ref<Endpoint> overtaken = other->endpoint();
         const Instant began = other->began();
-        other->give_up(cluster_->cells().discarded, false);
+        other->cancel(cluster_->metrics().discarded, false);
         if (hedge_won) cluster_->overtaken(*overtaken, now - began, now);
     }
     request_->endpoint = attempt.endpoint();
     head_at_ = now;
     request_->upstream_time = now - attempt.began();
-    if (route().hedge) policies().extra->latency.record(now, now - tried_since_);
+    if (route().hedge) policies().extra->latency.record(now, now - first_attempt_at_);
     request_->context.status = status;
-    request_->body.forget();
+    request_->body.release_copy();
 }
 
 void Call::begin_tunnel(Attempt& attempt, http::ResponseHead& head) {
-    if (!request_->body.complete()) {  // what is left of it would become the tunnel's
-        attempt.give_up(cluster_->cells().protocol_error, true);
-        fail(Failure::kUpstreamProtocol, "it switched protocols before the request had ended");
+    if (!request_->body.complete()) {  // its rest would be tunneled
+        attempt.cancel(cluster_->metrics().protocol_error, true);
+        fail(Failure::kUpstreamProtocol, "the upstream switched protocols before the request had ended");
         return;
     }
-    attempt.judge_status(101);
+    attempt.record_status(101);
     accept(attempt, 101);
     tunnel_ = true;
-    request_->body.begin_tunnel();  // the client's first bytes come within on_head()
-    give_place_back();              // what a tunnel does is no request any more
+    // The client's first bytes arrive within on_head().
+    request_->body.begin_tunnel();
+    release_permit();  // tunnels do not hold permits
     sink_.on_head(head);
 }
 
 void Call::attempt_end(Attempt& attempt, std::span<const http::Field> trailers) {
     if (grpc_status_due_) {
         const std::optional<grpc::Code> code = grpc::code_of(trailers);
-        if (!code && speaks_grpc_) return attempt.ended_badly(kNoGrpcStatus);
+        if (!code && speaks_grpc_) return attempt.fail_invalid_response(kNoGrpcStatus);
         if (!code) {  // not a gRPC server
             attempt.succeeded();
             return fail(Failure::kUpstreamProtocol, kNoGrpcStatus);
         }
-        attempt.judge_result(grpc::status_for(*code));
+        attempt.record_result(grpc::status_for(*code));
     }
     worker_.guarded().erase(this);
     request_->body.drop();
     if (tunnel_) {
-        // The upstream's direction is over. Without the client's the tunnel has nothing to carry either.
-        attempt.give_up(cluster_->cells().success, false);
+        // The upstream has closed its direction, which ends the whole tunnel.
+        attempt.cancel(cluster_->metrics().success, false);
     } else {
         attempt.succeeded();
     }
-    give_place_back();
+    release_permit();
     sink_.on_end(trailers);
 }
 

@@ -48,10 +48,10 @@ bool matches(const config::MatchSettings& match, const http::RequestHead& reques
     });
 }
 
-// The first route in file order of which everything matches; null when there is none.
+// Returns the first matching route in file order, or null.
 const RouteEntry* find_route(const ListenerEntry& listener, const http::RequestHead& request) {
     for (const RouteEntry& route : listener.routes) {
-        if (!route.settings->forwards.empty()) break;  // these stand behind all others
+        if (!route.settings->forwards.empty()) break;  // forwarding routes come last
         if (matches(route.settings->match, request)) return &route;
     }
     return nullptr;
@@ -83,7 +83,7 @@ void Exchange::begin(http::ServerStream& client, Ref<Downstream> downstream,
     worker_.request_began();
 }
 
-// ---- the request ------------------------------------------------------------------------------------------------------
+// ---- the request ------------------------------------------------------------------------------------------
 
 void Exchange::prepare_context() {
     filters::Context& context = request_->context;
@@ -94,10 +94,10 @@ void Exchange::prepare_context() {
     context.grpc = grpc::is_call(request_->head());
     context.tie = request_->downstream->tie();
     if (!detached()) {
-        // A copy: it may outlive the connection.
+        // The address is copied, because the request may outlive the connection.
         context.peer_ip = request_->arena.copy(context.from_member ? forwarded_client(request_->head())
                                                                    : client_->peer_ip());
-        if (context.listener->tls != tls::Mode::kOff) name_caller();
+        if (context.listener->tls != tls::Mode::kOff) identify_caller();
     }
     context.received = worker_.loop().wall();
     context.random = &worker_.random();
@@ -107,17 +107,19 @@ void Exchange::prepare_context() {
     worker_.chain().identify(context);
 }
 
-void Exchange::name_caller() {
+void Exchange::identify_caller() {
     const tls::Session* const session = client_->transport().tls_session();
     context().secured = session != nullptr;
     if (session == nullptr || context().listener->tls == tls::Mode::kPublic) return;
-    // A member speaks for its client. The password alone is not enough for that, since it may have travelled in plain text.
-    const bool forwarded = context().from_member && session->peer_is_twin();
+    // A member speaks for its client. The password alone is not enough for that, since it may have travelled
+    // in plain text.
+    const bool forwarded = context().from_member && session->peer_has_own_identity();
     context().caller = request_->arena.copy(forwarded ? request_->head().value_of("Outrider-Caller")
                                                       : std::string_view(session->caller()));
 }
 
-// The connection may be older than the listener's `tls`. False: the request was refused, and this exchange may be gone.
+// The connection may be older than the listener's `tls`. False: the request was refused, and this exchange
+// may be gone.
 bool Exchange::check_transport() {
     const tls::Mode mode = context().listener->tls;
     const tls::Session* const session = client_->transport().tls_session();
@@ -134,18 +136,18 @@ bool Exchange::check_transport() {
 void Exchange::on_request() {
     request_->began = worker_.loop().now();
     request_->body.open(*client_);
-    if (!request_->listener->gates.empty()) {
+    if (!request_->listener->leader_states.empty()) {
         for (http::FieldRef& f : request_->head().all())
             f.came_dropped = f.dropped;
     }
     prepare_context();
     if (context().listener->tls != tls::Mode::kOff && !check_transport()) return;
     if (request_->head().method == http::Method::kConnect) {
-        if (!request_->head().http2) client_->close_after();  // what follows is meant for a tunnel
+        if (!request_->head().http2) client_->close_after();  // the rest is tunnel data
         fail(Failure::kConnectMethod);
         return;
     }
-    if (context().from_member && answer_member()) return;
+    if (context().from_member && serve_member_poll()) return;
     if (!context().from_member && request_->head().find("Outrider-Member") != nullptr)
         return refuse_wrong_member();
     if (context().grpc && grpc::has_bad_binary_field(request_->head()))
@@ -156,7 +158,7 @@ void Exchange::on_request() {
         fail(Failure::kNoRoute);
         return;
     }
-    take_route(*route);
+    set_route(*route);
     if (const auto& callers = route->settings->callers;
         !callers.empty() && !tls::is_listed(callers, context().caller)) {
         fail(Failure::kCallerNotAllowed);
@@ -165,7 +167,7 @@ void Exchange::on_request() {
     route->to_leader != nullptr ? guard() : run_filters();
 }
 
-void Exchange::take_route(const RouteEntry& route) {
+void Exchange::set_route(const RouteEntry& route) {
     if (!route.settings->forwards.empty()) {
         const auto& keys = request_->route->settings->idempotency;  // of the guarded route
         delivery_.forwards_key = keys && request_->head().find(keys->header) != nullptr;
@@ -178,7 +180,8 @@ void Exchange::take_route(const RouteEntry& route) {
     context().policies = &request_->configuration->routes[route.index].policies;
 }
 
-// Gives routes, keys and the application the same path. False: the path was refused, and this exchange may be gone.
+// Gives routes, keys and the application the same path. False: the path was refused, and this exchange may be
+// gone.
 bool Exchange::normalize_path() {
     const std::string_view path = request_->head().path();
     if (!request_->listener->settings->normalize_path || is_plain_path(path)) return true;
@@ -196,22 +199,22 @@ bool Exchange::normalize_path() {
 
 void Exchange::run_filters() {
     context().now = worker_.loop().now();
-    const filters::Verdict verdict = worker_.chain().on_request(context());
-    if (const auto* local = std::get_if<filters::LocalResponse>(&verdict)) {
-        answer_locally(*local);
+    const filters::FilterStatus filter_status = worker_.chain().on_request(context());
+    if (const auto* local = std::get_if<filters::LocalResponse>(&filter_status)) {
+        respond_locally(*local);
         return;
     }
-    if (const auto* refusal = std::get_if<filters::Refuse>(&verdict)) {
+    if (const auto* refusal = std::get_if<filters::Refuse>(&filter_status)) {
         refuse(*refusal);
         return;
     }
-    if (const auto* pause = std::get_if<filters::Pause>(&verdict)) {
-        request_->policy_cells().fault_delays->add();
+    if (const auto* pause = std::get_if<filters::Pause>(&filter_status)) {
+        request_->policy_metrics().fault_delays->add();
         paused_ = true;
         worker_.loop().schedule(*this, pause->time);
         return;
     }
-    // From the request's head on, so that a pause counts too.
+    // The timeout runs from the request head, so a filter's pause counts too.
     if (const std::optional<Duration> left = request_->time_left(context().now)) {
         if (*left <= Duration(0)) {
             fail(Failure::kRouteTimeout);
@@ -219,15 +222,15 @@ void Exchange::run_filters() {
         }
         worker_.loop().schedule(*this, *left);
     }
-    if (context().may_be_silent() && !detached()) {
+    if (context().skips_default_timeouts() && !detached()) {
         const config::ListenerSettings& listener = *context().listener;
-        client_->let_body_rest({.silent = !listener.body_idle_timeout_given,
-                                .slow = !listener.min_body_rate_given,
-                                .unread = !listener.body_idle_timeout_given});
+        client_->disable_body_timeouts({.request_idle = !listener.body_idle_timeout_given,
+                                        .request_rate = !listener.min_body_rate_given,
+                                        .response_idle = !listener.body_idle_timeout_given});
     }
     if (context().route->upstream_deduplicates && passes_key_on(context())) request_->repeatable = true;
-    pending_ = request_->configuration->routes[request_->route->index].stack->ask(request_, *this);
-    pending_->start();  // last: this exchange may be gone
+    response_ = request_->configuration->routes[request_->route->index].stack->handle(request_, *this);
+    response_->start();  // last: may release this exchange
 }
 
 void Exchange::refuse(const filters::Refuse& refusal) {
@@ -236,7 +239,7 @@ void Exchange::refuse(const filters::Refuse& refusal) {
             fail(Failure::kNoRangesKey, refusal.detail);
             break;
         case filters::Refusal::kRateLimited:
-            request_->policy_cells().rate_limited->add();
+            request_->policy_metrics().rate_limited->add();
             fail(Failure::kRateLimited, {}, refusal.retry_after);
             break;
         case filters::Refusal::kKeyMissing:
@@ -252,16 +255,16 @@ void Exchange::refuse(const filters::Refuse& refusal) {
             fail(Failure::kDeadlinePassed);
             break;
         case filters::Refusal::kFault: {
-            request_->policy_cells().fault_aborts->add();
+            request_->policy_metrics().fault_aborts->add();
             const Problem problem = problem_for(Failure::kFaultInjected);
             context().flags |= problem.flags;
-            answer_problem(problem, refusal.status, problem.detail);
+            respond_with_problem(problem, refusal.status, problem.detail);
             break;
         }
     }
 }
 
-// ---- the response -----------------------------------------------------------------------------------------------------
+// ---- the response -----------------------------------------------------------------------------------------
 
 void Exchange::on_informational(http::ResponseHead& head) {
     if (!detached()) client_->send_informational(head);
@@ -269,7 +272,7 @@ void Exchange::on_informational(http::ResponseHead& head) {
 
 void Exchange::on_head(http::ResponseHead& head) {
     if (detached()) return discard_response();
-    if (request_->route->to_leader != nullptr && !take_position(head)) {
+    if (request_->route->to_leader != nullptr && !accept_position(head)) {
         send_to_leader();
         return;
     }
@@ -290,42 +293,44 @@ void Exchange::on_head(http::ResponseHead& head) {
                                     if (f.id == http::FieldId::kUpgrade) out.field("Upgrade", head.value(f));
                                 }
                             });
-    context().response = nullptr;         // its memory is somebody else's
-    if (tunnel) client_->start_tunnel();  // last: what the client has sent already comes from within
+    context().response = nullptr;  // the source owns the head
+    // This must come last: it delivers the bytes that the client has already sent.
+    if (tunnel) client_->start_tunnel();
 }
 
-void Exchange::on_body(std::span<const std::string_view> slices, Until valid) {
+void Exchange::on_body(std::span<const std::string_view> slices, SliceLifetime valid) {
     if (detached()) return;
-    client_->write_body(slices, valid == Until::kEventEnd);
-    // At the front of its connection the kernel's answer comes later (on_response_blocked); behind others it is known now.
-    if (client_->blocked()) pending_->pause();
+    client_->write_body(slices, valid == SliceLifetime::kEventEnd);
+    // The connection's first response learns of backpressure later (on_response_blocked). A response queued
+    // behind others knows now.
+    if (client_->blocked()) response_->pause();
 }
 
 void Exchange::on_end(std::span<const http::Field> trailers) {
     if (detached()) return;
-    if (context().grpc) note_grpc(grpc::code_of(trailers));
-    client_->finish(trailers);  // last: this exchange may be gone
+    if (context().grpc) record_grpc_code(grpc::code_of(trailers));
+    client_->finish(trailers);  // last: may release this exchange
 }
 
 void Exchange::on_failed(const Failed& failed) {
     const bool lost_lead_first = failed.failure == Failure::kNotLeading && !failed.may_have_executed;
     if (detached()) {
         const bool goes_on =
-            lost_lead_first && context().key && !context().from_member && !request_->body.gone();
+            lost_lead_first && context().key && !context().from_member && !request_->body.lost();
         return goes_on ? send_to_leader() : discard_response();
     }
     const bool not_begun = lost_lead_first && !client_->response_started();
     const bool no_upstream = failed.failure == Failure::kNoEndpoint ||
                              failed.failure == Failure::kConnectRefused ||
                              failed.failure == Failure::kUpstreamReset ||
-                             failed.failure == Failure::kConnectTimeout || is_of_tls(failed.failure);
-    if (request_->needed && no_upstream && !client_->response_started()) {
+                             failed.failure == Failure::kConnectTimeout || is_tls_failure(failed.failure);
+    if (request_->min_position && no_upstream && !client_->response_started()) {
         send_to_leader();
     } else if (not_begun && context().from_member) {
         refuse_member();
-    } else if (not_begun && !request_->body.gone()) {
+    } else if (not_begun && !request_->body.lost()) {
         send_to_leader();
-    } else if (failed.may_have_executed && says_not_executed(failed.failure) && !request_->only_reads()) {
+    } else if (failed.may_have_executed && says_not_executed(failed.failure) && !request_->is_read_only()) {
         // The failure is true of the last attempt only.
         const bool lead_lost = failed.failure == Failure::kNotLeading;
         if (!lead_lost) context().flags |= problem_for(failed.failure).flags;
@@ -338,22 +343,22 @@ void Exchange::on_failed(const Failed& failed) {
 void Exchange::fail(Failure failure, std::string_view detail, Duration retry_after) {
     const Problem problem = problem_for(failure);
     context().flags |= problem.flags;
-    answer_problem(problem, problem.status, detail.empty() ? problem.detail : detail, retry_after);
+    respond_with_problem(problem, problem.status, detail.empty() ? problem.detail : detail, retry_after);
 }
 
-void Exchange::answer_problem(const Problem& problem, int status, std::string_view detail,
-                              Duration retry_after) {
+void Exchange::respond_with_problem(const Problem& problem, int status, std::string_view detail,
+                                    Duration retry_after) {
     if (detached()) return discard_response();
     request_->own_error = problem.flags.has(filters::Flag::kNR) ? "no route matched" : problem.proxy_status;
     // 421 is for the member that forwarded the request, not for its client.
     if (context().grpc && status != 421) return fail_grpc(problem, status, detail, retry_after);
-    if (client_->response_started()) return client_->cut();  // the client must see that it is cut
+    if (client_->response_started()) return client_->abort();  // the client must see truncation
     ProblemDocument document{problem.type, status, detail, context().request_id, {}, {}};
     document.with_error = context().key != nullptr || request_->head().find("Idempotency-Key") != nullptr;
     std::string digest;
     std::string link;
     filters::Additions& fields = context().response_fields;
-    if (!problem.type.empty()) {  // of the idempotent receiver: where its promise is published
+    if (!problem.type.empty()) {  // link the idempotency policy
         const std::string& url = request_->route->settings->idempotency->policy_url;
         document.policy = url.empty() ? std::string_view("urn:outrider:docs:idempotency") : url;
         link = "<" + std::string(document.policy) + ">; rel=\"describedby\"; type=\"text/html\"";
@@ -367,10 +372,10 @@ void Exchange::answer_problem(const Problem& problem, int status, std::string_vi
     const auto seconds = static_cast<std::int64_t>(std::ceil(seconds_of(retry_after)));
     const std::string retry_text = std::to_string(std::max<std::int64_t>(1, seconds));
     if (problem.retry_after) fields.add("Retry-After", retry_text);
-    send_own(status, body);
+    send_local_response(status, body);
 }
 
-void Exchange::answer_locally(const filters::LocalResponse& response) {
+void Exchange::respond_locally(const filters::LocalResponse& response) {
     if (detached()) return discard_response();
     if (response.status >= 400) request_->own_error = "the route's `respond`";
     const std::string via = proxy_status(context().node->name, {}, {});
@@ -378,11 +383,11 @@ void Exchange::answer_locally(const filters::LocalResponse& response) {
     if (!response.location.empty()) fields.add("Location", response.location);
     if (!response.content_type.empty()) fields.add("Content-Type", response.content_type);
     fields.add("Proxy-Status", via);
-    send_own(response.status, response.body);
+    send_local_response(response.status, response.body);
 }
 
-// A response of outrider's own, whole.
-void Exchange::send_own(int status, std::string_view body, http::Framing framing) {
+// Sends a complete, locally generated response.
+void Exchange::send_local_response(int status, std::string_view body, http::Framing framing) {
     request_->body.drop();
     context().response = nullptr;
     context().status = status;
@@ -397,24 +402,24 @@ void Exchange::send_own(int status, std::string_view body, http::Framing framing
     client_->finish();
 }
 
-// ---- ends -------------------------------------------------------------------------------------------------------------
+// ---- ends -------------------------------------------------------------------------------------------------
 
 void Exchange::on_timeout(Instant) {
     const uv::Loop::Event event(worker_.loop());
-    if (!detached() && client_->response_finished()) return;  // it waits behind others of its connection
+    if (!detached() && client_->response_finished()) return;  // queued behind earlier responses
     if (std::exchange(paused_, false)) {
         run_filters();
     } else {
-        pending_->expire();
+        response_->expire();
     }
 }
 
 void Exchange::on_bad_request(int status, const char* reason) {
-    pending_.reset();
+    response_.reset();
     if (context().arena == nullptr) prepare_context();
     const Problem problem = problem_for(status == 503 ? Failure::kTooManyConnections : Failure::kBadRequest);
     context().flags |= problem.flags;
-    answer_problem(problem, status, reason);
+    respond_with_problem(problem, status, reason);
 }
 
 void Exchange::on_aborted(http::AbortReason reason) {
@@ -422,30 +427,30 @@ void Exchange::on_aborted(http::AbortReason reason) {
     if (delivery_.client_gone || reason == http::AbortReason::kCanceled) {
         context().flags.set(filters::Flag::kDC);
     } else if (reason != http::AbortReason::kShutdown) {
-        context().flags.set(filters::Flag::kDPE);  // too slow to be believed
+        context().flags.set(filters::Flag::kDPE);  // the client was too slow
     }
 }
 
-void Exchange::on_over() {
+void Exchange::on_closed() {
     paused_ = false;
-    SeenByClient& client = request_->client.emplace();
+    ClientOutcome& client = request_->client.emplace();
     client.head_status = client_->response_status();
     if (context().grpc) count_grpc(client);
-    // What did not reach its client whole is no success, whatever its head said.
+    // A response that did not reach its client completely is no success, whatever its status.
     client.status = context().flags.has(filters::Flag::kDC) ? 0 : client.head_status;
     client.bytes_in = client_->request_bytes();
     client.bytes_out = client_->response_bytes();
     client.took = worker_.loop().now() - client_->began();
     request_->body.close();
-    if (!must_deliver()) pending_.reset();
-    if (pending_ || !request_.alone()) {  // somebody goes on without its client
-        request_->stream_place = client_->keep_place();
-        client_->hand_over(request_->own_head(), request_->own_storage());
+    if (!must_deliver()) response_.reset();
+    if (response_ || !request_.is_unique()) {  // the request outlives its client
+        request_->stream_slot = client_->hold_stream_slot();
+        client_->release_head(request_->own_head(), request_->own_storage());
         context().request = &request_->own_head();
     }
     client_ = nullptr;
-    if (!pending_) return release();
-    worker_.detached().push_back(*this);
+    if (!response_) return release();
+    worker_.detached_exchanges().push_back(*this);
     schedule_drop();
 }
 
@@ -453,7 +458,7 @@ void Exchange::release() {
     worker_.loop().cancel(*this);
     worker_.loop().cancel(drop_timer_);
     leave_list();
-    pending_.reset();
+    response_.reset();
     request_.reset();
     worker_.exchanges().give(this);
 }

@@ -1,11 +1,11 @@
-// An exchange is the client's end of a request. It finds the route, runs the filters, asks the route's layers, and writes their
-// response to the client. Exchanges come from their worker's pool.
+// An exchange is the client's end of a request. It finds the route, runs the filters, passes the request to
+// the route's layers, and writes the response to the client. Exchanges come from their worker's pool.
 //
 // When the client closes its connection after a whole request, the exchange is detached: it outlives its
 // stream until the request is delivered (exchange_delivery.cc).
 //
-// Invariant: every exchange ends in exactly one access-log line and one count. Both are made when nobody needs its Request any
-// more, which may be later.
+// Invariant: every exchange produces exactly one access-log line and one count. Both are made when the last
+// reference to its Request is released, which may be later.
 #pragma once
 
 #include "base/http/server_stream.h"
@@ -18,10 +18,10 @@ namespace outrider::proxy {
 
 // True when another member of a group of [leadership] forwarded the request.
 bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head);
-// The address of that request's client, as the other member saw it.
+// Returns the address of a forwarded request's client, as the other member saw it.
 std::string_view forwarded_client(const http::RequestHead& head);
 
-// Linked for Worker::detached().
+// Linked puts an exchange into Worker::detached_exchanges().
 class Exchange final : public http::RequestHandler, public Linked, private ResponseSink, private Timer {
   public:
     explicit Exchange(Worker& worker) : worker_(worker) {}
@@ -43,21 +43,21 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     void on_bad_request(int status, const char* reason) override;
     void on_aborted(http::AbortReason reason) override;
     void on_client_ended() override;
-    void on_over() override;
+    void on_closed() override;
     void on_response_blocked() override {
-        if (pending_) pending_->pause();
+        if (response_) response_->pause();
     }
     void on_response_drained() override {
-        if (pending_) pending_->resume();
+        if (response_) response_->resume();
     }
-    // The route's time is over, or the pause that a filter wanted.
+    // Fires at the route's timeout, or at the end of a filter's pause.
     void on_timeout(Instant now) override;
 
     // The response.
     void on_progress(Progress progress) override;
     void on_informational(http::ResponseHead& head) override;
     void on_head(http::ResponseHead& head) override;
-    void on_body(std::span<const std::string_view> slices, Until valid) override;
+    void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;
     void on_end(std::span<const http::Field> trailers) override;
     void on_failed(const Failed& failed) override;
     bool blocked() const override { return !detached() && client_->blocked(); }
@@ -67,30 +67,31 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
 
     filters::Context& context() { return request_->context; }
     void prepare_context();
-    void name_caller();
+    void identify_caller();
     bool check_transport();
     bool normalize_path();
-    void take_route(const RouteEntry& route);
+    void set_route(const RouteEntry& route);
     void guard();
     void refuse_member();
     void refuse_wrong_member();
-    bool answer_member();
-    bool may_read_here();
-    bool take_position(http::ResponseHead& head);
+    bool serve_member_poll();
+    bool can_read_locally();
+    bool accept_position(http::ResponseHead& head);
     void send_to_leader();
     void run_filters();
     void refuse(const filters::Refuse& refusal);
     void fail(Failure failure, std::string_view detail = {}, Duration retry_after = {});
-    void answer_problem(const Problem& problem, int status, std::string_view detail,
-                        Duration retry_after = {});
-    void answer_locally(const filters::LocalResponse& response);
-    void send_own(int status, std::string_view body, http::Framing framing = http::Framing::kLength);
+    void respond_with_problem(const Problem& problem, int status, std::string_view detail,
+                              Duration retry_after = {});
+    void respond_locally(const filters::LocalResponse& response);
+    void send_local_response(int status, std::string_view body,
+                             http::Framing framing = http::Framing::kLength);
 
     // gRPC calls (exchange_grpc.cc).
     void begin_grpc_response(http::ResponseHead& head);
-    void note_grpc(std::optional<grpc::Code> code);
+    void record_grpc_code(std::optional<grpc::Code> code);
     void fail_grpc(const Problem& problem, int status, std::string_view detail, Duration retry_after);
-    void count_grpc(SeenByClient& client);
+    void count_grpc(ClientOutcome& client);
 
     // Requests whose client may have left (exchange_delivery.cc).
     struct DropTimer final : outrider::Timer {
@@ -101,10 +102,10 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     struct Delivery {
         Progress progress = Progress::kSending;
         Instant sent_at{};
-        bool forwards_key = false;  // the leader will check a key
+        bool forwards_key = false;  // the leader checks the key
         bool client_ended = false;  // it sent a FIN
         bool client_gone = false;
-        bool answered = false;  // while detached
+        bool response_discarded = false;  // while detached
     };
     bool detached() const { return client_ == nullptr; }
     Instant drop_time() const;
@@ -118,8 +119,8 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     Delivery delivery_;
     DropTimer drop_timer_{*this};
     Ref<Request> request_;
-    Pending pending_;      // set after the last filter
-    bool paused_ = false;  // a filter wanted a pause
+    ResponseHandle response_;  // set after the last filter
+    bool paused_ = false;      // a filter wanted a pause
 };
 
 }  // namespace outrider::proxy

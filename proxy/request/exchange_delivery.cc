@@ -1,7 +1,7 @@
-// What becomes of a request whose client closes the connection without waiting for the response. Such clients
-// expect the request to run, as it would without a proxy. The rules:
+// Handles a request whose client closes the connection without waiting for the response. Such clients expect
+// the request to run, as it would without a proxy. The rules:
 //
-//   * a request with an idempotency key always goes on
+//   * a request with an idempotency key always continues
 //   * any other request is dropped when it has to wait for an endpoint or a connection
 //   * otherwise a request that arrived whole is sent, and the upstream has kUpstreamGrace to begin with it
 #include "proxy/request/exchange.h"
@@ -26,10 +26,10 @@ void Exchange::on_progress(Progress progress) {
     if (delivery_.client_ended || detached()) schedule_drop();
 }
 
-// Instant::max(): the request goes on for now.
+// Returns Instant::max() if the request continues for now.
 Instant Exchange::drop_time() const {
     const Instant now = worker_.loop().now();
-    if (delivery_.answered) return now;
+    if (delivery_.response_discarded) return now;
     if (request_->context.key || delivery_.forwards_key) return Instant::max();
     if (delivery_.progress == Progress::kWaiting) return now;
     // Until the client is gone, its connection decides how long a response may take.
@@ -37,9 +37,9 @@ Instant Exchange::drop_time() const {
     return expires ? delivery_.sent_at + kUpstreamGrace : Instant::max();
 }
 
-// Asked when the stream is over.
+// Called when the stream has closed.
 bool Exchange::must_deliver() const {
-    return delivery_.client_gone && pending_ && request_->body.complete() && !client_->response_started() &&
+    return delivery_.client_gone && response_ && request_->body.complete() && !client_->response_started() &&
            drop_time() > worker_.loop().now();
 }
 
@@ -49,7 +49,7 @@ void Exchange::schedule_drop() {
 }
 
 void Exchange::discard_response() {
-    delivery_.answered = true;
+    delivery_.response_discarded = true;
     worker_.loop().cancel(*this);  // the source may have ended
     schedule_drop();
 }
@@ -59,7 +59,7 @@ void Exchange::drop() {
     if (detached()) return release();
     if (client_->response_started()) return;
     context().flags.set(filters::Flag::kDC);
-    client_->cut();  // last: this exchange is gone
+    client_->abort();  // last: this exchange is gone
 }
 
 }  // namespace outrider::proxy

@@ -1,4 +1,4 @@
-// What an exchange does for a gRPC call, whose result is grpc-status and not the status of HTTP (docs/grpc.md).
+// Handles the gRPC calls of an exchange. Their result is grpc-status, not the HTTP status (docs/grpc.md).
 #include <algorithm>
 
 #include "proxy/request/exchange.h"
@@ -6,7 +6,8 @@
 namespace outrider::proxy {
 
 namespace {
-// A follower passes a key on without claiming it. Every leader looks it up in the store that the group shares.
+// A follower passes a key on without claiming it. Every leader looks it up in the store that the group
+// shares.
 bool leader_keeps_key(const Request& request) {
     for (const RouteEntry& guarded : request.listener->routes) {
         const auto& keys = guarded.settings->idempotency;
@@ -19,29 +20,29 @@ bool leader_keeps_key(const Request& request) {
 }  // namespace
 
 void Exchange::begin_grpc_response(http::ResponseHead& head) {
-    note_grpc(grpc::code_of(head));
+    record_grpc_code(grpc::code_of(head));
     // Trailers must be able to follow at any point.
     if (head.framing == http::Framing::kLength) head.framing = http::Framing::kChunked;
 }
 
-void Exchange::note_grpc(std::optional<grpc::Code> code) {
+void Exchange::record_grpc_code(std::optional<grpc::Code> code) {
     if (code) request_->grpc_result = Request::GrpcResult{*code, grpc::status_for(*code)};
 }
 
 void Exchange::fail_grpc(const Problem& problem, int status, std::string_view detail, Duration retry_after) {
     grpc::Code code = problem.code.value_or(grpc::code_for(status));
-    // Clients repeat a call that was UNAVAILABLE.
-    if (code == grpc::Code::kUnavailable && request_->sent && !request_->safe_to_repeat() &&
+    // Clients retry a call that was UNAVAILABLE.
+    if (code == grpc::Code::kUnavailable && request_->sent && !request_->retryable() &&
         !request_->owns_key() && !leader_keeps_key(*request_))
         code = grpc::Code::kInternal;
-    if (client_->response_finished()) return client_->cut();
+    if (client_->response_finished()) return client_->abort();
     request_->grpc_result = Request::GrpcResult{code, status};
     Arena& arena = request_->arena;
     const http::Field result[] = {{"grpc-status", grpc::code_text(code)},
                                   {"grpc-message", arena.copy(grpc::percent_encoded(detail))}};
     if (client_->response_started()) {
         request_->body.drop();
-        return client_->response_status() == 200 ? client_->finish(result) : client_->cut();
+        return client_->response_status() == 200 ? client_->finish(result) : client_->abort();
     }
     filters::Additions& fields = context().response_fields;
     fields.add("Content-Type", grpc::kContentType);
@@ -55,13 +56,13 @@ void Exchange::fail_grpc(const Problem& problem, int status, std::string_view de
         const auto wait = std::chrono::ceil<std::chrono::milliseconds>(retry_after);
         fields.add("grpc-retry-pushback-ms", arena.copy(std::to_string(wait.count())));
     }
-    send_own(200, {}, http::Framing::kNone);
+    send_local_response(200, {}, http::Framing::kNone);
 }
 
-void Exchange::count_grpc(SeenByClient& client) {
+void Exchange::count_grpc(ClientOutcome& client) {
     std::optional<Request::GrpcResult>& result = request_->grpc_result;
     if (context().flags.has(filters::Flag::kDC) || (!result && !client_->response_finished())) {
-        note_grpc(grpc::Code::kCanceled);
+        record_grpc_code(grpc::Code::kCanceled);
     } else if (!result) {
         result = Request::GrpcResult{grpc::code_seen_for(client.head_status), client.head_status};
     }

@@ -2,7 +2,7 @@
 
 namespace outrider::proxy {
 
-void Mirrors::give_up_all() {
+void Mirrors::cancel_all() {
     while (Mirror* const first = all_.front())
         first->drop();
 }
@@ -27,7 +27,7 @@ Mirror* Mirror::start(Mirrors& mirrors, const Ref<WorkerCluster>& cluster, std::
     Ref<Endpoint> endpoint;
     if (mirrors.full() || cluster->admit(hash, nullptr, options.stream.protocol, options.stream.client,
                                          endpoint) != Admission::kYes) {  // no copy waits
-        cluster->cells().canceled->add();
+        cluster->metrics().canceled->add();
         options.lost->add();
         return nullptr;
     }
@@ -54,24 +54,24 @@ void Mirror::finish() {
 void Mirror::drop() {
     owned_ = false;
     if (upstream_ != nullptr) {
-        give_up();
+        cancel();
     }
     delete this;
 }
 
 void Mirror::lose() {
     options_.lost->add();
-    give_up();
+    cancel();
 }
 
-void Mirror::give_up() {
+void Mirror::cancel() {
     upstream_->abandon();
     upstream_ = nullptr;
-    cluster_->cells().canceled->add();
+    cluster_->metrics().canceled->add();
     cluster_->end(*endpoint_, Duration(-1), Instant(), false);
 }
 
-// A shadow that never ends its answer would hold a connection, and in the end all of them.
+// Without a timeout, a shadow that never ends its responses would eventually hold all connections.
 void Mirror::on_timeout(Instant) {
     if (upstream_ == nullptr) return;
     const uv::Loop::Event event(cluster_->loop());
@@ -79,22 +79,22 @@ void Mirror::on_timeout(Instant) {
     if (!owned_) delete this;
 }
 
-void Mirror::over() {
+void Mirror::on_stream_closed() {
     upstream_ = nullptr;
     if (!owned_) delete this;
 }
 
 void Mirror::on_response_end(std::span<const http::Field>) {
-    cluster_->cells().success->add();
+    cluster_->metrics().success->add();
     cluster_->end(*endpoint_, Duration(-1), Instant(), false);
-    over();
+    on_stream_closed();
 }
 
 void Mirror::on_failed(const http::ClientFailure&) {
-    cluster_->cells().reset->add();
+    cluster_->metrics().reset->add();
     options_.lost->add();
     cluster_->end(*endpoint_, Duration(-1), Instant(), true);
-    over();
+    on_stream_closed();
 }
 
 }  // namespace outrider::proxy

@@ -1,5 +1,5 @@
-// A mirror sends a copy of a request to a shadow cluster. The response is read and thrown away. It can neither reach the client
-// nor delay it.
+// A mirror sends a copy of a request to a shadow cluster. The response is read and thrown away. It can
+// neither reach the client nor delay it.
 #pragma once
 
 #include <span>
@@ -14,14 +14,15 @@ namespace outrider::proxy {
 
 class Mirror;
 
-// A worker's copies that are under way: how many there may be, and what must end with the worker.
+// Tracks a worker's mirrored requests in flight, to bound them and to cancel them when the worker stops.
 class Mirrors {
   public:
-    // A shadow that hangs holds a connection for each copy; above this copies are left out and counted as canceled.
+    // A hanging shadow holds a connection for each copy. Above this bound, copies are skipped and counted as
+    // canceled.
     static constexpr std::uint32_t kMax = 256;
     bool full() const { return count_ >= kMax; }
-    // Ends all copies that are still under way. The worker ends its exchanges first.
-    void give_up_all();
+    // Cancels all copies in flight. The worker ends its exchanges first.
+    void cancel_all();
     void add(Mirror& mirror);
     void on_deleted() { --count_; }
 
@@ -30,24 +31,24 @@ class Mirrors {
     std::uint32_t count_ = 0;
 };
 
-// After finish() a mirror owns itself, since the client's exchange may end long before the shadow answers.
+// After finish() a mirror owns itself, since the client's exchange may end long before the shadow responds.
 class Mirror final : public Linked, private http::ClientHandler, private Timer {
   public:
     struct Options {
         StreamOptions stream;
-        Duration time{};          // the most that it may take
-        Bytes max_lag;            // a shadow that is further behind is given up
-        Counter* lost = nullptr;  // counts copies that the shadow did not answer whole
+        Duration time{};          // timeout of the copy
+        Bytes max_lag;            // more backlog cancels the copy
+        Counter* lost = nullptr;  // copies without a complete response
     };
-    // Null when the cluster has no endpoint or `mirrors` are full. The caller owns it until finish() or drop(), and starts the request
-    // on its stream at once.
+    // Returns null if the cluster has no endpoint or `mirrors` is full. The caller owns the mirror until
+    // finish() or drop(), and must start the request on its stream at once.
     static Mirror* start(Mirrors& mirrors, const Ref<WorkerCluster>& cluster, std::uint64_t hash,
                          const http::RequestHead& head, const Options& options);
     http::ClientStream& stream() { return *upstream_; }
     void body(std::span<const std::string_view> slices);
-    // The request is complete: the mirror deletes itself when the shadow has answered or failed.
+    // Marks the request as complete. The mirror deletes itself when the shadow has responded or failed.
     void finish();
-    // Gives the copy up and deletes the mirror: the request broke off, or the worker stops.
+    // Cancels the copy and deletes the mirror, because the request was aborted or the worker stops.
     void drop();
 
   private:
@@ -63,8 +64,8 @@ class Mirror final : public Linked, private http::ClientHandler, private Timer {
     void on_timeout(Instant now) override;
 
     void lose();
-    void give_up();
-    void over();
+    void cancel();
+    void on_stream_closed();
 
     Mirrors& mirrors_;
     Ref<WorkerCluster> cluster_;

@@ -16,7 +16,7 @@ Problem problem_for(Failure failure) {
         case Failure::kBadRequest:
             return {400, "http_request_error", "The request is not valid HTTP.", Flag::kDPE};
         case Failure::kConnectMethod:
-            return {501, "http_request_error", "CONNECT is not served here.", Flag::kDPE};
+            return {501, "http_request_error", "The proxy does not support CONNECT.", Flag::kDPE};
         case Failure::kNoRangesKey:
             return {400, "http_request_error",
                     "The request lacks the key by which this route chooses a cluster.", Flag::kDPE};
@@ -42,14 +42,14 @@ Problem problem_for(Failure failure) {
         case Failure::kCallerNotAllowed:
             return {403, "http_request_denied", "This route does not allow the caller.", {}};
         case Failure::kUpstreamReset:
-            return {502, "connection_terminated", "The upstream closed the connection before answering.",
+            return {502, "connection_terminated", "The upstream closed the connection before responding.",
                     Flag::kUC};
         case Failure::kUpstreamIncomplete:
             return {502, "http_response_incomplete", "The upstream's response broke off.", Flag::kUC};
         case Failure::kUpstreamProtocol:
             return {502, "http_protocol_error", "The upstream's response is not valid HTTP.", Flag::kUPE};
         case Failure::kUpstreamTimeout:
-            return {504, "connection_read_timeout", "The upstream did not answer in time.", Flag::kUT};
+            return {504, "connection_read_timeout", "The upstream did not respond in time.", Flag::kUT};
         case Failure::kRouteTimeout:
             return {504, "http_response_timeout",
                     "The exchange did not end within the route's timeout or the caller's deadline.",
@@ -73,7 +73,7 @@ Problem problem_for(Failure failure) {
             return {504, "http_response_timeout", "The caller's deadline had passed already.", Flag::kUT};
         case Failure::kLoop:
             return {502, "proxy_loop_detected",
-                    "The request has passed this proxy many times: a route leads back here.", Flag::kDPE};
+                    "The request has passed this proxy many times: a route loops back to it.", Flag::kDPE};
         case Failure::kWriteTimeout:
             return {504, "connection_write_timeout", "The upstream did not take the request in time.",
                     Flag::kUT};
@@ -83,7 +83,7 @@ Problem problem_for(Failure failure) {
         case Failure::kRetryRefused:
             return {502, "connection_terminated",
                     "An attempt may have taken effect, and the next attempt was not executed.", Flag::kUC};
-        case Failure::kNotHere:
+        case Failure::kMisdirected:
             return {421, "destination_unavailable", "This member of the group does not lead.", Flag::kNL};
         case Failure::kWrongMember:
             return {421, "http_request_denied",
@@ -97,8 +97,8 @@ Problem problem_for(Failure failure) {
             return {502, "connection_terminated",
                     "The leader was lost while it worked on the request, which may have taken effect.",
                     Flag::kLL};
-        case Failure::kReaderBehind:  // its response has begun, so that it is only cut
-            return {504, "connection_write_timeout", "The client read a shared answer too slowly.",
+        case Failure::kReaderBehind:  // only aborts a started response
+            return {504, "connection_write_timeout", "The client read a shared response too slowly.",
                     Flag::kDPE};
         case Failure::kBatchMember:
             return {400, "http_request_error", "The body cannot be a part of a batch.", {}};
@@ -107,8 +107,8 @@ Problem problem_for(Failure failure) {
         case Failure::kBatchFull:
             return {503, "connection_limit_reached", "Too many requests wait for a batch already.", Flag::kUO,
                     true};
-        case Failure::kBatchAnswer:
-            return {502, "http_protocol_error", "The answer to the batch cannot be taken apart.", Flag::kUPE};
+        case Failure::kBatchResponse:
+            return {502, "http_protocol_error", "The response to the batch cannot be split.", Flag::kUPE};
         case Failure::kKeyMissing:
             return {400,
                     "http_request_error",
@@ -153,7 +153,7 @@ Problem problem_for(Failure failure) {
         case Failure::kKeyWaitedTooLong:
             return {409,
                     "http_request_error",
-                    "A request with this idempotency key is still being worked on; waiting for its answer "
+                    "A request with this idempotency key is still being worked on; waiting for its response "
                     "took too long.",
                     Flag::kIC,
                     true,
@@ -161,12 +161,12 @@ Problem problem_for(Failure failure) {
         case Failure::kKeyDone:
             return {409,
                     "http_request_error",
-                    "The first request with this idempotency key was done.",
+                    "The first request with this key completed; its response was not stored.",
                     Flag::kIC,
                     false,
                     "urn:outrider:idempotency:done",
                     grpc::Code::kFailedPrecondition};
-        case Failure::kKeyUnknownCut:
+        case Failure::kKeyUnknownAborted:
             return {409,
                     "http_request_error",
                     "Whether the first request with this idempotency key took effect is not known: the "
@@ -205,7 +205,7 @@ Problem problem_for(Failure failure) {
         case Failure::kKeyStoreFailed:
             return {503,
                     "destination_unavailable",
-                    "The store of idempotency keys does not answer.",
+                    "The store of idempotency keys does not respond.",
                     Flag::kIS,
                     true,
                     "urn:outrider:idempotency:store"};

@@ -1,4 +1,5 @@
-// Every failure that outrider answers itself, in ONE place: its status, Proxy-Status error (RFC 9209), log flag and sentence.
+// Maps every locally generated failure, in ONE place, to its status, Proxy-Status error (RFC 9209), log flag
+// and detail.
 #pragma once
 
 #include <cstdint>
@@ -12,12 +13,12 @@ namespace outrider::proxy {
 
 enum class Failure : std::uint8_t {
     kNoRoute,
-    kBadRequest,     // status and reason come from the parser
+    kBadRequest,     // the parser supplies the status
     kConnectMethod,  // CONNECT is not served
-    kNoRangesKey,    // the request lacks the key of [route.ranges]
+    kNoRangesKey,    // no key for [route.ranges]
     kNoEndpoint,     // the cluster has none
     kConnectRefused,
-    kNoResources,  // for a connection to the upstream: descriptors, ports, memory
+    kNoResources,  // out of descriptors, ports, memory
     kConnectTimeout,
     kTlsProtocol,
     kTlsCertificate,
@@ -27,30 +28,30 @@ enum class Failure : std::uint8_t {
     kUpstreamIncomplete,
     kUpstreamProtocol,
     kUpstreamTimeout,  // no byte for read_timeout
-    kRouteTimeout,     // the whole exchange took too long
+    kRouteTimeout,     // the whole exchange timed out
     kTooManyConnections,
     kTooManyRequests,  // cluster.limits.max_requests
     kTooManyPending,   // cluster.limits.max_pending
     kRateLimited,
     kShed,           // the route's adaptive limit
-    kFaultInjected,  // the status is the configuration's
+    kFaultInjected,  // the status is configured
     kDeadlinePassed,
     kLoop,
-    kWriteTimeout,  // the upstream takes no more of the request
+    kWriteTimeout,  // the upstream stopped reading
     kHeadTooLarge,  // for the upstream
-    kRetryRefused,  // after an attempt that may have been executed
+    kRetryRefused,  // an earlier attempt possibly executed
     // Guarded routes:
-    kNotLeading,   // nothing of the request has left, and this process does not lead any more
-    kNotHere,      // another member forwarded the request to this process, which does not lead
+    kNotLeading,   // leadership lost before sending
+    kMisdirected,  // forwarded to a non-leader
     kWrongMember,  // Outrider-Member matches no group
     kNoLeader,
     kLeaderLost,
-    kReaderBehind,  // the client reads a shared response so slowly that it is not kept any more
+    kReaderBehind,  // lagged on a shared response
     // Batches:
-    kBatchMember,  // the body does not fit the format
+    kBatchMember,  // body in the wrong format
     kBatchMemberTooLarge,
-    kBatchFull,    // too many wait for a call
-    kBatchAnswer,  // it cannot be taken apart
+    kBatchFull,      // the queue is full
+    kBatchResponse,  // the response cannot be split
     // Idempotency keys:
     kKeyMissing,
     kKeyMalformed,
@@ -58,16 +59,16 @@ enum class Failure : std::uint8_t {
     kKeyOtherCredentials,
     kKeyInFlight,
     kKeyWaitedTooLong,
-    kKeyDone,         // the response was not recorded
-    kKeyUnknownCut,   // the upstream's connection broke off
-    kKeyUnknownLost,  // the first request's sidecar died
+    kKeyDone,            // the response was not recorded
+    kKeyUnknownAborted,  // the upstream's connection broke off
+    kKeyUnknownLost,     // the first request's sidecar died
     kKeyBodyTooLarge,
     kKeyBodiesHeld,  // too many bytes are held
     kKeyStoreFull,
     kKeyStoreFailed,
 };
 
-inline bool is_of_tls(Failure failure) {
+inline bool is_tls_failure(Failure failure) {
     return failure == Failure::kTlsProtocol || failure == Failure::kTlsCertificate ||
            failure == Failure::kTlsAlert;
 }
@@ -80,12 +81,12 @@ bool proxy_asks_for_retry(const http::ResponseHead& head);
 
 struct Problem {
     int status = 500;
-    std::string_view proxy_status;  // error token of RFC 9209 section 2.3
+    std::string_view proxy_status;  // RFC 9209 section 2.3
     std::string_view detail;        // one sentence for people
     filters::Flags flags;
     bool retry_after = false;
     std::string_view type{};           // a URI; idempotency keys only
-    std::optional<grpc::Code> code{};  // for gRPC; default: as its status
+    std::optional<grpc::Code> code{};  // default: derived from the status
 };
 
 Problem problem_for(Failure failure);
@@ -96,7 +97,7 @@ struct ProblemDocument {
     int status = 500;
     std::string_view detail;
     std::string_view request_id;
-    std::string_view policy;  // where the promise about idempotency is published
+    std::string_view policy;  // URL of the idempotency policy
     std::string_view key;     // as /idempotency/{store}/{key} takes it
     // Adds the member "error". Stripe's Node library takes any JSON body without it for a success.
     bool with_error = false;

@@ -11,11 +11,11 @@
 namespace outrider::proxy {
 
 namespace {
-constexpr std::size_t kHeldTextMax = 4096;  // of a body, in the pool
-constexpr std::size_t kHeldHeadMax = 4096;  // of a head
+constexpr std::size_t kHeldTextMax = 4096;  // body capacity kept when pooled
+constexpr std::size_t kHeldHeadMax = 4096;  // head capacity kept when pooled
 }  // namespace
 
-// ---- the body ---------------------------------------------------------------------------------------------------------
+// ---- the body ---------------------------------------------------------------------------------------------
 
 void RequestBody::write(std::span<const std::string_view> slices) {
     if (reader_ != nullptr) {
@@ -44,10 +44,10 @@ void RequestBody::clear() {
     if (text_.capacity() > kHeldTextMax) std::string().swap(text_);
     text_.clear();
     keep_max_ = 0;
-    complete_ = gone_ = dropped_ = false;
+    complete_ = lost_ = dropped_ = false;
 }
 
-// ---- the request ------------------------------------------------------------------------------------------------------
+// ---- the request ------------------------------------------------------------------------------------------
 
 Request::Request(Worker& worker) : worker_(worker) {}
 Request::~Request() = default;
@@ -56,8 +56,8 @@ const config::ClusterSettings& Request::cluster() const {
     return *configuration->shared->clusters[route->clusters[context.choice]].settings;
 }
 
-const PolicyCells& Request::policy_cells() const {
-    return route->policy_cells[worker_.index()];
+const PolicyMetrics& Request::policy_metrics() const {
+    return route->policy_metrics[worker_.index()];
 }
 
 bool Request::reserve_bytes(std::size_t bytes) {
@@ -76,9 +76,9 @@ void Request::copy_head(const Request& other) {
     listener = other.listener;
     route = other.route;
     began = other.began;
-    part = other.part;
-    pass = other.pass;
-    needed = other.needed;
+    partition = other.partition;
+    lease_guard = other.lease_guard;
+    min_position = other.min_position;
     head_ = other.head();
     storage_.keep(head_);
     const filters::Context& from = other.context;
@@ -111,7 +111,7 @@ bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Cod
            std::count(listed.begin(), listed.end(), grpc::kCodeNames[static_cast<std::size_t>(*code)]) != 0;
 }
 
-// The request is over: it is counted and logged. Then it is made ready for the pool, where only its memory is kept.
+// Counts and logs the finished request, then resets it for the pool, which keeps only its memory.
 void Request::on_unused() {
     if (client) count();
     worker_.release_bytes(reserved_);
@@ -120,12 +120,12 @@ void Request::on_unused() {
     arena.reset();
     listener = nullptr;
     route = nullptr;
-    careful = sent = other_attempt_sent = of_member = false;
+    no_implicit_retry = sent = other_attempt_sent = is_member_poll = false;
     own_error = {};
-    part = 0;
-    pass.reset();
-    needed.reset();
-    stream_place.reset();
+    partition = 0;
+    lease_guard.reset();
+    min_position.reset();
+    stream_slot.reset();
     downstream.reset();
     repeatable.reset();
     lease_end = Instant::max();
@@ -137,32 +137,32 @@ void Request::on_unused() {
     head_ = {};
     storage_.clear_if_larger_than(kHeldHeadMax);
     reserved_ = 0;
-    const Ref<WorkerSnapshot> last = std::move(configuration);  // it owns what the rest referred to
+    const Ref<WorkerSnapshot> last = std::move(configuration);  // owns route and listener
     worker_.requests().give(this);
 }
 
 void Request::count() {
-    if (of_member) return worker_.request_ended();
+    if (is_member_poll) return worker_.request_ended();
     const unsigned worker = worker_.index();
     if (context.key_outcome != filters::KeyOutcome::kNone)
-        route->idempotency->cells[worker][static_cast<std::size_t>(context.key_outcome)]->add();
+        route->idempotency->metrics[worker][static_cast<std::size_t>(context.key_outcome)]->add();
     // A caller that the route refuses never meets the guard.
     if (route != nullptr && !route->guard.empty() &&
         (route->settings->callers.empty() || tls::is_listed(route->settings->callers, context.caller))) {
-        const GuardCells& guard = route->guard[worker];
+        const GuardMetrics& guard = route->guard[worker];
         Counter* const outcome = context.flags.has(filters::Flag::kNL)   ? guard.no_leader
                                  : context.flags.has(filters::Flag::kLL) ? guard.lost
-                                 : pass                                  ? guard.passed
-                                 : needed                                ? guard.follower
+                                 : lease_guard                           ? guard.passed
+                                 : min_position                          ? guard.follower
                                                                          : guard.forwarded;
         outcome->add();
     }
-    const RouteCells& cells =
-        route == nullptr ? listener->unrouted[worker] : route->cells[context.choice][worker];
+    const RouteMetrics& metrics =
+        route == nullptr ? listener->unrouted[worker] : route->metrics[context.choice][worker];
     if (context.range) route->range_requests[*context.range][worker]->add();
-    cells.requests->add(client->status);
-    if (grpc_result) cells.grpc->by_code[static_cast<std::size_t>(grpc_result->code)].add();
-    cells.duration->observe(client->took);
+    metrics.requests->add(client->status);
+    if (grpc_result) metrics.grpc->by_code[static_cast<std::size_t>(grpc_result->code)].add();
+    metrics.duration->observe(client->took);
     worker_.outcomes().add_request();
     if (client->status >= 400 || client->status == 0 || !own_error.empty()) [[unlikely]]
         worker_.outcomes().add_failure({client->status, own_error});

@@ -1,7 +1,9 @@
-// A request: its head and what the filters made of it, its body, and the facts for its access-log line. The exchange, the
-// layers and the call share this one object by count. The line is written when nobody needs the request any more.
+// A request holds its head, the filters' results, its body and the fields of its access-log line. The
+// exchange, the layers and the call share it by reference count. The line is written when the last reference
+// is released.
 //
-// Invariant: a request keeps the configuration under which it began. Nothing that it needs comes from a newer one.
+// Invariant: a request keeps the configuration under which it began. Nothing that it needs comes from a newer
+// one.
 #pragma once
 
 #include <optional>
@@ -16,7 +18,7 @@
 #include "base/http/server_stream.h"
 #include "base/ref.h"
 #include "filters/filter.h"
-#include "proxy/leadership/gate.h"
+#include "proxy/leadership/leader_state.h"
 #include "proxy/snapshot.h"
 #include "proxy/upstream/downstream.h"
 
@@ -26,19 +28,19 @@ class Endpoint;
 class Worker;
 struct WorkerSnapshot;
 
-// A request's body between its client, who sends it once, and the attempts, which may need it again.
+// Buffers a request's body between the client, which sends it once, and the attempts, which may resend it.
 //
-// Invariant: a piece goes to the reader at once, or the body keeps it and pauses the client. While another attempt may
-// follow, the body also keeps a copy of what was sent, up to a bound.
+// Invariant: a piece goes to the reader at once, or the body buffers it and pauses the client. While a retry
+// is possible, the body also keeps a copy of the sent bytes, up to a bound.
 class RequestBody {
   public:
-    // Takes the client's pieces as they come.
+    // Receives the client's body bytes as they arrive.
     class Reader {
       public:
         // The slices stay valid until the current event ends.
         virtual void on_request_body(std::span<const std::string_view> slices) = 0;
         virtual void on_request_end() = 0;
-        // How much the next read of a large body may bring.
+        // Returns the size limit for the next read of a large body.
         virtual std::size_t request_limit() const { return uv::TcpStream::kRead; }
 
       protected:
@@ -55,8 +57,8 @@ class RequestBody {
     void end(std::span<const http::Field> trailers, Arena& arena, const config::RouteSettings* route);
     std::size_t limit() const { return reader_ != nullptr ? reader_->request_limit() : uv::TcpStream::kRead; }
 
-    // The reader's side. Without a reader, the body keeps what comes and pauses the client.
-    void read_by(Reader* reader) { reader_ = reader; }
+    // The reader's side. Without a reader, the body buffers incoming bytes and pauses the client.
+    void set_reader(Reader* reader) { reader_ = reader; }
     bool complete() const { return complete_; }
     void pause() {
         if (!complete_ && client_ != nullptr) client_->pause_request();
@@ -66,7 +68,7 @@ class RequestBody {
     }
     std::span<const http::Field> trailers() const { return trailers_; }
 
-    // The bytes that were not sent yet, and those that are kept for another attempt.
+    // Returns the unsent bytes, and the sent bytes that are kept for a retry.
     std::string_view text() const { return text_; }
     std::size_t size() const { return text_.size(); }
     // Appends to text().
@@ -74,17 +76,17 @@ class RequestBody {
         for (const std::string_view s : slices)
             text_.append(s);
     }
-    // Puts another whole body in place of the client's: that of a batch.
+    // Replaces the client's body with the complete body of a batch.
     void replace(std::string text) {
         text_ = std::move(text);
         complete_ = true;
     }
 
-    // Another attempt may follow: a body of up to `bytes` is kept when it is sent.
+    // Keeps a copy of a sent body of up to `bytes`, for a retry.
     void keep_up_to(std::size_t bytes) { keep_max_ = bytes; }
     bool kept() const { return keep_max_ != 0; }
     // text() has been sent.
-    void sent_text() {
+    void on_text_sent() {
         if (text_.size() > keep_max_) lose();
     }
     // `slices` have been sent.
@@ -94,18 +96,18 @@ class RequestBody {
             total += s.size();
         total > keep_max_ ? lose() : append(slices);
     }
-    // No other attempt follows, so what was sent is not needed any more.
-    void forget() {
+    // Frees the copy of the sent bytes, because no retry follows.
+    void release_copy() {
         keep_max_ = 0;
         if (complete_) std::string().swap(text_);
     }
-    // Some bytes were sent and not kept, so no other attempt can send this body.
-    bool gone() const { return gone_; }
+    // True if some bytes were sent and not kept, so that no retry can send this body.
+    bool lost() const { return lost_; }
 
-    // The upstream gets nothing of what still comes from the client.
+    // Discards all further bytes from the client.
     void drop() { dropped_ = true; }
-    // Another call sends the request after all, of which nothing has left.
-    void take_up() { dropped_ = false; }
+    // Reverts drop() when another call takes over the unsent request.
+    void undrop() { dropped_ = false; }
     bool dropped() const { return dropped_; }
     // After a 101 the client's bytes come like a body, until it closes its direction.
     void begin_tunnel() { complete_ = false; }
@@ -115,7 +117,7 @@ class RequestBody {
   private:
     void lose() {
         keep_max_ = 0;
-        gone_ = true;
+        lost_ = true;
         std::string().swap(text_);
     }
 
@@ -125,13 +127,13 @@ class RequestBody {
     std::string text_;
     std::size_t keep_max_ = 0;
     bool complete_ = false;
-    bool gone_ = false;
+    bool lost_ = false;
     bool dropped_ = false;
 };
 
-// What its client saw of a request.
-struct SeenByClient {
-    int status = 0;  // 0: it did not get a whole response
+// Describes the exchange from the client's point of view.
+struct ClientOutcome {
+    int status = 0;  // 0: no complete response
     int head_status = 0;
     std::uint64_t bytes_in = 0;
     std::uint64_t bytes_out = 0;
@@ -148,39 +150,46 @@ class Request final : public RefCounted {
     const RouteEntry* route = nullptr;  // null: none matched
     Ref<Downstream> downstream;         // null for a batch
     filters::Context context;
-    std::string_view own_error;  // a literal; empty unless outrider itself failed the request
+    // Points to a literal, and is empty unless outrider itself failed the request.
+    std::string_view own_error;
     Arena arena;
     RequestBody body;
     Instant began{};  // when its exchange started work
 
-    // True for a request with an idempotency key, and for a batch. Only [route.retry] and [route.hedge] send
-    // it again. It takes only a connection that is surely open. It is never sent after `lease_end`, when the
-    // store may let another request with the same key go.
-    bool careful = false;
-    std::optional<bool> repeatable;  // unset: its method decides
+    // True for a request with an idempotency key, and for a batch. Only [route.retry] and [route.hedge]
+    // resend such a request, and it uses only a connection that is known to be open. It is never sent after
+    // `lease_end`, when the store may admit another request with the same key.
+    bool no_implicit_retry = false;
+    // Overrides retryable(). If it is unset, the method decides.
+    std::optional<bool> repeatable;
     Instant lease_end = Instant::max();
-    // An attempt may have been executed: a byte of it has left, and no response has said otherwise.
+    // True if an attempt may have been executed: a byte was sent, and no response has said otherwise.
     bool sent = false;
     // The same is true for an attempt other than the one whose response was accepted.
     bool other_attempt_sent = false;
-    std::uint32_t part = 0;  // of a guarded route: the request's partition, an index into route->gates
-    LeadPass pass;           // of a guarded route: this process leads
-    // Of a guarded route: this process does not lead, and its application answers this read if it has this position.
-    std::optional<leadership::Position> needed;
-    bool of_member = false;        // a question of another member, which is neither counted nor logged
-    Ref<RefCounted> stream_place;  // see ServerStream::keep_place()
+    // On a guarded route, this indexes route->leader_states.
+    std::uint32_t partition = 0;
+    // On a guarded route, this is set while this process leads.
+    LeaseGuard lease_guard;
+    // Set for a follower read: the local application may serve the read if it has reached this position.
+    std::optional<leadership::Position> min_position;
+    // True for another member's poll, which is neither counted nor logged.
+    bool is_member_poll = false;
+    Ref<RefCounted> stream_slot;  // see ServerStream::hold_stream_slot()
 
     // For the access log.
-    Ref<Endpoint> endpoint;  // the last tried, or answering
+    Ref<Endpoint> endpoint;  // last tried, or the winner
     std::uint32_t attempts = 0;
-    Duration upstream_time{-1};  // from the answering attempt's begin until the response's head
-    // The result of a gRPC call, and the status of HTTP as which it counts. No value: it has none yet.
+    // Runs from the start of the winning attempt until the response head.
+    Duration upstream_time{-1};
+    // Holds the code of a gRPC call and the HTTP status that the code counts as.
     struct GrpcResult {
         grpc::Code code;
         int status;
     };
     std::optional<GrpcResult> grpc_result;
-    std::optional<SeenByClient> client;  // set when its exchange ends; a batch has none
+    // The exchange sets this when it ends. A batch has none.
+    std::optional<ClientOutcome> client;
 
     http::RequestHead& head() { return *context.request; }
     const http::RequestHead& head() const { return *context.request; }
@@ -192,18 +201,19 @@ class Request final : public RefCounted {
                                 : to.protocol;
     }
     Duration read_timeout(const config::ClusterSettings& to) const {
-        return context.may_be_silent() && !to.read_timeout_given ? Duration(0) : to.read_timeout;
+        return context.skips_default_timeouts() && !to.read_timeout_given ? Duration(0) : to.read_timeout;
     }
-    // Of a guarded route, and of one that forwards.
-    Gate& gate() const { return *route->gates[part]; }
+    // Only guarded routes and forwarding routes have a leader state.
+    LeaderState& leader_state() const { return *route->leader_states[partition]; }
     // The counters of the route's policies. The request must have a route.
-    const PolicyCells& policy_cells() const;
-    // The time until the response must have ended. No value: no limit.
+    const PolicyMetrics& policy_metrics() const;
+    // Returns the time until the response must have ended, or no value without a limit.
     std::optional<Duration> time_left(Instant now) const {
         if (!context.time_left) return {};
         return *context.time_left - (now - began);
     }
-    // A gRPC server ends a call at the deadline that we sent, perhaps just before our own timer does. Servers round to milliseconds.
+    // A gRPC server ends a call at the deadline that we sent, perhaps just before our own timer does. Servers
+    // round to milliseconds.
     bool at_grpc_deadline(Instant now) const {
         return context.grpc && time_left(now).value_or(Duration::max()) < std::chrono::milliseconds(2);
     }
@@ -211,18 +221,19 @@ class Request final : public RefCounted {
     bool owns_key() const { return lease_end != Instant::max(); }
     // True if the route's not_executed lists this response. The route must have [route.idempotency].
     bool not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const;
-    bool only_reads() const { return route->settings->safe || http::is_safe(head().method); }
-    // Upgrades are never repeated: we cannot know what the tunnel does.
-    bool safe_to_repeat() const {
+    bool is_read_only() const { return route->settings->safe || http::is_safe(head().method); }
+    // Upgrades are never retried: we cannot know what the tunnel does.
+    bool retryable() const {
         return !head().upgrade && repeatable.value_or(http::is_idempotent(head().method));
     }
 
-    // Counts `bytes` of memory against the shared bound, until the request gives them back or ends. False:
-    // the bound is reached, and nothing was counted.
+    // Charges `bytes` to the shared memory bound until they are released or the request ends. Returns false,
+    // and charges nothing, if the bound is reached.
     bool reserve_bytes(std::size_t bytes);
     void release_bytes(std::size_t bytes);
     std::size_t reserved_bytes() const { return reserved_; }
-    // Copies head, route and deadline. The texts that filters added are not copied, so `other` must outlive this request.
+    // Copies head, route and deadline. The texts that filters added are not copied, so `other` must outlive
+    // this request.
     void copy_head(const Request& other);
 
     // An exchange that ends before its request moves the head into these.
@@ -236,7 +247,7 @@ class Request final : public RefCounted {
     void remember_failure() const;
 
     Worker& worker_;
-    http::RequestHead head_;  // empty while the exchange has it
+    http::RequestHead head_;  // empty until the exchange ends
     http::HeadStorage storage_;
     std::size_t reserved_ = 0;
 };

@@ -14,7 +14,7 @@ void WholeBody::start() {
         owner_.on_body_refused(true);
         return;
     }
-    // What came while a filter made the request wait. Another layer may have taken it in already.
+    // Charges the bytes that arrived during a filter's pause, unless another layer has charged them already.
     if (body.size() > request_->reserved_bytes() &&
         !request_->reserve_bytes(body.size() - request_->reserved_bytes())) {
         owner_.on_body_refused(false);
@@ -25,7 +25,7 @@ void WholeBody::start() {
         return;
     }
     reading_ = true;
-    body.read_by(this);
+    body.set_reader(this);
     if (head.expects_continue) {
         http::ResponseHead go_on;
         go_on.status = 100;
@@ -35,7 +35,7 @@ void WholeBody::start() {
 }
 
 void WholeBody::stop() {
-    if (std::exchange(reading_, false)) request_->body.read_by(nullptr);
+    if (std::exchange(reading_, false)) request_->body.set_reader(nullptr);
 }
 
 void WholeBody::on_request_body(std::span<const std::string_view> slices) {

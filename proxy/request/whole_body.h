@@ -1,4 +1,5 @@
-// Takes in a request's whole body before an upstream is asked. Layers for keys and batches need it.
+// Buffers a request's whole body before the request goes upstream. The idempotency and batch layers need
+// this.
 #pragma once
 
 #include <cstddef>
@@ -12,15 +13,15 @@ class WholeBody final : private RequestBody::Reader {
   public:
     class Owner {
       public:
-        // The owner hears exactly one of these, and may delete the WholeBody in it. A body is refused when it is larger than `max`,
-        // or else when the workers hold too many bytes already.
+        // The owner gets exactly one of these calls, and may delete the WholeBody in it. A body is refused
+        // when it exceeds `max`, or when the workers already buffer too many bytes.
         virtual void on_whole_body() = 0;
         virtual void on_body_refused(bool too_large) = 0;
 
       protected:
         ~Owner() = default;
     };
-    // `sink` hears "100 Continue" if the client waits for it: no upstream is asked yet that could say so.
+    // `sink` gets "100 Continue" if the client expects it, because no upstream is involved yet.
     WholeBody(Owner& owner, const Ref<Request>& request, ResponseSink& sink, std::size_t max)
         : owner_(owner), request_(request), sink_(sink), max_(max) {}
     ~WholeBody() { stop(); }

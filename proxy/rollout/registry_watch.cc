@@ -3,7 +3,7 @@
 namespace outrider::proxy {
 namespace {
 
-constexpr Duration kRegistryPatience = std::chrono::seconds(2);
+constexpr Duration kRegistryTimeout = std::chrono::seconds(2);
 
 client::WatchOptions registry_options(const rollout::Keys& keys) {
     client::WatchOptions options;
@@ -19,14 +19,15 @@ RegistryWatch::RegistryWatch(client::Client& quorum, const rollout::Keys& keys, 
       service_(keys.service),
       watch_(
           quorum, registry_options(keys), [this](const client::WatchUpdate& update) { on_update(update); },
-          [this](const std::string& reason) { on_trouble(reason); }) {
-    loop_.schedule(*this, kRegistryPatience);
+          [this](const std::string& reason) { on_error(reason); }) {
+    loop_.schedule(*this, kRegistryTimeout);
 }
 
 void RegistryWatch::on_update(const client::WatchUpdate& update) {
     for (const client::v3::Event& event : update.events) {
         auto& known = registrations_[event.kv().key()];
-        // Discovery must see "not ready" before the key goes. Otherwise the instance counts as lost, and may be spared.
+        // Discovery must see "not ready" before the key is deleted. Otherwise the instance counts as lost,
+        // and a cluster may keep using it.
         if (known && !known->ready && known.modified > published_) publish();
         if (event.type() != client::v3::Event::PUT) {
             registrations_.erase(event.kv().key());
@@ -53,21 +54,20 @@ void RegistryWatch::publish() {
     discovery_.set_instances(config::DiscoverKind::kRegistry, service_, instances);
 }
 
-void RegistryWatch::on_trouble(const std::string& reason) {
-    if (trouble_.empty()) loop_.schedule(*this, kRegistryPatience);
-    trouble_ = reason;
+void RegistryWatch::on_error(const std::string& reason) {
+    if (error_.empty()) loop_.schedule(*this, kRegistryTimeout);
+    error_ = reason;
 }
 
-// A watch that resumes without news tells nothing, so a timer looks for the end of the trouble.
+// A watch that resumes without new events calls no callback, so a timer checks for recovery.
 void RegistryWatch::on_timeout(Instant) {
     const uv::Loop::Event event(loop_);
     if (watch_.streaming()) {
-        trouble_.clear();
+        error_.clear();
         return publish();
     }
-    discovery_.set_failure(config::DiscoverKind::kRegistry, service_,
-                           "cannot watch the registry: " + trouble_);
-    loop_.schedule(*this, kRegistryPatience);
+    discovery_.set_failure(config::DiscoverKind::kRegistry, service_, "cannot watch the registry: " + error_);
+    loop_.schedule(*this, kRegistryTimeout);
 }
 
 }  // namespace outrider::proxy

@@ -1,4 +1,5 @@
-// Feeds `discover = "registry:SERVICE"`: watches one service's registrations, and tells Discovery its instances. Main thread.
+// Implements `discover = "registry:SERVICE"`: watches one service's registrations, and reports its instances
+// to Discovery. Runs on the main thread.
 #pragma once
 
 #include <map>
@@ -17,7 +18,7 @@ class RegistryWatch final : private Timer {
 
   private:
     void on_update(const client::WatchUpdate& update);
-    void on_trouble(const std::string& reason);
+    void on_error(const std::string& reason);
     void on_timeout(Instant now) override;
     void publish();
 
@@ -25,7 +26,7 @@ class RegistryWatch final : private Timer {
     Discovery& discovery_;
     const std::string service_;
     std::map<std::string, rollout::Stored<rollout::Registration>> registrations_;  // by key
-    std::string trouble_ = "no answer in 2 s";  // empty while the watch works
+    std::string error_ = "no response in 2 s";  // empty while the watch works
     store::Revision published_;
     client::Watch watch_;
 };

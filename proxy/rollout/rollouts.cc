@@ -11,13 +11,13 @@ namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
-constexpr Duration kQuorumCall = 4s;
-constexpr Duration kNamesPatience = 5s;
-constexpr Duration kFarewell = 500ms;
-// Nothing announces that a sidecar has become ready, or that a name has its answer.
-constexpr Duration kEagerLook = 50ms;
-constexpr Duration kIdleLook = 1s;
-// With a renewal every 3.3 s, an idle sidecar asks the quorum less than once in three seconds.
+constexpr Duration kQuorumCallTimeout = 4s;
+constexpr Duration kResolveTimeout = 5s;
+constexpr Duration kDeregisterTimeout = 500ms;
+// No event announces that the sidecar has become ready, or that a name has resolved, so both are polled.
+constexpr Duration kFastPoll = 50ms;
+constexpr Duration kSlowPoll = 1s;
+// With a renewal every 3.3 s, an idle sidecar calls the quorum less than once in three seconds.
 constexpr Duration kWatchCheck = 35s;
 
 }  // namespace
@@ -75,16 +75,16 @@ void Rollouts::on_timeout(Instant now) {
         std::visit([this](const auto& one) { carry_out(one); }, *effect);
         condition = hooks_.condition();
     }
-    tell_news(condition.address);
-    // Renewals notice a node that stands still within seconds, long before the watch's own check.
-    if (watch_ && watch_->streaming() && watch_->endpoint() != quorum_.choice().pick(now).index) watch();
+    log_changes(condition.address);
+    // Renewals detect a stalled node within seconds, long before the watch's own check.
+    if (watch_ && watch_->streaming() && watch_->endpoint() != quorum_.picker().pick(now).index) watch();
     if (!participant_->busy()) discovery_.forget_prepared();
-    const Duration look = condition.ready && lookups_.empty() ? kIdleLook : kEagerLook;
-    loop_.timers().schedule(*this, std::min(participant_->wake_at(now), now + look));
+    const Duration interval = condition.ready && lookups_.empty() ? kSlowPoll : kFastPoll;
+    loop_.timers().schedule(*this, std::min(participant_->wake_at(now), now + interval));
     if (on_closed_) deregister();
 }
 
-// ---- the quorum -------------------------------------------------------------------------------------------------------
+// ---- quorum ----
 
 void Rollouts::take_lease() {
     if (closed_) return;
@@ -96,13 +96,13 @@ void Rollouts::take_lease() {
     const auto on_lost = [this](const std::string& reason) {
         set_failure("the registration has ended: " + reason);
         participant_->presence().on_lease({});
-        loop_.after(uniform(100ms, 500ms, quorum_.choice().random()), [this] { take_lease(); });
+        loop_.after(uniform(100ms, 500ms, quorum_.picker().random()), [this] { take_lease(); });
         refresh();
     };
     lease_.emplace(quorum_, client::LeaseOptions{rollout::kLease / 1s}, on_held, on_lost);
 }
 
-// Each lease gets a new watch: what ended the last lease has most likely broken the stream, too.
+// Each lease gets a new watch: the failure that ended the last lease has probably broken the stream, too.
 void Rollouts::watch() {
     client::WatchOptions options;
     options.cursor.range = rollout::range_of(keys_.rollouts());
@@ -117,23 +117,23 @@ void Rollouts::watch() {
 void Rollouts::set_failure(const std::string& reason) {
     if (failure_.empty() && !reason.empty()) log_warning("control: {}", reason);
     if (!failure_.empty() && reason.empty()) {
-        log_info("control: the quorum answers again");
-        // The watch may rest for seconds after its failures, and a rollout would wait for that.
+        log_info("control: the quorum responds again");
+        // The watch may back off for seconds after its failures, which would delay a rollout.
         if (watch_ && !watch_->streaming()) watch();
     }
     failure_ = reason;
 }
 
-void Rollouts::carry_out(const Participant::Ask& ask) {
-    client::transact(quorum_, ask.txn, kQuorumCall, [this](const Result<rollout::Answer>& answer) {
+void Rollouts::carry_out(const Participant::SendTxn& ask) {
+    client::transact(quorum_, ask.txn, kQuorumCallTimeout, [this](const Result<rollout::TxnResult>& reply) {
         if (closed_) return;
         rollout::Presence& presence = participant_->presence();
-        answer ? presence.on_answer(loop_.now(), *answer) : presence.on_no_answer(loop_.now());
-        if (!answer || !presence.in_doubt()) set_failure(answer ? "" : answer.error());
+        reply ? presence.on_response(loop_.now(), *reply) : presence.on_failure(loop_.now());
+        if (!reply || !presence.in_doubt()) set_failure(reply ? "" : reply.error());
         if (const auto older = presence.take_predecessor(); !older->process.empty()) {
             log_info("took the name {} from an older process at {}", name_,
                      config::printable(older->address));
-            // A process that still lives learns of the takeover through the end of its lease.
+            // If the older process is still alive, the end of its lease tells it of the takeover.
             client::v3::LeaseRevokeRequest revoke;
             revoke.set_id(older.lease.value);
             quorum_.call(revoke, {}, [](const auto&) {});
@@ -142,20 +142,20 @@ void Rollouts::carry_out(const Participant::Ask& ask) {
     });
 }
 
-void Rollouts::tell_news(const std::string& address) {
+void Rollouts::log_changes(const std::string& address) {
     const rollout::Registration* const newer = participant_->presence().successor();
-    if (!std::exchange(told_successor_, newer != nullptr) && newer != nullptr) {
+    if (!std::exchange(logged_successor_, newer != nullptr) && newer != nullptr) {
         log_error(
             "two sidecars are named {}: this one at {} stays out of the registry while the newer one at {} "
             "lives. Give each its own node.name",
             name_, address, config::printable(newer->address));
     }
     const rollout::Report report = participant_->report();
-    if (std::exchange(told_why_, report.why) != report.why && !report.why.empty())
+    if (std::exchange(logged_refusal_, report.why) != report.why && !report.why.empty())
         log_warning("refused version {} of {}: {}", report.checked.number, keys_.service, report.why.front());
 }
 
-// ---- versions ---------------------------------------------------------------------------------------------------------
+// ---- versions ----
 
 void Rollouts::carry_out(const Participant::Fetch& fetch) {
     if (!ask_neighbours_) return fetch_from_quorum(fetch.id);
@@ -169,9 +169,9 @@ void Rollouts::carry_out(const Participant::Fetch& fetch) {
 
 void Rollouts::fetch_from_quorum(const rollout::VersionId& id) {
     const store::TxnRequest read{{}, {rollout::get(keys_.version(id.number))}, {}};
-    client::transact(quorum_, read, kQuorumCall, [this, id](const Result<rollout::Answer>& answer) {
+    client::transact(quorum_, read, kQuorumCallTimeout, [this, id](const Result<rollout::TxnResult>& reply) {
         participant_->on_text(loop_.now(), id,
-                              answer ? Text(keys_.view_of(*answer).versions[id.number]->text) : std::nullopt);
+                              reply ? Text(keys_.view_of(*reply).versions[id.number]->text) : std::nullopt);
         refresh();
     });
 }
@@ -181,7 +181,7 @@ void Rollouts::carry_out(const Participant::Check& check) {
     if (found.why.empty()) discovery_.prepare(found.clusters);
     if (!found.why.empty() || !check.look_up)
         return participant_->on_checked(check.round, std::move(found.why), std::move(found.warnings));
-    lookups_.push_back({check.round, std::move(found.warnings), loop_.now() + kNamesPatience});
+    lookups_.push_back({check.round, std::move(found.warnings), loop_.now() + kResolveTimeout});
     end_lookups(loop_.now());
 }
 
@@ -217,7 +217,7 @@ void Rollouts::carry_out(const Participant::Serve& serve) {
     participant_->on_served(loop_.now(), version, std::move(why));
 }
 
-// ---- the end ----------------------------------------------------------------------------------------------------------
+// ---- shutdown ----
 
 void Rollouts::leave() {
     files_.save(participant_->leave(), [](const std::string&) {});
@@ -226,15 +226,15 @@ void Rollouts::leave() {
 
 void Rollouts::close(std::function<void()> done) {
     on_closed_ = std::move(done);
-    loop_.after(kFarewell, [this] { finish(); });
+    loop_.after(kDeregisterTimeout, [this] { finish(); });
     refresh();
 }
 
-// Callers must see "not ready" before the keys go. During a rollout the keys stay until the lease ends: they tell `ctl` that this
-// sidecar has drained, and has not crashed.
+// Callers must see "not ready" before the keys are deleted. During a rollout the keys stay until the lease
+// expires: they tell `ctl` that this sidecar has drained, and has not crashed.
 void Rollouts::deregister() {
     if (!connected()) return finish();
-    if (participant_->presence().asking() || !lease_->held()) return;
+    if (participant_->presence().in_flight() || !lease_->held()) return;
     if (participant_->voting()) return finish();
     lease_->release([this](bool) { finish(); });
 }

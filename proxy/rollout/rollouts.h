@@ -1,9 +1,10 @@
-// A sidecar's side of rollouts and of the registry (docs/rollouts.md): the shell of rollout::Participant, with its lease, its watch
-// and its files. Main thread.
+// Implements a sidecar's side of rollouts and of the registry (docs/rollouts.md): the I/O shell of
+// rollout::Participant, with its lease, its watch and its files. Runs on the main thread.
 //
 // Invariants:
-//   * Hooks run from the loop, never from within a call of this class. None runs after leave(), except `condition`.
-//   * The object lives until the loop has stopped. The quorum's client and discovery live until close() is done.
+//   * Hooks run from the loop, never from within a call of this class. Only `condition` runs after leave().
+//   * The object lives until the loop has stopped. The quorum's client and discovery live until close()
+//     completes.
 #pragma once
 
 #include <functional>
@@ -28,37 +29,37 @@ class Rollouts final : private Timer {
     };
     struct Hooks {
         std::function<Findings(const Participant::Check&)> check;
-        std::function<rollout::Lines(const rollout::Version&)> serve;  // returns why not
+        std::function<rollout::Lines(const rollout::Version&)> serve;  // returns errors
         std::function<Participant::Condition()> condition;
     };
     using Text = std::optional<std::string>;
-    // Must call `done` once, and soon. A wrong text does no harm.
+    // The function must call `done` once, and soon. A wrong text does no harm.
     using AskNeighbours = std::function<void(const std::string& sha256, std::function<void(Text)> done)>;
 
-    // `settings` has [control] and node.service.
+    // `settings` must have [control] and node.service.
     Rollouts(client::Client& quorum, Discovery& discovery, const config::Settings& settings, Hooks hooks);
-    // Reads the directory `state`, and begins. Call this before discovery is configured.
+    // Reads the directory `state`, and starts. Call this before discovery is configured.
     Result<void> open(const std::string& state);
 
     void ask_neighbours_first(AskNeighbours ask) { ask_neighbours_ = std::move(ask); }
     Text text_of(const std::string& sha256) const;
 
-    // The sidecar's condition has changed.
+    // Call this when the sidecar's condition has changed.
     void refresh();
     void reloaded();
-    // The process ends in order: the version stays as it is, and counts as no crash.
+    // Records an orderly shutdown, so that the next start does not count the version as crashed.
     void leave();
-    // Ends the registration. `done` comes from the loop, within half a second.
+    // Ends the registration. Calls `done` from the loop, within half a second.
     void close(std::function<void()> done);
 
     const Participant& participant() const { return *participant_; }
     const std::string& service() const { return keys_.service; }
     bool connected() const { return participant_->presence().leased() && failure_.empty(); }
-    // Says why the quorum is out of reach; empty otherwise.
+    // Says why the quorum is unreachable; empty otherwise.
     const std::string& failure() const { return failure_; }
 
   private:
-    // A check that waits for the answers to new names.
+    // Holds a version check until its new host names have resolved.
     struct Lookup {
         std::uint64_t round = 0;
         rollout::Lines warnings;
@@ -66,7 +67,7 @@ class Rollouts final : private Timer {
     };
 
     void on_timeout(Instant now) override;
-    void carry_out(const Participant::Ask& ask);
+    void carry_out(const Participant::SendTxn& ask);
     void carry_out(const Participant::Fetch& fetch);
     void carry_out(const Participant::Check& check);
     void carry_out(const Participant::Save& save);
@@ -76,7 +77,7 @@ class Rollouts final : private Timer {
     void take_lease();
     void watch();
     void set_failure(const std::string& reason);
-    void tell_news(const std::string& address);
+    void log_changes(const std::string& address);
     void follow_services(const std::set<std::string>& services);
     void deregister();
     void finish();
@@ -94,8 +95,8 @@ class Rollouts final : private Timer {
     std::map<std::string, RegistryWatch> registries_;  // by service
     std::vector<Lookup> lookups_;
     std::string failure_;
-    rollout::Lines told_why_;
-    bool told_successor_ = false;
+    rollout::Lines logged_refusal_;
+    bool logged_successor_ = false;
     std::function<void()> on_closed_;
     bool closed_ = false;
     VersionFiles files_;

@@ -59,7 +59,7 @@ rollout::Saved VersionFiles::read_saved() const {
     return out;
 }
 
-// An empty text removes the file. Most saves change one file, and the others cost no sync.
+// An empty text removes the file. An unchanged file costs no sync; most saves change only one.
 Result<void> VersionFiles::write(const std::string& name, const std::string& text) const {
     wal::FileSystem& files = wal::posix_files();
     if (read(name) == text) return {};
@@ -95,7 +95,8 @@ Result<void> VersionFiles::write_versions(const rollout::Saved& saved) const {
 void VersionFiles::save(rollout::Saved saved, std::function<void(std::string)> done) {
     if (!writer_) return done("");
     writer_->submit([this, saved = std::move(saved), done = std::move(done)] {
-        // A crash is noted in `versions` before `trying` goes. On a full disk `trying` must still go at an orderly end.
+        // `versions` records a crash before `trying` is removed. An orderly shutdown must remove `trying`
+        // even on a full disk.
         const Result<void> listed = write_versions(saved);
         const Result<void> marked = write("trying", version_line("trying", saved.trying));
         const std::string error = listed && marked ? "" : "node.state: " + (listed ? marked : listed).error();

@@ -3,7 +3,8 @@
 //   version.SHA256   holds one text
 //   trying           exists for the first minute of a version; a start that finds it follows a crash
 //
-// A text is durable before `versions` names it. A file that is damaged counts as missing, since the quorum has all texts.
+// A text is durable before `versions` names it. A damaged file counts as missing, since the quorum has all
+// texts.
 #pragma once
 
 #include <functional>
@@ -19,9 +20,10 @@ namespace outrider::proxy {
 
 class VersionFiles {
   public:
-    // Locks the directory. Files of another service are ignored. An empty `directory` keeps nothing.
+    // Locks the directory. Files of another service are ignored. With an empty `directory`, nothing is
+    // stored.
     Result<rollout::Saved> open(const std::string& directory, const rollout::Keys& keys);
-    // `done` runs on any thread, with an empty text after success. The destructor waits for all writes.
+    // `done` runs on any thread, with an empty `error` on success. The destructor waits for all writes.
     void save(rollout::Saved saved, std::function<void(std::string error)> done);
 
   private:
@@ -33,7 +35,7 @@ class VersionFiles {
     std::string directory_;
     std::string owner_;
     std::unique_ptr<wal::FileLock> lock_;
-    std::unique_ptr<TaskThread> writer_;  // last: it uses the others
+    std::unique_ptr<TaskThread> writer_;  // last: uses the other members
 };
 
 }  // namespace outrider::proxy

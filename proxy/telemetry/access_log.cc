@@ -14,10 +14,10 @@ namespace outrider::proxy {
 namespace {
 
 constexpr char kHex[] = "0123456789abcdef";
-constexpr std::string_view kCut = "\xE2\x80\xA6";  // …
+constexpr std::string_view kEllipsis = "\xE2\x80\xA6";  // …
 
-// The longest line: nine short strings and the path with quotes and marks, six numbers of 20
-// digits, every flag, keys.
+// The longest line has nine short strings and the path, each with quotes and an ellipsis, six numbers of 20
+// digits, every flag, and the keys.
 static_assert(9 * (kAccessFieldMax + 5) + kAccessPathMax + 5 + 6 * 21 + 22 * 4 + 320 <= kAccessLineMax);
 
 enum class Style : std::uint8_t {
@@ -30,39 +30,38 @@ constexpr std::uint64_t repeat(unsigned char byte) {
     return 0x0101010101010101u * byte;
 }
 
-// The bytes that plain() looks for. Bare values refuse '!' too, for the sake of one comparison
-// less; the slow way puts that right.
+// Lists the bytes that plain() rejects. Bare values reject '!' too, which saves one comparison; the slow path
+// corrects that.
 template <Style style>
-struct Odd {
+struct SpecialBytes {
     static constexpr unsigned char kFirst = style == Style::kBare ? '"' + 1 : ' ';
     static constexpr unsigned char kOther = style == Style::kBare ? '=' : '"';
 };
 
-// Whether all eight bytes can be written as they are. Sums carry into a neighbour only from a byte
-// that is refused anyway, so no masks are needed but the last ("Bit Twiddling Hacks", haszero, for
-// bytes known to be below 0x80).
+// Returns whether all eight bytes can be written unescaped. Sums carry into a neighbour only from a byte that
+// is rejected anyway, so only the last mask is needed ("Bit Twiddling Hacks", haszero, for bytes known to be
+// below 0x80).
 template <Style style>
 constexpr bool plain(std::uint64_t w) {
-    const std::uint64_t odd = w | (w - repeat(Odd<style>::kFirst)) | (w + repeat(1)) |
-                              ((w ^ repeat(Odd<style>::kOther)) - repeat(1)) |
-                              ((w ^ repeat('\\')) - repeat(1));
-    return (odd & repeat(0x80)) == 0;
+    const std::uint64_t special = w | (w - repeat(SpecialBytes<style>::kFirst)) | (w + repeat(1)) |
+                                  ((w ^ repeat(SpecialBytes<style>::kOther)) - repeat(1)) |
+                                  ((w ^ repeat('\\')) - repeat(1));
+    return (special & repeat(0x80)) == 0;
 }
 
-// The same for sixteen; a vector type of the compiler's, good on every machine. Bytes above 0x7F
-// are negative.
-using Sixteen [[gnu::vector_size(16)]] = signed char;
+// Does the same for sixteen bytes, with a portable compiler vector type. Bytes above 0x7F are negative.
+using ByteVector [[gnu::vector_size(16)]] = signed char;
 template <Style style>
-bool plain(Sixteen v) {
-    constexpr auto kFirst = static_cast<signed char>(Odd<style>::kFirst);
-    constexpr auto kOther = static_cast<signed char>(Odd<style>::kOther);
-    const Sixteen odd = (v < kFirst) | (v == kOther) | (v == '\\') | (v == 0x7F);
+bool plain(ByteVector v) {
+    constexpr auto kFirst = static_cast<signed char>(SpecialBytes<style>::kFirst);
+    constexpr auto kOther = static_cast<signed char>(SpecialBytes<style>::kOther);
+    const ByteVector special = (v < kFirst) | (v == kOther) | (v == '\\') | (v == 0x7F);
     std::array<std::uint64_t, 2> halves;
-    std::memcpy(halves.data(), &odd, 16);
+    std::memcpy(halves.data(), &special, 16);
     return (halves[0] | halves[1]) == 0;
 }
 
-// The first n (1 to 7) bytes of s in memory order, the rest filled with a plain byte.
+// Loads the first n (1 to 7) bytes of s in memory order, and pads the rest with a plain byte.
 std::uint64_t load_tail(const char* s, std::size_t n) {
     std::uint64_t w;
     if (n >= 4) {
@@ -78,7 +77,7 @@ std::uint64_t load_tail(const char* s, std::size_t n) {
     return w | (repeat('-') << (8 * n));
 }
 
-// One character as it is written: the bytes it takes of the input, and its form.
+// Describes one escaped character: how many input bytes it consumes, and its output.
 struct Escaped {
     std::size_t taken;
     std::size_t size;
@@ -109,8 +108,8 @@ template <Style style>
     while (!s.empty()) {
         const Escaped e = escape<style>(s);
         if (p + e.size > end) {
-            std::memcpy(p, kCut.data(), kCut.size());
-            return p + kCut.size();
+            std::memcpy(p, kEllipsis.data(), kEllipsis.size());
+            return p + kEllipsis.size();
         }
         std::memcpy(p, e.form.data(), 8);
         p += e.size;
@@ -119,9 +118,8 @@ template <Style style>
     return p;
 }
 
-// Copies while all is plain, whole words of type Word at a time, the last overlapping the one
-// before. n is at least one word. Returns the bytes copied: n, or less where a word has something
-// to escape.
+// Copies one Word at a time while all bytes are plain; the last word overlaps the one before. n is at least
+// one word. Returns the bytes copied: n, or less if a word needs escaping.
 template <Style style, typename Word>
 std::size_t copy_plain(char* p, const char* s, std::size_t n) {
     const std::size_t last = n - sizeof(Word);
@@ -136,8 +134,8 @@ std::size_t copy_plain(char* p, const char* s, std::size_t n) {
     }
 }
 
-// Writes s, at most `max` bytes of output and then the mark of a cut. A string below eight bytes is
-// written as a whole word, which the slack behind a line takes.
+// Writes at most `max` bytes of escaped s, then an ellipsis if s was truncated. A string below eight bytes is
+// written as a whole word, into the slack behind the line.
 template <Style style>
 char* put_escaped(char* p, std::string_view s, std::size_t max) {
     static_assert(std::endian::native == std::endian::little);
@@ -145,7 +143,7 @@ char* put_escaped(char* p, std::string_view s, std::size_t max) {
     std::size_t done = 0;
     if (n <= max) [[likely]] {
         if (n >= 16) {
-            done = copy_plain<style, Sixteen>(p, s.data(), n);
+            done = copy_plain<style, ByteVector>(p, s.data(), n);
         } else if (n >= 8) {
             done = copy_plain<style, std::uint64_t>(p, s.data(), n);
         } else if (n > 0) {
@@ -161,8 +159,8 @@ char* put_escaped(char* p, std::string_view s, std::size_t max) {
     return put_escaped_slowly<style>(p + done, p + max, {s.data() + done, n - done});
 }
 
-// "2026-01-31T12:00:00." of a second; consecutive lines mostly share it, so each thread keeps its
-// last one.
+// Each thread caches the text of its last second ("2026-01-31T12:00:00."), which consecutive lines usually
+// share.
 constexpr std::size_t kSecondText = 20;
 struct SecondCache {
     std::int64_t second = -1;
@@ -201,7 +199,7 @@ char* put_thousandths(char* p, unsigned value) {
     return p + 3;
 }
 
-// One line under construction. Each field brings its own separator and key for either form.
+// Builds one line. Each field brings its own separator and key for either format.
 template <bool json>
 class Line {
   public:
@@ -234,7 +232,7 @@ class Line {
         if constexpr (json) *p_++ = '"';
     }
 
-    // A string that common values leave without quotes in text.
+    // Writes a string that needs no quotes in the text format.
     void word(std::string_view s) {
         if constexpr (json) {
             in_quotes(s, kAccessFieldMax);
@@ -296,7 +294,7 @@ class Line {
 
 template <bool json>
 std::size_t format(const AccessEntry& e, char* out, std::size_t cap) {
-    require(cap >= kAccessLineMax, "the buffer takes the longest line");
+    require(cap >= kAccessLineMax, "the buffer must hold the longest line");
     Line<json> line(out);
     line.key("time=", "{\"time\":");
     line.time(e.time);

@@ -21,12 +21,13 @@ using std::chrono_literals::operator""min;
 using std::chrono_literals::operator""ms;
 
 constexpr Duration kReportInterval = 1min;
-constexpr Duration kPollSlice = 50ms;  // how soon a writer stuck on its reader notices stop()
+// A writer that is blocked on its reader notices stop() within this time.
+constexpr Duration kPollSlice = 50ms;
 static_assert(kAccessLineMax <= PIPE_BUF);
 
 Result<int> open_target(const AccessLogWriter::Options& options) {
     if (options.target == "stdout") return options.stdout_fd;
-    // A FIFO without a reader would hold the main loop here until one comes: without O_NONBLOCK, open(2) waits.
+    // Without O_NONBLOCK, opening a FIFO would block the main loop until the FIFO has a reader.
     const int fd = ::open(options.target.c_str(),
                           O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NOCTTY | O_NONBLOCK, 0640);
     if (fd < 0) {
@@ -34,7 +35,7 @@ Result<int> open_target(const AccessLogWriter::Options& options) {
             errno == ENXIO ? "nothing reads from it (a FIFO's reader must come first)" : std::strerror(errno);
         return Error{"cannot open the access log " + options.target + ": " + reason};
     }
-    // The writer thread waits for slow readers by itself; others may share the open file.
+    // The writer thread handles slow readers itself; other processes may share the open file.
     const int flags = ::fcntl(fd, F_GETFL);
     if (flags < 0 || ::fcntl(fd, F_SETFL, flags & ~O_NONBLOCK) != 0) {
         const std::string reason = std::strerror(errno);
@@ -79,8 +80,8 @@ void AccessLogWriter::Worker::flush(Instant now) {
 }
 
 Result<std::unique_ptr<AccessLogWriter>> AccessLogWriter::open(Options options) {
-    require(options.workers > 0, "an access log has a worker");
-    require(options.buffer_bytes >= 2 * kAccessLineMax, "a buffer takes two lines");
+    require(options.workers > 0, "an access log needs at least one worker");
+    require(options.buffer_bytes >= 2 * kAccessLineMax, "a buffer must hold two lines");
     options.queue_buffers_max = queue_bound(options);
     const Result<int> fd = open_target(options);
     if (!fd) return Error{fd.error()};
@@ -104,8 +105,8 @@ AccessLogWriter::~AccessLogWriter() {
     if (fd_ != options_.stdout_fd) ::close(fd_);
 }
 
-// Signals belong to the main loop, not to this thread: blocked here, EPIPE and EFBIG come as values
-// too.
+// Signals belong to the main loop, so the writer thread blocks them all. Its writes then fail with EPIPE or
+// EFBIG instead of raising a signal.
 void AccessLogWriter::start() {
     sigset_t all;
     sigset_t before;
@@ -117,18 +118,17 @@ void AccessLogWriter::start() {
 
 AccessLogWriter::Buffer AccessLogWriter::new_buffer() const {
     Buffer buffer;
-    buffer.bytes.reset(
-        new char[options_.buffer_bytes]);  // not zeroed: no page is touched before its lines come
+    // The buffer is not zeroed, so no page is touched before a line needs it.
+    buffer.bytes.reset(new char[options_.buffer_bytes]);
     return buffer;
 }
 
-// Hands `full` over and leaves an empty buffer in its place; false, and nothing changed, when the
-// queue is full.
+// Queues `full` and replaces it with an empty buffer. Returns false, and changes nothing, when the queue is
+// full.
 bool AccessLogWriter::exchange(Buffer& full, bool even_when_full) {
     {
         const std::lock_guard lock(mutex_);
-        // Those that the writer is at count too: the bound is on buffers, not on the queue's
-        // length.
+        // Buffers that the writer thread is writing count too: the bound is on buffers, not on queue length.
         if (handed_over_ - finished_ >= options_.queue_buffers_max && !even_when_full) return false;
         Buffer empty;
         if (recycled_.empty()) {
@@ -169,7 +169,7 @@ void AccessLogWriter::stop() {
         const std::lock_guard lock(mutex_);
         stopping_ = true;
     }
-    hurry_.store(true, std::memory_order_relaxed);
+    stop_requested_.store(true, std::memory_order_relaxed);
     wake_.notify_one();
     thread_.join();
     if (unreported_ != 0) log_warning("access log: {} lines dropped", unreported_);
@@ -188,8 +188,7 @@ std::uint64_t AccessLogWriter::dropped_lines() const {
     return lines;
 }
 
-// A new file is taken into use at once, before what waits: the one that rotation renamed is soon
-// compressed.
+// Switches to a reopened file before writing the queued buffers, because the rotated file is soon compressed.
 void AccessLogWriter::run() {
     std::vector<Buffer> taken;
     taken.reserve(queue_.capacity());
@@ -237,8 +236,7 @@ void AccessLogWriter::write_out(Buffer& buffer) {
         if (!write_all(bytes, done)) error = errno;
         if (done > 0) torn_ = bytes[done - 1] != '\n';
     }
-    // Counted only when something went wrong: looking at every byte would cost more than writing
-    // the lines did.
+    // Lines are counted only after an error: scanning every byte would cost more than writing the lines did.
     const std::uint64_t lines =
         error == 0 ? buffer.lines
                    : static_cast<std::uint64_t>(
@@ -252,7 +250,7 @@ void AccessLogWriter::write_out(Buffer& buffer) {
     buffer.lines = 0;
 }
 
-// False with errno set when `done` bytes is all that could be written.
+// On failure, returns false with errno set; `done` then counts the bytes that were written.
 bool AccessLogWriter::write_all(std::string_view bytes, std::size_t& done) {
     while (done < bytes.size()) {
         const std::string_view next = bytes.substr(done);
@@ -272,8 +270,8 @@ bool AccessLogWriter::write_all(std::string_view bytes, std::size_t& done) {
     return true;
 }
 
-// Waits for a slow reader for as long as it takes, but only stop_patience once the process is to
-// end. Counts slices of waiting because this thread has no clock.
+// Waits for a slow reader without limit, but only for stop_timeout after stop(). Counts poll slices because
+// this thread has no clock.
 bool AccessLogWriter::wait_writable() {
     Duration waited{0};
     for (;;) {
@@ -281,10 +279,10 @@ bool AccessLogWriter::wait_writable() {
         const int n = ::poll(&poll, 1, static_cast<int>(millis_of(kPollSlice)));
         if (n > 0) return true;  // errors come with the write
         if (n < 0 && errno != EINTR) return false;
-        if (!hurry_.load(std::memory_order_relaxed)) continue;
+        if (!stop_requested_.load(std::memory_order_relaxed)) continue;
         waited += kPollSlice;
-        if (given_up_ || waited >= options_.stop_patience) {
-            given_up_ = true;  // the buffers behind this one do not wait again
+        if (stop_timed_out_ || waited >= options_.stop_timeout) {
+            stop_timed_out_ = true;  // later buffers do not wait
             errno = ETIMEDOUT;
             return false;
         }

@@ -1,22 +1,20 @@
-// Brings access log lines from the workers to one file or stdout without a worker ever waiting.
+// Writes the workers' access log lines to one file or stdout, without ever blocking a worker.
 //
-// Each worker formats into a buffer of its own, without a lock. A full buffer, or one whose first
-// line is `linger` old, goes through a bounded queue to one writer thread, the only one that calls
-// write(2); written buffers come back.
+// Each worker formats into its own buffer, without a lock. A buffer that is full, or whose first line is
+// `linger` old, goes through a bounded queue to the writer thread. Only that thread calls write(2). Written
+// buffers are recycled.
 //
 // Invariants:
-//   * a worker never blocks: with the queue full, its buffer's lines are dropped and counted
-//   * every line appended is written whole or counted in dropped_lines(); a line that an error tore
-//   is ended, so that
-//     it cannot run into the next
-//   * at most workers + queue_buffers_max buffers exist (stop() adds one a worker); an untouched
-//   one costs no resident memory
-//   * on pipes, sockets and terminals no write is longer than PIPE_BUF and each ends with a line,
-//   so that lines of
-//     others who share them (stderr in the same pipe) do not land inside
+//   * a worker never blocks: when the queue is full, its buffer's lines are dropped and counted
+//   * every appended line is written whole or counted in dropped_lines(); a line torn by an error gets a
+//     newline, so that it cannot run into the next
+//   * at most workers + queue_buffers_max buffers exist (stop() adds one for each worker); an untouched
+//     buffer costs no resident memory
+//   * on pipes, sockets and terminals, each write has whole lines and at most PIPE_BUF bytes, so that other
+//     writers (stderr in the same pipe) cannot split a line
 //
-// Errors of write (full disk, reader gone) drop what could not be written, count it, and are told
-// in the application log at most once a minute; the next buffer tries again.
+// A write error (full disk, reader gone) drops and counts the unwritten lines, and is logged at most once a
+// minute. The next buffer tries again.
 #pragma once
 
 #include <atomic>
@@ -40,41 +38,42 @@ namespace outrider::proxy {
 class AccessLogWriter {
   public:
     struct Options {
-        std::string target = "stdout";  // "stdout" or a path (created with mode 0640, appended to)
+        // Is "stdout" or a path. A file is created with mode 0640, and appended to.
+        std::string target = "stdout";
         config::AccessFormat format = config::AccessFormat::kText;
         unsigned workers = 1;
         std::size_t buffer_bytes = 64 * 1024;  // at least 2 * kAccessLineMax
-        std::size_t queue_buffers_max = 0;     // 0: 4 for each worker, at least 16
+        std::size_t queue_buffers_max = 0;     // 0: max(16, 4 * workers)
         Duration linger = std::chrono::milliseconds(200);
-        // How long stop() waits for a reader that takes nothing before it drops the rest.
-        Duration stop_patience = std::chrono::seconds(2);
-        int stdout_fd = 1;  // what "stdout" means; not closed
+        // stop() waits this long for a stalled reader, and then drops the remaining lines.
+        Duration stop_timeout = std::chrono::seconds(2);
+        int stdout_fd = 1;  // backs "stdout"; never closed
     };
 
     class Worker;
 
-    // Opens the target and starts the thread. Errors: the file cannot be opened.
+    // Opens the target and starts the thread. Fails if the file cannot be opened.
     static Result<std::unique_ptr<AccessLogWriter>> open(Options options);
 
-    ~AccessLogWriter();  // stops
+    ~AccessLogWriter();  // calls stop()
     AccessLogWriter(const AccessLogWriter&) = delete;
     AccessLogWriter& operator=(const AccessLogWriter&) = delete;
 
     Worker& worker(unsigned index) { return *workers_[index]; }
 
-    // SIGUSR1: opens the path anew (a rotated file was renamed); later lines go there. Nothing
-    // happens for stdout. On error the old file stays in use. From one thread only.
+    // Reopens the path after log rotation (SIGUSR1); later lines go to the new file. Does nothing for stdout.
+    // On error the old file stays in use. Call it from one thread only.
     Result<void> reopen();
 
-    // Writes all that the workers hold and ends the thread. The workers must have stopped appending
-    // (joined, or quiet after a flush() of their own). Returns at the latest stop_patience after
-    // the target last took a byte.
+    // Writes all lines that the workers hold, and ends the thread. The workers must have stopped appending
+    // (joined, or idle after their own flush()). Returns at most stop_timeout after the target last accepted
+    // a byte.
     void stop();
 
-    // Blocks until what was handed over so far is written or dropped. For tests and tools.
+    // Blocks until all queued buffers are written or dropped. Only tests and tools need this.
     void sync();
 
-    // From any thread. What workers hold counts in neither yet.
+    // Both are thread-safe. Neither counts the lines that workers still hold.
     std::uint64_t written_lines() const { return written_.load(std::memory_order_relaxed); }
     std::uint64_t dropped_lines() const;
 
@@ -83,7 +82,7 @@ class AccessLogWriter {
         std::unique_ptr<char[]> bytes;
         std::size_t used = 0;
         std::uint64_t lines = 0;
-        Instant at;  // when it was handed over
+        Instant at;  // when it was queued
     };
 
     AccessLogWriter(Options options, int fd);
@@ -110,40 +109,42 @@ class AccessLogWriter {
     std::uint64_t finished_ = 0;
     bool stopping_ = false;
 
-    std::atomic<bool> hurry_{false};  // stopping, as the writer sees it while it waits for a reader
+    // Mirrors `stopping_`, for the writer thread to read while it waits for a reader.
+    std::atomic<bool> stop_requested_{false};
     std::atomic<std::uint64_t> written_{0};
-    std::atomic<std::uint64_t> lost_{0};  // to errors of write
+    std::atomic<std::uint64_t> lost_{0};  // lost to write errors
 
-    // The writer thread's own.
+    // Only the writer thread uses these.
     int fd_ = -1;
     bool line_wise_ = false;  // a pipe, socket or terminal
-    bool torn_ = false;       // the last byte written is inside a line
-    bool given_up_ = false;   // stop() waited for the reader long enough
+    bool torn_ = false;       // last write ended mid-line
+    bool stop_timed_out_ = false;
     bool reported_ = false;
     Instant last_report_;
     std::uint64_t unreported_ = 0;
     std::thread thread_;
 };
 
-// One worker's end. Every call is from that worker's thread.
+// Buffers one worker's lines. Only that worker's thread may call it.
 class alignas(64) AccessLogWriter::Worker {
   public:
     Worker(AccessLogWriter& writer, Buffer buffer) : writer_(writer), buffer_(std::move(buffer)) {}
 
     void append(const AccessEntry& entry, Instant now);
 
-    // append() calls it, and a tick must, for when no further line comes. Cheap when nothing is due.
+    // append() calls this; a periodic tick must too, in case no further line comes. It is cheap when nothing
+    // is due.
     void flush_if_due(Instant now) {
         if (buffer_.lines != 0 && now - since_ >= writer_.options_.linger) flush(now);
     }
-    // Hands over what is there, or drops it when the queue is full.
+    // Queues the buffered lines, or drops them when the queue is full.
     void flush(Instant now);
 
   private:
     friend class AccessLogWriter;
     AccessLogWriter& writer_;
     Buffer buffer_;
-    Instant since_;    // when the first line of buffer_ was appended
+    Instant since_;    // time of the first line
     Counter dropped_;  // the queue was full
 };
 

@@ -1,5 +1,5 @@
-// The newest failed requests of a route, as one worker saw them. They answer "why" on the first page of the admin endpoint;
-// the access log has all of them.
+// Keeps the newest failed requests of a route, as one worker saw them. The admin overview shows them with
+// their reasons; the access log has all failures.
 #pragma once
 
 #include <cstdint>
@@ -15,20 +15,21 @@ namespace outrider::proxy {
 struct FailedRequest {
     WallTime time;
     std::string method;
-    std::string path;  // without its query, which may hold secrets
+    // The path excludes the query, which may hold secrets.
+    std::string path;
     int status = 0;
     filters::Flags flags;
-    std::string endpoint;  // of the last attempt; empty without one
+    std::string endpoint;  // last attempt's; may be empty
     std::string request_id;
     std::uint32_t attempts = 0;
     Duration duration{};
 };
 
-// In no order. A worker's thread alone uses it.
+// The entries are unordered. Only the worker's thread uses this object.
 class NewestFailures final : public RefCounted {
   public:
     static constexpr std::size_t kMax = 10;
-    static constexpr std::size_t kTextMax = 200;  // bytes of a path or request id
+    static constexpr std::size_t kTextMax = 200;  // path or request id bytes
 
     void add(FailedRequest failed) {
         if (kept_.size() < kMax) {

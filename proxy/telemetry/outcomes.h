@@ -1,4 +1,5 @@
-// Counts one worker's requests, and their failures by status and author. A rollout's judge compares these numbers.
+// Counts one worker's requests, and their failures by status and origin. Canary analysis compares these
+// numbers.
 //
 // The worker writes, and the main thread reads. Only a failure takes the lock.
 #pragma once
@@ -15,8 +16,8 @@ namespace outrider::proxy {
 
 class Outcomes {
   public:
-    // A status, or 0 when the client left first; and the name of outrider's own error, or nothing for the application's response.
-    // Names are literals, which bounds the table.
+    // Pairs a status (0 when the client left first) with the name of outrider's own error (empty for the
+    // application's response). The names are literals, which bounds the table.
     using Kind = std::pair<int, std::string_view>;
 
     void add_request() { requests_.add(); }

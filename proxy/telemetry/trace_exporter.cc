@@ -10,26 +10,26 @@
 namespace outrider::proxy {
 
 namespace {
-constexpr std::size_t kSpansAtOnce = 512;
-constexpr std::size_t kSpansKept = 2048;  // by each worker
-constexpr Duration kSendEvery = std::chrono::seconds(1);
-constexpr Duration kCollectorTime = std::chrono::seconds(5);
+constexpr std::size_t kBatchSpansMax = 512;
+constexpr std::size_t kBufferedSpansMax = 2048;  // by each worker
+constexpr Duration kExportInterval = std::chrono::seconds(1);
+constexpr Duration kCollectorTimeout = std::chrono::seconds(5);
 }  // namespace
 
-// One batch on a connection of its own. Owned by nobody: deletes itself when the connection's handle is closed.
+// Sends one batch on its own connection. Has no owner: deletes itself when the connection's handle is closed.
 class TraceExporter::Call final : private http::ClientOwner, private http::ClientHandler, private Timer {
   public:
     Call(TraceExporter& exporter, const uv::SocketAddress& to, std::size_t spans, std::string request)
         : exporter_(exporter), spans_(spans), request_(std::move(request)) {
         connection_ = new http::ClientConnection(exporter.loop_, *this, limits_, exporter.scratch_);
-        connection_->open(to, kCollectorTime);
+        connection_->open(to, kCollectorTimeout);
         connection_->bind(*this, {});
-        exporter.loop_.schedule(*this, kCollectorTime);
+        exporter.loop_.schedule(*this, kCollectorTimeout);
     }
-    // The connection closes whatever it is at.
-    void over() {
+    // Closes the connection, whatever its state.
+    void disconnect() {
         exporter_.loop_.cancel(*this);
-        if (!std::exchange(over_, true)) connection_->abandon();
+        if (!std::exchange(finished_, true)) connection_->abandon();
     }
 
   private:
@@ -40,7 +40,7 @@ class TraceExporter::Call final : private http::ClientOwner, private http::Clien
         connection_->write_copy(request_);
         connection_->request_finished();
     }
-    // The status says all; the rest of the answer is not read.
+    // Only the status matters; the response body is not read.
     void on_response_head(http::ResponseHead& head) override {
         if (head.status >= 200) finish(head.status < 300 ? "" : "status " + std::to_string(head.status));
     }
@@ -58,8 +58,8 @@ class TraceExporter::Call final : private http::ClientOwner, private http::Clien
         delete this;
     }
     void finish(const std::string& failure) {
-        if (over_) return;
-        over();
+        if (finished_) return;
+        disconnect();
         exporter_.on_result(spans_, failure);
     }
 
@@ -68,17 +68,17 @@ class TraceExporter::Call final : private http::ClientOwner, private http::Clien
     const std::size_t spans_;
     const std::string request_;
     http::ClientConnection* connection_ = nullptr;
-    bool over_ = false;
+    bool finished_ = false;
 };
 
 void TraceExporter::Buffer::add(std::string span) {
     const std::lock_guard lock(mutex_);
-    if (spans_.size() == kSpansKept) {
+    if (spans_.size() == kBufferedSpansMax) {
         ++dropped_;
         return;
     }
     spans_.push_back(std::move(span));
-    if (spans_.size() == kSpansAtOnce) exporter_.loop_.post([&exporter = exporter_] { exporter.send(); });
+    if (spans_.size() == kBatchSpansMax) exporter_.loop_.post([&exporter = exporter_] { exporter.send(); });
 }
 
 TraceExporter::TraceExporter(uv::Loop& loop, unsigned workers) : loop_(loop) {
@@ -93,7 +93,7 @@ void TraceExporter::configure(const config::Settings& settings) {
     if (settings_ != settings.trace) resolved_until_ = {};
     settings_ = settings.trace;
     if (settings_) {
-        loop_.schedule(*this, kSendEvery);
+        loop_.schedule(*this, kExportInterval);
         return;
     }
     loop_.cancel(*this);
@@ -114,13 +114,13 @@ std::uint64_t TraceExporter::dropped() {
 }
 
 void TraceExporter::on_timeout(Instant) {
-    loop_.schedule(*this, kSendEvery);
+    loop_.schedule(*this, kExportInterval);
     send();
 }
 
-// Takes nothing while a batch waits already: what waits is bounded as the buffers are.
+// Collects nothing while a full batch waits, so that `waiting_` is bounded like the buffers.
 void TraceExporter::collect() {
-    if (waiting_.size() >= kSpansAtOnce) return;
+    if (waiting_.size() >= kBatchSpansMax) return;
     for (Buffer& buffer : buffers_) {
         std::vector<std::string> spans;
         {
@@ -142,7 +142,7 @@ void TraceExporter::send() {
         resolve();
         return;
     }
-    const auto count = static_cast<std::ptrdiff_t>(std::min(waiting_.size(), kSpansAtOnce));
+    const auto count = static_cast<std::ptrdiff_t>(std::min(waiting_.size(), kBatchSpansMax));
     const auto last = waiting_.begin() + count;
     const std::string body =
         export_request(node_, {std::make_move_iterator(waiting_.begin()), std::make_move_iterator(last)});
@@ -154,7 +154,8 @@ void TraceExporter::send() {
                          std::to_string(body.size()) + "\r\n\r\n" + body);
 }
 
-// As for the endpoints of clusters: literal addresses, 127.0.0.1 for localhost, and names for as long as their TTL.
+// Resolves like a cluster's endpoints: literal addresses, 127.0.0.1 for localhost, and names cached for their
+// TTL.
 void TraceExporter::resolve() {
     const config::HostPort endpoint = settings_->endpoint;
     const std::string host = endpoint.host == "localhost" ? "127.0.0.1" : endpoint.host;
@@ -168,7 +169,7 @@ void TraceExporter::resolve() {
     resolving_ = true;
     resolver_->resolve_addresses(host, [this, endpoint](const uv::Resolution<uv::ResolvedAddresses>& result) {
         resolving_ = false;
-        if (!settings_ || settings_->endpoint != endpoint) return;  // the next second asks for the new one
+        if (!settings_ || settings_->endpoint != endpoint) return;  // next tick resolves again
         if (const auto* error = std::get_if<uv::ResolveError>(&result)) {
             on_result(0, error->message);
             return;
@@ -179,16 +180,16 @@ void TraceExporter::resolve() {
             if (const auto address = uv::SocketAddress::parse(ip, endpoint.port))
                 addresses_.push_back(*address);
         }
-        resolved_until_ = loop_.now() + std::max(found.ttl, kSendEvery);
+        resolved_until_ = loop_.now() + std::max(found.ttl, kExportInterval);
         send();
     });
 }
 
-// A batch was sent or has failed, or the collector's name was not found.
+// Runs when a batch was sent or has failed, or when the collector's name did not resolve.
 void TraceExporter::on_result(std::size_t spans, const std::string& failure) {
     call_ = nullptr;
     (failure.empty() ? sent_ : dropped_) += spans;
-    if (failure.empty() != failure_.empty()) note(failure);
+    if (failure.empty() != failure_.empty()) log_transition(failure);
     failure_ = failure;
     if (!failure.empty()) {
         ++address_;
@@ -196,19 +197,19 @@ void TraceExporter::on_result(std::size_t spans, const std::string& failure) {
         return;
     }
     collect();
-    if (closed_ || waiting_.size() >= kSpansAtOnce) send();
+    if (on_closed_ || waiting_.size() >= kBatchSpansMax) send();
 }
 
-void TraceExporter::note(const std::string& failure) {
+void TraceExporter::log_transition(const std::string& failure) {
     if (failure.empty()) {
-        log_info("the trace collector takes spans again");
+        log_info("the trace collector accepts spans again");
     } else {
-        log_warning("the trace collector takes no spans, they are dropped: {}", failure);
+        log_warning("cannot export spans to the trace collector, dropping them: {}", failure);
     }
 }
 
 void TraceExporter::close(Duration time, std::function<void()> done) {
-    closed_ = std::move(done);
+    on_closed_ = std::move(done);
     if (time == Duration(0) || !settings_) {
         end();
         return;
@@ -217,14 +218,14 @@ void TraceExporter::close(Duration time, std::function<void()> done) {
     send();
 }
 
-// After close(): everything has been sent, or time is up.
+// Completes close(), once everything has been sent or the time is up.
 void TraceExporter::end() {
-    if (!closed_) return;
+    if (!on_closed_) return;
     loop_.cancel(*this);
-    if (call_ != nullptr) std::exchange(call_, nullptr)->over();
+    if (call_ != nullptr) std::exchange(call_, nullptr)->disconnect();
     if (resolver_) resolver_->close();
     settings_.reset();
-    std::exchange(closed_, nullptr)();
+    std::exchange(on_closed_, nullptr)();
 }
 
 }  // namespace outrider::proxy

@@ -1,7 +1,8 @@
-// Brings spans to a collector: OTLP over HTTP, a batch a second or when 512 spans wait.
+// Exports spans to a collector with OTLP over HTTP: one batch each second, or as soon as 512 spans wait.
 //
-// Workers put encoded spans into buffers of their own, the main thread sends one batch at a time. Nobody waits for a collector: a span
-// that finds its buffer full is dropped, and so is a batch that the collector does not take within 5 s. Both are counted.
+// Workers put encoded spans into their own buffers, and the main thread sends one batch at a time. No request
+// waits for the collector. A span that finds its buffer full is dropped, and so is a batch that the collector
+// does not accept within 5 s. Both are counted.
 #pragma once
 
 #include <deque>
@@ -23,7 +24,7 @@ namespace outrider::proxy {
 
 class TraceExporter final : private Timer {
   public:
-    // One worker's spans. add() is for the worker's thread.
+    // Holds one worker's spans. The worker's thread calls add().
     class Buffer {
       public:
         explicit Buffer(TraceExporter& exporter) : exporter_(exporter) {}
@@ -41,10 +42,11 @@ class TraceExporter final : private Timer {
     ~TraceExporter() override;
     Buffer& buffer(unsigned worker) { return buffers_[worker]; }
 
-    // --- main thread, as all below
+    // --- main thread only, from here on
     // Without [trace] nothing is sent.
     void configure(const config::Settings& settings);
-    // Sends what is left, for at most `time`, then calls `done`; the loop has to turn once more.
+    // Sends the remaining spans for at most `time`, then calls `done`. The loop must run one more iteration
+    // afterwards.
     void close(Duration time, std::function<void()> done);
     std::uint64_t sent() const { return sent_; }
     std::uint64_t dropped();
@@ -56,7 +58,7 @@ class TraceExporter final : private Timer {
     void send();
     void resolve();
     void on_result(std::size_t spans, const std::string& failure);
-    void note(const std::string& failure);
+    void log_transition(const std::string& failure);
     void end();
 
     uv::Loop& loop_;
@@ -67,14 +69,14 @@ class TraceExporter final : private Timer {
     std::vector<std::string> waiting_;  // taken from the buffers
     std::unique_ptr<uv::Resolver> resolver_;
     std::vector<uv::SocketAddress> addresses_;
-    std::size_t address_ = 0;  // the next one after a failure
+    std::size_t address_ = 0;  // advances after a failure
     Instant resolved_until_{};
     Call* call_ = nullptr;
     bool resolving_ = false;
-    std::string failure_;  // of the last batch; the log has it
+    std::string failure_;  // the last batch's error
     std::uint64_t sent_ = 0;
     std::uint64_t dropped_ = 0;
-    std::function<void()> closed_;
+    std::function<void()> on_closed_;
 };
 
 }  // namespace outrider::proxy

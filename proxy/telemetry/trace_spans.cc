@@ -13,7 +13,7 @@ namespace {
 namespace otlp = opentelemetry::proto;
 using otlp::trace::v1::Span;
 
-// Collectors refuse a whole batch for one text that is not UTF-8.
+// A collector rejects a whole batch if one string is not UTF-8.
 std::string valid_text(std::string_view s, std::size_t max = kAccessFieldMax) {
     s = s.substr(0, max);
     if (std::all_of(s.begin(), s.end(), [](char c) { return static_cast<unsigned char>(c) < 0x80; }))
@@ -37,7 +37,7 @@ std::string bytes_of(std::string_view hex) {
     return out;
 }
 
-// An empty text is no attribute.
+// An empty value adds no attribute.
 template <typename Message>
 void add_text(Message& to, const char* key, std::string_view value, std::size_t max = kAccessFieldMax) {
     if (value.empty()) return;
@@ -61,7 +61,7 @@ void add_server(Span& span, std::string_view address) {
         add_number(span, "server.port", static_cast<std::int64_t>(*port));
 }
 
-// `error`: why the span counts as failed; empty: it does not.
+// `error` says why the span counts as failed; it is empty on success.
 void add_outcome(Span& span, int status, bool status_is_error, std::string_view error) {
     if (status != 0) add_number(span, "http.response.status_code", status);
     const std::string code = std::to_string(status);
@@ -108,11 +108,14 @@ std::string request_span(const AccessEntry& entry, std::string_view host, const 
         flags += filters::flag_name(flag);
     });
     add_text(span, "outrider.flags", flags);
-    // With any of these flags an answer that began well did not reach the client whole.
+    // With any of these flags, a response with a good status did not reach the client whole.
     using filters::Flag;
-    const bool cut = entry.flags.has(Flag::kDC) || entry.flags.has(Flag::kUC) || entry.flags.has(Flag::kUT) ||
-                     entry.flags.has(Flag::kUPE);
-    add_outcome(span, entry.status, entry.status >= 500, cut ? flags : entry.status == 0 ? "no_answer" : "");
+    const bool truncated = entry.flags.has(Flag::kDC) || entry.flags.has(Flag::kUC) ||
+                           entry.flags.has(Flag::kUT) || entry.flags.has(Flag::kUPE);
+    add_outcome(span, entry.status, entry.status >= 500,
+                truncated           ? flags
+                : entry.status == 0 ? "no_answer"
+                                    : "");
     return span.SerializeAsString();
 }
 

@@ -48,7 +48,7 @@ TrafficHour::TrafficHour(Instant now, const TrafficCounts& counts)
 
 void TrafficHour::sample(Instant now, const TrafficCounts& counts) {
     const std::int64_t next = number(now);
-    if (next <= last_) return;  // the counters keep it for the next sample
+    if (next <= last_) return;  // the next sample catches up
     // A pause of more than an hour leaves nothing of the old points.
     for (std::int64_t skipped = std::max(last_ + 1, next - kPoints + 1); skipped < next; ++skipped)
         points_[static_cast<std::size_t>(skipped % kPoints)] = {};

@@ -1,8 +1,8 @@
-// The last hour of one route in points of 5 s, made of counters that only grow. Pure: the caller reads the counters and passes
-// the time.
+// Keeps the last hour of one route as points of 5 s, computed from monotonic counters. Pure: the caller reads
+// the counters and passes the time.
 //
 // Invariants:
-//   * point n covers the 5 s before n * kStep on the monotonic clock, so points of different routes with one number belong together
+//   * point n covers the 5 s before n * kStep on the monotonic clock, so the points of all routes align
 //   * a point that was not sampled is zero; its requests are in the next one
 //   * memory is constant: kPoints * 16 bytes and a minute of counters, 14 KB together
 #pragma once
@@ -16,17 +16,18 @@
 
 namespace outrider::proxy {
 
-// Sums since the start of the process.
+// Holds totals since the start of the process.
 struct TrafficCounts {
-    std::uint64_t failures = 0;         // responses with a status of 500 and above
+    std::uint64_t failures = 0;         // status 500 and above
     std::uint64_t retries_refused = 0;  // by the retry budget
-    std::array<std::uint64_t, Histogram::kBounds.size() + 1>
-        durations{};  // requests by duration, as in Histogram
+    // Counts requests by duration, in the buckets of Histogram.
+    std::array<std::uint64_t, Histogram::kBounds.size() + 1> durations{};
 
     std::uint64_t requests() const;
     TrafficCounts& operator+=(const TrafficCounts& other);
     TrafficCounts operator-(const TrafficCounts& earlier) const;
-    // The duration in microseconds below which `share` of the requests stayed: linear within a bucket, 0 without requests.
+    // Returns the `share` quantile of the durations in microseconds, interpolated linearly within a bucket; 0
+    // without requests.
     std::uint32_t quantile_us(double share) const;
 };
 
@@ -49,17 +50,17 @@ class TrafficHour {
     void sample(Instant now, const TrafficCounts& counts);
 
     std::int64_t last() const { return last_; }
-    // Zero for a point outside the hour.
+    // Returns zeros for a point outside the hour.
     TrafficPoint point(std::int64_t number) const;
-    // The last twelve samples together.
+    // Returns the sum of the last twelve samples.
     TrafficCounts minute() const;
 
     static std::int64_t number(Instant now) { return now.time_since_epoch() / kStep; }
 
   private:
     static constexpr std::size_t kMinute = 12;
-    std::vector<TrafficPoint> points_;               // point n at n % kPoints
-    std::array<TrafficCounts, kMinute + 1> counts_;  // the newest at newest_, the oldest behind it
+    std::vector<TrafficPoint> points_;               // indexed by n % kPoints
+    std::array<TrafficCounts, kMinute + 1> counts_;  // ring; the oldest follows newest_
     std::size_t newest_ = 0;
     std::int64_t first_;
     std::int64_t last_;

@@ -17,7 +17,8 @@ void ClusterHealth::configure(const config::ClusterSettings& settings) {
     threshold_.store(settings.outlier ? settings.outlier->consecutive_failures : 0,
                      std::memory_order_relaxed);
     policy::OutlierLimits limits;
-    limits.max_ejected_percent = 0;  // without [cluster.outlier] whatever is out comes back
+    // Without [cluster.outlier], every ejected endpoint returns.
+    limits.max_ejected_percent = 0;
     if (settings.outlier) {
         limits = {settings.outlier->consecutive_failures, settings.outlier->ejection,
                   settings.outlier->max_ejected_percent};
@@ -44,7 +45,7 @@ std::vector<std::shared_ptr<EndpointHealth>> ClusterHealth::set_members(const st
     std::unordered_set<std::string_view> kept(ids.size());
     for (const std::string& id : ids) {
         kept.insert(id);
-        // The same address twice is one endpoint to its health.
+        // Duplicates of an address share one health state.
         if (const auto it = known.find(id); it != known.end()) {
             next.push_back(it->second);
             continue;
@@ -57,7 +58,7 @@ std::vector<std::shared_ptr<EndpointHealth>> ClusterHealth::set_members(const st
         next.push_back(std::move(member));
     }
     for (const auto& gone : members_) {
-        // An address that was listed twice has one health, twice here.
+        // An address that was listed twice appears twice in this list.
         if (gone->removed_ || kept.count(gone->id_) > 0) continue;
         outlier_.remove(gone->outlier_);
         gone->removed_ = true;
@@ -67,8 +68,8 @@ std::vector<std::shared_ptr<EndpointHealth>> ClusterHealth::set_members(const st
     return next;
 }
 
-void ClusterHealth::set_checked(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now,
-                                WallTime wall) {
+void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now,
+                                 WallTime wall) {
     {
         const std::lock_guard lock(mutex_);
         if (endpoint.removed_) return;
@@ -131,7 +132,7 @@ std::optional<Instant> ClusterHealth::end_ejections(Instant now) {
                                              [&](const auto& m) { return m->outlier_ == handle; });
             if (member == members_.end()) continue;
             log_info("cluster {}: {} is no longer ejected", name_, (*member)->id_);
-            take_back(**member);
+            uneject(**member);
             any = true;
         }
         if (any) version_.fetch_add(1, std::memory_order_release);
@@ -141,7 +142,8 @@ std::optional<Instant> ClusterHealth::end_ejections(Instant now) {
     return next;
 }
 
-void ClusterHealth::take_out(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
+void ClusterHealth::mark_refused(EndpointHealth& endpoint, std::string_view reason, Instant now,
+                                 WallTime wall) {
     {
         const std::lock_guard lock(mutex_);
         if (endpoint.removed_ || endpoint.unhealthy()) return;
@@ -160,20 +162,20 @@ bool ClusterHealth::usable_without(const EndpointHealth* endpoint) const {
                        [&](const auto& m) { return m.get() != endpoint && m->usable(); });
 }
 
-void ClusterHealth::take_back(EndpointHealth& endpoint) {
+void ClusterHealth::uneject(EndpointHealth& endpoint) {
     endpoint.streak_.store(0, std::memory_order_relaxed);
     endpoint.probation_.store(outlier_.threshold(endpoint.outlier_) == 1, std::memory_order_relaxed);
     endpoint.clear(EndpointHealth::kEjected);
 }
 
-// An ejection says that other endpoints do better. When none is left it ends.
+// An ejection assumes that other endpoints do better, so it ends when no other endpoint is usable.
 void ClusterHealth::keep_one_usable(Instant now) {
     if (usable_without(nullptr)) return;
     for (const auto& member : members_) {
         if (member->unhealthy() || !member->ejected()) continue;
         log_warning("cluster {}: {} is no longer ejected: no other endpoint is usable", name_, member->id_);
         outlier_.return_early(member->outlier_, now);
-        take_back(*member);
+        uneject(*member);
     }
 }
 
@@ -182,15 +184,15 @@ void ClusterHealth::eject(EndpointHealth& endpoint, std::uint32_t streak, std::s
     {
         const std::lock_guard lock(mutex_);
         if (endpoint.removed_ || endpoint.ejected()) return;
-        endpoint.streak_.store(0,
-                               std::memory_order_relaxed);  // a refused ejection is asked for again as late
+        // After a refused ejection, a whole new streak is needed.
+        endpoint.streak_.store(0, std::memory_order_relaxed);
         if (!usable_without(&endpoint) || !outlier_.on_failure_streak(endpoint.outlier_, now)) {
             refused_.fetch_add(1, std::memory_order_relaxed);
             return;
         }
         endpoint.set(EndpointHealth::kEjected);
         endpoint.probation_.store(false, std::memory_order_relaxed);
-        // A single one is enough right after a return, and with consecutive_failures = 1.
+        // One failure is enough right after a return, and with consecutive_failures = 1.
         endpoint.ejected_reason_ =
             streak == 1 ? "a failure: " : std::to_string(streak) + " failures in a row, the last: ";
         endpoint.ejected_reason_ += reason;

@@ -1,14 +1,18 @@
-// Holds the health of a cluster's endpoints for the whole process: the results of checks, and passive ejection.
+// Holds the health of a cluster's endpoints for the whole process: the results of checks, and passive
+// ejection.
 //
-// Workers share it, since an endpoint that fails must be out for all of them after `consecutive_failures`, not after that many for
-// each worker. A request that succeeds costs a load of an atomic; the lock is for what changes its state.
+// Workers share it, so that an endpoint is ejected after `consecutive_failures` in total, not for each
+// worker. A successful request costs an atomic load; only state changes take the lock.
 //
 // Invariants:
-//   * an endpoint is usable when it is not new, unhealthy, ejected or avoided. New: a check has yet to pass. Unhealthy: a check failed, or
-//     a request's connection was refused; HealthChecker asks until a check passes
-//   * no endpoint stays ejected, and none is ejected, while no other one is usable: a doubtful endpoint beats none
+//   * an endpoint is usable when it is not new, unhealthy, ejected or avoided. A new endpoint has not passed
+//     a check yet. An unhealthy one failed a check or refused a request's connection; HealthChecker probes it
+//     until a check passes
+//   * no endpoint stays ejected, and none is ejected, while no other one is usable: a doubtful endpoint beats
+//     none
 //   * at most half of the endpoints are avoided, and none while all others are unhealthy
-//   * version() grows with each change of usability, after it (release): a worker compares one number for a pick
+//   * version() grows with each change of usability, after it (release): a worker compares one number for a
+//     pick
 //   * on_changed is called after the change, from whichever thread made it, without the lock
 #pragma once
 
@@ -32,7 +36,7 @@ class EndpointHealth {
     bool unhealthy() const { return (bits_.load(std::memory_order_relaxed) & kUnhealthy) != 0; }
     bool ejected() const { return (bits_.load(std::memory_order_relaxed) & kEjected) != 0; }
     bool avoided() const { return (bits_.load(std::memory_order_relaxed) & kAvoided) != 0; }
-    // Unhealthy because a request could not connect, and no check has spoken since.
+    // True if a request could not connect, and no check has completed since.
     bool refused() const { return (bits_.load(std::memory_order_relaxed) & kRefused) != 0; }
 
   private:
@@ -40,7 +44,7 @@ class EndpointHealth {
     static constexpr std::uint8_t kUnhealthy = 1;
     static constexpr std::uint8_t kEjected = 2;
     static constexpr std::uint8_t kRefused = 4;  // beside kUnhealthy
-    static constexpr std::uint8_t kNew = 8;      // no check has spoken yet
+    static constexpr std::uint8_t kNew = 8;      // no check has completed yet
     static constexpr std::uint8_t kAvoided = 16;
 
     void set(int bits) { bits_.fetch_or(static_cast<std::uint8_t>(bits), std::memory_order_relaxed); }
@@ -48,22 +52,22 @@ class EndpointHealth {
 
     std::atomic<std::uint8_t> bits_{0};
     std::atomic<std::uint32_t> streak_{0};  // failures in a row
-    std::atomic<bool> probation_{false};    // back from an ejection, and no answer yet
+    std::atomic<bool> probation_{false};    // unejected, no response yet
     // Under the cluster's lock.
     std::string id_;
     policy::OutlierHandle outlier_{};
     std::string unhealthy_reason_;
     std::string ejected_reason_;
-    WallTime checked_since_{};  // when the checks last changed their mind
+    WallTime checked_since_{};  // last change by a check
     WallTime ejected_since_{};
     bool removed_ = false;
 };
 
 struct EndpointStatus {
     std::string id;
-    const char* state = "healthy";  // healthy | new | unhealthy | ejected | avoided
+    const char* state = "healthy";  // or new, unhealthy, ejected, avoided
     std::string reason;             // empty when healthy
-    WallTime since{};               // 0: since it was first seen
+    WallTime since{};               // 0: since first seen
     std::uint64_t ejections = 0;
     bool usable = true;
 };
@@ -74,12 +78,13 @@ class ClusterHealth {
 
     // --- main thread
     void configure(const config::ClusterSettings& settings);
-    // The endpoints there are now; those that stay keep their state.
+    // Sets the current endpoints. Those that stay keep their state.
     std::vector<std::shared_ptr<EndpointHealth>> set_members(const std::vector<std::string>& ids);
-    void set_checked(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now, WallTime wall);
-    // Takes the endpoints that operators have marked, oldest first. Call it again when endpoints or their health change.
+    void record_check(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now, WallTime wall);
+    // Takes the endpoints that operators have marked, oldest first. Call it again when endpoints or their
+    // health change.
     void avoid(const std::vector<std::string>& marked, Instant now);
-    // Ejections that are over end; when the next one does.
+    // Ends the expired ejections, and returns when the next one expires.
     std::optional<Instant> end_ejections(Instant now);
     std::vector<EndpointStatus> statuses() const;
     std::uint64_t ejections() const { return ejections_.load(std::memory_order_relaxed); }
@@ -101,19 +106,20 @@ class ClusterHealth {
         if (streak >= threshold || endpoint.probation_.load(std::memory_order_relaxed))
             eject(endpoint, streak, reason, now, wall);
     }
-    // A request could not connect. One is enough: nothing was sent, and the next request would fare no better.
+    // A request could not connect. One refusal is enough: nothing was sent, and the next request would fail
+    // too.
     void on_refused(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
-        if (!endpoint.unhealthy()) take_out(endpoint, reason, now, wall);
+        if (!endpoint.unhealthy()) mark_refused(endpoint, reason, now, wall);
     }
 
   private:
     void eject(EndpointHealth& endpoint, std::uint32_t streak, std::string_view reason, Instant now,
                WallTime wall);
-    void take_out(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall);
+    void mark_refused(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall);
     void end_probation(EndpointHealth& endpoint);
-    // Under the lock.
+    // These need the lock.
     bool usable_without(const EndpointHealth* endpoint) const;
-    void take_back(EndpointHealth& endpoint);
+    void uneject(EndpointHealth& endpoint);
     void keep_one_usable(Instant now);
 
     const std::string name_;
@@ -125,8 +131,9 @@ class ClusterHealth {
 
     mutable std::mutex mutex_;
     policy::OutlierPolicy outlier_;
-    bool checked_ = false;       // by active checks
-    bool new_may_wait_ = false;  // requests can wait until a new endpoint has passed a check
+    bool checked_ = false;  // by active checks
+    // True if requests can wait until a new endpoint has passed a check.
+    bool new_may_wait_ = false;
     std::vector<std::shared_ptr<EndpointHealth>> members_;
 };
 

@@ -19,9 +19,9 @@ std::string endpoint_id(const std::string& ip, std::uint16_t port) {
     return config::to_string(config::HostPort{ip, port});
 }
 
-// Names the hidden cluster that looks up a cluster's sources ahead of time. No name in a file has an '@'. Empty: no source needs
-// a lookup.
-std::string stand_in(const config::ClusterSettings& cluster) {
+// Names the hidden cluster that resolves a cluster's sources ahead of time. No configured name has an '@'.
+// Returns an empty name if no source needs a lookup.
+std::string prefetch_name(const config::ClusterSettings& cluster) {
     if (cluster.discover) return "@" + config::to_string(*cluster.discover);
     std::string name;
     bool named = false;
@@ -84,7 +84,8 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
 
     void start() {
         for (const config::HostPort& endpoint : settings_.endpoints) {
-            // As for listeners: an application on 127.0.0.1 alone must not be missed half the time by way of ::1.
+            // As for listeners, localhost means 127.0.0.1: an IPv4-only application must not miss half of its
+            // requests through ::1.
             const std::string host = endpoint.host == "localhost" ? "127.0.0.1" : endpoint.host;
             if (auto address = uv::SocketAddress::parse(host, endpoint.port)) {
                 literals_.push_back(
@@ -104,10 +105,10 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         rebuild();
         if (inherited_ && !inherited_->empty()) warn_if_still_inherited();
         for (std::size_t i = 0; i < sources_.size(); ++i)
-            ask(i);
+            resolve(i);
     }
 
-    // Until its own sources have answered it goes on with what the cluster had under the configuration before.
+    // Until its own sources resolve, the cluster uses the endpoints from the previous configuration.
     void inherit(EndpointSet endpoints) { inherited_ = std::move(endpoints); }
     void use_tls(const config::ClusterSettings& next) {
         if (settings_.tls == next.tls && settings_.server_name == next.server_name) return;
@@ -133,7 +134,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
     }
     bool settled() const {
         if (const Service* const from = service()) return from->instances || !from->failure.empty();
-        return std::all_of(sources_.begin(), sources_.end(), [](const Source& s) { return s.asked; });
+        return std::all_of(sources_.begin(), sources_.end(), [](const Source& s) { return s.attempted; });
     }
     std::string failure() const {
         if (const Service* const from = service()) return from->failure;
@@ -149,7 +150,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         std::uint16_t port = 0;
         bool srv = false;
         policy::DnsRefresh refresh{};
-        bool asked = false;
+        bool attempted = false;
         std::string failure{};
     };
 
@@ -175,27 +176,28 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         return roster_.endpoints() != before;
     }
 
-    void ask(std::size_t i) {
+    void resolve(std::size_t i) {
         const auto self = shared_from_this();
         Source& source = sources_[i];
         if (source.srv) {
-            owner_->resolver_->resolve_srv_addresses(source.name, [self,
-                                                                   i](uv::Resolution<uv::ResolvedSrv> r) {
-                const auto* answer = std::get_if<uv::ResolvedSrv>(&r);
-                self->on_result(i, answer ? endpoints_of(*answer) : std::vector<policy::BalancerEndpoint>{},
-                                answer ? answer->ttl : Duration(0), error_of(r));
-            });
+            owner_->resolver_->resolve_srv_addresses(
+                source.name, [self, i](uv::Resolution<uv::ResolvedSrv> r) {
+                    const auto* resolved = std::get_if<uv::ResolvedSrv>(&r);
+                    self->on_result(
+                        i, resolved ? endpoints_of(*resolved) : std::vector<policy::BalancerEndpoint>{},
+                        resolved ? resolved->ttl : Duration(0), error_of(r));
+                });
             return;
         }
         owner_->resolver_->resolve_addresses(source.name, [self, i](uv::Resolution<uv::ResolvedAddresses> r) {
-            const auto* answer = std::get_if<uv::ResolvedAddresses>(&r);
+            const auto* resolved = std::get_if<uv::ResolvedAddresses>(&r);
             std::vector<policy::BalancerEndpoint> endpoints;
-            if (answer != nullptr) {
-                for (const std::string& ip : answer->ips) {
+            if (resolved != nullptr) {
+                for (const std::string& ip : resolved->ips) {
                     endpoints.push_back({endpoint_id(ip, self->sources_[i].port), 1});
                 }
             }
-            self->on_result(i, std::move(endpoints), answer ? answer->ttl : Duration(0), error_of(r));
+            self->on_result(i, std::move(endpoints), resolved ? resolved->ttl : Duration(0), error_of(r));
         });
     }
 
@@ -206,9 +208,9 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
     }
 
     // Weight 0 means seldom, not never (RFC 2782).
-    static std::vector<policy::BalancerEndpoint> endpoints_of(const uv::ResolvedSrv& answer) {
+    static std::vector<policy::BalancerEndpoint> endpoints_of(const uv::ResolvedSrv& resolved) {
         std::vector<policy::BalancerEndpoint> out;
-        for (const uv::SrvEndpoint& e : answer.endpoints) {
+        for (const uv::SrvEndpoint& e : resolved.endpoints) {
             out.push_back({endpoint_id(e.ip, e.target.port), std::max<std::uint32_t>(1, e.target.weight),
                            e.target.priority});
         }
@@ -225,9 +227,10 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         if (!failed && !source.failure.empty())
             log_info("cluster {}: {} is resolved again", settings_.name, source.name);
         source.failure = std::move(error);
-        source.asked = true;
-        const auto step = failed ? source.refresh.on_failure(now, owner_->random_)
-                                 : source.refresh.on_answer(now, std::move(endpoints), ttl, owner_->random_);
+        source.attempted = true;
+        const auto step = failed
+                              ? source.refresh.on_failure(now, owner_->random_)
+                              : source.refresh.on_resolved(now, std::move(endpoints), ttl, owner_->random_);
         if (step.changed || failed) {
             if (step.changed) rebuild();
             owner_->on_change_(settings_.name, set_);
@@ -235,7 +238,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
             owner_->on_change_(settings_.name, set_);
         }
         owner_->loop_.after(step.next - now, [self = shared_from_this(), i] {
-            if (self->owner_ != nullptr) self->ask(i);
+            if (self->owner_ != nullptr) self->resolve(i);
         });
     }
 
@@ -258,11 +261,11 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         for (const Source& source : sources_)
             found.push_back(&source.refresh.endpoints());
         JoinedEndpoints joined = join_endpoints(literals_, found);
-        if (joined.left_out > 0 && !cut_) {
-            log_warning("cluster {}: {} endpoints, of which {} are used: a cluster has no more",
-                        settings_.name, joined.endpoints.size() + joined.left_out, joined.endpoints.size());
+        if (joined.left_out > 0 && !truncated_) {
+            log_warning("cluster {}: found {} endpoints; only the maximum of {} is used", settings_.name,
+                        joined.endpoints.size() + joined.left_out, joined.endpoints.size());
         }
-        cut_ = joined.left_out > 0;
+        truncated_ = joined.left_out > 0;
         auto set = std::make_shared<std::vector<EndpointAddress>>(std::move(joined.endpoints));
         if (!set->empty()) inherited_.reset();
         if (inherited_) *set = *inherited_;
@@ -270,14 +273,15 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         set_ = std::move(set);
     }
 
-    // Each endpoint carries the cluster's TLS options, so requests, health checks and pipelined connections all use them.
+    // Each endpoint carries the cluster's TLS options, so requests, health checks and pipelined connections
+    // all use them.
     void add_tls(std::vector<EndpointAddress>& endpoints) const {
         std::unordered_map<std::string_view, std::string_view> hosts;  // by id
         for (const Source& source : sources_) {
             for (const policy::BalancerEndpoint& e : source.refresh.endpoints())
                 hosts.emplace(e.id, source.name);
         }
-        if (settings_.tls == tls::Mode::kPublic) tls::Context::system();  // no worker waits for the disk
+        if (settings_.tls == tls::Mode::kPublic) tls::Context::system();  // spares workers the disk read
         for (EndpointAddress& e : endpoints) {
             if (const auto it = hosts.find(e.id); it != hosts.end() && e.host.empty()) e.host = it->second;
             const std::string& name = settings_.server_name.empty() ? e.host : settings_.server_name;
@@ -287,14 +291,14 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         }
     }
 
-    Discovery* owner_;  // null once this cluster is no longer configured
+    Discovery* owner_;  // null once unconfigured
     config::ClusterSettings settings_;
     std::vector<EndpointAddress> literals_;
     std::vector<Source> sources_;
     policy::Roster roster_;
     EndpointSet set_;
     EndpointSet inherited_;
-    bool cut_ = false;  // there were too many, and the log says so
+    bool truncated_ = false;  // too many endpoints; logged
 };
 
 Discovery::Discovery(uv::Loop& loop, const HealthChecker& health,
@@ -326,7 +330,7 @@ void Discovery::configure(const std::vector<config::ClusterSettings>& clusters) 
 void Discovery::prepare(const std::vector<config::ClusterSettings>& clusters) {
     for (const auto* const list : {&std::as_const(configured_), &clusters}) {
         for (config::ClusterSettings cluster : *list) {
-            cluster.name = stand_in(cluster);
+            cluster.name = prefetch_name(cluster);
             if (!cluster.name.empty()) prepared_.try_emplace(cluster.name, cluster);
         }
     }
@@ -336,12 +340,12 @@ void Discovery::prepare(const std::vector<config::ClusterSettings>& clusters) {
 Discovery::Prepared Discovery::prepared() const {
     std::unordered_set<std::string> in_use;
     for (const config::ClusterSettings& cluster : configured_)
-        in_use.insert(stand_in(cluster));
+        in_use.insert(prefetch_name(cluster));
     Prepared out;
     for (const auto& [name, cluster] : clusters_) {
         if (!prepared_.contains(name) || in_use.contains(name)) continue;
         out.settled &= cluster->settled();
-        const std::string why = !cluster->settled() ? "no answer in time" : cluster->failure();
+        const std::string why = !cluster->settled() ? "no response in time" : cluster->failure();
         if (!why.empty() || cluster->set()->empty())
             out.warnings.push_back(name.substr(1) + ": " + (why.empty() ? "no endpoint is known" : why));
     }
@@ -368,8 +372,9 @@ void Discovery::start_clusters() {
         }
         fresh.push_back(std::make_shared<Cluster>(*this, settings));
         if (known != clusters_.end()) fresh.back()->inherit(known->second->set());
-        // A version gets only what its own sources gave. With the former endpoints, a wrong name would pass its trial.
-        const auto ahead = clusters_.find(stand_in(settings));
+        // A version gets only what its own sources gave. With the former endpoints, a wrong name would pass
+        // its trial.
+        const auto ahead = clusters_.find(prefetch_name(settings));
         if (ahead != clusters_.end()) fresh.back()->inherit(ahead->second->set());
         next[settings.name] = fresh.back();
     }

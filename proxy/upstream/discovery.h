@@ -1,8 +1,9 @@
-// Where each cluster's endpoints come from: literal addresses, names (A/AAAA) and SRV records, asked again as their TTL says.
-// The registry and gossip hand in the instances of services, and policy::Roster decides which of those stay.
+// Discovers each cluster's endpoints: literal addresses, names (A/AAAA) and SRV records, which are refreshed
+// by their TTL. The registry and gossip supply the instances of services, and policy::Roster decides which of
+// those stay.
 //
-// Main thread. A cluster whose sources do not change keeps its endpoints over a reload. The last good answer stays in use
-// while names cannot be resolved.
+// It runs on the main thread. A cluster whose sources do not change keeps its endpoints over a reload. The
+// last good result stays in use while names cannot be resolved.
 #pragma once
 
 #include <functional>
@@ -26,8 +27,8 @@
 
 namespace outrider::proxy {
 
-// What a cluster's sources give together: `literals` as they are, then each address once, at most config::kEndpointsMax. A name's
-// answer must not be able to take the process's time and memory.
+// Holds the endpoints of all sources: `literals` unchanged, then each address once, up to
+// config::kEndpointsMax. The bound keeps a DNS response from exhausting CPU and memory.
 struct JoinedEndpoints {
     std::vector<EndpointAddress> endpoints;
     std::size_t left_out = 0;
@@ -35,8 +36,9 @@ struct JoinedEndpoints {
 JoinedEndpoints join_endpoints(const std::vector<EndpointAddress>& literals,
                                std::span<const std::vector<policy::BalancerEndpoint>* const> found);
 
-// Returns where callers reach this sidecar: [node] address, with the port of the first listener that is not on loopback. A node whose
-// address is on loopback takes its first TCP listener otherwise. Empty: no listener fits. `bound`: the listeners' addresses by name.
+// Returns where callers reach this sidecar: [node] address, with the port of the first listener that is not
+// on loopback. A node whose address is on loopback takes its first TCP listener otherwise. Empty: no listener
+// fits. `bound`: the listeners' addresses by name.
 std::string advertised_address(const config::Settings& settings,
                                const std::vector<std::pair<std::string, uv::SocketAddress>>& bound);
 
@@ -50,34 +52,38 @@ class Discovery {
     void configure(const std::vector<config::ClusterSettings>& clusters);
     // Never null for a configured cluster; may be empty while nothing has been resolved.
     std::unordered_map<std::string, EndpointSet> endpoints() const;
-    // Every name has been asked at least once: with an answer, or in vain.
+    // True when every name has been looked up at least once, successfully or not.
     bool settled() const;
     // The last failure of a cluster's names; empty when there is none.
     std::string failure(const std::string& cluster) const;
 
-    // For a cluster without sources: its only endpoint, or none. `endpoint` has a literal address. A reload may add the cluster later.
+    // For a cluster without sources: its only endpoint, or none. `endpoint` has a literal address. A reload
+    // may add the cluster later.
     void set_endpoint(const std::string& cluster, const std::optional<config::HostPort>& endpoint);
 
     // --- for the registry and for gossip
-    // Each configure() first tells `on_wanted` which services the clusters of this kind name. The callback may call set_instances().
+    // Each configure() first tells `on_wanted` which services the clusters of this kind name. The callback
+    // may call set_instances().
     using OnWanted = std::function<void(const std::set<std::string>& services)>;
     void follow(config::DiscoverKind kind, OnWanted on_wanted) {
         providers_[kind].on_wanted = std::move(on_wanted);
     }
-    // Takes ALL instances of a service. Ignores a service that is not wanted, and addresses that are not "ip:port".
+    // Takes ALL instances of a service. Ignores a service that is not wanted, and addresses that are not
+    // "ip:port".
     void set_instances(config::DiscoverKind kind, const std::string& service,
                        const policy::Instances& instances);
-    // The source has no answer. The endpoints stay, and settled() waits no longer. set_instances() ends the failure.
+    // Reports that the source failed. The endpoints stay, and settled() waits no longer. set_instances()
+    // clears the failure.
     void set_failure(config::DiscoverKind kind, const std::string& service, std::string why);
     // A lost instance that was spared may have failed now.
     void health_changed(const std::string& cluster);
 
     // --- for rollouts
-    // Looks up the names of clusters that may be configured soon, and goes on with those of the present ones. Then neither the switch
-    // nor the way back finds a cluster without endpoints.
+    // Resolves the clusters that may be configured soon, and keeps resolving the current ones. Then neither
+    // the switch nor a rollback finds a cluster without endpoints.
     void prepare(const std::vector<config::ClusterSettings>& clusters);
     struct Prepared {
-        bool settled = true;                // all new names were asked
+        bool settled = true;                // all new names looked up
         std::vector<std::string> warnings;  // new sources without an endpoint
     };
     Prepared prepared() const;
@@ -88,7 +94,7 @@ class Discovery {
   private:
     class Cluster;
     struct Service {
-        std::optional<policy::Instances> instances;  // nothing before the first answer
+        std::optional<policy::Instances> instances;  // unset before the first result
         std::string failure;
     };
     struct Provider {
@@ -106,7 +112,7 @@ class Discovery {
     std::map<config::DiscoverKind, Provider> providers_;
     OnChange on_change_;
     std::vector<config::ClusterSettings> configured_;
-    std::map<std::string, config::ClusterSettings> prepared_;  // by the name that stand_in() gives
+    std::map<std::string, config::ClusterSettings> prepared_;  // by prefetch_name()
     Random random_;
     std::unique_ptr<uv::Resolver> resolver_;
     std::unordered_map<std::string, std::shared_ptr<Cluster>> clusters_;

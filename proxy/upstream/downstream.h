@@ -21,7 +21,7 @@ namespace outrider::proxy {
 class Http2Upstream;
 class PooledConnection;
 
-// Puts a connection into a second list, beside its endpoint's.
+// Links a connection into a second list, in addition to its endpoint's list.
 template <typename Connection>
 struct PoolLink final : Linked {
     explicit PoolLink(Connection& of) : connection(of) {}
@@ -40,7 +40,7 @@ class Downstream final : public RefCounted {
     bool closed() const { return closed_; }
     void close();
 
-    List<PoolLink<PooledConnection>> idle;  // HTTP/1.1, of all clusters, newest first
+    List<PoolLink<PooledConnection>> idle;  // HTTP/1.1, all clusters, newest first
     List<PoolLink<Http2Upstream>> http2;    // empty unless tied
 
   private:

@@ -9,12 +9,13 @@
 namespace outrider::proxy {
 
 namespace {
-constexpr int kVerdictIntervals = 3;  // a verdict counts so long
-// A prober that cannot reach an endpoint must not keep it out for everybody. So callers check it after this many intervals.
+constexpr int kProberResultIntervals = 3;  // lifetime of a prober's result
+// A prober that cannot reach an endpoint must not keep it unhealthy for all sidecars. So callers check it
+// after this many intervals.
 constexpr int kDoubtIntervals = 10;
 
-// For an endpoint that refused a connection, where the cluster has no check of its own.
-config::HealthSettings connecting() {
+// Returns the check for an endpoint that refused a connection in a cluster without [cluster.health].
+config::HealthSettings tcp_check_settings() {
     config::HealthSettings settings;
     settings.kind = config::HealthKind::kTcp;
     settings.interval = std::chrono::seconds(1);
@@ -33,7 +34,7 @@ policy::HealthLimits detector_limits(const config::HealthSettings& s) {
 }
 }  // namespace
 
-// One endpoint, asked again and again.
+// Probes one endpoint periodically.
 class HealthChecker::Check final : private Timer {
   public:
     Check(HealthChecker& checker, Cluster& cluster, const EndpointAddress& endpoint,
@@ -43,16 +44,16 @@ class HealthChecker::Check final : private Timer {
     }
     bool known() const { return detector_.known(); }
     void configure();
-    // A request may have found that it cannot connect.
-    void look();
+    // Notices that a request could not connect to the endpoint.
+    void notice_refusal();
     void use_tls(const tls::Options& options) { endpoint_.tls = options; }
-    void hear(const std::map<std::uint64_t, bool>& verdicts);
+    void on_prober_results(const std::map<std::uint64_t, bool>& results);
 
   private:
     void on_timeout(Instant now) override;
-    void ask();
+    void send_probe();
     bool shared() const;
-    void name_subject();
+    void update_subject();
     bool prober_says(bool healthy) const;
     void on_result(Probe::Result result, const std::string& reason);
     Duration wait() const;
@@ -65,13 +66,13 @@ class HealthChecker::Check final : private Timer {
     std::shared_ptr<EndpointHealth> health_;
     policy::HealthDetector detector_;
     Probe* probe_ = nullptr;
-    Instant next_ask_{};
+    Instant next_probe_{};
     Instant out_since_{};
     std::string last_reason_;
-    Instant asked_at_{};
+    Instant probed_at_{};
     std::uint64_t subject_ = 0;
-    bool verdict_ = false;  // the prober's
-    Instant verdict_until_{};
+    bool prober_healthy_ = false;
+    Instant prober_result_until_{};
 };
 
 class HealthChecker::Cluster final : private Timer {
@@ -82,7 +83,7 @@ class HealthChecker::Cluster final : private Timer {
           health_(std::make_shared<ClusterHealth>(
               settings.name, [&loop = checker.loop_, alive = std::weak_ptr<bool>(checker.alive_),
                               &checker](const std::string& name) {
-                  // From any thread: the main loop outlives the workers.
+                  // Any thread may call this; the main loop outlives the workers.
                   loop.post([alive, &checker, name] {
                       if (alive.lock()) checker.changed(name);
                   });
@@ -92,16 +93,16 @@ class HealthChecker::Cluster final : private Timer {
 
     void configure(const config::ClusterSettings& settings) {
         checked_ = settings.health.has_value();
-        settings_ = settings.health.value_or(connecting());
+        settings_ = settings.health.value_or(tcp_check_settings());
         protocol = settings.protocol;
-        wording =
+        signature =
             fmt::format("{} {} {} {} {} {} {} {} {}", name_, static_cast<int>(settings_.kind), settings_.path,
                         settings_.host, settings_.service, settings_.timeout.count(),
                         static_cast<int>(protocol), static_cast<int>(settings.tls), settings.server_name);
         health_->configure(settings);
         for (const auto& [id, check] : checks_)
             check->configure();
-        check_members();  // endpoints that were there before there were checks
+        check_members();  // for endpoints attached earlier
         arm();
     }
 
@@ -116,7 +117,8 @@ class HealthChecker::Cluster final : private Timer {
             (*set)[i].health = health[i];
         members_ = set;
         check_members();
-        arm();  // with fewer endpoints fewer may be out: some are due at once
+        // Fewer endpoints allow fewer ejections, so some ejections may end at once.
+        arm();
         return set;
     }
 
@@ -126,18 +128,18 @@ class HealthChecker::Cluster final : private Timer {
         }
     }
 
-    // Some endpoint is out, or back.
+    // Called when an endpoint became usable or unusable.
     void changed() {
         if (!checker_.marked_.empty()) health_->avoid(checker_.marked_, checker_.loop_.now());
         if (!checked_) check_members();
         for (const auto& [id, check] : checks_)
-            check->look();
+            check->notice_refusal();
         arm();
     }
 
-    void hear(const std::map<std::uint64_t, bool>& verdicts) {
+    void on_prober_results(const std::map<std::uint64_t, bool>& results) {
         for (const auto& [id, check] : checks_)
-            check->hear(verdicts);
+            check->on_prober_results(results);
     }
 
     bool settled() const {
@@ -148,14 +150,14 @@ class HealthChecker::Cluster final : private Timer {
     const config::HealthSettings& settings() const { return settings_; }
     const std::shared_ptr<ClusterHealth>& health() const { return health_; }
     CheckReport count;
-    // Names all settings that decide whether a check passes. A verdict counts only for the same check.
-    std::string wording;
+    // Names all settings that decide whether a check passes. A shared result counts only for the same check.
+    std::string signature;
     config::Protocol protocol{};
 
   private:
     void on_timeout(Instant) override { arm(); }
 
-    // All of them with [cluster.health], else those that are out because they refused a connection.
+    // Checks all endpoints with [cluster.health], and otherwise only those that refused a connection.
     void check_members() {
         if (!members_) return;
         std::unordered_map<std::string, std::unique_ptr<Check>> next;
@@ -186,62 +188,62 @@ HealthChecker::Check::Check(HealthChecker& checker, Cluster& cluster, const Endp
       endpoint_(endpoint),
       health_(std::move(health)),
       detector_(detector_limits(cluster.settings())) {
-    name_subject();
+    update_subject();
     out_since_ = checker_.loop_.now();
-    next_ask_ = out_since_ + policy::first_probe_wait(cluster_.settings().interval, checker_.random_);
+    next_probe_ = out_since_ + policy::first_probe_wait(cluster_.settings().interval, checker_.random_);
     arm();
 }
 
 void HealthChecker::Check::configure() {
-    name_subject();
+    update_subject();
     detector_.configure(detector_limits(cluster_.settings()));
-    next_ask_ = std::min(next_ask_, checker_.loop_.now() + cluster_.settings().interval);
+    next_probe_ = std::min(next_probe_, checker_.loop_.now() + cluster_.settings().interval);
     arm();
 }
 
-void HealthChecker::Check::look() {
+void HealthChecker::Check::notice_refusal() {
     const Instant now = checker_.loop_.now();
     if (!health_->refused() || !detector_.on_refused(now).changed) return;  // or known already
     out_since_ = now;
-    next_ask_ = std::min(next_ask_, now + policy::kReturnWaitMin);
+    next_probe_ = std::min(next_probe_, now + policy::kReturnWaitMin);
     arm();
 }
 
 bool HealthChecker::Check::shared() const {
-    return checker_.sharing_.tell && cluster_.settings().prober == config::Prober::kEmergentLeader;
+    return checker_.sharing_.publish && cluster_.settings().prober == config::Prober::kEmergentLeader;
 }
 
-void HealthChecker::Check::name_subject() {
-    const std::uint64_t subject = shared() ? checker_.sharing_.subject(cluster_.wording, endpoint_) : 0;
-    if (subject != subject_) verdict_until_ = {};
+void HealthChecker::Check::update_subject() {
+    const std::uint64_t subject = shared() ? checker_.sharing_.subject(cluster_.signature, endpoint_) : 0;
+    if (subject != subject_) prober_result_until_ = {};
     subject_ = subject;
 }
 
 bool HealthChecker::Check::prober_says(bool healthy) const {
-    return shared() && checker_.loop_.now() < verdict_until_ && verdict_ == healthy;
+    return shared() && checker_.loop_.now() < prober_result_until_ && prober_healthy_ == healthy;
 }
 
-void HealthChecker::Check::hear(const std::map<std::uint64_t, bool>& verdicts) {
-    const auto verdict = verdicts.find(subject_);
-    if (!shared() || verdict == verdicts.end()) return;
-    const bool is_news = !prober_says(verdict->second);
-    verdict_ = verdict->second;
-    verdict_until_ = checker_.loop_.now() + kVerdictIntervals * cluster_.settings().interval;
-    if (!is_news || verdict_ == detector_.healthy()) return;
-    next_ask_ = checker_.loop_.now();
+void HealthChecker::Check::on_prober_results(const std::map<std::uint64_t, bool>& results) {
+    const auto entry = results.find(subject_);
+    if (!shared() || entry == results.end()) return;
+    const bool is_news = !prober_says(entry->second);
+    prober_healthy_ = entry->second;
+    prober_result_until_ = checker_.loop_.now() + kProberResultIntervals * cluster_.settings().interval;
+    if (!is_news || prober_healthy_ == detector_.healthy()) return;
+    next_probe_ = checker_.loop_.now();
     arm();
 }
 
-// Until the next question.
+// Returns the time until the next probe.
 Duration HealthChecker::Check::wait() const {
     const Duration interval = cluster_.settings().interval;
-    if (detector_.healthy() || detector_.was_well()) return policy::probe_wait(interval, checker_.random_);
+    if (detector_.healthy() || detector_.has_passed()) return policy::probe_wait(interval, checker_.random_);
     return policy::return_wait(checker_.loop_.now() - out_since_, interval);
 }
 
-// For the next question, or for the moment at which silence has lasted too long (phi).
+// Arms the timer for the next probe, or for the moment when the phi detector suspects the endpoint.
 void HealthChecker::Check::arm() {
-    Instant next = probe_ != nullptr ? Instant::max() : next_ask_;
+    Instant next = probe_ != nullptr ? Instant::max() : next_probe_;
     if (const auto change = detector_.next_change(); change && detector_.healthy())
         next = std::min(next, *change);
     if (next == Instant::max()) {
@@ -253,19 +255,19 @@ void HealthChecker::Check::arm() {
 
 void HealthChecker::Check::on_timeout(Instant now) {
     if (detector_.on_time(now).changed) report(last_reason_.empty() ? "no heartbeat" : last_reason_);
-    if (probe_ == nullptr && now >= next_ask_) ask();
+    if (probe_ == nullptr && now >= next_probe_) send_probe();
     arm();
 }
 
-void HealthChecker::Check::ask() {
+void HealthChecker::Check::send_probe() {
     const Instant now = checker_.loop_.now();
-    next_ask_ = now + wait();
+    next_probe_ = now + wait();
     if (detector_.known() && prober_says(detector_.healthy())) {
         // The phi detector needs its heartbeats.
-        if (verdict_ && last_reason_.empty()) return void(detector_.on_success(now));
-        if (!verdict_ && now < asked_at_ + kDoubtIntervals * cluster_.settings().interval) return;
+        if (prober_healthy_ && last_reason_.empty()) return void(detector_.on_success(now));
+        if (!prober_healthy_ && now < probed_at_ + kDoubtIntervals * cluster_.settings().interval) return;
     }
-    asked_at_ = now;
+    probed_at_ = now;
     probe_ = new Probe(
         checker_.loop_, checker_.scratch_, cluster_.settings(), endpoint_, {},
         [this](Probe::Result result, const std::string& reason, const std::string& applied) {
@@ -290,18 +292,18 @@ void HealthChecker::Check::on_result(Probe::Result result, const std::string& re
     // The prober has counted the failures already, so one more is enough.
     if (!reason.empty() && prober_says(false)) (void)detector_.on_refused(now);
     if (was_healthy && !detector_.healthy()) out_since_ = now;
-    next_ask_ = std::min(next_ask_, now + wait());
+    next_probe_ = std::min(next_probe_, now + wait());
     report(reason);
     arm();
 }
 
 void HealthChecker::Check::report(const std::string& reason) {
-    if (shared()) checker_.sharing_.tell(subject_, detector_.healthy());
-    cluster_.health()->set_checked(*health_, detector_.healthy(), reason.empty() ? "no heartbeat" : reason,
-                                   checker_.loop_.now(), checker_.loop_.wall());
+    if (shared()) checker_.sharing_.publish(subject_, detector_.healthy());
+    cluster_.health()->record_check(*health_, detector_.healthy(), reason.empty() ? "no heartbeat" : reason,
+                                    checker_.loop_.now(), checker_.loop_.wall());
 }
 
-// ---- the checker --------------------------------------------------------------------------------------------------------
+// ---- the checker ------------------------------------------------------------------------------------------
 
 HealthChecker::HealthChecker(uv::Loop& loop, std::function<void(const std::string&)> on_changed,
                              std::function<void(const std::string&, const std::string&)> on_applied)
@@ -356,9 +358,9 @@ std::set<std::string> HealthChecker::unhealthy(const std::string& cluster) const
     return out;
 }
 
-void HealthChecker::hear(const std::map<std::uint64_t, bool>& verdicts) {
+void HealthChecker::on_prober_results(const std::map<std::uint64_t, bool>& results) {
     for (const auto& [name, cluster] : clusters_)
-        cluster->hear(verdicts);
+        cluster->on_prober_results(results);
 }
 
 void HealthChecker::avoid(std::vector<std::string> marked) {

@@ -1,17 +1,18 @@
-// Heartbeats: asks each endpoint of the clusters with [cluster.health] at an interval, and keeps every cluster's health.
+// Runs the active health checks of clusters with [cluster.health], and owns every cluster's health.
 //
-// Main thread, once for the whole process: what is asked does not grow with the workers. Also ends ejections when their time
-// is up. The verdict on an endpoint is policy::HealthDetector's.
+// There is one checker, on the main thread, so the number of probes does not grow with the workers. It also
+// ends expired ejections. policy::HealthDetector decides whether an endpoint is healthy.
 //
-// An endpoint that refused a request's connection is asked until it is back, in any cluster: with the cluster's own check, or
-// else with a TCP connection. So no request is spent on finding out.
+// In any cluster, an endpoint that refused a request's connection is probed until it is back. The probe is
+// the cluster's own check, or else a TCP connection. So no request is spent on finding out.
 //
-// A check succeeds when, within `timeout` from its connecting: kind tcp: the connection stands; kind http: GET path is answered
-// with 200 to 299 and a body that ends within 64 KiB. Redirects are failures: what they point to may be another server. Each check has a
-// connection of its own, so that it also sees whether the endpoint accepts.
+// A check must succeed within `timeout`, which includes connecting. A tcp check needs an established
+// connection. An http check needs a 2xx response to GET path, with a body that ends within 64 KiB. Redirects
+// fail, because they may point to another server. Each check opens its own connection, so it also tests
+// whether the endpoint accepts.
 //
-// With prober = "emergent-leader" a check is left out while the prober's fresh verdict agrees with this sidecar's own. A verdict
-// alone never changes an endpoint's health.
+// With prober = "emergent-leader", a check is skipped while the prober's fresh result agrees with this
+// sidecar's own. The prober's result alone never changes an endpoint's health.
 #pragma once
 
 #include <functional>
@@ -39,38 +40,39 @@ struct CheckReport {
 
 class HealthChecker {
   public:
-    // on_changed: some endpoint of the cluster became usable or unusable. on_applied: the Outrider-Applied of a response. Main thread.
+    // `on_changed` fires when an endpoint becomes usable or unusable. `on_applied` gets a response's
+    // Outrider-Applied. Both run on the main thread.
     HealthChecker(uv::Loop& loop, std::function<void(const std::string& cluster)> on_changed,
                   std::function<void(const std::string& cluster, const std::string& applied)> on_applied);
     ~HealthChecker();
 
-    // For clusters that are new too. Those that are gone are no longer checked.
+    // Adds and updates clusters, and stops checking the removed ones.
     void configure(const std::vector<config::ClusterSettings>& clusters);
     // Never null for a configured cluster.
     std::shared_ptr<ClusterHealth> health(const std::string& cluster) const;
-    // The same endpoints with their health; from here on they, and only they, are checked.
+    // Returns the endpoints with their health attached. From now on, exactly these are checked.
     EndpointSet attach(const std::string& cluster, const EndpointSet& endpoints);
     CheckReport report(const std::string& cluster) const;
     // Lists the endpoints that refused a connection or failed their checks.
     std::set<std::string> unhealthy(const std::string& cluster) const;
-    // Every endpoint of the clusters with [cluster.health] has been asked once.
+    // True when every endpoint of the clusters with [cluster.health] has been checked once.
     bool settled() const;
 
     // --- for gossip
     struct Sharing {
         // Returns the number under which all callers know this check of this endpoint.
         std::function<std::uint64_t(const std::string& check, const EndpointAddress& endpoint)> subject;
-        // Gets the verdict after each check that this sidecar made.
-        std::function<void(std::uint64_t subject, bool healthy)> tell;
+        // Gets the result of each check that this sidecar made.
+        std::function<void(std::uint64_t subject, bool healthy)> publish;
     };
     // Call it before the first attach().
     void share(Sharing sharing) { sharing_ = std::move(sharing); }
-    // Takes the prober's verdicts, by subject.
-    void hear(const std::map<std::uint64_t, bool>& verdicts);
+    // Takes the prober's results, by subject.
+    void on_prober_results(const std::map<std::uint64_t, bool>& results);
     // Takes all endpoints that operators have marked, oldest first.
     void avoid(std::vector<std::string> marked);
 
-    // Ends every check under way; the loop has to turn once more.
+    // Cancels all checks in flight. The loop must run one more turn afterwards.
     void close();
 
   private:

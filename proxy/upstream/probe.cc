@@ -18,7 +18,7 @@ http::ParserLimits probe_limits() {
     return limits;
 }
 
-const char* probe_words_for(http::ClientError error) {
+const char* probe_reason_for(http::ClientError error) {
     switch (error) {
         case http::ClientError::kConnectRefused:
             return "connection refused";
@@ -44,8 +44,9 @@ const char* probe_words_for(http::ClientError error) {
     return "failed";
 }
 
-// HealthCheckRequest of grpc/health/v1/health.proto has one field, the name. The configuration keeps its length within one byte.
-std::string health_question(const std::string& service) {
+// HealthCheckRequest of grpc/health/v1/health.proto has one field, the name. The configuration keeps its
+// length within one byte.
+std::string health_check_request(const std::string& service) {
     std::string body;
     grpc::append_message(
         body, service.empty() ? "" : std::string{'\x0A', static_cast<char>(service.size())} + service);
@@ -57,7 +58,7 @@ bool says_serving(std::string_view body) {
     return grpc::take_message(body, kProbeBodyMax).bytes.starts_with("\x08\x01");
 }
 
-std::string words_for_code(grpc::Code code) {
+std::string reason_for_code(grpc::Code code) {
     return "grpc-status " + std::string(grpc::code_text(code));
 }
 }  // namespace
@@ -93,7 +94,7 @@ Probe::Probe(uv::Loop& loop, http::ParserScratch& scratch, const config::HealthS
         return;
     }
     tls::Options options = endpoint.tls;
-    if (connects_only) options.offer = tls::Offer::kBoth;  // a gRPC server may refuse HTTP/1.1
+    if (connects_only) options.offer = tls::Offer::kBoth;  // gRPC servers may refuse HTTP/1.1
     auto* const connection = new http::ClientConnection(loop, *this, limits_, scratch);
     connection->open(endpoint.address, later, options);
     connection->bind(*this, {});
@@ -102,7 +103,7 @@ Probe::Probe(uv::Loop& loop, http::ParserScratch& scratch, const config::HealthS
 
 void Probe::cancel() {
     done_ = nullptr;
-    over();
+    release_stream();
 }
 
 void Probe::on_connected() {
@@ -127,8 +128,8 @@ void Probe::on_connected() {
                       : "Accept: */*\r\nConnection: close\r\n");
     });
     if (call) {
-        const std::string question = health_question(settings_.service);
-        const std::string_view body = question;
+        const std::string request_body = health_check_request(settings_.service);
+        const std::string_view body = request_body;
         stream_->write_body({&body, 1}, false);
     }
     stream_->finish({});
@@ -143,7 +144,7 @@ void Probe::on_response_head(http::ResponseHead& head) {
     } else if (status_ >= 300) {
         finish("status " + std::to_string(status_));
     } else if (const auto code = grpc::code_of(head); code && settings_.kind == config::HealthKind::kGrpc) {
-        finish(words_for_code(*code));
+        finish(reason_for_code(*code));
     }
 }
 
@@ -159,7 +160,7 @@ void Probe::on_response_end(std::span<const http::Field> trailers) {
     stream_ = nullptr;
     if (settings_.kind == config::HealthKind::kGrpc) {
         const grpc::Code code = grpc::code_of(trailers).value_or(grpc::Code::kUnknown);
-        if (code != grpc::Code::kOk) return finish(words_for_code(code));
+        if (code != grpc::Code::kOk) return finish(reason_for_code(code));
         if (!says_serving(message_)) return finish("the status is not SERVING");
     }
     finish({}, Result::kPassed);
@@ -167,21 +168,21 @@ void Probe::on_response_end(std::span<const http::Field> trailers) {
 
 void Probe::on_failed(const http::ClientFailure& failure) {
     stream_ = nullptr;
-    // A server of HTTP/2 speaks before it is asked.
+    // An HTTP/2 server sends its preface before any request.
     if (settings_.kind == config::HealthKind::kTcp && failure.error == http::ClientError::kProtocol)
         return finish({}, Result::kPassed);
-    std::string reason = probe_words_for(failure.error);
-    if (failure.error == http::ClientError::kProtocol || failure.of_tls())
+    std::string reason = probe_reason_for(failure.error);
+    if (failure.error == http::ClientError::kProtocol || failure.is_tls_error())
         reason += std::string(": ") + failure.reason;
     finish(std::move(reason), failure.error == http::ClientError::kConnectRefused ? Result::kRefused
                               : failure.error == http::ClientError::kLocal        ? Result::kUnknown
-                              : failure.of_tls()                                  ? Result::kNoTls
+                              : failure.is_tls_error()                            ? Result::kNoTls
                                                                                   : Result::kFailed);
 }
 
 void Probe::on_timeout(Instant) {
     const uv::Loop::Event event(loop_);
-    finish(status_ != 0           ? "the answer's body did not end in time"
+    finish(status_ != 0           ? "the response body did not end in time"
            : stream_->connected() ? "no response in time"
                                   : "no connection in time");
 }
@@ -192,10 +193,10 @@ void Probe::finish(std::string reason, Result result) {
         done_ = nullptr;
         done(result, std::move(reason), std::move(applied_));
     }
-    over();
+    release_stream();
 }
 
-void Probe::over() {
+void Probe::release_stream() {
     loop_.cancel(*this);
     if (stream_ != nullptr) std::exchange(stream_, nullptr)->abandon();
 }

@@ -1,7 +1,8 @@
-// One request on a connection of its own: a health check, or a question to another member's sidecar. Main thread.
+// Sends one request on its own connection: a health check, or a poll of another member's sidecar. It runs on
+// the main thread.
 //
-// A probe has passed when, within `timeout` from its connecting: kind tcp: the connection stands; kind http: the response has a status of
-// 200 to 299 and a body that ends within 64 KiB; kind grpc: the server says SERVING.
+// A probe must pass within `timeout`, which includes connecting. Kind tcp needs an established connection.
+// Kind http needs a 2xx status and a body that ends within 64 KiB. Kind grpc needs the status SERVING.
 #pragma once
 
 #include <cstdint>
@@ -17,25 +18,25 @@
 
 namespace outrider::proxy {
 
-// Owned by nobody: deletes itself when the connection's handle is closed.
+// A probe owns itself, and deletes itself when the connection's handle is closed.
 class Probe final : private http::ClientOwner, private http::ClientHandler, private Timer {
   public:
     enum class Result : std::uint8_t {
         kPassed,
         kFailed,
-        kRefused,  // nobody listens
+        kRefused,  // connection refused
         kNoTls,    // the handshake failed
-        kUnknown,  // this process had no descriptor for the question
+        kUnknown,  // out of local descriptors
     };
     // `reason`: why it did not pass. `applied`: the response's Outrider-Applied, whatever its status.
     using Done = std::function<void(Result result, std::string reason, std::string applied)>;
 
-    // `password`: for Outrider-Member; empty: without this field.
+    // `password` is sent as Outrider-Member, unless it is empty.
     Probe(uv::Loop& loop, http::ParserScratch& scratch, const config::HealthSettings& settings,
           const EndpointAddress& endpoint, std::string password, Done done,
           config::Protocol protocol = config::Protocol::kHttp1);
 
-    // Nobody wants to know any more.
+    // Ends the probe without calling `done`.
     void cancel();
 
   private:
@@ -55,7 +56,7 @@ class Probe final : private http::ClientOwner, private http::ClientHandler, priv
         delete this;
     }
     void finish(std::string reason, Result result = Result::kFailed);
-    void over();
+    void release_stream();
 
     uv::Loop& loop_;
     const config::HealthSettings settings_;

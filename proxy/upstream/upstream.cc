@@ -5,18 +5,19 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
-#include "base/http/kept_head.h"
+#include "base/http/stored_head.h"
 #include "config/syntax.h"
 
 namespace outrider::proxy {
 
 namespace {
-// An upstream's head may be larger than what we take from clients, but not without end.
+// An upstream's head may be larger than a client's, but is still bounded.
 constexpr std::size_t kResponseHeadMax = 256 * 1024;
-// Idle connections to an endpoint above this number are what a burst left: they close sooner.
+// Idle connections to an endpoint above this number are left over from a burst, and close sooner.
 constexpr std::uint32_t kIdleKept = 64;
 constexpr Duration kSurplusIdle = std::chrono::seconds(5);
-constexpr std::uint32_t kResponseFieldsMax = http::kKeptFieldsMax;  // what is accepted can be recorded
+// Every accepted head must be storable.
+constexpr std::uint32_t kResponseFieldsMax = http::kStoredFieldsMax;
 
 policy::BalancerKind kind_of(config::Balance balance) {
     switch (balance) {
@@ -32,10 +33,10 @@ policy::BalancerKind kind_of(config::Balance balance) {
     return policy::BalancerKind::kLeastRequest;
 }
 
-// Between two groups of requests that are let go after an outage.
+// Separates two groups of requests that are released after an outage.
 constexpr Duration kNextRelease = std::chrono::milliseconds(1);
 
-// Over all workers. What others count meanwhile may make it one too many for each of them.
+// Sums over all workers. Concurrent updates may let each worker exceed a limit by one.
 std::int64_t sum(const std::vector<const Gauge*>& gauges) {
     std::int64_t total = 0;
     for (const Gauge* gauge : gauges)
@@ -67,34 +68,34 @@ WorkerCluster::WorkerCluster(uv::Loop& loop, http::ParserScratch& scratch, Rando
 void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::uint32_t clients_max) {
     const bool rebuild = entry.settings->balance != settings_.balance || !balancer_;
     const config::ClusterSettings& next = *entry.settings;
-    // A channel that is never idle would keep the times with which it was opened.
-    const bool channels_stay =
+    // A pipelined connection that is never idle would keep its old timeouts forever.
+    const bool keep_pipelines =
         next.channel == settings_.channel && next.connect_timeout == settings_.connect_timeout &&
         next.read_timeout == settings_.read_timeout && next.idle_timeout == settings_.idle_timeout;
     settings_ = *entry.settings;
-    cells_ = entry.cells[worker];
+    metrics_ = entry.metrics[worker];
     health_ = entry.health;
     health_seen_ = 0;
     in_flight_.clear();
     pending_.clear();
-    for (const ClusterCells& cells : entry.cells) {
-        in_flight_.push_back(cells.in_flight);
-        pending_.push_back(cells.pending);
+    for (const ClusterMetrics& metrics : entry.metrics) {
+        in_flight_.push_back(metrics.in_flight);
+        pending_.push_back(metrics.pending);
     }
     const std::uint32_t max = settings_.limits.max_connections;
     connections_max_ =
-        max == 0 ? clients_max : std::max(1U, max / static_cast<std::uint32_t>(entry.cells.size()));
+        max == 0 ? clients_max : std::max(1U, max / static_cast<std::uint32_t>(entry.metrics.size()));
     retired_ = false;
-    if (!channels_stay) {
+    if (!keep_pipelines) {
         for (const Ref<Endpoint>& e : list_)
-            retire_channels(*e);
+            retire_multiplexed(*e);
     }
     if (rebuild) rebuild_balancer();
     if (waiting_count_ != 0) loop_.schedule(*this, Duration(0));
 }
 
 void WorkerCluster::set_endpoints(const EndpointSet& set) {
-    // A name that is resolved again, to the same: whose turn it is stays.
+    // If a name resolves to the same endpoints again, the balancer keeps its position.
     const bool same = std::equal(list_.begin(), list_.end(), set->begin(), set->end(),
                                  [](const auto& had, const auto& has) {
                                      return had->address.id == has.id && had->address.weight == has.weight;
@@ -103,18 +104,18 @@ void WorkerCluster::set_endpoints(const EndpointSet& set) {
     old.swap(list_);
     std::vector<policy::EndpointLoad> old_loads;
     old_loads.swap(loads_);
-    std::unordered_multimap<std::string_view, std::size_t> known(
-        old.size());  // a twin is an endpoint of its own
+    // Each duplicate of an address is an endpoint of its own.
+    std::unordered_multimap<std::string_view, std::size_t> known(old.size());
     for (std::size_t i = old.size(); i-- != 0;)
         known.emplace(old[i]->address.id, i);
     for (const EndpointAddress& address : *set) {
         Ref<Endpoint> endpoint;
-        // Connections that were made with other demands on TLS end with their endpoint.
+        // Connections with different TLS options close with their old endpoint.
         if (const auto it = known.find(address.id);
             it != known.end() && old[it->second]->address.tls == address.tls) {
             endpoint = std::move(old[it->second]);
             old[it->second].reset();
-            known.erase(it);  // before its key goes with the old address
+            known.erase(it);  // before its key dangles
         }
         loads_.push_back(endpoint ? old_loads[endpoint->index] : policy::EndpointLoad{});
         if (!endpoint) endpoint = Ref<Endpoint>(new Endpoint);
@@ -128,7 +129,7 @@ void WorkerCluster::set_endpoints(const EndpointSet& set) {
         gone->index = Endpoint::kRemoved;
         while (!gone->idle.empty())
             gone->idle.front()->abandon();
-        retire_channels(*gone);
+        retire_multiplexed(*gone);
     }
     health_seen_ = 0;
     if (!same) rebuild_balancer();
@@ -146,12 +147,13 @@ void WorkerCluster::refresh_usable() {
     health_seen_ = health_->version();
     usable_.assign((list_.size() + 63) / 64, 0);
     usable_count_ = 0;
-    std::size_t well = 0;
-    std::uint16_t priority = 0;  // of those that are used: the most preferred one with a usable endpoint
+    std::size_t healthy = 0;
+    // Only the most preferred priority that has a usable endpoint is used.
+    std::uint16_t priority = 0;
     for (std::size_t i = 0; i < list_.size(); ++i) {
         const EndpointAddress& address = list_[i]->address;
         if (address.health && !address.health->usable()) continue;
-        ++well;
+        ++healthy;
         if (usable_count_ != 0 && address.priority > priority) continue;
         if (usable_count_ != 0 && address.priority < priority) {
             usable_.assign(usable_.size(), 0);
@@ -161,7 +163,7 @@ void WorkerCluster::refresh_usable() {
         usable_[i / 64] |= std::uint64_t{1} << (i % 64);
         ++usable_count_;
     }
-    panic_ = policy::panic(well, list_.size(), settings_.panic_percent);
+    panic_ = policy::panic(healthy, list_.size(), settings_.panic_percent);
     if (panic_) usable_count_ = list_.size();
 }
 
@@ -195,7 +197,7 @@ bool WorkerCluster::is_usable(const Endpoint& endpoint) const {
 }
 
 bool WorkerCluster::connection_available() const {
-    return open_ < connections_max_ || total_idle_ > 0 || (!given_up_.empty() && usable_count_ > 1) ||
+    return open_ < connections_max_ || total_idle_ > 0 || (!canceled_.empty() && usable_count_ > 1) ||
            (http2_scratch_ &&
             std::any_of(list_.begin(), list_.end(), [](const auto& e) { return e->has_free_stream(); }));
 }
@@ -227,8 +229,8 @@ Endpoint* WorkerCluster::tied_endpoint(Downstream& client, const Endpoint* avoid
     return nullptr;
 }
 
-// Closes another endpoint's connection, which `wanted` needs more now: the one that has been idle longest, or one whose request nobody
-// wants any more. Otherwise an endpoint that hangs would come to hold every place.
+// Closes another endpoint's connection to make room for `wanted`: the longest idle one, or one whose request
+// was canceled. Otherwise a hanging endpoint would eventually hold every connection slot.
 bool WorkerCluster::make_room(const Endpoint& wanted) {
     http::ClientConnection* oldest = nullptr;
     for (const Ref<Endpoint>& e : list_) {
@@ -238,10 +240,10 @@ bool WorkerCluster::make_room(const Endpoint& wanted) {
             oldest = last;
     }
     if (oldest == nullptr) {
-        const auto elsewhere = std::find_if(given_up_.begin(), given_up_.end(), [&](const auto* c) {
+        const auto elsewhere = std::find_if(canceled_.begin(), canceled_.end(), [&](const auto* c) {
             return static_cast<const PooledConnection*>(c)->endpoint.get() != &wanted;
         });
-        if (elsewhere == given_up_.end()) return close_idle_http2(false);
+        if (elsewhere == canceled_.end()) return close_idle_http2(false);
         oldest = *elsewhere;
     }
     oldest->abandon();
@@ -255,7 +257,7 @@ bool WorkerCluster::wait(Waiter& waiter, Admission why) {
     waiter.for_connection = why == Admission::kConnectionsBusy;
     if (waiter.for_connection) ++waiting_for_connection_;
     ++waiting_count_;
-    cells_.pending->add(1);
+    metrics_.pending->add(1);
     if (why == Admission::kNoEndpoint && no_endpoint()) recovery_.begin(loop_.now());
     return true;
 }
@@ -265,7 +267,7 @@ void WorkerCluster::stop_waiting(Waiter& waiter) {
     waiter.leave_list();
     --waiting_count_;
     if (waiter.for_connection) --waiting_for_connection_;
-    cells_.pending->add(-1);
+    metrics_.pending->add(-1);
     if (waiting_count_ == 0) recovery_.end();
 }
 
@@ -277,25 +279,26 @@ bool WorkerCluster::no_endpoint() {
 
 void WorkerCluster::release_waiting() {
     const Ref<WorkerCluster> self(this);
-    // Then all come back to the list in their order, or are refused; the next time there is nobody left to tell.
-    const bool tell = waiting_for_connection_ != 0 && no_endpoint();
-    // Who goes on may come back to the end of the list: nobody is looked at twice.
+    // When the last endpoint goes, all waiters are released once. They rejoin the list in order, or are
+    // refused.
+    const bool release_all = waiting_for_connection_ != 0 && no_endpoint();
+    // A released waiter may rejoin at the end of the list. The count keeps it from being visited twice.
     const std::size_t all = waiting_count_;
     for (std::size_t released = 0; released != all && waiting_count_ != 0; ++released) {
-        if (!tell && (no_endpoint() || !connection_available() || !may_release(released))) return;
+        if (!release_all && (no_endpoint() || !connection_available() || !may_release(released))) return;
         Waiter& waiter = *waiters_.front();
         stop_waiting(waiter);
         waiter.on_may_start();
     }
 }
 
-// After an outage more go with each answer (policy::Recovery). When an answer is late, or more may go than in one turn, the timer
-// looks again.
+// After an outage, each response releases more waiters (policy::Recovery). The timer checks again if a
+// response is late, or if more waiters may start than one turn allows.
 bool WorkerCluster::may_release(std::size_t released) {
     if (!recovery_.active()) return true;
-    const bool room = shared_idle_ != 0 || unanswered_ < recovery_.limit(loop_.now());
-    if (room && released < policy::Recovery::kAtOnce) return true;
-    const Duration soon = room ? kNextRelease : policy::Recovery::kPatience;
+    const bool room = shared_idle_ != 0 || awaiting_first_response_ < recovery_.limit(loop_.now());
+    if (room && released < policy::Recovery::kPerTurnMax) return true;
+    const Duration soon = room ? kNextRelease : policy::Recovery::kGrowthDelay;
     if (!scheduled() || deadline() > loop_.now() + soon) loop_.schedule(*this, soon);
     return false;
 }
@@ -308,18 +311,18 @@ void WorkerCluster::on_timeout(Instant) {
 http::ClientStream& WorkerCluster::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                                          const http::RequestHead& head, const StreamOptions& options) {
     ++endpoint->requests;
-    cells_.in_flight->add(1);
+    metrics_.in_flight->add(1);
     if (endpoint->index != Endpoint::kRemoved) ++loads_[endpoint->index].in_flight;
     if (options.protocol == config::Protocol::kHttp2) return begin_http2(endpoint, handler, options);
     const bool is_head = head.method == http::Method::kHead;
-    if (options.may_ride) {
-        UpstreamChannel* const channel = channel_for(endpoint, options.cls);
-        if (channel != nullptr) return channel->join(handler, is_head, loop_.now());
+    if (options.can_pipeline) {
+        UpstreamPipeline* const pipeline = pipeline_for(endpoint, options.cls);
+        if (pipeline != nullptr) return pipeline->join(handler, is_head, loop_.now());
     }
     PooledConnection& own = connection(endpoint, options);
     own.bind(handler, {.head = is_head,
                        .upgrade_asked = head.upgrade,
-                       .last = http::has_doubtful_body(head) || (own.client && options.last_of_client),
+                       .last = http::has_unexpected_body(head) || (own.client && options.last_of_client),
                        .read_timeout = options.read_timeout});
     return own;
 }
@@ -333,7 +336,7 @@ Downstream* WorkerCluster::owner_for(const Endpoint& endpoint, const StreamOptio
 PooledConnection* WorkerCluster::take_idle(Endpoint& endpoint, Downstream* owner,
                                            const StreamOptions& options) {
     PooledConnection* idle = newest_idle(endpoint, owner);
-    // An upstream that ends closes all its connections: the loop has yet to hear of it.
+    // An exiting upstream closes all its connections, and the loop may not have noticed yet.
     while (idle != nullptr && options.sent_once && idle->end_arrived()) {
         idle->abandon();
         idle = newest_idle(endpoint, owner);
@@ -351,7 +354,7 @@ PooledConnection* WorkerCluster::take_idle(Endpoint& endpoint, Downstream* owner
 PooledConnection& WorkerCluster::connection(const Ref<Endpoint>& endpoint, const StreamOptions& options) {
     Downstream* const owner = owner_for(*endpoint, options);
     if (PooledConnection* const idle = take_idle(*endpoint, owner, options)) return *idle;
-    // admit() has counted on the place of an idle connection.
+    // admit() has counted on the slot of an idle connection.
     if (open_ >= connections_max_ && !endpoint->idle.empty()) endpoint->idle.back()->abandon();
     auto* connection = new PooledConnection(loop_, *this, limits_, scratch_);
     connection->endpoint = endpoint;
@@ -360,16 +363,16 @@ PooledConnection& WorkerCluster::connection(const Ref<Endpoint>& endpoint, const
     connection->set_idle_timeout(settings_.idle_timeout);
     ++endpoint->connections;
     ++open_;
-    ++unanswered_;
-    cells_.connections->add(1);
+    ++awaiting_first_response_;
+    metrics_.connections->add(1);
     connection->open(endpoint->address.address, options.connect_timeout, endpoint->address.tls);
     return *connection;
 }
 
-void WorkerCluster::answered(Duration latency) {
+void WorkerCluster::record_response(Duration latency) {
     if (waiting_count_ == 0) [[likely]]
         return;
-    recovery_.on_answer(latency, loop_.now());
+    recovery_.on_response(latency, loop_.now());
     release_soon();
 }
 
@@ -381,12 +384,12 @@ void WorkerCluster::cancel(PooledConnection& connection) {
     if (settings_.limits.max_connections == 0 || retired_) {
         connection.abandon();
     } else if (connection.leave()) {
-        given_up_.insert(&connection);
+        canceled_.insert(&connection);
     }
 }
 
 void WorkerCluster::end(Endpoint& endpoint, Duration latency, Instant now, bool failed) {
-    cells_.in_flight->add(-1);
+    metrics_.in_flight->add(-1);
     if (failed) ++endpoint.failures;
     if (endpoint.index == Endpoint::kRemoved) return;
     auto& load = loads_[endpoint.index];
@@ -410,12 +413,12 @@ void WorkerCluster::overtaken(Endpoint& endpoint, Duration elapsed, Instant now)
 }
 
 void WorkerCluster::close_idle() {
-    while (!given_up_.empty())
-        (*given_up_.begin())->abandon();
+    while (!canceled_.empty())
+        (*canceled_.begin())->abandon();
     for (const Ref<Endpoint>& e : list_) {
         while (!e->idle.empty())
             e->idle.front()->abandon();
-        retire_channels(*e);
+        retire_multiplexed(*e);
     }
 }
 
@@ -432,9 +435,9 @@ void WorkerCluster::unlink(PooledConnection& connection) {
     }
 }
 
-void WorkerCluster::on_connection_answering(http::ClientConnection& connection) {
-    static_cast<PooledConnection&>(connection).answered = true;
-    --unanswered_;
+void WorkerCluster::on_connection_first_response(http::ClientConnection& connection) {
+    static_cast<PooledConnection&>(connection).has_responded = true;
+    --awaiting_first_response_;
 }
 
 void WorkerCluster::on_connection_idle(http::ClientConnection& idle) {
@@ -466,13 +469,13 @@ void WorkerCluster::on_connection_idle(http::ClientConnection& idle) {
 
 void WorkerCluster::on_connection_gone(http::ClientConnection& connection) {
     Endpoint& endpoint = *static_cast<PooledConnection&>(connection).endpoint;
-    given_up_.erase(&connection);
+    canceled_.erase(&connection);
     unlink(static_cast<PooledConnection&>(connection));
     --endpoint.connections;
     --open_;
-    if (!static_cast<PooledConnection&>(connection).answered) --unanswered_;
-    cells_.connections->add(-1);
-    // Not from within the end of another exchange's connection.
+    if (!static_cast<PooledConnection&>(connection).has_responded) --awaiting_first_response_;
+    metrics_.connections->add(-1);
+    // Waiters must not start from within the teardown of another exchange's connection.
     if (waiting_count_ != 0) [[unlikely]]
         loop_.schedule(*this, Duration(0));
 }

@@ -1,14 +1,14 @@
 // A cluster's HTTP/2 connections: which one a request takes, and how they count against max_connections.
 //
-// The connections of tied clients have max_connections places of their own. Any client can tie itself, so
-// with common places one hanging request could keep all other clients from their shared connection.
+// The connections of tied clients have their own max_connections slots. Any client can tie itself, so with
+// common slots one hanging request could keep all other clients from their shared connection.
 #include "base/http2/client_connection.h"
 #include "filters/policy/http2_pool.h"
 #include "proxy/upstream/upstream.h"
 
 namespace outrider::proxy {
 
-// It is in its endpoint's list from its start until it closes.
+// A connection is in its endpoint's list from its start until it closes.
 class Http2Upstream final : public http2::ClientConnection {
   public:
     Http2Upstream(WorkerCluster& cluster, const Ref<Endpoint>& endpoint, Downstream* client,
@@ -37,17 +37,17 @@ class Http2Upstream final : public http2::ClientConnection {
         if (load().spent()) retire();
         if (cluster_->waiting() != 0) cluster_->release_soon();
     }
-    // The last stream may last for hours, so a shared connection gives its place back when it retires. A tied
-    // connection keeps its place until it is gone, because its client can retire it at will.
+    // The last stream may last for hours, so a shared connection releases its slot when it retires. A tied
+    // connection keeps its slot until it is gone, because its client can retire it at will.
     void on_retired() override {
-        if (!client_) cluster_->free_http2_place(nullptr);
+        if (!client_) cluster_->release_http2_slot(nullptr);
     }
     void on_gone() override {
-        if (client_) cluster_->free_http2_place(client_.get());
+        if (client_) cluster_->release_http2_slot(client_.get());
         std::erase(endpoint_->http2, this);
         link_.leave_list();
         --endpoint_->connections;
-        cluster_->cells().connections->add(-1);
+        cluster_->metrics().connections->add(-1);
     }
 
     const Ref<WorkerCluster> cluster_;
@@ -95,11 +95,11 @@ Endpoint* WorkerCluster::tied_http2_endpoint(Downstream& client, const Endpoint*
     return nullptr;
 }
 
-// Returns true if the request can have a stream, or a place for a new connection. `any`: the request may go
+// Returns true if the request can have a stream, or a slot for a new connection. If `any`, the request may go
 // to another endpoint than `endpoint`.
 bool WorkerCluster::find_stream(Ref<Endpoint>& endpoint, Downstream* client, bool any) {
     const Downstream* const owner = http2_owner(client);
-    if (http2_places(owner) < connections_max_) return true;
+    if (http2_slots(owner) < connections_max_) return true;
     const auto has_stream = [owner](const Endpoint& e) {
         return choose_http2(e, owner, false).best() != nullptr;
     };
@@ -109,7 +109,7 @@ bool WorkerCluster::find_stream(Ref<Endpoint>& endpoint, Downstream* client, boo
         endpoint->idle.back()->abandon();
         return true;
     }
-    // A connection that is shared may never become idle, so to wait for its place could take hours.
+    // A shared connection may never become idle, so waiting for its slot could take hours.
     for (const Ref<Endpoint>& other : list_) {
         if (!any || !is_usable(*other) || !has_stream(*other)) continue;
         endpoint = other;
@@ -139,11 +139,11 @@ http::ClientStream& WorkerCluster::begin_http2(const Ref<Endpoint>& endpoint, ht
         connection = choice.best();
         if (connection == nullptr) break;
         const bool idle = connection->ready() && connection->requests() == 0;
-        if (choice.replace() && (idle || http2_places(owner) < connections_max_)) {
+        if (choice.replace() && (idle || http2_slots(owner) < connections_max_)) {
             std::exchange(connection, nullptr)->retire();
             break;
         }
-        // An upstream that ends closes all its connections: the loop has yet to hear of it.
+        // An exiting upstream closes all its connections, and the loop may not have noticed yet.
         if (!idle || !options.sent_once || !connection->peer_gone(true)) break;
         connection->retire();
     }
@@ -159,15 +159,15 @@ Http2Upstream& WorkerCluster::open_http2(const Ref<Endpoint>& endpoint, Downstre
     auto* const connection = new Http2Upstream(*this, endpoint, owner, *http2_scratch_);
     endpoint->http2.push_back(connection);
     ++endpoint->connections;
-    ++http2_places(owner);
-    cells_.connections->add(1);
+    ++http2_slots(owner);
+    metrics_.connections->add(1);
     connection->open(endpoint->address.address, endpoint->address.tls, connect_timeout,
                      settings_.idle_timeout);
     return *connection;
 }
 
-void WorkerCluster::free_http2_place(const Downstream* owner) {
-    --http2_places(owner);
+void WorkerCluster::release_http2_slot(const Downstream* owner) {
+    --http2_slots(owner);
     if (waiting_count_ != 0) release_soon();
 }
 

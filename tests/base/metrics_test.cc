@@ -303,7 +303,7 @@ TEST(Registry, IsReadWhileEveryShardCounts) {
     EXPECT_THAT(text, HasSubstr("outrider_c_seconds_count 40000\n"));
 }
 
-TEST(Negotiate, AnswersOpenMetricsOnlyToThoseWhoNameIt) {
+TEST(Negotiate, SelectsOpenMetricsOnlyToThoseWhoNameIt) {
     const auto chosen = [](std::string_view accept) { return negotiate(accept).format; };
     EXPECT_EQ(chosen(""), kText);
     EXPECT_EQ(chosen("*/*"), kText);

@@ -21,13 +21,13 @@ SpinPolicy::Turn nothing(std::size_t awaited) {
 SpinPolicy::Turn events(std::size_t awaited) {
     return {.events = true, .awaited = awaited};
 }
-SpinPolicy::Turn answer(std::size_t awaited) {
-    return {.events = true, .awaited = awaited, .answered = true};
+SpinPolicy::Turn response_event(std::size_t awaited) {
+    return {.events = true, .awaited = awaited, .completed = true};
 }
 
 void check(Duration most, const std::vector<Row>& rows) {
     SpinPolicy policy;
-    policy.set_most(most);
+    policy.set_duration_max(most);
     for (const Row& row : rows) {
         EXPECT_EQ(policy.polls(Instant(1h) + row.at, row.turn), row.polls)
             << "at " << row.at.count() << " ns";
@@ -37,7 +37,7 @@ void check(Duration most, const std::vector<Row>& rows) {
 TEST(SpinPolicy, SleepsByDefault) {
     SpinPolicy policy;
     EXPECT_FALSE(policy.on());
-    EXPECT_FALSE(policy.polls(Instant(1h), answer(1)));
+    EXPECT_FALSE(policy.polls(Instant(1h), response_event(1)));
 }
 
 TEST(SpinPolicy, PollsFromTheLastEventUntilItsTimeIsSpent) {
@@ -48,7 +48,7 @@ TEST(SpinPolicy, PollsFromTheLastEventUntilItsTimeIsSpent) {
                  {60us, nothing(1), false}});
 }
 
-TEST(SpinPolicy, EachEventBeginsAnew) {
+TEST(SpinPolicy, EachEventRestartsPolling) {
     check(50us, {{0us, events(1), true},
                  {40us, events(1), true},
                  {80us, nothing(1), true},
@@ -63,17 +63,17 @@ TEST(SpinPolicy, SleepsWhenNothingIsExpected) {
                  {1us, nothing(0), false},
                  {2us, events(1), true},
                  {3us, events(0), false},
-                 // Only an event begins it anew.
+                 // Only an event restarts polling.
                  {4us, nothing(1), false}});
 }
 
-TEST(SpinPolicy, BehindTheLastAnswerTheNextRequestIsExpected) {
+TEST(SpinPolicy, BehindTheLastResponseTheNextRequestIsExpected) {
     check(50us, {{0us, events(1), true},
-                 {20us, answer(0), true},
+                 {20us, response_event(0), true},
                  {69us, nothing(0), true},
                  {70us, nothing(0), false},
-                 {80us, answer(0), true},
-                 {90us, events(0), false},  // something else happened: nobody is about to ask again
+                 {80us, response_event(0), true},
+                 {90us, events(0), false},  // no request is expected now
                  {91us, nothing(0), false}});
 }
 
@@ -86,11 +86,11 @@ TEST(SpinPolicy, WhatATurnTakesDoesNotCount) {
 
 TEST(SpinPolicy, ChangedWhileItRuns) {
     SpinPolicy policy;
-    policy.set_most(50us);
+    policy.set_duration_max(50us);
     EXPECT_TRUE(policy.polls(Instant(1h), events(1)));
-    policy.set_most(10us);
+    policy.set_duration_max(10us);
     EXPECT_FALSE(policy.polls(Instant(1h) + 20us, nothing(1)));
-    policy.set_most(0us);
+    policy.set_duration_max(0us);
     EXPECT_FALSE(policy.polls(Instant(1h) + 21us, events(1)));
 }
 

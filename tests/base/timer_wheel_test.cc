@@ -87,7 +87,7 @@ TEST(TimerWheel, SaysWhenItWantsToBeWoken) {
     EXPECT_EQ(*wheel.next_wakeup(), t0 + 20ms);
 }
 
-// Against a plain list, over months of virtual time: nobody early, nobody late, nobody forgotten.
+// Compares with a plain list over months of virtual time: no timer is early, late or lost.
 TEST(TimerWheel, AgreesWithAListUnderRandomUse) {
     for (unsigned seed = 1; seed <= 20; ++seed) {
         std::mt19937_64 random(seed);

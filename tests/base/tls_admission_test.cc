@@ -40,7 +40,7 @@ TEST_F(TlsAdmission, AfterTwoMillisecondsTheRestWaitsAndBegunOnesGoFirst) {
     EXPECT_FALSE(admission.enter(all[0].ticket, turn, now));
     EXPECT_EQ(next(), nullptr);
     ++turn;
-    EXPECT_FALSE(arrive()) << "nobody overtakes";
+    EXPECT_FALSE(arrive()) << "a new handshake cannot jump the queue";
     EXPECT_EQ(next(), &all[0]);
     admission.spent(1s);
     EXPECT_EQ(next(), nullptr);

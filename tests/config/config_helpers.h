@@ -1,4 +1,4 @@
-// Shared by the tests of config/: parsing without a real environment, diagnostics as text, and tables of them.
+// Helps the tests of config/ to parse without a real environment, and to compare diagnostics as text.
 #pragma once
 
 #include <map>

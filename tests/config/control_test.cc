@@ -30,8 +30,8 @@ TEST(ControlFile, TheSmallestIsOneNode) {
     EXPECT_EQ(control.election_timeout, 500ms);
     EXPECT_EQ(control.history, 1h);
     EXPECT_FALSE(loaded.settings->admin_listen);
-    ASSERT_EQ(control.founders().size(), 1U);
-    EXPECT_EQ(control.founders().begin()->first, "host");
+    ASSERT_EQ(control.initial_members().size(), 1U);
+    EXPECT_EQ(control.initial_members().begin()->first, "host");
 }
 
 TEST(ControlFile, HasPeersByName) {

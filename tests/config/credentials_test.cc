@@ -40,14 +40,14 @@ TEST(Credentials, CallersAreToldApartByNamesToo) {
     for (const char* name :
          {"Authorization", "Cookie", "X-Forwarded-User", "Remote-User", "X-Auth-Request-Email",
           "X-Consumer-Id", "X-Goog-Authenticated-User-Email", "X-Tenant-Id", "X.Tenant.Id", "Remote~User"}) {
-        EXPECT_TRUE(tells_callers_apart(name)) << name;
-        EXPECT_FALSE(changes_each_time(name)) << name;
+        EXPECT_TRUE(identifies_caller(name)) << name;
+        EXPECT_FALSE(varies_per_request(name)) << name;
     }
     for (const char* name : {"User-Agent", "Accept", "X-Forwarded-For", "X-Request-Id"})
-        EXPECT_FALSE(tells_callers_apart(name)) << name;
+        EXPECT_FALSE(identifies_caller(name)) << name;
     for (const char* name :
          {"Signature", "Signature-Input", "X-Hub-Signature-256", "X-CSRF-Token", "X-XSRF-Token", "X-Nonce"})
-        EXPECT_TRUE(changes_each_time(name)) << name;
+        EXPECT_TRUE(varies_per_request(name)) << name;
 }
 
 }  // namespace

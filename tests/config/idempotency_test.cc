@@ -168,7 +168,7 @@ TEST(ConfigIdempotency, Values) {
             "f.toml:9:15: route[1].idempotency.store: missing; it is required (store = \"local\""}});
 }
 
-TEST(ConfigIdempotency, EverySettingThatGivesUpAPartOfThePromiseIsPointedOut) {
+TEST(ConfigIdempotency, EverySettingThatWeakensTheGuaranteeIsPointedOut) {
     check(keyed,
           {
               {"on_unknown = \"reexecute\"",
@@ -464,7 +464,7 @@ TEST(ConfigStore, TwoLogsNeedTwoDirectories) {
                 ElementsAre(HasSubstr("is not used by any"), HasSubstr("is not used by any")));
 }
 
-TEST(ConfigStore, HoldsAtLeastFourAnswers) {
+TEST(ConfigStore, HoldsAtLeastFourResponses) {
     const auto file = [](const char* max_response, const std::string& store) {
         return file_with_route(
                    "name = \"pay\"\ncluster = \"app\"\nidempotency = { store = \"s\", max_response = \"" +

@@ -289,7 +289,7 @@ TEST(ConfigLoadAtScale, ThousandsOfMisspeltNamesTakeNoTime) {
     EXPECT_LT(took.count(), 20) << "it took minutes; a fraction of a second is usual";
 }
 
-// Each route is compared with all before it, each of its headers with each of theirs: half a minute, if all were.
+// Comparing every header of every route with those of all earlier routes would take half a minute.
 TEST(ConfigLoadAtScale, RoutesThatAreNeverTakenAreLookedForWithinABound) {
     std::string headers;
     for (int i = 0; i < 13; ++i)
@@ -375,21 +375,21 @@ TEST(ConfigLoadFile, TheExampleIsValidWithoutAWarning) {
     EXPECT_THAT(lines_of(result), IsEmpty());
 }
 
-// Every prefix of a file, and every file with one byte garbled, parses to an answer.
+// Every prefix of a file, and every file with one byte garbled, yields settings or errors.
 TEST(ConfigLoad, TruncatedAndGarbledFilesNeverCrash) {
     const std::string whole = *read_file(std::string(OUTRIDER_EXAMPLES) + "/sidecar.toml");
     ASSERT_FALSE(whole.empty());
-    const auto answers = [](const std::string& text) {
+    const auto check_parse = [](const std::string& text) {
         const LoadResult result = parse_text(text);
         EXPECT_TRUE(result.settings || !result.diagnostics.empty());
     };
     for (std::size_t n = 0; n < whole.size(); n += 3)
-        answers(whole.substr(0, n));
+        check_parse(whole.substr(0, n));
     constexpr std::string_view kGarbage = "\"'[]{}=.,#\n\\$ \xff";
     for (std::size_t n = 0; n < whole.size(); n += 2) {
         std::string garbled = whole;
         garbled[n] = kGarbage[(n / 2) % kGarbage.size()];
-        answers(garbled);
+        check_parse(garbled);
     }
 }
 

@@ -29,7 +29,7 @@ std::string with_cluster(std::string_view lines) {
 std::string checking(std::string_view keys) {
     return with_cluster("health = { " + std::string(keys) + " }");
 }
-std::string answering(std::string_view lines) {
+std::string responding(std::string_view lines) {
     return "[[listener]]\nname = \"in\"\nlisten = \"127.0.0.1:0\"\n[[route]]\nlistener = \"in\"\nrespond = "
            "{}\n" +
            std::string(lines) + "\n";
@@ -311,7 +311,7 @@ TEST(ConfigPolicies, ContradictionsOnARoute) {
 }
 
 TEST(ConfigPolicies, WhatAClusterIsNeededForIsRefusedWithoutOne) {
-    check(answering,
+    check(responding,
           {{"retry = {}", "route[1].retry: repeats requests to a cluster; this route has no cluster"},
            {"hedge = { after = \"p95\" }", "route[1].hedge: repeats requests to a cluster"},
            {"concurrency = {}", "route[1].concurrency: limits requests to a cluster"},
@@ -357,7 +357,7 @@ TEST(ConfigPolicies, ContradictionsOnACluster) {
                     "cluster[1].limits.hold: route 'route-1' ends the request earlier, after 1m (timeout)")));
 }
 
-// A value that is wrong keeps its default, which nobody wrote: nothing is held against it.
+// An invalid value keeps its default. The user did not write that default, so no check uses it.
 TEST(ConfigPolicies, AWrongValueIsNoContradictionAsWell) {
     check(forwarding, {{"timeout = \"1x\"\nretry = { per_try_timeout = \"10m\" }", "timeout: '1x'"},
                        {"retry = { backoff = { base = \"1x\", max = \"1ms\" } }", "backoff.base: '1x'"},

@@ -49,7 +49,7 @@ TEST(PrefixHolds, ForWholeSegments) {
         {"/pay", "/PAY", false},
     };
     for (const Row& row : rows) {
-        EXPECT_EQ(prefix_holds(row.prefix, row.path), row.holds) << row.prefix << " " << row.path;
+        EXPECT_EQ(prefix_matches(row.prefix, row.path), row.holds) << row.prefix << " " << row.path;
     }
 }
 
@@ -89,7 +89,7 @@ TEST(Hides, WhenTheEarlierTakesEverythingTheLaterTakes) {
         {"another value", headers({{"X-A", "1"}}), headers({{"X-A", "2"}}), false},
     };
     for (const Row& row : rows)
-        EXPECT_EQ(hides(row.earlier, row.later), row.hidden) << row.what;
+        EXPECT_EQ(shadows(row.earlier, row.later), row.hidden) << row.what;
 }
 
 const char* const kListeners = R"([[listener]]
@@ -121,7 +121,7 @@ respond = {}
                             "comes first and matches all its requests"));
 }
 
-TEST(ConfigWarnings, WhatNobodyUsesIsNamed) {
+TEST(ConfigWarnings, UnusedEntriesAreNamed) {
     const LoadResult result = parse_text(std::string(kListeners) + R"([[route]]
 listener = "in"
 cluster = "a"

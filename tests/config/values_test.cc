@@ -156,13 +156,13 @@ TEST(ConfigValues, OfARoutesTarget) {
             "there is no cluster named 'shadow'; add a [[cluster]] with that name"}});
 }
 
-std::string answering(std::string_view lines) {
+std::string responding(std::string_view lines) {
     return "[[listener]]\nname = \"in\"\nlisten = \"127.0.0.1:0\"\n[[route]]\nlistener = \"in\"\n" +
            std::string(lines) + "\n";
 }
 
-TEST(ConfigValues, OfARouteThatAnswersItself) {
-    check(answering,
+TEST(ConfigValues, OfARouteWithADirectResponse) {
+    check(responding,
           {{"respond = {}", ""},
            {"respond = { status = 204 }", ""},
            {"respond = { status = 204, body = \"x\" }", "a response with status 204 has no body"},

@@ -1,4 +1,4 @@
-# What README, ARCHITECTURE and docs/ say, held against the tree and the binary. (docs/configuration.md: tests/config.)
+# Checks README, ARCHITECTURE and docs/ against the tree and the binary. tests/config checks docs/configuration.md.
 if(PYTHON3)
   add_test(NAME docs COMMAND ${PYTHON3} -B ${CMAKE_CURRENT_SOURCE_DIR}/docs.py ${CMAKE_SOURCE_DIR} $<TARGET_FILE:outrider>)
   add_test(NAME docs_selftest COMMAND ${PYTHON3} -B ${CMAKE_CURRENT_SOURCE_DIR}/docs_selftest.py)

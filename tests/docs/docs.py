@@ -7,10 +7,10 @@ Rules:
   link        a relative link leads to a file, its #anchor to a heading
   file        a file or folder named in code in README.md or ARCHITECTURE.md exists
   name        a `Class::member` of ARCHITECTURE.md exists in the sources
-  toml        a TOML block is a whole configuration that `outrider validate` takes; so is the one in the manifests
-  admin       the admin paths of docs/operations.md are those of proxy/admin/admin.cc, with their methods
-  subcommand  `outrider NAME --option` is in the binary's --help
-  error       a Proxy-Status error is one of proxy/request/problem.cc
+  toml        a TOML block is a whole configuration that `outrider validate` takes; so is the one in the
+  manifests admin       the admin paths of docs/operations.md are those of proxy/admin/admin.cc, with their
+  methods subcommand  `outrider NAME --option` is in the binary's --help error       a Proxy-Status error is
+  one of proxy/request/problem.cc
 """
 
 import os
@@ -64,7 +64,8 @@ def tree(root: str) -> Iterator[str]:
 
 
 def documents(root: str) -> List[str]:
-    return [path for path in tree(root) if path.endswith(".md") and (path in NAMED_FILES or path.startswith("docs/"))]
+    return [path for path in tree(root)
+            if path.endswith(".md") and (path in NAMED_FILES or path.startswith("docs/"))]
 
 
 def split(text: str) -> Tuple[str, List[Block]]:
@@ -140,7 +141,8 @@ def check_names(root: str, path: str) -> Iterator[Violation]:
             names = [n for n in member.group(1).split("::") if n] + [member.group(2)]
             wanted = [re.compile(rf"\b{name}\b") for name in names[-2:]]
             if not any(all(w.search(text) for w in wanted) for text in texts):
-                yield Violation(path, at(prose, match.start()), "name", f"{member.group()} is not in the sources")
+                yield Violation(path, at(prose, match.start()), "name",
+                                f"{member.group()} is not in the sources")
 
 
 def configurations(root: str) -> Iterator[Tuple[str, int, str]]:
@@ -166,15 +168,17 @@ def check_toml(root: str, outrider: str) -> Iterator[Violation]:
         with tempfile.NamedTemporaryFile("w", suffix=".toml", encoding="utf-8") as file:
             file.write(text)
             file.flush()
-            run = subprocess.run([outrider, "validate", "-c", file.name], capture_output=True, text=True, check=False,
-                                 timeout=30, env={**os.environ, "OUTRIDER_KEY": "k" * 32})
+            run = subprocess.run([outrider, "validate", "-c", file.name], capture_output=True, text=True,
+                                 check=False, timeout=30, env={**os.environ, "OUTRIDER_KEY": "k" * 32})
             output = (run.stdout + run.stderr).replace(file.name, "block").strip()
         # The certificates that a page names are on the reader's machine.
-        output = output.removesuffix("\nblock: warning: tls: the certificate file cannot be read: no such file or directory")
+        output = output.removesuffix(
+            "\nblock: warning: tls: the certificate file cannot be read: no such file or directory")
         if run.returncode != 0 or output != "OK":
             yield Violation(path, line, "toml", output)
     if found < 3:
-        yield Violation("README.md", 1, "toml", f"only {found} configurations were found: is this test blind?")
+        yield Violation("README.md", 1, "toml",
+                        f"only {found} configurations were found: is this test blind?")
 
 
 def check_admin(root: str) -> Iterator[Violation]:
@@ -183,14 +187,14 @@ def check_admin(root: str) -> Iterator[Violation]:
     if not served:
         yield Violation("proxy/admin/admin.cc", 1, "admin", "the table of pages is not found")
     text = read(root, ADMIN_REFERENCE)
-    told: Dict[str, str] = {}
+    observed: Dict[str, str] = {}
     for match in re.finditer(r"^\| `(/[\w/{}]*)` \| (GET|POST) \|", text, re.M):
-        told[match.group(1)] = match.group(2)
+        observed[match.group(1)] = match.group(2)
         if served.get(match.group(1)) != match.group(2):
             yield Violation(ADMIN_REFERENCE, at(text, match.start()), "admin",
                             f"{match.group(2)} {match.group(1)} is not in proxy/admin/admin.cc")
     for path, method in served.items():
-        if path not in told:
+        if path not in observed:
             yield Violation(ADMIN_REFERENCE, 1, "admin", f"{method} {path} is not in the table")
     for document in documents(root):
         if document == "docs/http.md":  # speaks of requests, not of the admin interface
@@ -198,7 +202,8 @@ def check_admin(root: str) -> Iterator[Violation]:
         text = read(root, document)
         for match in re.finditer(r"`(GET|POST) (/[\w/]+)", text):
             if served.get(match.group(2)) != match.group(1):
-                yield Violation(document, at(text, match.start()), "admin", f"{match.group(1)} {match.group(2)} does not exist")
+                yield Violation(document, at(text, match.start()), "admin",
+                                f"{match.group(1)} {match.group(2)} does not exist")
 
 
 def commands_of(text: str) -> Iterator[Tuple[int, List[str]]]:
@@ -213,13 +218,15 @@ def commands_of(text: str) -> Iterator[Tuple[int, List[str]]]:
             if match:
                 yield block.line + number, match.group(1).split()
     for match in re.finditer(r'\["outrider"((?:, *"[^"]*")*)\]|^Exec\w+=\S*/outrider +(.*)$', text, re.M):
-        words = re.findall(r'"([^"]*)"', match.group(1)) if match.group(1) is not None else match.group(2).split()
+        words = re.findall(r'"([^"]*)"',
+                           match.group(1)) if match.group(1) is not None else match.group(2).split()
         yield at(text, match.start()), words
 
 
 def check_subcommands(root: str, outrider: str) -> Iterator[Violation]:
     def help_of(*words: str) -> str:
-        return subprocess.run([outrider, *words, "--help"], capture_output=True, text=True, check=False, timeout=30).stdout
+        return subprocess.run([outrider, *words, "--help"], capture_output=True, text=True, check=False,
+                              timeout=30).stdout
 
     def commands_in(text: str) -> Set[str]:
         at_commands = text.find("Subcommands:")
@@ -248,7 +255,8 @@ def check_subcommands(root: str, outrider: str) -> Iterator[Violation]:
                     continue
                 option = re.match(r"--?[a-z][a-z-]*", word)
                 if option and not re.search(rf"(?<![\w-]){option.group()}\b", text):
-                    yield Violation(path, line, "subcommand", f"outrider {' '.join(command)} has no {option.group()}")
+                    yield Violation(path, line, "subcommand",
+                                    f"outrider {' '.join(command)} has no {option.group()}")
 
 
 def check_errors(root: str) -> Iterator[Violation]:
@@ -257,7 +265,8 @@ def check_errors(root: str) -> Iterator[Violation]:
         text = read(root, path)
         for match in re.finditer(r"[`=]((?:connection|http|destination|dns|proxy|tls)_[a-z_]+)", text):
             if f'"{match.group(1)}"' not in table:
-                yield Violation(path, at(text, match.start()), "error", f"{match.group(1)} is not in proxy/request/problem.cc")
+                yield Violation(path, at(text, match.start()), "error",
+                                f"{match.group(1)} is not in proxy/request/problem.cc")
 
 
 def check(root: str, outrider: str) -> List[Violation]:

@@ -23,18 +23,18 @@ esac
 """
 
 TREE = {
-    "README.md": "# A\n[b](docs/http.md#what-is-it)\n`scripts/demo` `base/` `x.cc` `outrider ready --timeout 1s` `POST /drain`\n"
-                 "```toml\na = 1\n```\n```\noutrider run -c f.toml\noutrider ctl --endpoints x kv a --limit 1\noutrider ctl: no\nscripts/demo\n```\n",
-    "ARCHITECTURE.md": "# B\n`Thing::go` in `base/x.cc`\n",
+    "README.md": "# A\n[b](docs/http.md#what-is-it)\n"
+    "`scripts/demo` `base/` `x.cc` `outrider ready --timeout 1s` `POST /drain`\n"
+    "```toml\na = 1\n```\n```\noutrider run -c f.toml\noutrider ctl --endpoints x kv a --limit 1\n"
+    "outrider ctl: no\nscripts/demo\n```\n", "ARCHITECTURE.md": "# B\n`Thing::go` in `base/x.cc`\n",
     "docs/http.md": "# What is it?\n`connection_refused`\n```toml\nb = 1\n```\n",
     "docs/operations.md": "# C\n| `/ready` | GET | x |\n| `/drain` | POST | y |\n",
-    "deploy/pod.yaml": "data:\n  s.toml: |\n    c = 1\n\n    d = 1\nkind: x\nexec: [\"outrider\", \"ready\", \"--timeout\", \"1s\"]\n",
+    "deploy/pod.yaml": "data:\n  s.toml: |\n"
+    "    c = 1\n\n    d = 1\nkind: x\nexec: [\"outrider\", \"ready\", \"--timeout\", \"1s\"]\n",
     "deploy/o.service": "ExecStart=/usr/local/bin/outrider run -c /etc/f.toml\n",
     "proxy/admin/admin.cc": '{"/ready", "GET", "x", true},\n{"/drain", "POST", "y", false},\n',
     "proxy/request/problem.cc": 'return {502, "connection_refused", "x"};\n',
-    "base/x.cc": "void Thing::go() {}\n",
-    "scripts/demo": "\n",
-    "outrider": FAKE,
+    "base/x.cc": "void Thing::go() {}\n", "scripts/demo": "\n", "outrider": FAKE,
 }
 
 

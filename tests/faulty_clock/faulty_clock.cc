@@ -1,11 +1,14 @@
-// A clock that is wrong, under a real process: LD_PRELOAD=libfaulty_clock.so. integration/harness/faulty_clock.py drives it.
+// A clock that is wrong, under a real process: LD_PRELOAD=libfaulty_clock.so.
+// integration/harness/faulty_clock.py drives it.
 //
-// It stands between the process and the reading of clocks, and nowhere else: what the kernel times (epoll_wait, sleeps) takes as
-// long as it does. (Debian's libfaketime also rewrites sleeps and timed waits, some of which then fail when its time is changed.)
+// It stands between the process and the reading of clocks, and nowhere else: what the kernel times
+// (epoll_wait, sleeps) takes as long as it does. (Debian's libfaketime also rewrites sleeps and timed waits,
+// some of which then fail when its time is changed.)
 //
 // Invariants
 //   * The wall clock is the machine's and `wall_offset_nanos`: it jumps when that is written.
-//   * The monotonic clocks (CLOCK_BOOTTIME, too) are the machine's when the library is loaded, and runs from there at the rate that was set then.
+//   * The monotonic clocks (CLOCK_BOOTTIME, too) are the machine's when the library is loaded, and runs from
+//   there at the rate that was set then.
 //     It never goes back.
 //
 // FAULTY_CLOCK_CONTROL names a file of struct Control, mapped by both sides.

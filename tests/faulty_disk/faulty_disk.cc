@@ -1,17 +1,20 @@
-// A disk that fails when it is told to, under a real process: LD_PRELOAD=libfaulty_disk.so. integration/harness/faulty_disk.py drives it and
-// carries out power losses.
+// A disk that fails when it is told to, under a real process: LD_PRELOAD=libfaulty_disk.so.
+// integration/harness/faulty_disk.py drives it and carries out power losses.
 //
-// What the process does to files below FAULTY_DISK_ROOT goes to the real file system and, in order, into a journal
-// (FAULTY_DISK_JOURNAL). From it is known at any time what has been synced and what has not, so that after kill -9 a power loss can be
-// made up: the directory is written anew from what was durable, and from as much of the rest as chance decides.
+// What the process does to files below FAULTY_DISK_ROOT goes to the real file system and, in order, into a
+// journal (FAULTY_DISK_JOURNAL). From it is known at any time what has been synced and what has not, so that
+// after kill -9 a power loss can be made up: the directory is rewritten from what was durable, and from as
+// much of the rest as chance decides.
 //
 // Invariants
-//   * An operation is in the journal only after it was done, a sync's end only after the real sync has succeeded. A process
+//   * An operation is in the journal only after it was done, a sync's end only after the real sync has
+//   succeeded. A process
 //     that is killed in between leaves less in the journal than it did, never more.
 //   * A sync covers what is in the journal before its beginning.
 //   * What the journal cannot follow ends the process: nothing is passed over in silence.
 //
-// FAULTY_DISK_CONTROL names a file of struct Control, mapped by both sides: errors begin and end at once, without a restart.
+// FAULTY_DISK_CONTROL names a file of struct Control, mapped by both sides: errors begin and end at once,
+// without a restart.
 #include <algorithm>
 #include <array>
 #include <atomic>
@@ -63,7 +66,7 @@ Function* real(const char* name) {
     return reinterpret_cast<Function*>(::dlsym(RTLD_NEXT, name));
 }
 
-[[noreturn]] void give_up(const char* why) {
+[[noreturn]] void die(const char* why) {
     std::fprintf(stderr, "faulty_disk: %s\n", why);
     std::abort();
 }
@@ -79,7 +82,7 @@ class Disk {
         journal_ = open(journal, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
         const int fd = open(control, O_RDWR | O_CLOEXEC);
         void* const mapped = ::mmap(nullptr, sizeof(Control), PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
-        if (journal_ < 0 || mapped == MAP_FAILED) give_up("cannot open the journal or the control file");
+        if (journal_ < 0 || mapped == MAP_FAILED) die("cannot open the journal or the control file");
         control_ = static_cast<Control*>(mapped);
         root_ = root;
     }
@@ -94,7 +97,7 @@ class Disk {
                ours_[static_cast<std::size_t>(fd)];
     }
     void follow(int fd) {
-        if (static_cast<std::size_t>(fd) >= kDescriptorsMax) give_up("too many descriptors");
+        if (static_cast<std::size_t>(fd) >= kDescriptorsMax) die("too many descriptors");
         ours_[static_cast<std::size_t>(fd)] = true;
     }
     void forget(int fd) {
@@ -114,7 +117,7 @@ class Disk {
         const std::lock_guard lock(mutex_);
         const auto write = real<ssize_t(int, const void*, std::size_t)>("write");
         if (write(journal_, record.data(), record.size()) != static_cast<ssize_t>(record.size()))
-            give_up("cannot write the journal");
+            die("cannot write the journal");
     }
 
     // How much of a write of so many bytes the disk takes; 0: it is full.
@@ -186,7 +189,7 @@ int open_file(const char* name, const char* path, int flags, mode_t mode) {
 ssize_t write_pieces(const char* name, int fd, const iovec* pieces, int count, off_t offset) {
     const auto write = real<ssize_t(int, const iovec*, int, off_t)>(name);
     if (!disk().covers(fd)) return write(fd, pieces, count, offset);
-    if (count > kPiecesMax) give_up("too many pieces");
+    if (count > kPiecesMax) die("too many pieces");
     std::size_t all = 0;
     for (int i = 0; i < count; ++i)
         all += pieces[i].iov_len;
@@ -218,7 +221,7 @@ int truncate_file(const char* name, int fd, off_t size) {
 }
 
 void refuse(int fd, const char* what) {
-    if (disk().covers(fd)) give_up(what);
+    if (disk().covers(fd)) die(what);
 }
 
 }  // namespace

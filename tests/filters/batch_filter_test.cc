@@ -1,5 +1,5 @@
-// Which requests may be a part of a batch, and which of them may share a call. When a call leaves is batch_test.cc's, what it
-// looks like batch_format_test.cc's.
+// Tests which requests are batchable, and which may share a call. batch_test.cc tests when a call is sent,
+// and batch_format_test.cc its body.
 #include "tests/filters/filter_fixture.h"
 
 namespace outrider::filters::batch_filter_test {
@@ -55,7 +55,7 @@ TEST_F(BatchFilter, GoesOnWithoutTheTable) {
     EXPECT_FALSE(gathers(post()));
 }
 
-TEST_F(BatchFilter, AKeyThatNobodyHereKeepsIsForTheApplication) {
+TEST_F(BatchFilter, AKeyThatTheRouteDoesNotStoreIsForTheApplication) {
     EXPECT_FALSE(gathers(post("Idempotency-Key: \"1\"\r\n")));
     one_.route.idempotency = config::IdempotencySettings{};
     one_.route.idempotency->header = "X-Once";
@@ -91,7 +91,7 @@ TEST_F(BatchFilter, OnlyWhatIsPassedOnAlikeSharesACall) {
             "POST /orders HTTP/1.1\r\nHost: i\r\nContent-Length: 2\r\nContent-Type: application/json\r\n",
             false},
            {"another user", post("Authorization: a\r\n"), post("Authorization: b\r\n"), false},
-           {"a user and nobody", post("Authorization: a\r\n"), post(), false},
+           {"a user and anonymous", post("Authorization: a\r\n"), post(), false},
            {"another session", post("Cookie: a=1\r\n"), post("Cookie: a=2\r\n"), false},
            {"any field", post("X-Tenant: 1\r\n"), post("X-Tenant: 2\r\n"), false},
            {"names in any case", post("X-Tenant: 1\r\n"), post("x-tenant: 1\r\n"), true},

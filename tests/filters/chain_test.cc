@@ -13,8 +13,8 @@ using config::RouteSettings;
 
 TEST(Chain, APlainRouteConcernsTheFiltersThatEveryExchangeNeeds) {
     const Chain chain;
-    EXPECT_EQ(std::popcount(chain.concerned({})), 3) << "id, forwarding, deadline";
-    EXPECT_EQ(chain.concerned({}) & 1, 1u) << "the id is the outermost";
+    EXPECT_EQ(std::popcount(chain.filters_for({})), 3) << "id, forwarding, deadline";
+    EXPECT_EQ(chain.filters_for({}) & 1, 1u) << "the id is the outermost";
 }
 
 TEST(Chain, EachFeatureConcernsOneFilterMore) {
@@ -29,11 +29,11 @@ TEST(Chain, EachFeatureConcernsOneFilterMore) {
         [](RouteSettings& r) { r.request_headers.remove.emplace_back("Server"); },
     };
     const Chain chain;
-    FilterSet all = chain.concerned({});
+    FilterSet all = chain.filters_for({});
     for (const auto& feature : features) {
         RouteSettings route;
         feature(route);
-        const FilterSet more = chain.concerned(route) & ~chain.concerned({});
+        const FilterSet more = chain.filters_for(route) & ~chain.filters_for({});
         EXPECT_EQ(std::popcount(more), 1);
         EXPECT_EQ(all & more, 0u) << "its own";
         all |= more;
@@ -42,13 +42,13 @@ TEST(Chain, EachFeatureConcernsOneFilterMore) {
 
     RouteSettings route;
     route.redirect.emplace();
-    EXPECT_EQ(std::popcount(chain.concerned(route)), 4);
+    EXPECT_EQ(std::popcount(chain.filters_for(route)), 4);
     route = {};
     route.rewrite.host = "other";
-    EXPECT_EQ(std::popcount(chain.concerned(route)), 4);
+    EXPECT_EQ(std::popcount(chain.filters_for(route)), 4);
     route = {};
     route.response_headers.add.emplace_back("A", "b");
-    EXPECT_EQ(std::popcount(chain.concerned(route)), 4);
+    EXPECT_EQ(std::popcount(chain.filters_for(route)), 4);
 }
 
 }  // namespace

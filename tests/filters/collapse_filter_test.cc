@@ -92,7 +92,7 @@ TEST_F(CollapseFilter, AFieldThatIsNotPassedOnIsNotCompared) {
 TEST_F(CollapseFilter, WhatATrustedProxySaysOfTheTargetIsPartOfIt) {
     const std::string secure = get("X-Forwarded-Proto: https\r\n");
     const std::string tenant = get("X-Forwarded-Host: tenant\r\n");
-    EXPECT_EQ(key(secure), key(get())) << "nobody believes it";
+    EXPECT_EQ(key(secure), key(get())) << "the field is not trusted";
     EXPECT_EQ(key(tenant), key(get()));
     one_.listener.trust_forwarded = true;
     EXPECT_NE(key(secure), key(get())) << "one of them may be redirected to https";

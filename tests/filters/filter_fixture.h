@@ -1,4 +1,4 @@
-// One filter on one request, as the chain would call it: a parsed head, settings that the test changes, no loop.
+// Runs one filter on one request as the chain would, with a parsed head, mutable settings and no loop.
 #pragma once
 
 #include <memory>
@@ -23,7 +23,7 @@ class OneRequest {
     OneRequest() { route.timeout = std::chrono::seconds(15); }
 
     // `text`: a head with or without its empty line at the end.
-    Verdict ask(const Filter& filter, std::string text) {
+    FilterStatus ask(const Filter& filter, std::string text) {
         if (!text.ends_with("\r\n\r\n")) text += "\r\n\r\n";
         text_ = std::move(text);
         parser_ = std::make_unique<http::Http1Parser>(http::Http1Parser::Side::kRequest, limits_, scratch_);

@@ -1,4 +1,4 @@
-// Whose key it is: what the filter reads from the head and the route. What a key may look like is idempotency_key_test.cc's.
+// Tests how the filter scopes a key by the head and the route. key_test.cc tests the syntax of keys.
 #include "tests/filters/filter_fixture.h"
 
 namespace outrider::filters::idempotency_filter_test {
@@ -17,10 +17,10 @@ class IdempotencyFilter : public testing::Test {
 
     // The digest under which the key "1" is kept.
     std::string kept(const std::string& fields = "", const std::string& host = "h") {
-        const Verdict verdict =
+        const FilterStatus result =
             one_.ask(*filter_, "POST /pay HTTP/1.1\r\nHost: " + host +
                                    "\r\nContent-Length: 2\r\nIdempotency-Key: 1\r\n" + fields);
-        EXPECT_TRUE(std::holds_alternative<Continue>(verdict)) << fields;
+        EXPECT_TRUE(std::holds_alternative<Continue>(result)) << fields;
         return one_.context.key ? one_.context.key->names.key.hex() : "none";
     }
 

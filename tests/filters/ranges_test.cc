@@ -37,8 +37,8 @@ class RangesFilter : public testing::Test {
     }
     // The index of the cluster, or why there is none.
     std::string choice(const std::string& target, const std::string& fields = "") {
-        const Verdict verdict = one_.ask(*filter_, "GET " + target + " HTTP/1.1\r\nHost: h\r\n" + fields);
-        if (const auto* refuse = std::get_if<Refuse>(&verdict)) return std::string(refuse->detail);
+        const FilterStatus result = one_.ask(*filter_, "GET " + target + " HTTP/1.1\r\nHost: h\r\n" + fields);
+        if (const auto* refuse = std::get_if<Refuse>(&result)) return std::string(refuse->detail);
         return std::to_string(one_.context.choice);
     }
 

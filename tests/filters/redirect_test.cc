@@ -12,8 +12,8 @@ class Redirect : public testing::Test {
     config::RedirectSettings& to() { return *one_.route.redirect; }
 
     std::string location(const std::string& fields) {
-        const Verdict verdict = one_.ask(*filter_, "GET /x?q HTTP/1.1\r\n" + fields);
-        const auto* response = std::get_if<LocalResponse>(&verdict);
+        const FilterStatus result = one_.ask(*filter_, "GET /x?q HTTP/1.1\r\n" + fields);
+        const auto* response = std::get_if<LocalResponse>(&result);
         return response == nullptr ? "none" : std::string(response->location);
     }
 

@@ -2,10 +2,10 @@ if(NOT OUTRIDER_FUZZ)
   return()
 endif()
 # Every NAME_fuzz.cc here is a libFuzzer program; its seeds are the files of corpus/NAME.
-# Built by the preset `asan`, of clang: scripts/build asan fuzzers
+# The preset `asan` builds them with clang: scripts/build asan fuzzers
 file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*_fuzz.cc)
 set(layers outrider_leadership outrider_mesh outrider_swim outrider_node outrider_inject outrider_client outrider_rollout outrider_api outrider_http2 outrider_http1 outrider_config outrider_policy outrider_wal outrider_base)
-# libFuzzer is led by what they reach. No other target is: that would only cost time.
+# The coverage of these layers guides libFuzzer. Instrumenting other targets would only cost time.
 foreach(layer IN LISTS layers ITEMS outrider_tls outrider_raft outrider_store outrider_uv)
   target_compile_options(${layer} PRIVATE -fsanitize=fuzzer-no-link)
 endforeach()

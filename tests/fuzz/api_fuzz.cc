@@ -1,8 +1,10 @@
 // Any bytes as the JSON body, and as the gRPC message, of a call of the quorum's API.
 //
-// Held here: a body is parsed or refused with a status of 4xx and JSON; cut into messages it never yields more than went
-// in; what was parsed and may be proposed comes back from its bytes in the log, and the store applies it without
-// breaking: its snapshot restores to the same bytes.
+// Properties:
+//   * A body is parsed, or refused with a 4xx status and JSON.
+//   * Splitting a body into messages never yields more bytes than went in.
+//   * A command that may be proposed survives encoding for the log, and the store applies it. The store's
+//     snapshot then restores to the same bytes.
 //
 // The first byte chooses the call.
 #include <cstddef>
@@ -44,8 +46,8 @@ void apply(const store::Command& command, api::Call call) {
     store.apply(1, seed);
     if (store.admit(*decoded, limits) != store::Status::kOk) return;
     const auto applied = store.apply(2, *decoded);
-    const api::Answer answer = api::Responder({1, 2, 3}).command(call, applied.response);
-    require(!answer.body.empty(), "every command is answered");
+    const api::HttpResponse reply = api::Responder({1, 2, 3}).command(call, applied.response);
+    require(!reply.body.empty(), "every command gets a response");
     const std::string snapshot = snapshot_of(store);
     store::SnapshotReader reader;
     require(reader.add(snapshot).ok(), "a snapshot of ours is read");
@@ -82,8 +84,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const std::string_view body(exact.get(), size - 1);
 
     const auto parsed = api::parse_request(call, body);
-    if (const auto* refused = std::get_if<api::Answer>(&parsed)) {
-        // Without its leader's key, etcd answers these two with 500, and so does this API.
+    if (const auto* refused = std::get_if<api::HttpResponse>(&parsed)) {
+        // Without its leader's key, etcd responds to these two with 500, and so does this API.
         const bool of_a_leader = call == api::Call::kProclaim || call == api::Call::kResign;
         require(refused->status / 100 == 4 || (of_a_leader && refused->status == 500),
                 "a body that is refused is the client's fault");

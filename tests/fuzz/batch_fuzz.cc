@@ -1,11 +1,14 @@
-// Any bytes as members of a batch and as its answer.
+// Takes any bytes as a member of a batch, and as the batch's response.
 //
-// Held here: what is admitted is one value that others cannot be spoilt by: put into a call between two others, the call
-// comes apart as it went together. What an answer is split into are parts of it, in its order (JSON-RPC: with the ids
-// put back), one for each member, each one JSON value again. Nothing is read outside of the input.
+// Properties:
+//   * An admitted member is one value that cannot corrupt others: placed between two members, it splits out
+//     again unchanged.
+//   * A response splits into one JSON value per member, in the response's order (JSON-RPC: with the ids
+//     restored).
+//   * Nothing is read outside of the input.
 //
-// The first byte: bits 0 and 1 the format, bit 2 the envelope, bits 3 to 5 the number of members. Then the member up to
-// the first zero byte, and the answer behind it.
+// In the first byte, bits 0 and 1 are the format, bit 2 the envelope, and bits 3 to 5 the number of members.
+// The member follows up to the first zero byte, and then the response.
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
@@ -19,9 +22,10 @@
 namespace {
 using namespace outrider;
 using namespace outrider::policy;
-using Verdict = BatchAdmission::Verdict;
+using BatchFit = BatchAdmission::BatchFit;
 
-constexpr FormatLimits kLimits{.depth_max = 32, .member_bytes_max = {1 << 16}, .answer_bytes_max = {1 << 17}};
+constexpr FormatLimits kLimits{
+    .depth_max = 32, .member_bytes_max = {1 << 16}, .response_bytes_max = {1 << 17}};
 
 BatchItem known(BatchFormat format, BatchAdmission& admission) {
     const std::string_view body =
@@ -32,13 +36,13 @@ BatchItem known(BatchFormat format, BatchAdmission& admission) {
 void check_member(BatchFormat format, std::string_view body, BatchAdmission& admission,
                   BatchSplitter& splitter) {
     const auto decision = admission.decide(format, body);
-    require((decision.verdict == Verdict::kRefused) == !decision.reason.empty(), "a refusal has a reason");
-    if (decision.verdict != Verdict::kMember) return;
+    require((decision.fit == BatchFit::kRefused) == !decision.reason.empty(), "a refusal has a reason");
+    if (decision.fit != BatchFit::kMember) return;
     const BatchItem& item = decision.item;
     if (format == BatchFormat::kNdjson)
         require(item.text.find_first_of("\r\n") == std::string::npos, "a line is one line");
     const auto again = admission.decide(format, item.text);
-    require(again.verdict == Verdict::kMember && again.item.text == item.text, "a member stays one");
+    require(again.fit == BatchFit::kMember && again.item.text == item.text, "a member stays one");
 
     const BatchItem other = known(format, admission);
     const std::vector<const BatchItem*> items{&other, &item, &other};
@@ -49,34 +53,34 @@ void check_member(BatchFormat format, std::string_view body, BatchAdmission& adm
             "a member leaves the others as they are");
     if (item.notification) {
         require(parts->parts[1].status == 204 && parts->parts[1].joined().empty(),
-                "a notification has no answer");
+                "a notification has no response");
     } else {
         require(parts->parts[1].joined() == item.text, "a member comes out as it went in");
     }
 }
 
-void check_answer(BatchFormat format, bool envelope, std::size_t members, std::string_view answer,
-                  BatchAdmission& admission, BatchSplitter& splitter) {
+void check_response(BatchFormat format, bool envelope, std::size_t members, std::string_view response,
+                    BatchAdmission& admission, BatchSplitter& splitter) {
     const BatchItem item = known(format, admission);
     const std::vector<const BatchItem*> items(members, &item);
-    const auto parts = splitter.split(format, envelope, items, answer);
+    const auto parts = splitter.split(format, envelope, items, response);
     if (!parts) {
         require(!parts.error().empty(), "a failure has a sentence");
         return;
     }
     require(parts->parts.size() == members, "each member has its part");
-    BatchAdmission check({.depth_max = 33, .member_bytes_max = {1 << 17}, .answer_bytes_max = {1 << 17}});
+    BatchAdmission check({.depth_max = 33, .member_bytes_max = {1 << 17}, .response_bytes_max = {1 << 17}});
     std::size_t from = 0;
     for (const auto& part : parts->parts) {
         if (!part.error.empty()) continue;
         require(part.status >= 200 && part.status <= 599, "a part has a final status");
         const std::string body = part.joined();
         if (body.empty()) continue;
-        require(check.decide(BatchFormat::kJsonArray, body).verdict == Verdict::kMember,
+        require(check.decide(BatchFormat::kJsonArray, body).fit == BatchFit::kMember,
                 "a part is one JSON value");
         if (format == BatchFormat::kJsonRpc) continue;
-        const std::size_t at = answer.find(body, from);
-        require(at != std::string_view::npos, "the parts stand in the answer, in order");
+        const std::size_t at = response.find(body, from);
+        require(at != std::string_view::npos, "the parts appear in the response, in order");
         from = at + body.size();
     }
 }
@@ -94,7 +98,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     BatchAdmission admission(kLimits);
     BatchSplitter splitter(kLimits);
     check_member(format, text.substr(0, zero), admission, splitter);
-    check_answer(format, envelope, (how >> 3) & 7, text.substr(std::min(zero + 1, text.size())), admission,
-                 splitter);
+    check_response(format, envelope, (how >> 3) & 7, text.substr(std::min(zero + 1, text.size())), admission,
+                   splitter);
     return 0;
 }

@@ -20,7 +20,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
                 "an id is of our trust domain");
         if (const auto pattern = tls::parse_caller_pattern(name))
             require(tls::is_listed({&*pattern, 1}, both) == !both.empty(),
-                    "a name lists its caller, and never nobody");
+                    "a name lists its caller, and never an anonymous one");
     }
     return 0;
 }

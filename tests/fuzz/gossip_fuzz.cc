@@ -1,9 +1,12 @@
 // Any bytes at the port of gossip, and any messages from a holder of a key.
 //
-// Held here: a stranger is never heard; what is read can be written and read again; a member stays alive in its own eyes; and all that it
-// sends fits a datagram and can be read.
+// Properties:
+//   * A sender without a key is never accepted.
+//   * A decoded message survives encoding and decoding.
+//   * A member always considers itself alive, and all that it sends fits a datagram and can be decoded.
 //
-// The input is a list of messages: a byte for the sender and the time that passes, a byte for the length, and that many bytes.
+// The input is a list of messages. Each has a byte for the sender and the elapsed time, a length byte, and
+// that many bytes.
 #include <cstddef>
 #include <cstdint>
 
@@ -20,7 +23,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     require(!mesh::Envelopes(keys, own).unwrap(input).dropped.empty(), "a stranger's datagram is dropped");
     mesh::Conversation stranger(keys, own), callee(keys, own);
     (void)stranger.read(input);
-    require(!stranger.process(), "a stranger is not greeted");
+    require(!stranger.process(), "a Hello without a key is not accepted");
 
     mesh::Envelopes caller(keys, std::string(mesh::kIdSize, 'b'));
     bool connected = true;
@@ -31,14 +34,15 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         const std::string_view bytes = input.substr(2, static_cast<unsigned char>(input[1]));
         input.remove_prefix(2 + bytes.size());
         if (connected) {
-            const std::string frame = caller.wrap(callee.process() ? std::string_view(own) : mesh::kNobody,
-                                                  static_cast<mesh::Kind>(how & 7), bytes);
+            const std::string frame =
+                caller.wrap(callee.process() ? std::string_view(own) : mesh::kAnyReceiver,
+                            static_cast<mesh::Kind>(how & 7), bytes);
             connected =
                 callee
                     .read(std::string{static_cast<char>(frame.size() >> 8), static_cast<char>(frame.size())} +
                           frame)
                     .empty();
-            (void)callee.greet(own);
+            (void)callee.encode_hello(own);
         }
         if (const auto message = swim::decode(bytes, now)) {
             require(swim::decode(swim::encode(*message, now), now) == message, "a message reads back");
@@ -47,7 +51,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
                 *message, now);
         }
         if ((how & 8) != 0) member.mark("e:1", std::chrono::seconds(1), now);
-        member.tell_verdict(how, true);
+        member.publish_health(how, true);
         now += std::chrono::milliseconds(100) * (how >> 4);
         member.on_time(now);
         require(member.living().find(member.self().id) != nullptr, "a member lives in its own eyes");

@@ -1,11 +1,13 @@
 // Any bytes as HTTP/1.1 requests or responses.
 //
-// Held here: cutting the input into pieces never changes what was read; nothing is read outside of a piece (each lies
-// in a heap block of exactly its size); what is kept of an unfinished head is bounded; and a message that was accepted,
-// written again by HeadWriter with its framing as outrider writes it, reads back as the same message.
+// Properties:
+//   * Cutting the input into pieces never changes what is parsed.
+//   * Nothing is read outside of a piece; each lies in a heap block of exactly its size.
+//   * The buffer for an unfinished head is bounded.
+//   * An accepted message, rewritten by HeadWriter with outrider's framing, parses as the same message.
 //
-// The first byte chooses the side and the options; the second how many cuts there are; one byte a cut follows, then the
-// message.
+// The first byte chooses the side and the options, and the second the number of cuts. One byte per cut
+// follows, and then the message.
 #include <algorithm>
 #include <charconv>
 #include <cstddef>
@@ -247,7 +249,7 @@ bool is_limit(ParseError error) {
 }
 
 // What is malformed beyond a limit may be refused for either; what is refused whole is refused in pieces.
-bool same_verdict(ParseError a, ParseError b) {
+bool same_result(ParseError a, ParseError b) {
     if (a == b) return true;
     return a != ParseError::kNone && b != ParseError::kNone && (is_limit(a) || is_limit(b));
 }
@@ -275,7 +277,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         bytes[i] = i;
     for (const auto& pieces : {cuts, bytes}) {
         const Reading split = read(input, options, pieces);
-        require(same_verdict(split.error, whole.error), "cuts do not change the verdict");
+        require(same_result(split.error, whole.error), "cuts do not change the result");
         require(split.messages == whole.messages, "cuts do not change what was read");
     }
     for (const Message& m : whole.messages) {

@@ -1,7 +1,7 @@
 // The input is what an HTTP/2 upstream sends, over a real socket. Its first byte says in which pieces.
 //
-// What must hold: each request ends once, no field holds a line end, no body has another length than announced, and no request with a
-// response counts as unprocessed.
+// Properties: each request ends once, and no field contains a line end. Every body has its announced length.
+// No request with a response counts as unprocessed.
 #include <csignal>
 #include <deque>
 #include <filesystem>

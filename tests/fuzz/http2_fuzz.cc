@@ -1,6 +1,7 @@
-// The input is what a client sends behind its preface, over a real socket. Its first byte says in which pieces.
+// The input is what a client sends after its preface, over a real socket. The first byte chooses the pieces.
 //
-// What must hold: no line end within a head, no body of another length than announced, and every handler and byte is given back.
+// Properties: no head contains a line end, every body has its announced length, and every handler and byte is
+// released.
 #include <csignal>
 
 #include <sys/socket.h>
@@ -13,7 +14,7 @@
 namespace outrider {
 namespace {
 
-// The length of the request's target chooses how it is answered.
+// The length of the request's target chooses the response.
 class Echo final : public http::RequestHandler {
   public:
     Echo(http::AcceptedConnection& connection, http::ServerStream& stream)
@@ -26,13 +27,13 @@ class Echo final : public http::RequestHandler {
         for (const http::FieldRef& f : head.all())
             check({head.name(f), head.value(f)});
         const std::size_t manner = head.target().size() % 8;
-        stream_.ask_for_body();
+        stream_.send_continue();
         stream_.start_response(200, "", http::Framing::kChunked, 0, http::HeadWriter::bound(head),
                                [&](http::HeadWriter& out) { out.fields(head); });
         if (manner == 2) stream_.pause_request();
         if (manner == 3) connection_.drain();
         if (manner == 4) return connection_.kill(http::AbortReason::kShutdown);
-        if (manner == 5) return stream_.cut();
+        if (manner == 5) return stream_.abort();
         if (manner == 6) on_request_body(std::array<std::string_view, 1>{std::string(300'000, 'x')});
         if (manner == 7 || stream_.request_complete()) stream_.finish();
     }
@@ -49,11 +50,11 @@ class Echo final : public http::RequestHandler {
         stream_.finish(trailers);
     }
     void on_bad_request(int status, const char* reason) override {
-        stream_.response_started() ? stream_.cut()
+        stream_.response_started() ? stream_.abort()
                                    : stream_.respond(status, reason, 0, [](http::HeadWriter&) {});
     }
     void on_aborted(http::AbortReason) override {}
-    void on_over() override { delete this; }
+    void on_closed() override { delete this; }
 
     bool has_length() const { return stream_.request().framing == http::Framing::kLength; }
     static void check(const http::Field& f) {

@@ -1,5 +1,5 @@
-// Any bytes as manifests: never a crash, and either the same text with sidecars in it or a place and a reason. The
-// second injection changes nothing.
+// Takes any bytes as manifests. The result is the same text with sidecars added, or a position and a reason.
+// A second injection changes nothing.
 #include <cstddef>
 #include <cstdint>
 #include <string_view>

@@ -1,9 +1,11 @@
 // Any datagrams from the network, and any content from a holder of the secret.
 //
-// Held here: a datagram is taken once; replies fit a datagram and are few; and after all of it a member that has just started is reached.
+// Properties: a datagram is accepted once, and replies are few and fit a datagram. After any input, a newly
+// started member can be reached.
 //
-// The input is a list of datagrams: a byte for sender and receiver, a byte for the length, and that many bytes. With sender 0 they are the
-// datagram as it is. Else they are the content behind the receiver's id, and are sealed rightly.
+// The input is a list of datagrams. Each has a byte for sender and receiver, a length byte, and that many
+// bytes. With sender 0 the bytes are the raw datagram. Otherwise they are the content after the receiver's
+// id, and are sealed correctly.
 #include <cstddef>
 #include <cstdint>
 #include <string>
@@ -18,7 +20,7 @@ using namespace outrider::mesh;
 
 constexpr std::string_view kSecret = "a secret of thirty-two characters";
 
-// 0: nobody, 1: the process under test.
+// 0: any receiver, 1: the process under test.
 std::string id(unsigned number) {
     return std::string(kIdSize, static_cast<char>(number));
 }
@@ -29,7 +31,7 @@ Sessions::Received receive(Sessions& to, const std::string& datagram) {
     for (const std::string& reply : received.replies)
         require(open(kSecret, reply).has_value(), "a reply is a datagram");
     const auto again = to.receive(datagram);
-    require(!again.payload && !again.answered, "a datagram is taken once");
+    require(!again.payload && !again.acked, "a datagram is taken once");
     return received;
 }
 }  // namespace
@@ -52,8 +54,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     Sessions started("b", std::string(kSecret), id(100));
     started.add("a");
     const auto ack = receive(us, started.ping());
-    const auto answer = receive(started, ack.replies.at(0));
-    receive(us, answer.replies.at(0));
+    const auto response = receive(started, ack.replies.at(0));
+    receive(us, response.replies.at(0));
     require(receive(started, us.send("b", "found")).payload == "found",
             "a member that has just started is reached");
     return 0;

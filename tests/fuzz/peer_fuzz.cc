@@ -1,11 +1,10 @@
 // Any bytes from another node.
 //
-// Held here: a stream of frames is read to the same payloads whatever pieces it comes in; a frame that is a message of
-// consensus is refused with a reason, or comes back as it was from being written and read again. So does a file `peers`, which
-// is one such frame.
+// Properties: a stream of frames yields the same payloads however it is cut. A Raft frame is refused with a
+// reason, or survives encoding and decoding. The same holds for the file `peers`, which is one frame.
 //
-// The first byte: 0: the bytes are a stream as it is; else they are payloads, each behind a length of two bytes, and the frames around
-// them are made right, so that what lies behind the checks is reached.
+// If the first byte is 0, the rest is a raw stream. Otherwise the rest is payloads with two-byte lengths.
+// They get valid frames, so the fuzzer reaches the code behind the checks.
 #include <cstddef>
 #include <cstdint>
 #include <string>

@@ -1,6 +1,7 @@
 // Takes any bytes as the value of each key of a service, and as the text of a version.
 //
-// A value that was read once comes back as it was. No value or text ends the process, and no text reveals a foreign variable.
+// A parsed value survives encoding and decoding. No value or text ends the process, and no text reveals a
+// foreign variable.
 #include "base/check.h"
 #include "config/overlay.h"
 #include "control/rollout/judge.h"
@@ -34,8 +35,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     round_trip<rollout::Current>(bytes);
     round_trip<rollout::Record>(bytes);
     rollout::Judge judge;
-    judge.weigh({}, {{"a", round_trip<rollout::Report>(bytes).counts}});
-    judge.figures();
+    judge.evaluate({}, {{"a", round_trip<rollout::Report>(bytes).counts}});
+    judge.summary();
     if (bytes.starts_with('{')) return 0;
 
     int lookups = 0;

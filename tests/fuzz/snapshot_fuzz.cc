@@ -1,10 +1,10 @@
 // Any bytes as a snapshot of the key space.
 //
-// Held here: it is refused with a reason, or makes a store that works: its own snapshot restores to the same
-// bytes, and puts, deletions and a compaction of everything leave it whole.
+// The snapshot is refused with a reason, or yields a working store. That store's own snapshot restores to the
+// same bytes, and the store survives puts, deletions and a full compaction.
 //
-// The first byte: 0: the bytes are a snapshot as they are; else they are payloads, each behind a length of two bytes,
-// and the frames around them are made right, so that what lies behind the checks is reached.
+// If the first byte is 0, the rest is a raw snapshot. Otherwise the rest is payloads with two-byte lengths.
+// They get valid frames, so the fuzzer reaches the code behind the checks.
 #include <cstddef>
 #include <cstdint>
 #include <string>

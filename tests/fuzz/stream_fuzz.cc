@@ -1,7 +1,7 @@
 // Any bytes as what a member of the quorum sends to the coordination client: the lines of a watch's stream.
 //
-// Held here: the reader keeps no more than its bound and yields the same lines however the bytes are cut; whatever the lines
-// say, the cursor delivers events of the watched range only, in order, none twice, and asks for what is behind them.
+// Properties: the reader stays within its bound, and yields the same lines however the bytes are cut. The
+// cursor delivers only events of the watched range, in order and once, and resumes after them.
 //
 // The first byte says where the bytes are cut.
 #include <cstddef>

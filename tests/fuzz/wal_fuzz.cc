@@ -1,11 +1,14 @@
 // Any bytes as a segment of the write-ahead log.
 //
-// Held here: nothing is read outside of the segment; a record that is delivered has its checks right (by a second
-// implementation of them) and is written again as the same bytes; records lie one behind the other; cut where the
-// reader says, the segment reads clean and holds the same records; and no later segment turns damage into an end.
+// Properties:
+//   * Nothing is read outside of the segment.
+//   * A delivered record has valid checksums (by a second implementation), and encodes to the same bytes.
+//   * Records are contiguous.
+//   * Truncated where the reader says, the segment reads clean and holds the same records.
+//   * No later segment turns damage into an end.
 //
-// The first byte: bit 0: the log's last segment; bit 1: make the header's check right first; bit 2: make the checks of
-// records right as they follow each other, so that what lies behind them is reached. The segment follows.
+// In the first byte, bit 0 marks the log's last segment. Bit 1 repairs the header's checksum, and bit 2
+// repairs the records' checksums, so the fuzzer reaches the code behind them. The segment follows.
 #include <cstddef>
 #include <cstdint>
 #include <cstring>

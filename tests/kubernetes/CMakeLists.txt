@@ -1,4 +1,4 @@
-# deploy/kubernetes, held against the binary, against itself, and against the API's types.
+# Checks deploy/kubernetes against the binary, against itself, and against the API's types.
 if(PYTHON3)
   foreach(check one_sidecar rendered types)
     add_test(NAME kubernetes_${check} WORKING_DIRECTORY ${CMAKE_SOURCE_DIR}
@@ -10,7 +10,7 @@ if(PYTHON3)
   set(heavy kubernetes_rendered kubernetes_types kubernetes_pod)
   set_tests_properties(kubernetes_one_sidecar ${heavy} PROPERTIES TIMEOUT 180 LABELS release)
   set_property(TEST ${heavy} APPEND PROPERTY LABELS nightly)
-  # A check that lacks its tool ends with 77. In CI that is a failure.
+  # A check that lacks its tool exits with 77. In CI that is a failure.
   if(NOT "$ENV{CI}")
     set_tests_properties(kubernetes_one_sidecar ${heavy} PROPERTIES SKIP_RETURN_CODE 77)
   endif()

@@ -4,9 +4,10 @@
     manifests.py CHECK OUTRIDER      exit 0: true; 1: an assertion says what is not; 77: a tool is missing
 
 Checks:
-  one_sidecar  the admission policy adds the container and the volumes of sidecar.yaml; every image is this version's
-  rendered     kustomize takes each folder; each configuration within is valid; `outrider inject` adds what kustomize does
-  types        what kustomize and inject print is what the API takes (scripts/check-manifests)
+  one_sidecar  the admission policy adds the container and the volumes of sidecar.yaml; every image is this
+  version's rendered     kustomize takes each folder; each configuration within is valid; `outrider inject`
+  adds what kustomize does types        what kustomize and inject print is what the API takes
+  (scripts/check-manifests)
 """
 
 import json
@@ -99,12 +100,15 @@ def rendered(outrider: str) -> None:
     volumes = {volume["name"] for volume in spec["volumes"]}
     for container in spec["initContainers"] + spec["containers"]:
         mounts = {mount["mountPath"]: mount["name"] for mount in container["volumeMounts"]}
-        assert mounts["/run/outrider"] == "outrider-run" and volumes.issuperset(mounts.values()), (container["name"], mounts)
+        assert mounts["/run/outrider"] == "outrider-run" and volumes.issuperset(mounts.values()), \
+               (container["name"], mounts)
 
 
 def types(outrider: str) -> None:
-    text = "---\n".join([render(folder) for folder in FOLDERS] + [run(outrider, "inject", "-f", f"{ROOT}/example/ledger.yaml")])
-    checked = subprocess.run(["scripts/check-manifests", "-"], input=text, text=True, check=False, timeout=100)
+    text = "---\n".join([render(folder) for folder in FOLDERS]
+                        + [run(outrider, "inject", "-f", f"{ROOT}/example/ledger.yaml")])
+    checked = subprocess.run(["scripts/check-manifests", "-"], input=text, text=True, check=False,
+                             timeout=100)
     sys.exit(checked.returncode)
 
 

@@ -1,4 +1,4 @@
-# Python is among what scripts/setup installs for the tests; a plain scripts/build does without.
+# scripts/setup installs Python for the tests; a plain scripts/build does not need it.
 if(PYTHON3)
   add_test(NAME layering COMMAND ${PYTHON3} -B ${CMAKE_CURRENT_SOURCE_DIR}/layering.py ${CMAKE_SOURCE_DIR})
   add_test(NAME layering_selftest COMMAND ${PYTHON3} -B ${CMAKE_CURRENT_SOURCE_DIR}/layering_selftest.py)

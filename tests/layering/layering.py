@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Holds the layers of ARCHITECTURE.md: reads every C++ file of the repository and names each line that breaks a rule.
+"""Holds the layers of ARCHITECTURE.md: reads every C++ file of the repository and names each line that breaks
+a rule.
 
     layering.py [ROOT]      exit 0: clean; 1: violations, each as file:line: rule: what
 
@@ -10,6 +11,8 @@ Rules:
   ssl     SSL_* stands only under base/tls
   clock   only base/uv reads a clock; everything else is handed the time
   sleep   no test sleeps
+  word    names and comments use the field's words (WORDS below)
+  columns a line has at most 110 columns, unless a long string literal is the cause
   allow   an exception in ALLOWED that nothing needs any more
 """
 
@@ -24,38 +27,27 @@ ALL = ("*",)
 # Layer -> the layers it may include besides itself. The longest prefix of a file's path decides, so that
 # base/uv/loop.cc is of base/uv, and base/units.h of base (which is pure: it knows nothing below it).
 LAYERS: Dict[str, Sequence[str]] = {
-    "base": (),
-    "base/tls": ("base",),
-    "base/uv": ("base", "base/tls"),
-    "base/http": ("base", "base/uv"),
-    "base/http1": ("base", "base/uv", "base/http"),
-    "base/http2": BASE,
-    "base/wal": ("base",),
-    "config": ("base", "base/tls"),
-    "control/raft": ("base",),
-    "filters/policy": ("base",),
+    "base": (), "base/tls": ("base",), "base/uv": ("base", "base/tls"), "base/http": ("base", "base/uv"),
+    "base/http1": ("base", "base/uv", "base/http"), "base/http2": BASE, "base/wal": ("base",),
+    "config": ("base", "base/tls"), "control/raft": ("base",), "filters/policy": ("base",),
     "filters/idempotency/rules": ("base",),
     "filters": (*BASE, "config", "filters/idempotency/rules", "filters/policy"),
     "filters/idempotency": (*BASE, "base/wal", "config", "filters/idempotency/rules", "filters/policy"),
-    "proxy": (*BASE, "base/wal", "config", "control/client", "control/leadership", "control/mesh", "control/proto", "filters", "filters/idempotency",
+    "proxy": (*BASE, "base/wal", "config", "control/client",
+              "control/leadership", "control/mesh", "control/proto", "filters", "filters/idempotency",
               "control/rollout", "control/swim", "filters/idempotency/rules", "filters/policy"),
-    "control/mesh": BASE,
-    "control/swim": ("base", "control/proto"),
-    "control/proto": (),
-    "control/store": ("base",),
-    "control/leadership": ("base", "control/proto"),
+    "control/mesh": BASE, "control/swim": ("base", "control/proto"), "control/proto": (),
+    "control/store": ("base",), "control/leadership": ("base", "control/proto"),
     "control/rollout": ("base", "control/store"),
     "control/api": ("base", "base/http", "control/proto", "control/store"),
     "control/client": (*BASE, "control/proto", "control/store", "control/api", "control/rollout"),
-    "control/node": (*BASE, "base/wal", "config", "control/api", "control/proto", "control/raft", "control/store"),
-    "cli": (*BASE, "base/wal", "config", "control/client", "control/node", "control/proto", "filters", "filters/policy", "proxy",
-            "cli/demo/ledger", "cli/inject", "control/rollout"),
+    "control/node": (*BASE,
+                     "base/wal", "config", "control/api", "control/proto", "control/raft", "control/store"),
+    "cli": (*BASE, "base/wal", "config", "control/client", "control/node", "control/proto",
+            "filters", "filters/policy", "proxy", "cli/demo/ledger", "cli/inject", "control/rollout"),
     "cli/inject": ("base",),
     # The demo's application and the bench's peers are programs of their own beside the proxy.
-    "cli/demo/ledger": BASE,
-    "bench": BASE,
-    "tests": ALL,
-    "integration": ALL,
+    "cli/demo/ledger": BASE, "bench": BASE, "tests": ALL, "integration": ALL,
 }
 UV_FOLDER = "base/uv"
 UV_TESTS = "tests/base/uv"  # drives a loop to test what stands on it
@@ -64,6 +56,30 @@ SLEEPLESS_FOLDERS = ("tests",)
 
 # (file, rule) -> why this one file may break this one rule.
 ALLOWED: Dict[Tuple[str, str], str] = {}
+
+# A word that the code must not use -> what to write. String literals are exempt, because some are formats.
+WORDS = {
+    "answer(?:s|ed|ing)?(?! section)|unanswered": "response, respond, reply or result",
+    "rid(?:e|es|ers?|ing)|rode": "pipelined request",
+    "careful": "no_implicit_retry",
+    "safe to repeat": "retryable",
+    "verdicts?": "status, result or decision",
+    "trouble": "error or violation",
+    "give up|giv(?:es|en) up": "cancel",
+    "orphans?": "detached request",
+    "under way": "in flight",
+    "patience": "timeout or delay",
+    "lets? go": "release",
+    "founding": "bootstrap",
+    "greeting": "handshake",
+    "surroundings": "environment",
+    "farewell|fate|namesake|twin": "a word that says what happens",
+    "somebody|nobody|whoever": "the subject's name",
+    "anew": "again",
+    r"k(?: [a-z0-9]+)+ (?:most|least)(?! [a-z])": "Max or Min",
+}
+WORD = re.compile("|".join(rf"\b({word})\b" for word in WORDS))
+COLUMNS_MAX = 110
 
 EXTENSIONS = (".h", ".hh", ".hpp", ".c", ".cc", ".cpp")
 SKIPPED = {"build", ".git", ".cache", "node_modules"}
@@ -77,7 +93,8 @@ CLOCK = re.compile(
     r"|\busing\s+\w+\s*=\s*(?:::)?(?:std\s*::\s*)?chrono\s*::\s*\w+_clock\b"  # a name to hide now() behind
     r"|\b(?:clock_gettime|gettimeofday|timespec_get)\s*\("
     r"|(?<![\w.>])time\s*\(\s*(?:nullptr|NULL|0|&\s*\w+)\s*\)")
-SLEEP = re.compile(r"\b(?:sleep_for|sleep_until)\b|(?<![\w.>])(?:sleep|usleep|nanosleep|clock_nanosleep)\s*\(")
+SLEEP = re.compile(
+    r"\b(?:sleep_for|sleep_until)\b|(?<![\w.>])(?:sleep|usleep|nanosleep|clock_nanosleep)\s*\(")
 
 # Comments, literals, and (kept as it is) the ' between digits.
 TOKEN = re.compile(
@@ -136,6 +153,18 @@ def included_path(root: str, file: str, name: str) -> str:
     return os.path.normpath(name).replace(os.sep, "/")
 
 
+def check_style(file: str, text: str) -> Iterator[Violation]:
+    without_literals = TOKEN.sub(
+        lambda m: m.group() if m.lastgroup in ("comment", "separator") else "\n" * m.group().count("\n"), text)
+    for number, line in enumerate(without_literals.split("\n"), 1):
+        if len(line) > COLUMNS_MAX:
+            yield Violation(file, number, "columns", f"the line has {len(line)} columns")
+        words = re.sub(r"_|(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", " ", line).lower()
+        for match in WORD.finditer(words):
+            instead = list(WORDS.values())[match.lastindex - 1]
+            yield Violation(file, number, "word", f"uses '{match.group()}'; write {instead}")
+
+
 def check_file(root: str, file: str) -> Iterator[Violation]:
     with open(os.path.join(root, file), encoding="utf-8", errors="replace") as stream:
         text = stream.read()
@@ -143,9 +172,11 @@ def check_file(root: str, file: str) -> Iterator[Violation]:
     def at(position: int) -> int:
         return text.count("\n", 0, position) + 1
 
+    yield from check_style(file, text)
     layer = layer_of(file)
     if not layer:
-        yield Violation(file, 1, "layer", "this folder is no layer yet: give it a row in tests/layering/layering.py")
+        yield Violation(file, 1, "layer",
+                        "this folder is no layer yet: give it a row in tests/layering/layering.py")
     may = {layer, *LAYERS.get(layer, ())}
     for match in INCLUDE.finditer(blank(text, literals=False)):
         quoted, name = match.group(1) == '"', match.group(2)
@@ -191,7 +222,8 @@ def check(root: str, allowed: Dict[Tuple[str, str], str]) -> Tuple[int, List[Vio
             else:
                 found.append(violation)
     for file, rule in sorted(set(allowed) - used):
-        found.append(Violation(file, 1, "allow", f"is allowed to break '{rule}' and does not: remove the exception"))
+        found.append(Violation(file, 1, "allow",
+                               f"is allowed to break '{rule}' and does not: remove the exception"))
     return files, found
 
 

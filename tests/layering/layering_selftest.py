@@ -21,13 +21,26 @@ def rules(files: Dict[str, str], **options) -> List[str]:
         return [f"{v.file}:{v.line}: {v.rule}" for v in found]
 
 
+class Style(unittest.TestCase):
+    def test_an_old_word_is_caught_in_names_and_comments(self):
+        for code in ["void on_answer();", "bool MayRide();", "// Nobody waits.", "int kQueueMost = 1;"]:
+            with self.subTest(code):
+                self.assertEqual(["base/a.cc:1: word"], rules({"base/a.cc": code + "\n"}))
+
+    def test_literals_and_longer_words_pass(self):
+        self.assertEqual([], rules({"base/a.cc": 'void override_ANewOne(auto key = "answer");\n'}))
+
+    def test_a_long_comment_is_caught(self):
+        self.assertEqual(["base/a.cc:1: columns"], rules({"base/a.cc": "// " + "a" * 108 + "\n"}))
+
+
 class Layers(unittest.TestCase):
     def test_arrows_that_point_down_are_clean(self):
         self.assertEqual([], rules({
             "base/units.cc": '#include "base/result.h"\n',
             "base/uv/loop.cc": '#include "base/uv/loop.h"\n#include "base/time.h"\n#include <uv.h>\n',
-            "base/http/codec.cc": '#include "base/uv/loop.h"\n#include <llhttp.h>\n',
-            "config/load.cc": '#include "config/settings.h"\n#include "base/units.h"\n#include <toml++/toml.h>\n',
+            "base/http/codec.cc": '#include "base/uv/loop.h"\n#include <llhttp.h>\n', "config/load.cc":
+            '#include "config/settings.h"\n#include "base/units.h"\n#include <toml++/toml.h>\n',
             "filters/policy/limit.cc": '#include "filters/policy/limit.h"\n#include "base/time.h"\n',
             "filters/limit.cc": '#include "filters/policy/limit.h"\n#include "base/http/message.h"\n',
             "proxy/request/router.cc": '#include "filters/chain.h"\n#include "config/settings.h"\n',
@@ -66,7 +79,8 @@ class Layers(unittest.TestCase):
                                                            "proxy/router.h": ""}))
 
     def test_an_include_in_a_comment_is_none(self):
-        self.assertEqual([], rules({"base/units.cc": '// #include "proxy/a.h"\n/*\n#include "proxy/b.h"\n*/\n'}))
+        self.assertEqual([],
+                         rules({"base/units.cc": '// #include "proxy/a.h"\n/*\n#include "proxy/b.h"\n*/\n'}))
 
     def test_a_folder_without_a_row_is_named(self):
         self.assertEqual(["misc/new.cc:1: layer"], rules({"misc/new.cc": "int x;\n"}))
@@ -80,8 +94,8 @@ class Uv(unittest.TestCase):
 
     def test_uv_in_its_folder_in_a_comment_or_in_a_string_is_clean(self):
         self.assertEqual([], rules({
-            "base/uv/loop.cc": "uv_loop_t loop;\n",
-            "proxy/a.cc": 'const char* s = "uv_run"; // uv_run\n/* uv_run */ auto r = R"x(uv_run)x";\nint my_uv_x;\n',
+            "base/uv/loop.cc": "uv_loop_t loop;\n", "proxy/a.cc": 'const char* s = "uv_run"; // uv_run\n'
+            '/* uv_run */ auto r = R"x(uv_run)x";\nint my_uv_x;\n',
         }))
 
 
@@ -99,20 +113,24 @@ class Clock(unittest.TestCase):
                 "int n = 1'000 + f(2'000); auto t = time(nullptr); int m = 3'000;",
         ]:
             with self.subTest(code=code):
-                self.assertEqual(["filters/policy/a.cc:2: clock"], rules({"filters/policy/a.cc": "\n" + code + "\n"}))
+                self.assertEqual(["filters/policy/a.cc:2: clock"],
+                                 rules({"filters/policy/a.cc": "\n" + code + "\n"}))
 
     def test_only_base_uv_tests_and_bench_may(self):
         code = "auto t = std::chrono::steady_clock::now();\n"
         self.assertEqual([], rules({"base/uv/loop.cc": code, "tests/a_test.cc": code, "bench/load.cc": code}))
-        self.assertEqual(["base/a.cc:1: clock", "cli/a.cc:1: clock"], rules({"base/a.cc": code, "cli/a.cc": code}))
+        self.assertEqual(["base/a.cc:1: clock", "cli/a.cc:1: clock"],
+                         rules({"base/a.cc": code, "cli/a.cc": code}))
 
     def test_what_only_looks_like_it_is_clean(self):
-        self.assertEqual([], rules({"proxy/a.cc": "auto t = loop.now();\nauto u = x.time(0);\nint runtime(0);\n"}))
+        self.assertEqual(
+            [], rules({"proxy/a.cc": "auto t = loop.now();\nauto u = x.time(0);\nint runtime(0);\n"}))
 
 
 class Sleep(unittest.TestCase):
     def test_a_test_that_sleeps_is_caught(self):
-        for code in ["std::this_thread::sleep_for(1ms);", "usleep(10);", "::sleep(1);", "nanosleep(&ts, nullptr);"]:
+        for code in ["std::this_thread::sleep_for(1ms);", "usleep(10);", "::sleep(1);",
+                     "nanosleep(&ts, nullptr);"]:
             with self.subTest(code=code):
                 self.assertEqual(["tests/a_test.cc:1: sleep"], rules({"tests/a_test.cc": code + "\n"}))
 
@@ -124,7 +142,8 @@ class Allowed(unittest.TestCase):
         self.assertEqual(["cli/b.cc:1: clock"], rules({"cli/a.cc": code, "cli/b.cc": code}, allowed=allowed))
 
     def test_an_exception_that_nothing_needs_is_named(self):
-        self.assertEqual(["cli/a.cc:1: allow"], rules({"cli/a.cc": "\n"}, allowed={("cli/a.cc", "clock"): "once"}))
+        self.assertEqual(["cli/a.cc:1: allow"],
+                         rules({"cli/a.cc": "\n"}, allowed={("cli/a.cc", "clock"): "once"}))
 
 
 if __name__ == "__main__":

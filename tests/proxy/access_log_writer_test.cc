@@ -52,7 +52,7 @@ class AccessLogWriterTest : public ::testing::Test {
     }
     AccessLogWriter::Options to_file() const { return {.target = path_}; }
     static AccessLogWriter::Options to_pipe(int fd) {
-        return {.buffer_bytes = 8 * 1024, .queue_buffers_max = 3, .stop_patience = 100ms, .stdout_fd = fd};
+        return {.buffer_bytes = 8 * 1024, .queue_buffers_max = 3, .stop_timeout = 100ms, .stdout_fd = fd};
     }
 
     static void append(AccessLogWriter& writer, unsigned worker, int number, Instant now = t0) {
@@ -233,7 +233,7 @@ TEST_F(AccessLogWriterTest, DropsAndCountsWhenAPipeIsFullAndNeverBlocksAWorker) 
         ASSERT_EQ(::pipe2(pipe, flags), 0);
         ::fcntl(pipe[0], F_SETFL, 0);  // only the writer's end may be non-blocking
         auto options = to_pipe(pipe[1]);
-        options.stop_patience = 60s;
+        options.stop_timeout = 60s;
         auto writer = open(options);
         int count = 0;
         while (writer->dropped_lines() == 0)
@@ -243,7 +243,7 @@ TEST_F(AccessLogWriterTest, DropsAndCountsWhenAPipeIsFullAndNeverBlocksAWorker) 
     }
 }
 
-TEST_F(AccessLogWriterTest, StopGivesUpOnAReaderThatTakesNothing) {
+TEST_F(AccessLogWriterTest, StopTimesOutOnAStalledReader) {
     int pipe[2];
     ASSERT_EQ(::pipe2(pipe, O_CLOEXEC), 0);
     auto writer = open(to_pipe(pipe[1]));

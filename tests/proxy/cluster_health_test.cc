@@ -34,7 +34,7 @@ struct ClusterHealthTest : testing::Test {
 TEST_F(ClusterHealthTest, ANewEndpointIsUsedWhenItHasPassedACheckIfRequestsCanWait) {
     configure(true, 5s);
     EXPECT_EQ(usable(), "nnn");
-    health.set_checked(*members[1], true, {}, t0, {});
+    health.record_check(*members[1], true, {}, t0, {});
     EXPECT_EQ(usable(), "nyn");
     EXPECT_EQ(changes, 1);
 }
@@ -52,7 +52,7 @@ TEST_F(ClusterHealthTest, OneRefusedConnectionTakesAnEndpointOutUntilACheckPasse
     EXPECT_TRUE(members[0]->refused());
     EXPECT_EQ(changes, 1);
     EXPECT_EQ(health.statuses()[0].reason, "connection refused");
-    health.set_checked(*members[0], true, {}, t0, {});
+    health.record_check(*members[0], true, {}, t0, {});
     EXPECT_EQ(usable(), "yyy");
     EXPECT_FALSE(members[0]->refused());
 }

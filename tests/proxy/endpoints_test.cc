@@ -1,4 +1,4 @@
-// What a cluster does with a great many endpoints: an answer of the DNS must not hold a thread, or take all memory.
+// Tests clusters with very many endpoints: a DNS response must not block a thread or exhaust memory.
 #include <ctime>
 #include <set>
 
@@ -63,7 +63,7 @@ TEST(JoinEndpoints, LeavesOutWhatIsTooMuch) {
     EXPECT_EQ(joined.endpoints.back().id, ip(config::kEndpointsMax - 2) + ":80");
 }
 
-TEST(ClusterHealth, KeepsTheStateOfMembersThatStayAndOneForTwins) {
+TEST(ClusterHealth, KeepsTheStateOfMembersThatStayAndOneForDuplicates) {
     ClusterHealth health("app", [](const std::string&) {});
     const auto first = health.set_members({"a", "b", "a"});
     EXPECT_EQ(first[0], first[2]);
@@ -100,7 +100,7 @@ class WorkerClusterTest : public ::testing::Test {
     Ref<WorkerCluster> cluster_{new WorkerCluster(loop_, scratch_, random_, reserved_idle_, "app")};
 };
 
-TEST_F(WorkerClusterTest, KeepsTheEndpointsThatStayEachTwinItsOwn) {
+TEST_F(WorkerClusterTest, KeepsTheEndpointsThatStayEachDuplicateSeparately) {
     auto set = std::make_shared<std::vector<EndpointAddress>>(
         std::vector<EndpointAddress>{address("10.0.0.1"), address("10.0.0.2"), address("10.0.0.1")});
     cluster_->set_endpoints(set);
@@ -109,9 +109,9 @@ TEST_F(WorkerClusterTest, KeepsTheEndpointsThatStayEachTwinItsOwn) {
         std::vector<EndpointAddress>{address("10.0.0.3"), address("10.0.0.1"), address("10.0.0.1")});
     cluster_->set_endpoints(less);
     const std::vector<Ref<Endpoint>>& after = cluster_->all();
-    const std::set<const Endpoint*> twins{before[0].get(), before[2].get()};
-    EXPECT_EQ((std::set<const Endpoint*>{after[1].get(), after[2].get()}), twins);
-    EXPECT_EQ(twins.size(), 2u);
+    const std::set<const Endpoint*> duplicates{before[0].get(), before[2].get()};
+    EXPECT_EQ((std::set<const Endpoint*>{after[1].get(), after[2].get()}), duplicates);
+    EXPECT_EQ(duplicates.size(), 2u);
     EXPECT_EQ(before[1]->index, Endpoint::kRemoved);
     for (std::size_t i = 0; i < after.size(); ++i)
         EXPECT_EQ(after[i]->index, i);

@@ -1,5 +1,6 @@
-// The layers of a route in random orders of events: clients that come, stop reading, leave or run out of time, an upstream that answers, fails or
-// stops in the middle, and a store that takes its time. Each client hears one response, whole or cut, and at the end nothing is left.
+// Drives the layers of a route with random event orders. Clients arrive, stop reading, leave or time out; the
+// upstream responds, fails or stalls; the store is slow. Each client must get one response, complete or
+// aborted, and nothing may remain at the end.
 #include <map>
 #include <memory>
 #include <set>
@@ -10,9 +11,9 @@
 
 #include "base/metrics.h"
 #include "base/random.h"
-#include "proxy/request/batched.h"
-#include "proxy/request/keyed.h"
-#include "proxy/request/shared.h"
+#include "proxy/request/batch_layer.h"
+#include "proxy/request/collapse_layer.h"
+#include "proxy/request/idempotency_layer.h"
 #include "proxy/worker.h"
 
 namespace outrider::proxy::layers_test {
@@ -20,20 +21,20 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// Stands for a Call: the test says what comes of it.
+// Stands in for a Call. The test decides its outcome.
 class Upstream final : public Layer {
   public:
     class Response;
-    Pending ask(const Ref<Request>& request, ResponseSink& sink) override;
+    ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
     std::vector<Response*> running;
-    std::size_t asked = 0;
+    std::size_t started = 0;
 };
 class Upstream::Response final : public ResponseSource {
   public:
     Response(Upstream& upstream, const Ref<Request>& from, ResponseSink& to)
         : request(from), sink(to), upstream_(upstream) {}
     void start() override {
-        ++upstream_.asked;
+        ++upstream_.started;
         upstream_.running.push_back(this);
         request->sent = true;
     }
@@ -49,7 +50,7 @@ class Upstream::Response final : public ResponseSource {
     ResponseSink& sink;
     bool paused = false;
     bool begun = false;
-    std::string told;
+    std::string sent_body;
 
   private:
     void leave() override {
@@ -58,11 +59,11 @@ class Upstream::Response final : public ResponseSource {
     }
     Upstream& upstream_;
 };
-Pending Upstream::ask(const Ref<Request>& request, ResponseSink& sink) {
-    return Pending(new Response(*this, request, sink));
+ResponseHandle Upstream::handle(const Ref<Request>& request, ResponseSink& sink) {
+    return ResponseHandle(new Response(*this, request, sink));
 }
 
-// A store that answers when the test says so, never within a question.
+// A store that calls back when the test says so, never from within a call.
 class Store final : public idempotency::StoreClient {
   public:
     void arrive(idempotency::Claimant& claimant, const idempotency::RequestDigests& request,
@@ -77,44 +78,45 @@ class Store final : public idempotency::StoreClient {
     void close() override {}
 
     bool idle() const { return open_.empty(); }
-    void answer(Random& random, Instant now) {
+    void complete_one(Random& random, Instant now) {
         const std::size_t at = random.below(open_.size());
-        const Question question = std::move(open_[at]);
+        const Operation operation = std::move(open_[at]);
         open_.erase(open_.begin() + static_cast<std::ptrdiff_t>(at));
-        if (question.settles) {
-            claimed_.erase(question.key);
-            if (const auto* answered = std::get_if<idempotency::Answered>(&question.report);
-                answered != nullptr && answered->answer.response)
-                done_[question.key] = {answered->answer.status, answered->answer.response};
-            question.claimant->on_settled(idempotency::Settled::kRecorded, random.below(10) != 0);
-        } else if (const auto done = done_.find(question.key); done != done_.end()) {
-            question.claimant->on_verdict(done->second);
-        } else if (claimed_.insert(question.key).second) {
-            question.claimant->on_verdict(idempotency::Forward{{}, now + 1h, false});
+        if (operation.settles) {
+            claimed_.erase(operation.key);
+            if (const auto* completed = std::get_if<idempotency::Completed>(&operation.report);
+                completed != nullptr && completed->completion.response)
+                done_[operation.key] = {completed->completion.status, completed->completion.response};
+            operation.claimant->on_settled(idempotency::Settled::kRecorded, random.below(10) != 0);
+        } else if (const auto done = done_.find(operation.key); done != done_.end()) {
+            operation.claimant->on_claim_result(done->second);
+        } else if (claimed_.insert(operation.key).second) {
+            operation.claimant->on_claim_result(idempotency::Forward{{}, now + 1h, false});
         } else {
-            question.claimant->on_verdict(idempotency::Conflict{});
+            operation.claimant->on_claim_result(idempotency::Conflict{});
         }
     }
 
   private:
-    struct Question {
+    struct Operation {
         idempotency::Claimant* claimant;
         std::string key;
         bool settles;
         idempotency::Report report;
     };
-    std::vector<Question> open_;
+    std::vector<Operation> open_;
     std::set<std::string> claimed_;
     std::map<std::string, idempotency::Replay> done_;
 };
 
-// A client that checks what it hears.
+// A client that checks the order of its callbacks.
 class Client final : private ResponseSink {
   public:
-    // Else it keeps the source for a while, as an exchange does that waits behind others of its connection.
-    explicit Client(bool lets_go_at_once) : lets_go_at_once_(lets_go_at_once) {}
-    void ask(Layer& layer, const Ref<Request>& request) {
-        source_ = layer.ask(request, *this);
+    // Without `releases_at_once` it keeps the source for a while, like an exchange queued behind others on
+    // its connection.
+    explicit Client(bool releases_at_once) : releases_at_once_(releases_at_once) {}
+    void handle(Layer& layer, const Ref<Request>& request) {
+        source_ = layer.handle(request, *this);
         source_->start();
     }
     bool over() const { return over_; }
@@ -134,7 +136,7 @@ class Client final : private ResponseSink {
         EXPECT_GE(head.status, 200);
         begun_ = true;
     }
-    void on_body(std::span<const std::string_view> slices, Until) override {
+    void on_body(std::span<const std::string_view> slices, SliceLifetime) override {
         EXPECT_TRUE(begun_ && !over_);
         for (const std::string_view s : slices)
             body_.append(s);
@@ -150,20 +152,21 @@ class Client final : private ResponseSink {
     }
     void end() {
         over_ = true;
-        if (lets_go_at_once_) source_.reset();
+        if (releases_at_once_) source_.reset();
     }
     bool blocked() const override { return blocked_; }
     std::size_t response_limit() const override { return uv::TcpStream::kRead; }
 
-    const bool lets_go_at_once_;
-    Pending source_;
+    const bool releases_at_once_;
+    ResponseHandle source_;
     std::string body_;
     bool begun_ = false;
     bool over_ = false;
     bool blocked_ = false;
 };
 
-// One worker on the test's own thread, one route, and one event after the other, each in a turn of the loop or together with its neighbours.
+// One worker on the test's own thread, one route, and one event after the other, each in a turn of the loop
+// or together with its neighbours.
 class Layers : public testing::Test, private Timer {
   protected:
     Layers() {
@@ -173,8 +176,8 @@ class Layers : public testing::Test, private Timer {
         entry_.settings = &settings_;
         auto keys = std::make_shared<RouteIdempotency>();
         entry_.idempotency = keys;
-        batch_cells_.size = &sizes_;
-        batch_cells_.waiting = &waiting_;
+        batch_metrics_.size = &sizes_;
+        batch_metrics_.waiting = &waiting_;
     }
 
     void run(std::uint64_t seed, const Ref<Layer>& stack, std::string method, const std::string& body) {
@@ -190,7 +193,7 @@ class Layers : public testing::Test, private Timer {
             EXPECT_TRUE(client->over());
         clients_.clear();
         EXPECT_TRUE(upstream_->running.empty());
-        EXPECT_TRUE(worker_.orphans().empty());
+        EXPECT_TRUE(worker_.detached_requests().empty());
         stack_.reset();
     }
 
@@ -239,7 +242,7 @@ class Layers : public testing::Test, private Timer {
         const std::uint64_t what = random_.below(10);
         if (what < 2 && left_ > 0) {
             clients_.push_back(std::make_unique<Client>(random_.below(2) == 0));
-            clients_.back()->ask(*stack_, request());
+            clients_.back()->handle(*stack_, request());
         } else if (what < 4 && !clients_.empty()) {
             const std::size_t at = random_.below(clients_.size());
             Client& client = *clients_[at];
@@ -255,13 +258,13 @@ class Layers : public testing::Test, private Timer {
                     client.read_slowly(left_ > 0 && random_.below(2) == 0);
             }
         } else if (what < 6 && !store_.idle()) {
-            store_.answer(random_, now);
+            store_.complete_one(random_, now);
         } else if (!upstream_->running.empty()) {
-            answer(*upstream_->running[random_.below(upstream_->running.size())]);
+            respond(*upstream_->running[random_.below(upstream_->running.size())]);
         }
     }
 
-    void answer(Upstream::Response& response) {
+    void respond(Upstream::Response& response) {
         if (!response.begun) {
             if (random_.below(6) == 0) {
                 response.over();
@@ -275,7 +278,7 @@ class Layers : public testing::Test, private Timer {
             response.sink.on_head(head);
             return;
         }
-        switch (random_.below(response.told.size() > 40 ? 2 : 8)) {
+        switch (random_.below(response.sent_body.size() > 40 ? 2 : 8)) {
             case 0:
                 response.over();
                 response.sink.on_end({});
@@ -285,29 +288,29 @@ class Layers : public testing::Test, private Timer {
                 response.sink.on_failed({Failure::kUpstreamIncomplete, {}, {}, true});
                 break;
             default: {
-                response.told += "0123456789";
+                response.sent_body += "0123456789";
                 const std::string_view piece = "0123456789";
-                response.sink.on_body({&piece, 1}, Until::kEventEnd);
+                response.sink.on_body({&piece, 1}, SliceLifetime::kEventEnd);
             }
         }
     }
 
-    // Everybody reads, everything is answered. True when nothing is under way.
+    // Lets all clients read and all requests complete. Returns true when nothing is in flight.
     bool settle(Instant now) {
         for (const auto& client : clients_)
             client->read_slowly(false);
         while (!store_.idle())
-            store_.answer(random_, now);
+            store_.complete_one(random_, now);
         const std::vector<Upstream::Response*> running = upstream_->running;
         for (Upstream::Response* response : running) {
             if (std::find(upstream_->running.begin(), upstream_->running.end(), response) !=
                 upstream_->running.end())
-                answer(*response);
+                respond(*response);
         }
         for (const auto& client : clients_) {
             if (!client->over()) return false;
         }
-        return upstream_->running.empty() && store_.idle() && worker_.orphans().empty();
+        return upstream_->running.empty() && store_.idle() && worker_.detached_requests().empty();
     }
 
     Placement placement_{1, Bytes{128 << 20}};
@@ -320,7 +323,7 @@ class Layers : public testing::Test, private Timer {
     SizeHistogram sizes_;
     Gauge waiting_;
     Counter collapsed_;
-    BatchCells batch_cells_;
+    BatchMetrics batch_metrics_;
     Ref<Upstream> upstream_{new Upstream};
 
   private:
@@ -337,7 +340,7 @@ constexpr std::uint64_t kSeeds = 60;
 
 TEST_F(Layers, SharedResponses) {
     for (std::uint64_t seed = 1; seed <= kSeeds && !HasFailure(); ++seed)
-        run(seed, Ref<Layer>(new SharedLayer(worker_, {}, collapsed_, Ref<Layer>(upstream_.get()))), "GET",
+        run(seed, Ref<Layer>(new CollapseLayer(worker_, {}, collapsed_, Ref<Layer>(upstream_.get()))), "GET",
             "");
     EXPECT_GT(collapsed_.value(), 0u);
 }
@@ -345,8 +348,8 @@ TEST_F(Layers, SharedResponses) {
 TEST_F(Layers, KeysAroundBatches) {
     for (std::uint64_t seed = 1; seed <= kSeeds && !HasFailure(); ++seed) {
         const Ref<Layer> batches(
-            new BatchLayer(worker_, *settings_.batch, batch_cells_, Ref<Layer>(upstream_.get())));
-        run(seed, Ref<Layer>(new KeyedLayer(worker_, store_, batches)), "POST", "{\"a\":1}");
+            new BatchLayer(worker_, *settings_.batch, batch_metrics_, Ref<Layer>(upstream_.get())));
+        run(seed, Ref<Layer>(new IdempotencyLayer(worker_, store_, batches)), "POST", "{\"a\":1}");
     }
     EXPECT_EQ(waiting_.value(), 0);
 }

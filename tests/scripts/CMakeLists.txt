@@ -1,4 +1,4 @@
-# They ask about Debian's own files and tools.
+# These tests depend on Debian's own files and tools.
 if(NOT EXISTS /usr/bin/dpkg)
   return()
 endif()

@@ -1,4 +1,4 @@
-# Whole clusters on virtual time. What is shared by the programs and by their variants with deliberate bugs:
+# Whole clusters on virtual time. The simulators and their variants with deliberate bugs share this library.
 add_library(sim_cluster OBJECT chronicle.cc cluster.cc harm.cc history.cc kv_client.cc process.cc profile.cc
             ../control/raft/describe.cc ../control/raft/disk.cc ../control/raft/invariants.cc)
 set(clients key_space.cc lease_client.cc runner.cc watch_client.cc)
@@ -31,7 +31,7 @@ if(OUTRIDER_SANITIZE)
   return()
 endif()
 
-# The same with every deliberate error of control/{leadership,raft,store}/bugs.h inside, each behind a switch (--bug N).
+# The same with every deliberate bug of control/{leadership,raft,store}/bugs.h inside, each behind a switch (--bug N).
 file(GLOB leadership CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/control/leadership/*.cc)
 file(GLOB raft CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/control/raft/*.cc)
 file(GLOB store CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/control/store/*.cc)
@@ -61,7 +61,7 @@ target_compile_definitions(sim_rollout_bugs PRIVATE OUTRIDER_BUGS)
 target_compile_options(sim_rollout_bugs PRIVATE -O0)  # it runs five seeds
 add_test(NAME sim_rollout_seeds COMMAND sim_rollout --seeds 1..1000 --seconds 4)
 
-# Once, as fast as they go: about a minute of one core in all. scripts/soak sim simulates others.
+# These seeds run once, in about a minute of one core in total. scripts/soak sim runs other seeds.
 add_test(NAME sim_leader_keys_seeds COMMAND sim_leader_keys --seeds 1..5000)
 add_test(NAME sim_paxos_seeds COMMAND sim_paxos --seeds 1..5000)
 add_test(NAME sim_raft_seeds COMMAND sim_raft --seeds 1..5000)

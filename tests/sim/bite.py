@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Proves that the simulators bite: switches on each deliberate bug of control/*/bugs.h, one after the
-other, and looks for the seed that finds it: first the one that did so last time (bite.txt), then from 1 on. A bug
-whose seed is "-" there has not been found yet; it is looked for only when it is named.
+other, and looks for the seed that finds it: first the one that did so last time (bite.txt), then from 1 on. A
+bug whose seed is "-" there has not been found yet; it is looked for only when it is named.
 
     bite.py [--build DIR] [--no-build] [--seeds N] [--record] [BUG…]
 
@@ -22,7 +22,8 @@ RECORD = os.path.join(HERE, "bite.txt")
 BUG = re.compile(r"^\s*k(\w+) =\s+(\d+),", re.M)
 FOUND = re.compile(r"^seed (\d+): .*$", re.M)
 # By the hundreds of their bugs' numbers.
-PROGRAMS = ("sim_raft_bugs", "sim_store_bugs", "sim_paxos_bugs", "sim_leader_keys_bugs", "sim_rollout_bugs", "sim_swim_bugs")
+PROGRAMS = ("sim_raft_bugs", "sim_store_bugs", "sim_paxos_bugs", "sim_leader_keys_bugs", "sim_rollout_bugs",
+            "sim_swim_bugs")
 
 
 def bugs():
@@ -54,7 +55,8 @@ def find(program, bug, first, last):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--build", default=os.path.join(ROOT, "build", "release"), help="a configured build directory")
+    parser.add_argument("--build", default=os.path.join(ROOT, "build", "release"),
+                        help="a configured build directory")
     parser.add_argument("--seeds", type=int, default=30000, help="how many are tried")
     parser.add_argument("--no-build", action="store_true", help="the programs are there")
     parser.add_argument("--record", action="store_true", help="looks from seed 1 on, and writes bite.txt")

@@ -1,4 +1,5 @@
-// A client of the simulated key space: one request at a time, which is asked again, of any node, until it is answered.
+// A client of the simulated key space. It sends one request at a time, and retries at any node until it gets
+// a reply.
 #pragma once
 
 #include <cstdint>
@@ -23,7 +24,7 @@ struct Request {
     store::LeaseId lease;       // kKeepAlive
 };
 
-struct Answer {
+struct Reply {
     store::Status status = store::Status::kOk;
     store::Revision revision;         // of the header
     store::Response response;         // kWrite
@@ -39,12 +40,12 @@ class Caller {
     virtual void begin(std::uint32_t id) = 0;
     // A time that it has set with KeySpace::wake_at.
     virtual void turn(std::uint64_t what) = 0;
-    virtual void answered(const Request& request, const Answer& answer) = 0;
+    virtual void on_reply(const Request& request, const Reply& reply) = 0;
     virtual void crashed(std::uint32_t) {}  // a node
     // The one node that it asks; 0: any.
     virtual std::uint32_t home() const { return 0; }
     virtual void healed() {}
-    // Nothing of its own is open, apart from a request under way.
+    // Nothing of its own is open, apart from a request in flight.
     virtual bool idle() const { return true; }
 };
 

@@ -1,11 +1,11 @@
-// A group of candidates on virtual time, every choice drawn from one seed. How the processes talk is up to the two programs
-// that stand on this class: sim_paxos and sim_leader_keys.
+// A group of candidates on virtual time, every choice drawn from one seed. How the processes talk is up to
+// the two programs that stand on this class: sim_paxos and sim_leader_keys.
 //
-// Processes restart, stand still, drain, transfer, and have applications that are not well. Clocks differ by 5 % in speed
-// and 30 s in time.
+// Processes restart, stand still, drain, transfer, and have applications that are not well. Clocks differ by
+// 5 % in speed and 30 s in time.
 //
-// In every seed: no two gates are open at one time, and each leader's token is higher than all before. When the harm is over
-// there is a leader within `lease` + 1 s, and it stays.
+// In every seed: no two gates are open at one time, and each leader's token is higher than all before. When
+// the harm is over there is a leader within `lease` + 1 s, and it stays.
 #pragma once
 
 #include <algorithm>
@@ -34,13 +34,13 @@ class Candidates {
         for (std::size_t i = 0; i < members_.size(); ++i)
             start(i);
         if (!calm_) {
-            push({now_ + 1s, kNobody, [this] { harm(); }});
+            push({now_ + 1s, kNoMember, [this] { harm(); }});
             run_until(now_ + between(10s, 60s));
         }
         heal();
         run_until(now_ + lease_ + 1s);
         const Token token = leading();
-        if (token == 0) fail("nobody leads a calm group after its lease + 1 s");
+        if (token == 0) fail("a calm group has no leader after its lease + 1 s");
         run_until(now_ + lease_);
         if (leading() != token) fail("a calm group changed its leader");
         summary_.ended = now_;
@@ -49,11 +49,11 @@ class Candidates {
 
   protected:
     static constexpr double kSlowest = 0.976, kFastest = 1.0248;
-    static constexpr std::size_t kNobody = SIZE_MAX;
+    static constexpr std::size_t kNoMember = SIZE_MAX;
 
     struct Event {
         Instant at;
-        std::size_t who = kNobody;  // waits while this process stands still, and is lost while it is down
+        std::size_t who = kNoMember;  // waits while this process stands still, and is lost while it is down
         std::function<void()> happens;
         bool message = false;    // heal() loses it
         std::uint64_t life = 0;  // of the process for which it is; 0: it finds the next one, too
@@ -98,7 +98,7 @@ class Candidates {
     // ---- for both ----
 
     bool one_in(std::uint64_t n) { return random_.below(n) == 0; }
-    Duration between(Duration least, Duration most) { return uniform(least, most, random_); }
+    Duration between(Duration low, Duration high) { return uniform(low, high, random_); }
     double some_speed() {
         return one_in(2) ? (one_in(2) ? kSlowest : kFastest)
                          : kSlowest + random_.unit() * (kFastest - kSlowest);
@@ -114,7 +114,7 @@ class Candidates {
     }
 
     static std::string name(std::size_t who) {
-        return who == kNobody ? "-" : std::string(1, static_cast<char>('a' + who));
+        return who == kNoMember ? "-" : std::string(1, static_cast<char>('a' + who));
     }
     static unsigned long long number(std::uint64_t value) { return value; }
     __attribute__((format(printf, 3, 4))) void note(std::size_t who, const char* format, ...) {
@@ -155,8 +155,8 @@ class Candidates {
     std::vector<Member> members_;
     Duration delay_{};
     std::uint64_t lost_ = 0;  // of a hundred messages
-    // sim_paxos: this member loses its state at each restart. The number of members: no token is ever forgotten, and only then
-    // are clocks wrong, since both together let tokens fall.
+    // sim_paxos: this member loses its state at each restart. The number of members: no token is ever
+    // forgotten, and only then are clocks wrong, since both together let tokens fall.
     std::size_t forgetful_ = 0;
     // Leads up to this one are not checked before that time: an operator took their key away.
     Token excused_ = 0;
@@ -184,7 +184,7 @@ class Candidates {
     }
 
     void handle(Event event) {
-        if (event.who != kNobody) {
+        if (event.who != kNoMember) {
             const Member& member = members_[event.who];
             if (member.process && now_ < member.stopped_until) {
                 event.at = member.stopped_until;
@@ -207,7 +207,7 @@ class Candidates {
         member.quiet_comes = false;
         const bool stuck = one_in(8);
         note(who, stuck ? "is stuck" : "is quiet");
-        stuck ? member.process->on_stuck(local(member)) : member.process->on_quiet(local(member));
+        stuck ? member.process->on_stuck(local(member)) : member.process->on_quiesced(local(member));
         settle(who);
     }
 
@@ -242,7 +242,7 @@ class Candidates {
         member.stopped_until = member.wakes = {};
         member.quiet_comes = false;
         member.process = make(who);
-        member.process->set_well(true, local(member));
+        member.process->set_healthy(true, local(member));
         settle(who);
     }
 
@@ -251,14 +251,14 @@ class Candidates {
         members_[who].process.reset();
         members_[who].open_until = {};
         ++summary_.crashes;
-        push({now_ + down, kNobody, [this, who] {
+        push({now_ + down, kNoMember, [this, who] {
                   if (!members_[who].process) start(who);
               }});
     }
 
     void harm() {
         if (!harming_) return;
-        push({now_ + between(10ms, one_in(3) ? lease_ : 1s), kNobody, [this] { harm(); }});
+        push({now_ + between(10ms, one_in(3) ? lease_ : 1s), kNoMember, [this] { harm(); }});
         const std::size_t who = one_in(2) ? random_.below(members_.size()) : leader_or_any();
         const std::size_t other = random_.below(members_.size());
         Member& member = members_[who];
@@ -296,7 +296,7 @@ class Candidates {
         } else {
             const bool well = one_in(2);
             note(who, well ? "is well" : "is not well");
-            member.process->set_well(well, now);
+            member.process->set_healthy(well, now);
         }
         settle(who);
     }
@@ -307,7 +307,7 @@ class Candidates {
         return random_.below(members_.size());
     }
 
-    // Nothing goes wrong from now on, and no old message is under way.
+    // Nothing goes wrong from now on, and no old message is in flight.
     void heal() {
         harming_ = false;
         std::erase_if(events_, [](const Event& event) { return event.message; });
@@ -319,12 +319,12 @@ class Candidates {
             const auto state = runs ? member.process->state() : leadership::State::kAside;
             note(i, "is calm");
             if (state == leadership::State::kAside || state == leadership::State::kReleasing) start(i);
-            member.process->set_well(true, local(member));
+            member.process->set_healthy(true, local(member));
             settle(i);
         }
     }
 
-    // The leader's token; 0: nobody leads.
+    // Returns the leader's token, or 0 if there is no leader.
     Token leading() const {
         for (const Member& member : members_)
             if (member.open_until > now_) return member.token;

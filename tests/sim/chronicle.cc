@@ -48,7 +48,7 @@ void Chronicle::compare(std::uint32_t node, store::Store& store) {
 }
 
 void Chronicle::take(const store::Command& command, const store::Store::Applied& applied) {
-    if (command.session.value != 0 && !applied.repeated &&
+    if (command.session.value != 0 && !applied.replayed &&
         applied.response.status != store::Status::kSessionUnknown &&
         !effective_.emplace(command.session.value, command.sequence).second) {
         broken("command " + std::to_string(command.sequence) + " of session " +

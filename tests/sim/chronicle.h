@@ -1,14 +1,17 @@
-// What really happened to a simulated key space: a store of its own applies each committed entry once, and its history is kept
-// whole and simple, beside the nodes' stores, which forget, compress and restore theirs. All that nodes and clients see is held
-// against it.
+// What really happened to a simulated key space: a store of its own applies each committed entry once, and
+// its history is kept whole and simple, beside the nodes' stores, which forget, compress and restore theirs.
+// All that nodes and clients see is held against it.
 //
-//   * Nodes: after the same entry each has the same revision, and from time to time its whole state, as a snapshot, is equal byte
-//     by byte.
+//   * Nodes: after the same entry each has the same revision, and from time to time its whole state, as a
+//     snapshot, is equal byte by byte.
 //   * Sessions: each numbered command takes effect once.
-//   * Clients: every answer names a revision. A linear order that respects real time exists if and only if
-//       - a change's revision holds exactly what the client asked for, and lies above `known()` when the client began;
-//       - what a read saw is the state at its revision, which lies not below `known()` when a linearizable one began
-//     where known() is the highest revision that anybody had been told by then. A serializable read may be late, never wrong.
+//   * Clients: every response names a revision. A linear order that respects real time exists if and only if
+//       - a change's revision holds exactly what the client asked for, and lies above `known()` when the
+//         client began;
+//       - what a read saw is the state at its revision, which lies not below `known()` when a linearizable
+//         one began
+//     where known() is the highest revision that any client had seen by then. A serializable read may be
+//     late, never wrong.
 #pragma once
 
 #include <cstdint>

@@ -14,7 +14,7 @@ namespace {
 constexpr std::uint32_t kNodesMax = 12;  // that ever are, those that left included
 constexpr Duration kStart = 1s;
 // After the harm: for elections, and for clients that try one node after the other.
-constexpr Duration kPatience = 30s;
+constexpr Duration kProgressTimeout = 30s;
 // A hundred times what a seed takes: messages that make more messages.
 constexpr std::uint64_t kEventsMax = 1'000'000;
 
@@ -92,8 +92,8 @@ Summary Cluster::run() {
         if (summary_.events > kEventsMax && !summary_.violation) {
             summary_.violation = "a storm of messages: " + std::to_string(kEventsMax) + " events";
         }
-        if (now_ > healed + kPatience && !summary_.violation) {
-            summary_.violation = "no progress: " + std::to_string(kPatience / 1s) +
+        if (now_ > healed + kProgressTimeout && !summary_.violation) {
+            summary_.violation = "no progress: " + std::to_string(kProgressTimeout / 1s) +
                                  " s after everything healed " + application_.waiting_for();
         }
     }
@@ -113,8 +113,8 @@ void Cluster::check() {
     }
 }
 
-// Once a leader has committed in its term, no earlier one may answer reads on its lease, at any true time: it would not know
-// of the commit (thesis 6.4.1).
+// Once a leader has committed in its term, no earlier one may serve reads on its lease, at any true time: it
+// would not know of the commit (thesis 6.4.1).
 void Cluster::check_leases(const raft::Core& leader) {
     if (leader.role() != raft::Role::kLeader || leader.log().term(leader.commit_index()) != leader.term())
         return;
@@ -275,7 +275,7 @@ void Cluster::settle(std::uint32_t id) {
     push(at, Kind::kWake, id, 0, node.epoch);
 }
 
-// True: there is nobody to whom it could happen, or it happens later.
+// Returns true if the event has no target, or is deferred.
 bool Cluster::waits(const Event& event, Instant until) {
     const Node& node = nodes_[event.who];
     if (node.process == nullptr || node.epoch != event.epoch) return true;
@@ -299,7 +299,7 @@ void Cluster::deliver(const Event& event) {
     settle(event.who);
 }
 
-// The node's connection to the peer was closed, by the other end or on the way. It is made anew at once.
+// The node's connection to the peer was closed, by the other end or on the way. It is reopened at once.
 void Cluster::tell_closed(std::uint32_t node, std::uint32_t peer) {
     if (const auto at = arrival(peer, node)) push(*at, Kind::kClosed, node, peer, nodes_[node].epoch);
 }

@@ -1,16 +1,17 @@
-// A whole cluster of production nodes (process.h) on virtual time, in one thread, every choice drawn from one seed: the same seed is
-// the same run, event by event.
+// A whole cluster of production nodes (process.h) on virtual time, in one thread, every choice drawn from one
+// seed: the same seed is the same run, event by event.
 //
-//   network   each message is lost, delayed (so also reordered), repeated, or stopped by a partition, also one-way; connections
-//             close when the process at their end dies, which the other end is told, and by themselves with all that is on them
-//   disks     a sync takes time and may fail, which stops its node; a crash loses what was not synced, but for a
-//             prefix that may end in the middle of a write
+//   network   each message is lost, delayed (so also reordered), duplicated, or stopped by a partition, which
+//             may be one-way; a connection closes when its process dies, which the other end notices, or
+//             spontaneously, losing its messages in flight
+//   disks     a sync takes time and may fail, which stops its node; a crash loses unsynced data, except for
+//             a prefix that may end in the middle of a write
 //   clocks    each node's runs at its own rate
 //   nodes     crash, restart, pause (everything for them waits), join, leave
 //   clients   are the Application's, as is what is replicated
 //
-// After every step of a node the invariants of consensus are checked, and those of the application. When the harm is over,
-// everything that was begun must end.
+// After every step of a node the invariants of consensus are checked, and those of the application. When the
+// harm is over, everything that was begun must end.
 #pragma once
 
 #include <cstdint>
@@ -57,9 +58,9 @@ class Cluster {
 
     bool up(std::uint32_t node) const { return nodes_[node].process != nullptr; }
     bool paused(std::uint32_t node) const { return nodes_[node].paused_until > now_; }
-    bool answers(std::uint32_t node) const { return up(node) && !paused(node); }
+    bool responsive(std::uint32_t node) const { return up(node) && !paused(node); }
     Instant paused_until(std::uint32_t node) const { return nodes_[node].paused_until; }
-    // Rises with every crash: what was under way for the node is void.
+    // Increases with every crash, which voids everything in flight for the node.
     std::uint32_t epoch(std::uint32_t node) const { return nodes_[node].epoch; }
     // Any that is up; the first when none is.
     std::uint32_t some_node();
@@ -67,7 +68,7 @@ class Cluster {
     const raft::Core& core(std::uint32_t id) const { return running(id).core(); }
     // Something comes to a node that is up, in a turn of its own. Not from within another turn.
     void run(std::uint32_t node, const std::function<void(node::Node&)>& event);
-    // A command that nobody waits for.
+    // Proposes a command for which no client waits.
     void propose(std::uint32_t node, store::Command command);
 
     // On the node's own clock, and back.
@@ -98,7 +99,7 @@ class Cluster {
         kClosed,
         kConnected
     };
-    struct Parcel {  // under way
+    struct Parcel {  // a message in flight
         std::uint32_t from = 0;
         std::uint32_t to = 0;  // 0: it was lost with its connection
         node::proto::Frame frame;
@@ -116,7 +117,8 @@ class Cluster {
         std::unique_ptr<raft::Disk> disk;  // null: no such node yet
         std::unique_ptr<Process> process;  // null: down
         bool removed = false;              // from the cluster: it does not start again
-        std::uint32_t epoch = 0;           // rises with every crash: what is under way for it is void
+        // Increases with every crash, which voids everything in flight for the node.
+        std::uint32_t epoch = 0;
         std::uint64_t starts = 0;
         double rate = 1;
         Duration offset{};

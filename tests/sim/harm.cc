@@ -117,7 +117,7 @@ void Cluster::partition() {
     if (trace_) note(0, "partition:" + shown + " | the others");
 }
 
-// The victim hears nobody, or nobody hears it, or one of its links goes, in one direction or in both.
+// The victim loses all inbound traffic, all outbound traffic, or one link in one or both directions.
 void Cluster::one_way() {
     const std::uint32_t id = profile_.cut_links ? some_leader().value_or(1) : victim();
     const std::uint64_t kind = profile_.cut_links ? 3 : random_.below(4);
@@ -129,7 +129,7 @@ void Cluster::one_way() {
         if (kind >= 2 && other == only) blocked_[id][other] = true;
         if (kind == 3 && other == only) blocked_[other][id] = true;
     }
-    if (trace_) note(id, kind == 0 ? "hears nobody" : kind == 1 ? "is heard by nobody" : "loses a link");
+    if (trace_) note(id, kind == 0 ? "receives nothing" : kind == 1 ? "sends nothing" : "loses a link");
 }
 
 void Cluster::pause() {
@@ -148,7 +148,7 @@ void Cluster::stall() {
     if (trace_) note(id, "its disk stalls");
 }
 
-// The victim's connection to one other node is lost, or all are, and nobody has died.
+// The victim loses one or all of its connections, although no node has crashed.
 void Cluster::reset() {
     const std::uint32_t id = victim();
     const std::uint32_t only = random_.below(2) == 0 ? some_node() : 0;
@@ -176,8 +176,8 @@ void Cluster::transfer() {
     run(*leader, [](node::Node& node) { node.hand_over([] {}); });
 }
 
-// Commands that nobody waits for and that change nothing: they make a log long, also where no majority follows. Not longer than slow disks
-// can take in when all is well again.
+// Proposes no-op commands without a client. They lengthen a log even where no majority follows, but not
+// beyond what slow disks can absorb after healing.
 void Cluster::burst() {
     const auto leader = some_leader();
     if (!leader || nodes_[*leader].paused_until > now_) return;

@@ -13,7 +13,7 @@ std::string number(Revision revision) {
     return std::to_string(revision.value);
 }
 
-// What a range request answers at a revision.
+// Returns the expected response to a range request at a revision.
 store::RangeResponse expected(const Chronicle& chronicle, const store::RangeRequest& request, Revision at) {
     store::RangeResponse out;
     out.kvs = chronicle.range(request.range, at);
@@ -35,19 +35,19 @@ bool equal(const store::RangeResponse& a, const store::RangeResponse& b) {
 
 class WriteCheck {
   public:
-    WriteCheck(Chronicle& chronicle, const Answer& answer, Revision floor)
-        : chronicle_(chronicle), answer_(answer), at_(answer.revision), floor_(floor) {}
+    WriteCheck(Chronicle& chronicle, const Reply& reply, Revision floor)
+        : chronicle_(chronicle), reply_(reply), at_(reply.revision), floor_(floor) {}
 
     void operator()(const store::PutRequest& put) {
-        const auto* response = std::get_if<store::PutResponse>(&answer_.response.body);
+        const auto* response = std::get_if<store::PutResponse>(&reply_.response.body);
         changed();
         check(response != nullptr && chronicle_.changes(at_).size() == 1, "a put is one change");
         if (response != nullptr) check_put(put, *response, at_ + -1);
     }
 
     void operator()(const store::DeleteRequest& request) {
-        const auto* response = std::get_if<store::DeleteResponse>(&answer_.response.body);
-        if (response == nullptr) return check(false, "a deletion is answered as one");
+        const auto* response = std::get_if<store::DeleteResponse>(&reply_.response.body);
+        if (response == nullptr) return check(false, "a deletion gets a deletion's response");
         if (response->deleted == 0) {
             unchanged();
             check(chronicle_.range(request.range, at_).empty(), "a deletion finds what is there");
@@ -60,10 +60,10 @@ class WriteCheck {
     }
 
     void operator()(const store::TxnRequest& txn) {
-        const auto* response = std::get_if<store::TxnResponse>(&answer_.response.body);
-        if (response == nullptr) return check(false, "a transaction is answered as one");
+        const auto* response = std::get_if<store::TxnResponse>(&reply_.response.body);
+        if (response == nullptr) return check(false, "a transaction gets a transaction's response");
         const auto& ops = response->succeeded ? txn.success : txn.failure;
-        check(ops.size() == response->responses.size(), "a transaction answers each operation");
+        check(ops.size() == response->responses.size(), "a transaction has a response for each operation");
         const bool writes = std::any_of(response->responses.begin(), response->responses.end(), changes);
         if (writes)
             changed();
@@ -85,7 +85,7 @@ class WriteCheck {
 
     void operator()(const store::CompactRequest&) {
         unchanged();
-        check(answer_.status != Status::kFutureRevision, "a revision that was known is not in the future");
+        check(reply_.status != Status::kFutureRevision, "a revision that was known is not in the future");
     }
     void operator()(const store::LeaseGrantRequest&) { unchanged(); }
     void operator()(const store::LeaseRevokeRequest&) { unchanged(); }
@@ -105,7 +105,7 @@ class WriteCheck {
     }
     void unchanged() {
         if (at_ < floor_) {
-            chronicle_.broken("not linearizable: an answer of revision " + number(at_) + " though " +
+            chronicle_.broken("not linearizable: a response of revision " + number(at_) + " though " +
                               number(floor_) + " was known before it was asked");
         }
     }
@@ -127,7 +127,7 @@ class WriteCheck {
               "a put raises the key's version by one");
         if (!put.prev_kv) return;
         check(old == nullptr ? !response.prev_kv : response.prev_kv && *response.prev_kv == *old,
-              "a put answers what was before");
+              "a put returns the previous value");
     }
 
     void check_delete(const store::DeleteRequest& request, const store::DeleteResponse& response) {
@@ -135,18 +135,18 @@ class WriteCheck {
         check(before.size() == static_cast<std::size_t>(response.deleted) &&
                   chronicle_.range(request.range, at_).empty(),
               "a deletion leaves nothing of what was there");
-        check(!request.prev_kv || response.prev_kvs == before, "a deletion answers what was before");
+        check(!request.prev_kv || response.prev_kvs == before, "a deletion returns the previous values");
     }
 
     void check_op(const store::Op& op, const store::OpResponse& response, Revision before) {
         if (const auto* put = std::get_if<store::PutRequest>(&op.request)) {
             const auto* body = std::get_if<store::PutResponse>(&response.body);
-            check(body != nullptr, "a put is answered as one");
+            check(body != nullptr, "a put gets a put's response");
             if (body != nullptr) check_put(*put, *body, before);
         }
         if (const auto* erase = std::get_if<store::DeleteRequest>(&op.request)) {
             const auto* body = std::get_if<store::DeleteResponse>(&response.body);
-            check(body != nullptr, "a deletion is answered as one");
+            check(body != nullptr, "a deletion gets a deletion's response");
             if (body != nullptr && body->deleted > 0) check_delete(*erase, *body);
         }
         if (const auto* range = std::get_if<store::RangeRequest>(&op.request)) {
@@ -157,49 +157,49 @@ class WriteCheck {
     }
 
     Chronicle& chronicle_;
-    const Answer& answer_;
+    const Reply& reply_;
     const Revision at_;
     const Revision floor_;
 };
 
 }  // namespace
 
-void check_read(KeySpace& space, const Request& request, const Answer& answer, Revision floor) {
+void check_read(KeySpace& space, const Request& request, const Reply& reply, Revision floor) {
     Chronicle& chronicle = space.chronicle();
     const bool linearizable = request.kind == Request::Kind::kRead;
     const Revision asked = request.range.revision;
-    if (linearizable && answer.revision < floor) {
-        chronicle.broken("not linearizable: a read saw revision " + number(answer.revision) + " though " +
+    if (linearizable && reply.revision < floor) {
+        chronicle.broken("not linearizable: a read saw revision " + number(reply.revision) + " though " +
                          number(floor) + " was known before it began");
     }
-    chronicle.learn(answer.revision);
-    if (answer.status == Status::kCompacted) {
+    chronicle.learn(reply.revision);
+    if (reply.status == Status::kCompacted) {
         if (asked >= chronicle.compacted())
             chronicle.broken("a read is refused as compacted, which it is not");
         return;
     }
-    if (answer.status == Status::kFutureRevision) {
-        if (asked <= answer.revision || linearizable) chronicle.broken("a read is refused as too early");
+    if (reply.status == Status::kFutureRevision) {
+        if (asked <= reply.revision || linearizable) chronicle.broken("a read is refused as too early");
         return;
     }
-    const Revision at = asked.value > 0 ? asked : answer.revision;
-    if (answer.status != Status::kOk || !equal(answer.range, expected(chronicle, request.range, at)))
+    const Revision at = asked.value > 0 ? asked : reply.revision;
+    if (reply.status != Status::kOk || !equal(reply.range, expected(chronicle, request.range, at)))
         chronicle.broken("not linearizable: a read did not see the state of revision " + number(at));
 }
 
-void check_write(KeySpace& space, const Request& request, const Answer& answer, Revision floor) {
+void check_write(KeySpace& space, const Request& request, const Reply& reply, Revision floor) {
     Chronicle& chronicle = space.chronicle();
-    if (answer.status == Status::kSessionUnknown) return;
-    WriteCheck check(chronicle, answer, floor);
-    if (answer.status == Status::kSessionAnswerGone) {
+    if (reply.status == Status::kSessionUnknown) return;
+    WriteCheck check(chronicle, reply, floor);
+    if (reply.status == Status::kSessionResponseGone) {
         check.changed();
-        check.check(!chronicle.changes(answer.revision).empty(), "a command took effect at its revision");
-    } else if (answer.status != Status::kOk) {
+        check.check(!chronicle.changes(reply.revision).empty(), "a command took effect at its revision");
+    } else if (reply.status != Status::kOk) {
         check.unchanged();
     } else {
         std::visit(check, request.command.request);
     }
-    chronicle.learn(answer.revision);
+    chronicle.learn(reply.revision);
 }
 
 }  // namespace outrider::sim

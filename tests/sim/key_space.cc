@@ -1,4 +1,4 @@
-// The clients' requests, and how they find an answer.
+// Sends the clients' requests and delivers the replies.
 #include "tests/sim/key_space.h"
 
 #include <algorithm>
@@ -19,12 +19,12 @@ class KeySpace::Attempt final : public node::Request {
     Attempt(KeySpace& space, std::uint32_t caller) : space_(space), caller_(caller) {}
 
   private:
-    void on_applied(const store::Response& response) override { space_.answer_write(caller_, response); }
-    void on_readable() override { space_.answer_read(caller_); }
+    void on_applied(const store::Response& response) override { space_.reply_to_write(caller_, response); }
+    void on_readable() override { space_.reply_to_read(caller_); }
     void on_lease(std::int64_t seconds) override {
-        Answer out;
+        Reply out;
         if (seconds >= 0) out.ttl = seconds;
-        space_.answer(caller_, std::move(out));
+        space_.reply(caller_, std::move(out));
     }
     void on_members(raft::Refusal) override {}
     void on_refused(const api::Problem&) override { space_.ask_again(caller_); }
@@ -81,7 +81,7 @@ bool KeySpace::idle() const {
 
 std::string KeySpace::waiting_for() const {
     for (std::size_t id = 0; id < callers_.size(); ++id) {
-        if (calls_[id].busy) return "a request of client " + std::to_string(id) + " is not answered";
+        if (calls_[id].busy) return "a request of client " + std::to_string(id) + " has no reply";
         if (!callers_[id]->idle()) return "watcher " + std::to_string(id) + " has not got every change";
     }
     return "nothing is waited for";
@@ -110,7 +110,7 @@ void KeySpace::timer(const Timer& timer) {
         case kProgress:
             cluster_->wake_at(now() + profile().progress_every, {kProgress, 0, 0});
             for (std::uint32_t node = 1; node < streams_.size(); ++node) {
-                if (!cluster_->answers(node)) continue;
+                if (!cluster_->responsive(node)) continue;
                 streams_[node].node->watches().progress_round();
                 pump(node);
             }
@@ -133,39 +133,40 @@ void KeySpace::call(std::uint32_t id, Request request) {
 void KeySpace::hang_up(std::uint32_t id) {
     Call& call = calls_[id];
     if (!call.busy) return;
-    let_go(call);
+    abandon(call);
     call.busy = false;
     call.opening = false;
     --busy_;
 }
 
 // Its node does not look for the caller any more; a command may take effect nevertheless.
-void KeySpace::let_go(Call& call) {
+void KeySpace::abandon(Call& call) {
     if (call.waiting == nullptr) return;
     if (call.waiting->waiting()) streams_[call.node].node->forget(*call.waiting);
     over_.push_back(std::move(call.waiting));
 }
 
-// One attempt. Whether it is refused, answered, or lost is seen later.
+// Makes one attempt, which is later refused, completed or lost.
 void KeySpace::ask(std::uint32_t id) {
     Call& call = calls_[id];
-    let_go(call);
+    abandon(call);
     call.attempt = ++attempts_;
     ++call.times;
     if (call.times == 1 || call.request.kind != Request::Kind::kWrite) call.asked = now();
     if (const std::uint32_t home = callers_[id]->home(); home != 0) call.node = home;
     if (call.node == 0) call.node = cluster_->some_node();
     const Duration t = profile().options.election_timeout;
-    // With each attempt more patience: every repeated write is one more entry, which a slow cluster would drown in.
-    const Duration patience =
+    // The timeout grows with each attempt, because every retried write is one more entry for a slow cluster.
+    const Duration timeout_max =
         callers_[id]->home() != 0
             ? 2s
             : 2 * t * static_cast<std::int64_t>(1 + std::min<std::uint64_t>(call.times, 40) / 4);
-    cluster_->wake_at(now() + cluster_->between(t / 2, patience), {kTimeout, id, call.attempt});
+    cluster_->wake_at(now() + cluster_->between(t / 2, timeout_max), {kTimeout, id, call.attempt});
     send(id);
 }
 
-// The request reaches the node. While that one pauses it waits in a socket; the client asks elsewhere after its timeout.
+// The request reaches the node. While that one pauses it waits in a socket; the client asks elsewhere after
+// its timeout.
 void KeySpace::send(std::uint32_t id) {
     Call& call = calls_[id];
     if (!cluster_->up(call.node)) return;
@@ -174,7 +175,7 @@ void KeySpace::send(std::uint32_t id) {
     const Request::Kind kind = call.request.kind;
     const bool linearizable = kind == Request::Kind::kRead && !bug(Bug::kReadWithoutIndex);
     if (kind == Request::Kind::kWrite) return write(id);
-    if (kind != Request::Kind::kKeepAlive && !linearizable) return answer_read(id);
+    if (kind != Request::Kind::kKeepAlive && !linearizable) return reply_to_read(id);
     call.waiting = std::make_unique<Attempt>(*this, id);
     cluster_->run(call.node, [&](node::Node& node) {
         if (linearizable)
@@ -186,7 +187,7 @@ void KeySpace::send(std::uint32_t id) {
 
 void KeySpace::ask_again(std::uint32_t id) {
     Call& call = calls_[id];
-    let_go(call);
+    abandon(call);
     call.attempt = ++attempts_;  // what the last attempt brings later is not looked at
     call.node = cluster_->some_node();
     cluster_->wake_at(now() + cluster_->between(1ms, 20ms), {kAsk, id, call.attempt});
@@ -214,24 +215,24 @@ void KeySpace::write(std::uint32_t id) {
     cluster_->run(call.node, [&](node::Node& node) { node.propose(*call.waiting, std::move(command)); });
 }
 
-void KeySpace::answer_read(std::uint32_t id) {
+void KeySpace::reply_to_read(std::uint32_t id) {
     const Call& call = calls_[id];
     const store::Store& from = streams_[call.node].node->store();
     store::Store::RangeResult result = from.range(call.request.range, {});
-    Answer out;
+    Reply out;
     out.status = result.status;
     out.revision = from.revision();
     out.range = std::move(result.response);
-    answer(id, std::move(out));
+    reply(id, std::move(out));
 }
 
-void KeySpace::answer_write(std::uint32_t id, const store::Response& response) {
+void KeySpace::reply_to_write(std::uint32_t id, const store::Response& response) {
     Call& call = calls_[id];
     if (call.opening) {
         if (response.status != store::Status::kOk) chronicle_.broken("a session is not opened");
         call.session = response.session;
         call.sequence = 1;
-        let_go(call);
+        abandon(call);
         call.attempt = ++attempts_;
         cluster_->wake_at(now(), {kAsk, id, call.attempt});
         return;
@@ -243,12 +244,12 @@ void KeySpace::answer_write(std::uint32_t id, const store::Response& response) {
     if (response.status == store::Status::kSessionStale) {
         chronicle_.broken("a session's last command is called stale");
     }
-    answer(id, {response.status, response.revision, response, {}, {}, {}});
+    reply(id, {response.status, response.revision, response, {}, {}, {}});
 }
 
-void KeySpace::answer(std::uint32_t id, Answer out) {
+void KeySpace::reply(std::uint32_t id, Reply out) {
     Call& call = calls_[id];
-    if (harming() && profile().answer_loss > 0 && random().unit() < profile().answer_loss) return;
+    if (harming() && profile().reply_loss > 0 && random().unit() < profile().reply_loss) return;
     out.asked = call.asked;
     hang_up(id);
     ++operations_;
@@ -256,10 +257,10 @@ void KeySpace::answer(std::uint32_t id, Answer out) {
     if (one_in(4)) call.node = 0;
     // A copy: the caller may ask on at once.
     const Request request = std::move(call.request);
-    callers_[id]->answered(request, out);
+    callers_[id]->on_reply(request, out);
 }
 
-// ---- nodes ----------------------------------------------------------------------------------------------------------
+// ---- nodes ------------------------------------------------------------------------------------------------
 
 void KeySpace::started(std::uint32_t node) {
     Streams& streams = streams_[node];
@@ -271,7 +272,7 @@ void KeySpace::started(std::uint32_t node) {
 
 void KeySpace::crashed(std::uint32_t node) {
     for (Call& call : calls_) {
-        if (call.node == node) let_go(call);
+        if (call.node == node) abandon(call);
     }
     for (const auto& caller : callers_) {
         caller->crashed(node);
@@ -290,7 +291,7 @@ void KeySpace::settled(std::uint32_t node) {
     chronicle_.compare(node, store);
 }
 
-// Nobody but its holder changes or deletes a guarded key while the holder counts on it, at any true time.
+// While a holder relies on its guarded key, at any true time, only that holder changes or deletes it.
 void KeySpace::check_holders() {
     const auto& changes = chronicle_.changes();
     for (; changes_looked_at_ < changes.size(); ++changes_looked_at_) {
@@ -305,7 +306,7 @@ void KeySpace::check_holders() {
     }
 }
 
-// ---- watches --------------------------------------------------------------------------------------------------------
+// ---- watches ----------------------------------------------------------------------------------------------
 
 std::optional<store::WatchId> KeySpace::open_stream(std::uint32_t node, WatchClient& watcher,
                                                     store::WatchRequest request) {
@@ -332,7 +333,7 @@ void KeySpace::ask_progress(std::uint32_t node, store::WatchId id) {
 }
 
 void KeySpace::pump(std::uint32_t node) {
-    if (cluster_->answers(node)) {
+    if (cluster_->responsive(node)) {
         cluster_->run(node, [](node::Node& at) { at.schedule_turn(); });
     } else if (cluster_->up(node)) {
         cluster_->wake_at(cluster_->paused_until(node), {kPump, node, 0});

@@ -1,5 +1,5 @@
-// The clients of a simulated cluster: their requests, which they repeat at any node until they are answered, and their watches. What
-// the nodes do with them is production's (control/node/node.h).
+// Simulates a cluster's clients: their watches, and their requests, which they retry at any node until they
+// get a reply. The nodes run production code (control/node/node.h).
 #pragma once
 
 #include <memory>
@@ -48,10 +48,10 @@ class KeySpace : public Application {
     void wake_at(std::uint32_t caller, Instant at, std::uint64_t what = 0);
     bool calling(std::uint32_t caller) const { return calls_[caller].busy; }
     void call(std::uint32_t caller, Request request);
-    // An answer is not waited for any more.
+    // Stops waiting for a reply.
     void hang_up(std::uint32_t caller);
 
-    // A stream from that node to the watcher, until it is closed or the node crashes; of a node that answers.
+    // Opens a stream from a responsive node to the watcher. It lasts until it is closed or the node crashes.
     std::optional<store::WatchId> open_stream(std::uint32_t node, WatchClient& watcher,
                                               store::WatchRequest request);
     void close_stream(std::uint32_t node, store::WatchId id);
@@ -86,10 +86,10 @@ class KeySpace : public Application {
     void send(std::uint32_t caller);
     void ask_again(std::uint32_t caller);
     void write(std::uint32_t caller);
-    void let_go(Call& call);
-    void answer_read(std::uint32_t caller);
-    void answer_write(std::uint32_t caller, const store::Response& response);
-    void answer(std::uint32_t caller, Answer answer);
+    void abandon(Call& call);
+    void reply_to_read(std::uint32_t caller);
+    void reply_to_write(std::uint32_t caller, const store::Response& response);
+    void reply(std::uint32_t caller, Reply reply);
     void pump(std::uint32_t node);
     void check_holders();
 

@@ -30,11 +30,11 @@ void KvClient::turn(std::uint64_t) {
     space_.call(id_, draw());
 }
 
-void KvClient::answered(const Request& request, const Answer& answer) {
+void KvClient::on_reply(const Request& request, const Reply& reply) {
     if (request.kind == Request::Kind::kWrite)
-        check_write(space_, request, answer, floor_);
+        check_write(space_, request, reply, floor_);
     else
-        check_read(space_, request, answer, floor_);
+        check_read(space_, request, reply, floor_);
     space_.wake_at(id_, space_.now() + space_.cluster().between(0s, space_.profile().think_max));
 }
 

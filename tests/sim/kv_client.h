@@ -13,7 +13,7 @@ class KvClient : public Caller {
 
     void begin(std::uint32_t id) override;
     void turn(std::uint64_t what) override;
-    void answered(const Request& request, const Answer& answer) override;
+    void on_reply(const Request& request, const Reply& reply) override;
 
     static constexpr std::uint64_t kKeys = 6;
     static std::string key(std::uint64_t n) { return "k/" + std::string(1, static_cast<char>('a' + n)); }
@@ -32,7 +32,7 @@ class KvClient : public Caller {
     KeySpace& space_;
     std::uint32_t id_ = 0;
     std::uint64_t values_ = 0;
-    store::Revision floor_;  // known when the request under way began
+    store::Revision floor_;  // known when the request began
 };
 
 }  // namespace outrider::sim

@@ -37,7 +37,7 @@ bool LeaseClient::holds() const {
 // The last moment in true time at which it counts on the lease.
 void LeaseClient::extend(Instant asked, std::int64_t ttl_seconds) {
     const double u = space_.profile().options.clock_uncertainty;
-    const Instant from = bug(store::Bug::kHolderCountsFromAnswer) ? space_.now() : asked;
+    const Instant from = bug(store::Bug::kHolderCountsFromResponse) ? space_.now() : asked;
     const double seconds = static_cast<double>(ttl_seconds) * (1 - u) / (1 + u) / rate_;
     valid_until_ = from + Duration(static_cast<std::int64_t>(seconds * 1e9));
 }
@@ -113,15 +113,15 @@ void LeaseClient::read() {
     space_.call(id_, std::move(request));
 }
 
-void LeaseClient::answered(const Request& request, const Answer& answer) {
+void LeaseClient::on_reply(const Request& request, const Reply& reply) {
     const Doing done = std::exchange(doing_, Doing::kNothing);
-    if (request.kind == Request::Kind::kWrite) check_write(space_, request, answer, floor_);
-    if (request.kind == Request::Kind::kRead) check_read(space_, request, answer, floor_);
-    if (done == Doing::kGranting) granted(answer);
-    if (done == Doing::kAcquiring) acquired(answer);
+    if (request.kind == Request::Kind::kWrite) check_write(space_, request, reply, floor_);
+    if (request.kind == Request::Kind::kRead) check_read(space_, request, reply, floor_);
+    if (done == Doing::kGranting) granted(reply);
+    if (done == Doing::kAcquiring) acquired(reply);
     if (done == Doing::kKeepingAlive) {
-        if (answer.ttl)
-            extend(answer.asked, *answer.ttl);
+        if (reply.ttl)
+            extend(reply.asked, *reply.ttl);
         else
             drop();
     }
@@ -134,20 +134,20 @@ void LeaseClient::answered(const Request& request, const Answer& answer) {
     again(10ms, lease_.value == 0 ? 300ms : home_ != 0 ? 1900ms : 700ms);
 }
 
-void LeaseClient::granted(const Answer& answer) {
-    const auto* granted = std::get_if<store::LeaseGrantResponse>(&answer.response.body);
+void LeaseClient::granted(const Reply& reply) {
+    const auto* granted = std::get_if<store::LeaseGrantResponse>(&reply.response.body);
     // Its last one is still there: it waits for its end, or sees to it.
-    if (answer.status == store::Status::kLeaseExists && space_.one_in(3))
+    if (reply.status == store::Status::kLeaseExists && space_.one_in(3))
         lease_ = {static_cast<std::int64_t>(id_) + 1};
-    if (answer.status != store::Status::kOk || granted == nullptr) return;
+    if (reply.status != store::Status::kOk || granted == nullptr) return;
     lease_ = granted->id;
-    extend(answer.asked, granted->ttl_seconds);
+    extend(reply.asked, granted->ttl_seconds);
 }
 
-void LeaseClient::acquired(const Answer& answer) {
-    const auto* txn = std::get_if<store::TxnResponse>(&answer.response.body);
-    if (answer.status == store::Status::kLeaseNotFound) drop();
-    if (answer.status != store::Status::kOk || txn == nullptr || !txn->succeeded) return;
+void LeaseClient::acquired(const Reply& reply) {
+    const auto* txn = std::get_if<store::TxnResponse>(&reply.response.body);
+    if (reply.status == store::Status::kLeaseNotFound) drop();
+    if (reply.status != store::Status::kOk || txn == nullptr || !txn->succeeded) return;
     owns_ = true;
     if (space_.cluster().tracing() && holds()) space_.cluster().note(0, name() + " holds");
 }

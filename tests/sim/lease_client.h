@@ -1,8 +1,9 @@
-// A client that wants to hold a guarded key under a lease, as a leader of a service does: it gets a lease, puts the key when
-// nobody has it, keeps the lease alive, lets it go, or falls silent.
+// A client that holds a guarded key under a lease, like a service's leader. It gets a lease, puts the key if
+// it is free, renews the lease, and then releases it or falls silent.
 //
-// It counts its lease from before it asked, on its own clock, for ttl * (1 - u) / (1 + u): its clock may be slow and the quorum
-// leader's fast, by u each. While it counts on the lease nobody else may get the key.
+// It counts its lease from before the request, on its own clock, for ttl * (1 - u) / (1 + u). Its clock may
+// be slow and the quorum leader's fast, by u each. While it relies on the lease, no other client may get the
+// key.
 #pragma once
 
 #include "tests/sim/key_space.h"
@@ -17,7 +18,7 @@ class LeaseClient : public Caller {
 
     void begin(std::uint32_t id) override;
     void turn(std::uint64_t what) override;
-    void answered(const Request& request, const Answer& answer) override;
+    void on_reply(const Request& request, const Reply& reply) override;
     std::uint32_t home() const override { return space_.harming() ? home_ : 0; }
 
     bool holds() const;
@@ -34,8 +35,8 @@ class LeaseClient : public Caller {
     void extend(Instant asked, std::int64_t ttl_seconds);
     void drop() { lease_ = {}, owns_ = false; }
     void again(Duration low, Duration high);
-    void granted(const Answer& answer);
-    void acquired(const Answer& answer);
+    void granted(const Reply& reply);
+    void acquired(const Reply& reply);
 
     KeySpace& space_;
     std::uint32_t id_ = 0;

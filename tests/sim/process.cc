@@ -9,7 +9,8 @@
 
 namespace outrider::sim {
 
-// Connected with every node that is up. What a partition stops, and what is lost with a connection, is the cluster's.
+// Connected with every node that is up. What a partition stops, and what is lost with a connection, is the
+// cluster's.
 class Process::Peers final : public node::NodePeers {
   public:
     Peers(Cluster& cluster, std::uint32_t id) : cluster_(cluster), id_(id) {}
@@ -18,11 +19,11 @@ class Process::Peers final : public node::NodePeers {
         handler = &to;
         return {};
     }
-    void set_taking_part() override {}
+    void set_participating() override {}
     void follow(const raft::Configuration&) override {}
     void forget_others(const raft::Configuration&) override {}
-    bool has_met(raft::NodeId) const override { return true; }
-    bool knows(raft::NodeId, node::Knowledge) const override { return true; }
+    bool knows_log_of(raft::NodeId) const override { return true; }
+    bool supports(raft::NodeId, node::Feature) const override { return true; }
     bool connected(raft::NodeId peer) const override {
         const auto id = static_cast<std::uint32_t>(peer.value);
         return id != id_ && cluster_.up(id);
@@ -99,7 +100,7 @@ class Process::Storage final : public node::NodeStorage {
     void compact(const raft::SnapshotMeta& saved, raft::LogIndex first_kept) override {
         disk_.save_snapshot(saved, std::move(saved_), first_kept);
     }
-    void keep_known_logs(const node::KnownLogs&, std::function<void()> done) override {
+    void save_known_logs(const node::KnownLogs&, std::function<void()> done) override {
         post_(std::move(done));
     }
     std::uint64_t disk_bytes() const override { return 0; }
@@ -155,7 +156,7 @@ class Process::Storage final : public node::NodeStorage {
     std::uint64_t saves_ = 0;
 };
 
-class Process::Nobody final : public node::Request {
+class Process::FireAndForget final : public node::Request {
     void on_applied(const store::Response&) override {}
     void on_readable() override {}
     void on_lease(std::int64_t) override {}
@@ -182,7 +183,7 @@ Process::Process(Cluster& cluster, std::uint32_t id, raft::Disk& disk, std::uint
     node_ = std::make_unique<node::Node>(static_cast<node::NodeLoop&>(*this), std::move(peers),
                                          std::move(storage), std::move(options),
                                          [this](node::Node::End end, const std::string& reason) {
-                                             require(end == node::Node::End::kForGood, reason.c_str());
+                                             require(end == node::Node::End::kPermanent, reason.c_str());
                                              ended_ = true;
                                          });
 }
@@ -217,8 +218,8 @@ void Process::lose(std::uint32_t peer) {
 
 void Process::meet(std::uint32_t peer, bool reached) {
     turn([&] {
-        if (!reached) return peers_->handler->on_peer_not_reached({peer});
-        peers_->handler->on_peer_taken({peer});
+        if (!reached) return peers_->handler->on_peer_unreachable({peer});
+        peers_->handler->on_peer_accepted({peer});
         peers_->handler->on_peer_connected({peer});
     });
 }
@@ -244,11 +245,11 @@ std::optional<Instant> Process::next_wakeup() {
 }
 
 void Process::propose(store::Command command) {
-    turn([&] { node_->propose(nobody_.emplace_back(), std::move(command)); });
+    turn([&] { node_->propose(fire_and_forget_.emplace_back(), std::move(command)); });
 }
 
 void Process::change_members(raft::ChangeMembership change) {
-    turn([&] { node_->change_members(nobody_.emplace_back(), std::move(change)); });
+    turn([&] { node_->change_members(fire_and_forget_.emplace_back(), std::move(change)); });
 }
 
 }  // namespace outrider::sim

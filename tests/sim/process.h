@@ -1,7 +1,8 @@
-// One node of a simulated cluster: the production node (control/node/node.h), on a loop, peers and a disk of the simulated world.
+// One node of a simulated cluster: the production node (control/node/node.h), on a loop, peers and a disk of
+// the simulated world.
 //
-// Everything that happens to it is a turn of its loop: the event, then what follows from it at the turn's end. Time passes between
-// turns only.
+// Everything that happens to it is a turn of its loop: the event, then what follows from it at the turn's
+// end. Time passes between turns only.
 #pragma once
 
 #include <cstdint>
@@ -42,14 +43,14 @@ class Process final : private node::NodeLoop {
     // When to call wake(), on the node's clock.
     std::optional<Instant> next_wakeup();
 
-    // A command that nobody waits for.
+    // Proposes a command for which no client waits.
     void propose(store::Command command);
     void change_members(raft::ChangeMembership change);
 
   private:
     class Peers;
     class Storage;
-    class Nobody;
+    class FireAndForget;
 
     Instant now() override;
     Instant read_clock() override { return now(); }
@@ -68,7 +69,7 @@ class Process final : private node::NodeLoop {
     node::TurnHandler* turn_end_ = nullptr;
     Peers* peers_ = nullptr;      // the node's
     Storage* storage_ = nullptr;  // the node's
-    std::deque<Nobody> nobody_;
+    std::deque<FireAndForget> fire_and_forget_;
     bool ended_ = false;
     std::unique_ptr<node::Node> node_;
 };

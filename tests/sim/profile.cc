@@ -50,8 +50,8 @@ void draw_world(Profile& profile, Random& random) {
     profile.read_percent = 20 + random.below(60);
 }
 
-// Leases break in a corner that a wide draw hardly meets: clocks apart as far as is allowed, a leader that is cut off and
-// asked on, others that go on at once.
+// Leases break in a corner that a wide draw hardly meets: clocks apart as far as is allowed, a leader that is
+// cut off and asked on, others that go on at once.
 void focus_on_leases(Profile& profile, Random& random) {
     profile.founders = profile.members_max = 3;
     profile.options.lease_reads = true;
@@ -89,15 +89,15 @@ void focus_on_leases(Profile& profile, Random& random) {
     profile.partition = 0;
     profile.one_way = 4;
     profile.crash = 8;
-    // A node that has lost the leader asks the third again and again, also just when that one has started anew.
+    // A node that has lost the leader asks the third again and again, also just when that one has restarted.
     profile.cut_links = one_in(random, 2);
     if (!profile.cut_links) return;
     profile.harm_every = between(random, 100ms, 400ms);
     profile.transfer = profile.reset = 0;
 }
 
-// The shortest lease lasts two seconds: fewer requests over a longer time, pauses that leases do not survive, and in half of
-// the seeds little else.
+// The shortest lease lasts two seconds: fewer requests over a longer time, pauses that leases do not survive,
+// and in half of the seeds little else.
 void focus_on_holders(Profile& profile, Random& random) {
     profile.holders = 2 + random.below(2);
     profile.clients = random.below(2);
@@ -126,7 +126,8 @@ void focus_on_holders(Profile& profile, Random& random) {
         0;
     profile.snapshot_entries = kNoSnapshots;
     if (!one_in(random, 2)) return;
-    // A leader sleeps until another has begun, is asked by a holder before it hears of that, and the holder is silent then.
+    // A leader sleeps until another has begun, is asked by a holder before it hears of that, and the holder
+    // is silent then.
     profile.home_silence = between(random, 200ms, 1s);
     profile.holders = 3;
     profile.sync_max = 5ms;
@@ -149,8 +150,8 @@ Profile Profile::drawn(Random& random) {
     profile.harm_every = between(random, 20ms, 400ms);
     profile.pause_max = 3 * profile.options.election_timeout;
     // Each seed leaves about half of the kinds of harm out, so that they do not hide each other.
-    const auto weight = [&random](std::uint64_t most) {
-        return one_in(random, 2) ? 0 : 1 + random.below(most);
+    const auto weight = [&random](std::uint64_t weight_max) {
+        return one_in(random, 2) ? 0 : 1 + random.below(weight_max);
     };
     profile.partition = weight(10);
     profile.one_way = weight(6);
@@ -174,7 +175,7 @@ Profile Profile::drawn_key_space(Random& random) {
     profile.watchers = random.below(5);
     profile.value_bytes = one_in(random, 6) ? 1000 : 16;
     profile.compact_per_mille = one_in(random, 3) ? 0 : 1 + random.below(100);
-    if (one_in(random, 2)) profile.answer_loss = 0.1 * random.unit();
+    if (one_in(random, 2)) profile.reply_loss = 0.1 * random.unit();
     profile.watch_break = between(random, 100ms, 2s);
     profile.watch_slow = one_in(random, 2) ? 0 : 0.2 * random.unit();
     profile.progress_every = between(random, 50ms, 1s);

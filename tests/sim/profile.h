@@ -1,5 +1,5 @@
-// What one seed simulates: the cluster, its clocks, network and disks, and who harms it how often. Drawn from the seed, so
-// that a thousand seeds are a thousand different bad days.
+// What one seed simulates: the cluster, its clocks, network and disks, and who harms it how often. Drawn from
+// the seed, so that a thousand seeds are a thousand different bad days.
 #pragma once
 
 #include <cstdint>
@@ -43,7 +43,8 @@ struct Profile {
     Duration home_silence{};  // at least so long between what a holder at home asks; each has another home
     std::uint64_t value_bytes = 0;
     std::uint64_t compact_per_mille = 0;  // of the writes
-    double answer_loss = 0;  // probability that an answer, or a watch's batch, is lost with its connection
+    // The probability that a reply or a watch's batch is lost with its connection.
+    double reply_loss = 0;
     Duration watch_break{};  // at most so long a watch is not disconnected
     double watch_slow = 0;   // probability that a watcher takes no more for a while
     Duration progress_every{};
@@ -62,7 +63,8 @@ struct Profile {
     static Profile drawn(Random& random);
     // The same for a key space.
     static Profile drawn_key_space(Random& random);
-    // Three nodes with the timeouts of production and nothing that goes wrong: for the speed of the simulation.
+    // Three nodes with the timeouts of production and nothing that goes wrong: for the speed of the
+    // simulation.
     static Profile calm();
 };
 

@@ -1,14 +1,15 @@
-// The election by keys of a quorum (control/leadership/key_election.h): see candidates.h for the promises, and runner.h for
-// the arguments.
+// The election by keys of a quorum (control/leadership/key_election.h): see candidates.h for the promises,
+// and runner.h for the arguments.
 //
-// The quorum is one store with leases and a clock of its own. Requests and answers are lost or late, also by more than a
-// lease. So a request may take effect long after its sender has given it up. Watch events may never come.
+// The quorum is one store with leases and a clock of its own. Requests and responses are lost or late, also
+// by more than a lease. So a request may take effect long after its sender has timed out. Watch events may
+// never come.
 //
-// The quorum may be away as a whole, and then gives leases their time back or not. It may end a lease late. It may confirm
-// the renewal of a lease that is gone, as etcd before 3.5.23.
+// The quorum may be away as a whole, and then gives leases their time back or not. It may end a lease late.
+// It may confirm the renewal of a lease that is gone, as etcd before 3.5.23.
 //
-// An operator may delete `leader`, or restore a backup without `token`. Then two gates may be open for up to a lease: only
-// tokens protect, and they still rise.
+// An operator may delete `leader`, or restore a backup without `token`. Then two gates may be open for up to
+// a lease: only tokens protect, and they still rise.
 #include <map>
 #include <set>
 
@@ -29,8 +30,8 @@ class Claimants final : public Candidates<KeyElection> {
         : Candidates(seed, calm, trace), speed_(some_speed()), confirms_gone_(one_in(2)) {}
 
   private:
-    using Answer = std::function<void(KeyElection& to, Instant now, WallTime wall)>;
-    using Teller = std::function<void(const Answer&)>;
+    using Reply = std::function<void(KeyElection& to, Instant now, WallTime wall)>;
+    using Teller = std::function<void(const Reply&)>;
 
     std::unique_ptr<KeyElection> make(std::size_t who) override {
         return std::make_unique<KeyElection>(KeyElection::Settings{name(who), "host", 1, lease_, {}, lease_},
@@ -42,13 +43,13 @@ class Claimants final : public Candidates<KeyElection> {
             ask(who, request, late);
     }
 
-    // The process gets one answer: the quorum's, or that there was none in time.
+    // The process gets exactly one reply: the quorum's, or a timeout.
     void ask(std::size_t who, const Request& request, Duration late) {
         const auto waits = std::make_shared<bool>(true);
-        const Teller tell = [this, who, waits, life = members_[who].life](const Answer& answer) {
-            if (std::exchange(*waits, false) && life == members_[who].life) give(who, answer);
+        const Teller tell = [this, who, waits, life = members_[who].life](const Reply& reply) {
+            if (std::exchange(*waits, false) && life == members_[who].life) give(who, reply);
         };
-        send(who, kNobody, late, [=, this] { serve(who, request, tell); });
+        send(who, kNoMember, late, [=, this] { serve(who, request, tell); });
         if (request.kind == Request::Kind::kRevoke) return;
         const auto fails = [tell, round = request.round] {
             tell([round](KeyElection& to, Instant now, WallTime) { to.on_failed(round, now); });
@@ -57,33 +58,33 @@ class Claimants final : public Candidates<KeyElection> {
         push({now_ + (harming_ && one_in(20) ? between(0s, timeout) : timeout), who, fails});
     }
 
-    void give(std::size_t who, const Answer& answer) {
+    void give(std::size_t who, const Reply& reply) {
         Member& member = members_[who];
-        answer(*member.process, local(member), wall(member));
+        reply(*member.process, local(member), wall(member));
         settle(who);
     }
 
-    // Between a process and the quorum, which is kNobody.
+    // Between a process and the quorum, which is kNoMember.
     void send(std::size_t process, std::size_t to, Duration late, std::function<void()> arrives) {
         if (harming_ && (cut_.count({process, to}) != 0 || random_.below(100) < lost_)) return;
         if (harming_ && one_in(20)) late += between(0s, one_in(4) ? lease_ * 2 : 400ms);
         push({now_ + late + between(delay_ / 2, delay_), to, std::move(arrives), true,
-              to == kNobody ? 0 : members_[to].life});
+              to == kNoMember ? 0 : members_[to].life});
     }
 
     // ---- the quorum ----
 
     void serve(std::size_t who, const Request& request, const Teller& tell) {
         if (now_ < away_until_) {
-            if (one_in(2)) push({away_until_, kNobody, [=, this] { serve(who, request, tell); }, true});
+            if (one_in(2)) push({away_until_, kNoMember, [=, this] { serve(who, request, tell); }, true});
             return;
         }
         ++summary_.messages;
-        const Answer answer = carry_out(who, request);
-        if (answer) send(who, who, 0s, [tell, answer] { tell(answer); });
+        const Reply reply = carry_out(who, request);
+        if (reply) send(who, who, 0s, [tell, reply] { tell(reply); });
     }
 
-    Answer carry_out(std::size_t who, const Request& request) {
+    Reply carry_out(std::size_t who, const Request& request) {
         const std::uint64_t round = request.round;
         const LeaseId lease = request.lease;
         const bool held = leases_.count(lease) != 0;
@@ -131,7 +132,7 @@ class Claimants final : public Candidates<KeyElection> {
 
     void end_at(LeaseId lease, Instant end) {
         leases_[lease] = end;
-        push({end, kNobody, [this] { end_leases(); }});
+        push({end, kNoMember, [this] { end_leases(); }});
     }
 
     void end_leases() {
@@ -147,14 +148,14 @@ class Claimants final : public Candidates<KeyElection> {
             if (harming_ && one_in(4)) continue;
             send(i, i, 0s, [this, i, keys] {
                 give(i, [&](KeyElection& to, Instant now, WallTime) {
-                    to.on_told(keys.leader, keys.lease, now);
+                    to.on_watch_event(keys.leader, keys.lease, now);
                 });
             });
         }
     }
 
     void come_back(Duration time) {
-        note(kNobody, "is back, and gives leases %.3f s", seconds_of(time));
+        note(kNoMember, "is back, and gives leases %.3f s", seconds_of(time));
         for (const auto& [lease, end] : std::map(leases_))
             end_at(lease, end + time);
         end_leases();
@@ -164,15 +165,15 @@ class Claimants final : public Candidates<KeyElection> {
 
     void harm_network(std::size_t who, std::size_t other, std::uint64_t what) override {
         if (what <= 4) {
-            cut_.emplace(who, other == who ? who : kNobody);
+            cut_.emplace(who, other == who ? who : kNoMember);
         } else if (what == 5 && now_ >= away_until_) {
             const Duration time = between(0s, one_in(2) ? lease_ * 2 : 500ms);
-            note(kNobody, "is away");
+            note(kNoMember, "is away");
             away_until_ = now_ + time;
-            push({away_until_, kNobody, [this, back = one_in(2) ? time : 0s] { come_back(back); }, true});
+            push({away_until_, kNoMember, [this, back = one_in(2) ? time : 0s] { come_back(back); }, true});
         } else if (what == 6 && keys_.leader) {
             const bool restores = forgetful_ != members_.size();
-            note(kNobody, restores ? "is restored from a backup" : "loses `leader`");
+            note(kNoMember, restores ? "is restored from a backup" : "loses `leader`");
             excused_ = keys_.leader->token;
             excused_until_ = now_ + lease_;
             restores ? change({{}, 0, 0, ++revision_}) : change({{}, 0, keys_.token, keys_.token_revision});

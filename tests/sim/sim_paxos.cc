@@ -1,7 +1,8 @@
-// The election by votes (control/leadership/election.h): see candidates.h for the promises, and runner.h for the arguments.
+// The election by votes (control/leadership/election.h): see candidates.h for the promises, and runner.h for
+// the arguments.
 //
-// Messages are lost, doubled and late, also by more than a lease. Links are cut in one direction, and one member may lose
-// its state at each restart.
+// Messages are lost, doubled and late, also by more than a lease. Links are cut in one direction, and one
+// member may lose its state at each restart.
 #include "control/leadership/election.h"
 #include "tests/sim/candidates.h"
 

@@ -1,7 +1,9 @@
-// Rollouts on virtual time: the cores of control/rollout over a real store::Store. runner.h has the arguments.
+// Rollouts on virtual time: the cores of control/rollout over a real store::Store. runner.h has the
+// arguments.
 //
-// Requests and answers are lost, late or repeated. Sidecars join, drain, crash, reload, lose the quorum or their disk. Operators
-// race, press Ctrl-C and are killed. The quorum is restored from an old backup. Some sidecars refuse a text, and some texts crash.
+// Requests and responses are lost, late or repeated. Sidecars join, drain, crash, reload, lose the quorum or
+// their disk. Operators race, press Ctrl-C and are killed. The quorum is restored from an old backup. Some
+// sidecars refuse a text, and some texts crash.
 //
 // In every seed:
 //   * No trial begins and no commit happens unless each registered sidecar accepts the text.
@@ -87,7 +89,7 @@ class Service {
     };
 
     bool one_in(std::uint64_t n) { return random_.below(n) == 0; }
-    Duration between(Duration least, Duration most) { return uniform(least, most, random_); }
+    Duration between(Duration low, Duration high) { return uniform(low, high, random_); }
     Duration delay() { return between(1ms, !harming_ || !one_in(5) ? 10ms : one_in(10) ? kLateMax : 400ms); }
     bool cut(const Client& client) const { return harming_ && now_ < client.cut_until; }
     void expect(bool holds, const std::string& otherwise) {
@@ -127,8 +129,8 @@ class Service {
 
     // ---- the quorum ----
 
-    static Answer answer_of(const store::Response& response) {
-        Answer out{response.revision, {}};
+    static TxnResult result_of(const store::Response& response) {
+        TxnResult out{response.revision, {}};
         for (const store::OpResponse& part : std::get<store::TxnResponse>(response.body).responses) {
             if (const auto* range = std::get_if<store::RangeResponse>(&part.body))
                 out.keys.insert(out.keys.end(), range->kvs.begin(), range->kvs.end());
@@ -148,7 +150,7 @@ class Service {
     }
 
     void rollouts_changed(const std::string& by, bool commit) {
-        View view = keys_.view_of(answer_of(store_->read({{}, {get(keys_.prefix)}, {}})));
+        View view = keys_.view_of(result_of(store_->read({{}, {get(keys_.prefix)}, {}})));
         const VersionId id = commit ? view.current->id : view.next->id;
         note(by, commit ? "commits " + encode(view.current.value) : "next is " + encode(view.next.value));
         for (Sidecar& sidecar : sidecars_) {
@@ -173,14 +175,15 @@ class Service {
         summary_.commits += commit ? 1 : 0;
     }
 
-    // The sender hears once: the answer, or null after its timeout. The request may take effect later still.
+    // The sender gets one callback: the reply, or null after its timeout. The request may still take effect
+    // later.
     template <typename Who>
-    void send(Who& who, const store::TxnRequest& txn, const std::function<void(const Answer*)>& done) {
+    void send(Who& who, const store::TxnRequest& txn, const std::function<void(const TxnResult*)>& done) {
         ++summary_.messages;
         const auto waits = std::make_shared<bool>(true);
-        const auto tell = [this, &who, life = who.life, waits, done](const std::optional<Answer>& answer) {
+        const auto tell = [this, &who, life = who.life, waits, done](const std::optional<TxnResult>& reply) {
             if (who.life == life && std::exchange(*waits, false))
-                give(who, 0s, [done, answer] { done(answer ? &*answer : nullptr); });
+                give(who, 0s, [done, reply] { done(reply ? &*reply : nullptr); });
         };
         const auto lost = [this, &who] { return cut(who) || (harming_ && one_in(50)); };
         after(2s, [tell] { tell(std::nullopt); });
@@ -189,7 +192,7 @@ class Service {
                 const store::Response response =
                     store::Store::read_only(txn) ? store_->read(txn) : apply(txn, who.name);
                 if (response.status == store::Status::kOk && !lost())
-                    after(delay(), [tell, answer = answer_of(response)] { tell(answer); });
+                    after(delay(), [tell, reply = result_of(response)] { tell(reply); });
             });
         }
     }
@@ -297,16 +300,16 @@ class Service {
         expect(now_ - 2 * kLease - 1s <= ended, "a trial outlives the lease of its operator");
     }
 
-    void carry_out(Sidecar& sidecar, const Participant::Ask& ask) {
-        send(sidecar, ask.txn, [this, &presence = sidecar.core->presence()](const Answer* answer) {
-            answer != nullptr ? presence.on_answer(now_, *answer) : presence.on_no_answer(now_);
+    void carry_out(Sidecar& sidecar, const Participant::SendTxn& ask) {
+        send(sidecar, ask.txn, [this, &presence = sidecar.core->presence()](const TxnResult* reply) {
+            reply != nullptr ? presence.on_response(now_, *reply) : presence.on_failure(now_);
         });
     }
     void carry_out(Sidecar& sidecar, const Participant::Fetch& fetch) {
         send(sidecar, {{}, {get(keys_.version(fetch.id.number))}, {}},
-             [this, &sidecar, id = fetch.id](const Answer* answer) {
-                 if (answer == nullptr) return sidecar.core->on_text(now_, id, std::nullopt);
-                 sidecar.core->on_text(now_, id, keys_.view_of(*answer).versions[id.number]->text);
+             [this, &sidecar, id = fetch.id](const TxnResult* reply) {
+                 if (reply == nullptr) return sidecar.core->on_text(now_, id, std::nullopt);
+                 sidecar.core->on_text(now_, id, keys_.view_of(*reply).versions[id.number]->text);
              });
     }
     void carry_out(Sidecar& sidecar, const Participant::Check& check) {
@@ -364,16 +367,16 @@ class Service {
             note(one.name, line.step + " " + line.text);
             one.voted |= line.step == "check";
         }
-        if (one.core->ending()) {
+        if (one.core->outcome()) {
             if (!cut(one)) revoke(one.lease);
             return one.stop(now_);
         }
         if (const auto txn = one.core->poll(now_)) {
             // A sidecar that registers between the votes and the write is the hard case.
             if (one.voted && !store::Store::read_only(*txn) && one_in(2)) start(*latecomer_);
-            send(one, *txn, [this, &one](const Answer* answer) {
-                answer != nullptr ? one.core->on_answer(now_, *answer)
-                                  : one.core->on_no_answer(now_, "no answer");
+            send(one, *txn, [this, &one](const TxnResult* reply) {
+                reply != nullptr ? one.core->on_response(now_, *reply)
+                                 : one.core->on_failure(now_, "no response");
             });
         }
         wake(one, one.core->wake_at());
@@ -381,9 +384,9 @@ class Service {
 
     void check_ending(const Operator& one) {
         if (restored_at_ != Instant{} || one.core->version().number == 0) return;
-        if (one.core->ending() == Coordinator::Ending::kDone)
+        if (one.core->outcome() == Coordinator::Outcome::kDone)
             expect(one.committed, one.name + " claims a commit");
-        if (one.core->ending() == Coordinator::Ending::kFailed)
+        if (one.core->outcome() == Coordinator::Outcome::kFailed)
             expect(!one.committed, one.name + " denies its commit");
     }
 

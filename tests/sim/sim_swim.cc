@@ -1,12 +1,14 @@
-// Gossip (control/swim/swim.h) on virtual time; see runner.h for the arguments. `sim_swim --figures 10000` measures a large cluster.
+// Simulates gossip (control/swim/swim.h) on virtual time; see runner.h for the arguments. `sim_swim --figures
+// 10000` measures a large cluster.
 //
 // Each seed plays one of five stories, with its own promise:
-//   pair    two members cannot reach each other, and nobody is taken for dead
+//   pair    two members cannot reach each other, and no member is declared dead
 //   deaf    one member hears nothing and goes on sending, and the others do not take each other for dead
-//   pauses  members stand still for up to 2 s, and nobody is taken for dead
-//   split   the network is cut in two and heals, and nobody is taken for dead on its own side
+//   pauses  members stand still for up to 2 s, and no member is declared dead
+//   split   the network is cut in two and heals, and no member is declared dead on its own side
 //   chaos   kills, restarts, long pauses, one-way cuts, loss, doubled and late datagrams, marks
-// After each story all running members must agree: on exactly who runs, on their details, on the marks and on the prober.
+// After each story all running members must agree on the live members, their details, the marks and the
+// prober.
 #include <cstdio>
 #include <cstdlib>
 
@@ -232,7 +234,8 @@ class Members {
         if (!summary_.violation) now_ = end;
     }
 
-    // Gives an input to the process `id`, or to any process of the machine. After a pause the waiting inputs come in any order.
+    // Gives an input to the process `id`, or to any process of the machine. After a pause the waiting inputs
+    // come in any order.
     void give(Instant at, std::size_t who, swim::Id id, std::function<void(Swim&)> what) {
         events_.emplace(at, [this, who, id, input = std::move(what)] {
             Machine& machine = machines_[who];
@@ -291,13 +294,13 @@ class Members {
         const std::size_t to = machine_of(asked.to.address);
         if (!connects(who, to)) return;
         bytes_ += 2 * (kSealBytes + sizeof id);
-        const auto tell = [=, this](swim::Finding finding) {
+        const auto tell = [=, this](swim::ProbeResult finding) {
             give(arrival(), who, id,
                  [=, this](Swim& asker) { asker.on_probe(asked.to.id, asked.number, finding, now_); });
         };
-        if (!machines_[to].process) return tell(swim::Finding::kRefused);
+        if (!machines_[to].process) return tell(swim::ProbeResult::kRefused);
         give(arrival(), to, {}, [=](Swim& process) {
-            tell(process.self().id == asked.to.id ? swim::Finding::kAnswered : swim::Finding::kRefused);
+            tell(process.self().id == asked.to.id ? swim::ProbeResult::kAcked : swim::ProbeResult::kRefused);
         });
     }
 
@@ -308,7 +311,7 @@ class Members {
             bytes_ += 2 * swim::encode(question, now_).size();
             callee.on_state(question, now_);
             give(arrival(), who, id,
-                 [this, answer = callee.state()](Swim& caller) { caller.on_state(answer, now_); });
+                 [this, response = callee.state()](Swim& caller) { caller.on_state(response, now_); });
         });
     }
 

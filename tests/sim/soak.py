@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
-"""Simulates new seeds of the control plane for hours and prints every seed that breaks a promise, with the command that replays it.
+"""Simulates new seeds of the control plane for hours and prints every seed that breaks a promise, with the
+command that replays it.
 
     scripts/soak sim [--hours H] [--seeds N] [--from SEED] [--jobs N] [--no-build]
 
-Ends after H hours (1), or after N seeds of each simulator. The first seed is drawn from the clock unless --from says it, so each
-run simulates others. The seeds of sim_raft are hard on consensus, those of sim_store on sessions, watches and leases.
+Ends after H hours (1), or after N seeds of each simulator. The first seed is drawn from the clock unless
+--from says it, so each run simulates others. The seeds of sim_raft are hard on consensus, those of sim_store
+on sessions, watches and leases.
 Exit 0: every seed kept every promise; 1: one did not.
 """
 
@@ -48,9 +50,9 @@ class Soak:
     def run(self, program, first, last):
         """Goes on behind a seed that ends the simulator itself (a broken require())."""
         while first <= last:
-            done = subprocess.run([os.path.join(FOLDER, program), "--seeds", f"{first}..{last}", "--keep-going"],
-                                  stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace",
-                                  timeout=CHUNK_SECONDS, check=False)
+            done = subprocess.run([os.path.join(FOLDER, program), "--seeds", f"{first}..{last}",
+                                   "--keep-going"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                                  text=True, errors="replace", timeout=CHUNK_SECONDS, check=False)
             broken = re.findall(r"^seed (\d+): (.*)$", done.stdout, re.M)
             ended = re.search(r"^seed (\d+): ended by a broken require", done.stdout, re.M)
             if done.returncode not in (0, 1) or (done.returncode == 1 and not broken):
@@ -69,7 +71,8 @@ def main():
     parser = argparse.ArgumentParser(prog="soak sim", description=__doc__.split("\n")[0])
     parser.add_argument("--hours", type=float, default=1.0)
     parser.add_argument("--seeds", type=int, help="of each simulator; else the hours count")
-    parser.add_argument("--from", dest="begin", type=int, default=int(time.time()) * 1000, help="the first seed")
+    parser.add_argument("--from", dest="begin", type=int, default=int(time.time()) * 1000,
+                        help="the first seed")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
     parser.add_argument("--no-build", action="store_true", help="the programs are there")
     arguments = parser.parse_args()

@@ -43,7 +43,8 @@ void WatchClient::turn(std::uint64_t what) {
             if (node_ == 0 && !space_.calling(id_)) open();
             return;
         case kBreak:
-            // Once all is well a connection is kept, unless nothing comes through it: its node may have been removed.
+            // Once all is well a connection is kept, unless nothing comes through it: its node may have been
+            // removed.
             if (node_ != 0 && (space_.harming() || !idle())) {
                 disconnect();
                 open_soon();
@@ -55,7 +56,7 @@ void WatchClient::turn(std::uint64_t what) {
                 kBreak);
             return;
         case kAskProgress:
-            if (node_ != 0 && space_.cluster().answers(node_)) space_.ask_progress(node_, stream_);
+            if (node_ != 0 && space_.cluster().responsive(node_)) space_.ask_progress(node_, stream_);
             space_.wake_at(id_, space_.now() + space_.cluster().between(1ms, 1s), kAskProgress);
             return;
         default:
@@ -66,7 +67,7 @@ void WatchClient::turn(std::uint64_t what) {
 }
 
 // What it lacks is gone: it reads everything, and watches from there.
-void WatchClient::read_anew() {
+void WatchClient::reread() {
     floor_ = space_.chronicle().known();
     Request request;
     request.kind = Request::Kind::kRead;
@@ -75,19 +76,19 @@ void WatchClient::read_anew() {
 }
 
 void WatchClient::open() {
-    if (gone_) return read_anew();
+    if (gone_) return reread();
     const std::uint32_t node = space_.cluster().some_node();
-    if (!space_.cluster().answers(node)) return open_soon();
+    if (!space_.cluster().responsive(node)) return open_soon();
     const store::Revision now = space_.cluster().running(node).store().revision();
     store::WatchRequest request = request_;
     if (!started_) {
         started_ = true;
         // From now on, from a revision that was, or from one to come.
         constexpr std::int64_t kAhead = 5;
-        const auto most = static_cast<std::uint64_t>(now.value + kAhead);
+        const auto revision_max = static_cast<std::uint64_t>(now.value + kAhead);
         next_ = space_.one_in(3)
                     ? now + 1
-                    : store::Revision{1 + static_cast<std::int64_t>(space_.random().below(most))};
+                    : store::Revision{1 + static_cast<std::int64_t>(space_.random().below(revision_max))};
         if (next_ != now + 1 || space_.one_in(2)) request.start = next_;
     } else {
         request.start = next_;
@@ -158,8 +159,8 @@ std::size_t WatchClient::next_wanted(std::size_t place) const {
 
 void WatchClient::receive(const store::WatchBatch& batch, const store::Store& store) {
     Cluster& cluster = space_.cluster();
-    if (space_.harming() && space_.profile().answer_loss > 0 &&
-        space_.random().unit() < space_.profile().answer_loss) {
+    if (space_.harming() && space_.profile().reply_loss > 0 &&
+        space_.random().unit() < space_.profile().reply_loss) {
         // The connection broke with the batch in it.
         if (batch.kind != Kind::kCancelled) space_.close_stream(node_, stream_);
         node_ = 0;
@@ -228,10 +229,10 @@ void WatchClient::check_event(const store::WatchBatch::Event& event, const store
         broken("gets " + shown(got) + " with another version before it");
 }
 
-void WatchClient::answered(const Request& request, const Answer& answer) {
-    check_read(space_, request, answer, floor_);
-    if (answer.revision + 1 < next_) broken("reads anew and goes back");
-    next_ = answer.revision + 1;
+void WatchClient::on_reply(const Request& request, const Reply& reply) {
+    check_read(space_, request, reply, floor_);
+    if (reply.revision + 1 < next_) broken("rereads at an older revision");
+    next_ = reply.revision + 1;
     gone_ = false;
     skip_to(next_);
     open_soon();

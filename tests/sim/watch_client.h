@@ -1,6 +1,6 @@
-// A client that watches: from a revision on, through any node, reconnecting where it left off, reading anew when compaction has
-// overtaken it, as control/client's coordination client does. Everything it gets is held against the Chronicle: each change of
-// its range that it wants, once, in order.
+// A client that watches: from a revision on, through any node, reconnecting where it left off, rereading when
+// compaction has overtaken it, as control/client's coordination client does. Everything it gets is held
+// against the Chronicle: each change of its range that it wants, once, in order.
 #pragma once
 
 #include "control/store/watch_hub.h"
@@ -16,7 +16,7 @@ class WatchClient : public Caller {
 
     void begin(std::uint32_t id) override;
     void turn(std::uint64_t what) override;
-    void answered(const Request& request, const Answer& answer) override;
+    void on_reply(const Request& request, const Reply& reply) override;
     void crashed(std::uint32_t node) override;
     void healed() override;
     bool idle() const override;
@@ -28,7 +28,7 @@ class WatchClient : public Caller {
     enum Turn : std::uint64_t { kOpen, kBreak, kResume, kAskProgress };
 
     void open();
-    void read_anew();
+    void reread();
     void disconnect();
     void open_soon();
     bool wants(const store::KeyValue& kv) const;
@@ -43,7 +43,7 @@ class WatchClient : public Caller {
     std::uint32_t id_ = 0;
     store::WatchRequest request_;
     bool started_ = false;   // next_ is known
-    bool gone_ = false;      // compaction has overtaken it: it reads anew
+    bool gone_ = false;      // compacted: it must reread
     store::Revision floor_;  // known when it began to
     store::Revision start_;  // of the present stream
     store::Revision next_;   // all before it has been received, or was not asked for

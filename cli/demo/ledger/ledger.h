@@ -1,13 +1,13 @@
-// Accounts and transfers between them: the state of the demonstration's application.
+// Holds the state of the example application: accounts, and transfers between them.
 //
-// A transfer takes effect each time it is asked for. That is on purpose: a request that a proxy repeats moves the
-// money twice, and the balances show it. Pure and single-threaded; money is counted in integer cents.
+// Transfers are deliberately not idempotent: a request that a proxy retries moves the money twice, and the
+// balances show it. Pure and single-threaded; money is counted in integer cents.
 //
 // Invariants:
 //   * the sum of all balances never changes; no balance is negative
 //   * accounts are 1..account_count(), transfers are numbered 1, 2, 3, … without gaps
 //   * a refused transfer changes nothing
-//   * the latest transfers_kept_max transfers can be looked up; older ones are known to have been, but not kept
+//   * the latest transfers_kept_max transfers can be looked up; older ones are evicted, and known only by id
 #pragma once
 
 #include <compare>
@@ -37,7 +37,7 @@ struct Cents {
 struct Account {
     AccountId id;
     Cents balance;
-    std::uint64_t transfers = 0;  // in which it took part, on either side
+    std::uint64_t transfers = 0;  // as sender or receiver
 };
 
 struct Transfer {
@@ -47,7 +47,7 @@ struct Transfer {
     Cents amount;
 };
 
-// A transfer that was carried out, with the balances right after it.
+// Describes an executed transfer, with the balances right after it.
 struct Posted {
     Transfer transfer;
     Cents from_balance;
@@ -63,25 +63,25 @@ struct LedgerLimits {
 class Ledger {
   public:
     static constexpr std::uint32_t kAccountsMax = 1'000'000;
-    static constexpr Cents kInitialMax{1'000'000'000'000};  // so that no sum of balances overflows
+    static constexpr Cents kInitialMax{1'000'000'000'000};  // keeps sums from overflowing
 
-    // `accounts` in 1..kAccountsMax, each with `initial` in 0..kInitialMax.
+    // `accounts` must be in 1..kAccountsMax, and each one's `initial` balance in 0..kInitialMax.
     Ledger(std::uint32_t accounts, Cents initial, LedgerLimits limits = {});
 
     std::variant<Posted, Refusal> transfer(AccountId from, AccountId to, Cents amount);
 
     std::uint32_t account_count() const { return static_cast<std::uint32_t>(accounts_.size()); }
     std::optional<Account> account(AccountId id) const;
-    // Ascending by id, those behind `after`, at most `limit`.
+    // Returns at most `limit` accounts with ids above `after`, in ascending order.
     std::vector<Account> accounts(AccountId after, std::size_t limit) const;
 
     TransferId last_transfer() const { return last_; }
-    // Nothing for those that never were and those that are no longer kept.
+    // Returns nullopt for unknown and for evicted transfers.
     std::optional<Transfer> find(TransferId id) const;
     bool forgotten(TransferId id) const;
     std::vector<Transfer> transfers(TransferId after, std::size_t limit) const;
 
-    // Adds up every balance: what the invariant is about is measured, not remembered.
+    // Adds up every balance on each call, so that it really checks the invariant.
     Cents total() const;
 
   private:

@@ -19,17 +19,17 @@ std::string dump(const Json& json) {
     return json.dump(-1, ' ', false, Json::error_handler_t::replace) + "\n";
 }
 
-Answer json_answer(int status, const Json& json) {
-    Answer answer;
-    answer.status = status;
-    answer.body = dump(json);
-    return answer;
+ApiResponse json_response(int status, const Json& json) {
+    ApiResponse response;
+    response.status = status;
+    response.body = dump(json);
+    return response;
 }
 
-Answer method_not_allowed(std::string_view allow) {
-    Answer answer = problem(405, "this resource allows " + std::string(allow));
-    answer.allow = allow;
-    return answer;
+ApiResponse method_not_allowed(std::string_view allow) {
+    ApiResponse response = problem(405, "this resource allows " + std::string(allow));
+    response.allow = allow;
+    return response;
 }
 
 bool reads(Method method) {
@@ -47,10 +47,11 @@ bool is_json(std::string_view content_type) {
     });
 }
 
-// The body of a POST as JSON, or why not.
-std::optional<Answer> read_json(const ApiRequest& request, Json& out) {
+// Parses the body of a POST as JSON, or returns an error response.
+std::optional<ApiResponse> read_json(const ApiRequest& request, Json& out) {
     if (!is_json(request.content_type)) return problem(415, "Content-Type must be application/json");
-    // Deeper than a member of a bulk's element nothing means anything; not building it keeps a nest of brackets cheap.
+    // Nothing deeper than a member of a bulk element has a meaning. Skipping it keeps deeply nested input
+    // cheap.
     const auto shallow = [](int depth, Json::parse_event_t, Json&) { return depth <= 3; };
     out = Json::parse(request.body, shallow, false);
     if (out.is_discarded()) return problem(400, "the body is not valid JSON");
@@ -62,7 +63,7 @@ struct Page {
     std::size_t limit = LedgerApi::kListLimitDefault;
 };
 
-std::optional<Answer> read_page(std::string_view query, Page& page) {
+std::optional<ApiResponse> read_page(std::string_view query, Page& page) {
     while (!query.empty()) {
         const std::string_view pair = query.substr(0, query.find('&'));
         query.remove_prefix(std::min(pair.size() + 1, query.size()));
@@ -103,7 +104,7 @@ Json to_json(const Posted& posted) {
     return out;
 }
 
-// One transfer as it was asked for, carried out; an alternative without a Posted says why not.
+// Holds the outcome of one requested transfer: `posted` with status 201, and otherwise `error`.
 struct Attempt {
     int status = 201;
     std::string error;
@@ -111,7 +112,7 @@ struct Attempt {
     std::string reference{};
 };
 
-// A word without spaces: one line of a journal.
+// A reference has no spaces, so that it fits into one line of the journal.
 bool read_reference(const Json& json, std::string& out) {
     constexpr std::size_t kMax = 128;
     constexpr std::string_view kAllowed =
@@ -123,7 +124,7 @@ bool read_reference(const Json& json, std::string& out) {
 
 bool read_id(const Json& json, AccountId& out) {
     if (!json.is_number_integer()) return false;
-    // Whatever an account cannot have as its id is an account that does not exist.
+    // An id that is out of range names an account that does not exist.
     const bool possible = json.is_number_unsigned() && json.get<std::uint64_t>() <= Ledger::kAccountsMax;
     out.value = possible ? static_cast<std::uint32_t>(json.get<std::uint64_t>()) : 0;
     return true;
@@ -171,13 +172,13 @@ Attempt attempt(Ledger& ledger, const LedgerApi::OnPosted& on_posted, const Json
 
 }  // namespace
 
-Answer problem(int status, std::string_view detail) {
-    Answer answer = json_answer(status, {{"type", "about:blank"},
-                                         {"title", http::reason_phrase(status)},
-                                         {"status", status},
-                                         {"detail", detail}});
-    answer.content_type = "application/problem+json";
-    return answer;
+ApiResponse problem(int status, std::string_view detail) {
+    ApiResponse response = json_response(status, {{"type", "about:blank"},
+                                                  {"title", http::reason_phrase(status)},
+                                                  {"status", status},
+                                                  {"detail", detail}});
+    response.content_type = "application/problem+json";
+    return response;
 }
 
 bool read_number(std::string_view text, std::uint64_t& out) {
@@ -186,7 +187,7 @@ bool read_number(std::string_view text, std::uint64_t& out) {
     return error == std::errc() && stop == end && !text.empty();
 }
 
-Answer LedgerApi::answer(const ApiRequest& request) {
+ApiResponse LedgerApi::handle(const ApiRequest& request) {
     const std::string_view path = request.path;
     const bool get = reads(request.method);
     const bool post = request.method == Method::kPost;
@@ -220,7 +221,7 @@ Answer LedgerApi::answer(const ApiRequest& request) {
                    "/bytes/{n} /chunked/{n}");
 }
 
-Answer LedgerApi::list_accounts(const ApiRequest& request) const {
+ApiResponse LedgerApi::list_accounts(const ApiRequest& request) const {
     Page page;
     if (auto refused = read_page(request.query, page)) return *refused;
     Json list = Json::array();
@@ -232,17 +233,17 @@ Answer LedgerApi::list_accounts(const ApiRequest& request) const {
     last += list.size();
     if (!list.empty() && last < ledger_.account_count()) out["next"] = last;
     out["total_balance"] = ledger_.total().value;
-    return json_answer(200, out);
+    return json_response(200, out);
 }
 
-Answer LedgerApi::show_account(std::string_view id) const {
+ApiResponse LedgerApi::show_account(std::string_view id) const {
     std::uint64_t number = 0;
     if (!read_number(id, number) || number > Ledger::kAccountsMax) return problem(404, "no such account");
     const auto account = ledger_.account({static_cast<std::uint32_t>(number)});
-    return account ? json_answer(200, to_json(*account)) : problem(404, "no such account");
+    return account ? json_response(200, to_json(*account)) : problem(404, "no such account");
 }
 
-Answer LedgerApi::list_transfers(const ApiRequest& request) const {
+ApiResponse LedgerApi::list_transfers(const ApiRequest& request) const {
     Page page;
     if (auto refused = read_page(request.query, page)) return *refused;
     const auto found = ledger_.transfers({page.after}, page.limit);
@@ -251,30 +252,30 @@ Answer LedgerApi::list_transfers(const ApiRequest& request) const {
         list.push_back(to_json(transfer));
     Json out = {{"transfers", list}};
     if (!found.empty() && found.back().id < ledger_.last_transfer()) out["next"] = found.back().id.value;
-    return json_answer(200, out);
+    return json_response(200, out);
 }
 
-Answer LedgerApi::show_transfer(std::string_view id) const {
+ApiResponse LedgerApi::show_transfer(std::string_view id) const {
     TransferId wanted;
     if (!read_number(id, wanted.value)) return problem(404, "no such transfer");
-    if (ledger_.forgotten(wanted)) return problem(410, "so old a transfer is no longer kept");
+    if (ledger_.forgotten(wanted)) return problem(410, "this transfer is too old and no longer stored");
     const auto transfer = ledger_.find(wanted);
-    return transfer ? json_answer(200, to_json(*transfer)) : problem(404, "no such transfer");
+    return transfer ? json_response(200, to_json(*transfer)) : problem(404, "no such transfer");
 }
 
-Answer LedgerApi::post_transfer(const ApiRequest& request) {
+ApiResponse LedgerApi::post_transfer(const ApiRequest& request) {
     Json json;
     if (auto refused = read_json(request, json)) return *refused;
     const Attempt made = attempt(ledger_, on_posted_, json);
     if (made.status != 201) return problem(made.status, made.error);
     Json out = to_json(made.posted);
     if (!made.reference.empty()) out["reference"] = made.reference;
-    Answer answer = json_answer(201, out);
-    answer.location = "/transfers/" + std::to_string(made.posted.transfer.id.value);
-    return answer;
+    ApiResponse response = json_response(201, out);
+    response.location = "/transfers/" + std::to_string(made.posted.transfer.id.value);
+    return response;
 }
 
-Answer LedgerApi::post_bulk(const ApiRequest& request) {
+ApiResponse LedgerApi::post_bulk(const ApiRequest& request) {
     Json json;
     if (auto refused = read_json(request, json)) return *refused;
     if (!json.is_array()) return problem(400, "the body must be an array of transfers");
@@ -292,16 +293,16 @@ Answer LedgerApi::post_bulk(const ApiRequest& request) {
         }
         out.push_back(std::move(element));
     }
-    return json_answer(200, out);
+    return json_response(200, out);
 }
 
-Answer LedgerApi::health() const {
-    return controls_.healthy ? json_answer(200, {{"status", "ok"}})
+ApiResponse LedgerApi::health() const {
+    return controls_.healthy ? json_response(200, {{"status", "ok"}})
                              : problem(503, "set unhealthy by /control");
 }
 
-Answer LedgerApi::show_controls() const {
-    return json_answer(
+ApiResponse LedgerApi::show_controls() const {
+    return json_response(
         200,
         {{"latency_ms", controls_.latency_ms},
          {"fail_percent", controls_.fail_percent},
@@ -313,14 +314,14 @@ Answer LedgerApi::show_controls() const {
          {"observed", {{"last_transfer", ledger_.last_transfer().value}, {"outdated_writes", outdated_}}}});
 }
 
-Answer LedgerApi::set_controls(const ApiRequest& request) {
+ApiResponse LedgerApi::set_controls(const ApiRequest& request) {
     Json json;
     if (auto refused = read_json(request, json)) return *refused;
     if (!json.is_object()) return problem(400, "the body must be an object");
-    Controls next = controls_;  // all of a change or none of it
+    Controls next = controls_;  // applies all changes or none
     for (const auto& [name, value] : json.items()) {
-        const auto within = [&v = value](double least, double most) {
-            return v.is_number() && v.get<double>() >= least && v.get<double>() <= most;
+        const auto within = [&v = value](double minimum, double maximum) {
+            return v.is_number() && v.get<double>() >= minimum && v.get<double>() <= maximum;
         };
         bool fits = false;
         if (name == "latency_ms") {
@@ -338,9 +339,9 @@ Answer LedgerApi::set_controls(const ApiRequest& request) {
                                              : next.fail_after_effect;
             if ((fits = value.is_boolean())) flag = value.get<bool>();
         } else {
-            return problem(400, "unknown member '" + name + "'; GET /control shows those there are");
+            return problem(400, "unknown member '" + name + "'; GET /control lists the valid ones");
         }
-        if (!fits) return problem(400, name + ": not a value it can have");
+        if (!fits) return problem(400, name + ": invalid value");
     }
     controls_ = next;
     return show_controls();

@@ -1,19 +1,24 @@
-// The ledger as an HTTP service without HTTP's wire: a request's parts in, an answer out. Pure.
+// Implements the ledger's HTTP API without the wire format: a parsed request in, a response out. Pure.
 //
-//   GET  /accounts?after=ID&limit=N     {"accounts":[…],"next":ID,"total_balance":CENTS}; next only when more follow
+//   GET  /accounts?after=ID&limit=N     {"accounts":[…],"next":ID,"total_balance":CENTS}
+//                                       "next" is present if more accounts follow
 //   GET  /accounts/ID                   {"id","balance","transfers"}
-//   POST /transfers                     {"from","to","amount"} -> 201 {"id","from","to","amount","balances":{ID:CENTS,…}}
-//                                       with "reference" (1 to 128 letters, digits and "-_.:"): the same in the answer, and
-//                                       told to on_posted(). It is a remark, nothing else: it makes no two transfers one
-//   POST /transfers/bulk                array of the same -> 200 array; element i answers request i, with "status"
+//   POST /transfers                     {"from","to","amount"}
+//                                       -> 201 {"id","from","to","amount","balances":{ID:CENTS,…}}
+//   POST /transfers/bulk                array of the same -> 200 array in the same order, each with "status"
 //   GET  /transfers?after=ID&limit=N    {"transfers":[…],"next":ID}
 //   GET  /transfers/ID
 //   GET  /healthz                       200 or 503
-//   GET  /control, POST /control        Controls; a POST changes the members it names; the answer also has what was
-//                                       "observed": the last transfer's number, without latency, and how
-//                                       many writes were refused because their fencing token was outdated
+//   GET  /control, POST /control        Controls; a POST changes the members that it names
 //
-// Every failure is application/problem+json (RFC 9457). /echo, /bytes and /chunked need the wire: they are the server's.
+// A transfer may have a "reference" (1 to 128 letters, digits and "-_.:"). The response echoes it, and
+// on_posted() receives it. A reference is only a remark: it does not deduplicate transfers.
+//
+// The response of /control also has "observed": the last transfer's number, without latency, and how many
+// writes were refused because their fencing token was outdated.
+//
+// Every failure is application/problem+json (RFC 9457). /echo, /bytes and /chunked need the connection, so
+// the server implements them.
 #pragma once
 
 #include <cstdint>
@@ -28,15 +33,17 @@
 
 namespace outrider::demo {
 
-// How the service misbehaves; none of it touches /healthz and /control.
+// Sets how the service misbehaves. Latency, failures and hangs spare /healthz and /control.
 struct Controls {
-    std::uint32_t latency_ms = 0;    // between a request's effect and its answer
-    double fail_percent = 0;         // of requests that are answered with fail_status
-    int fail_status = 503;           // 400..599, or 0: the connection is cut instead
-    bool fail_after_effect = false;  // a failing request has taken effect all the same
+    std::uint32_t latency_ms = 0;    // between effect and response
+    double fail_percent = 0;         // requests that get fail_status
+    int fail_status = 503;           // 400..599; 0 aborts the connection
+    bool fail_after_effect = false;  // failing requests still take effect
     bool healthy = true;
-    bool frozen = false;  // reads without a fencing token do not apply what other ledgers have appended
-    bool hang = false;    // requests take effect and are answered only when this is false again
+    // While true, reads without a fencing token do not apply what other ledgers have appended.
+    bool frozen = false;
+    // While true, requests take effect, but their responses are held back.
+    bool hang = false;
 };
 
 struct ApiRequest {
@@ -48,17 +55,17 @@ struct ApiRequest {
     std::uint64_t token = 0;  // Outrider-Fencing-Token
 };
 
-struct Answer {
+struct ApiResponse {
     int status = 200;
     std::string body;
     std::string_view content_type = "application/json";
-    std::string location;    // of what was created
+    std::string location;    // of the created transfer
     std::string_view allow;  // with 405
 };
 
-Answer problem(int status, std::string_view detail);
+ApiResponse problem(int status, std::string_view detail);
 
-// The digits of an id or a size, nothing else around them; false when they are none or too many.
+// Parses an id or a size that consists only of digits. Returns false if there are none, or on overflow.
 bool read_number(std::string_view text, std::uint64_t& out);
 
 class LedgerApi {
@@ -68,32 +75,33 @@ class LedgerApi {
     static constexpr std::size_t kBulkMax = 1000;
     static constexpr std::uint32_t kLatencyMax = 600'000;  // ms
 
-    // Called each time a transfer took effect, before it is answered.
+    // Runs after each transfer has taken effect, before its response is sent.
     using OnPosted = std::function<void(std::string_view reference, const Transfer&)>;
 
-    // Called before a request reads or changes the ledger, which other processes may have changed. The request keeps the lock until
-    // it is done. Null: a newer leader has written, so this request may only read.
+    // Runs before a request reads or changes the ledger, which other processes may have changed. The request
+    // holds the lock until it is done. Null means that a newer leader has written, so this request may only
+    // read.
     using TakeLock = std::function<std::shared_ptr<void>(std::uint64_t token)>;
 
     explicit LedgerApi(Ledger& ledger, OnPosted on_posted = {}, TakeLock take_lock = {})
         : ledger_(ledger), on_posted_(std::move(on_posted)), take_lock_(std::move(take_lock)) {}
 
-    Answer answer(const ApiRequest& request);
+    ApiResponse handle(const ApiRequest& request);
 
     Controls& controls() { return controls_; }
-    // Answered at once and always, so that a misbehaving service can be watched and set right.
+    // These paths always respond at once, so that a misbehaving service can be observed and reset.
     static bool is_management(std::string_view path) { return path == "/healthz" || path == "/control"; }
 
   private:
-    Answer list_accounts(const ApiRequest& request) const;
-    Answer show_account(std::string_view id) const;
-    Answer list_transfers(const ApiRequest& request) const;
-    Answer show_transfer(std::string_view id) const;
-    Answer post_transfer(const ApiRequest& request);
-    Answer post_bulk(const ApiRequest& request);
-    Answer health() const;
-    Answer show_controls() const;
-    Answer set_controls(const ApiRequest& request);
+    ApiResponse list_accounts(const ApiRequest& request) const;
+    ApiResponse show_account(std::string_view id) const;
+    ApiResponse list_transfers(const ApiRequest& request) const;
+    ApiResponse show_transfer(std::string_view id) const;
+    ApiResponse post_transfer(const ApiRequest& request);
+    ApiResponse post_bulk(const ApiRequest& request);
+    ApiResponse health() const;
+    ApiResponse show_controls() const;
+    ApiResponse set_controls(const ApiRequest& request);
 
     Ledger& ledger_;
     OnPosted on_posted_;

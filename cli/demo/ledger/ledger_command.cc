@@ -1,13 +1,17 @@
-// outrider ledger: the application that the demonstration and the integration tests put behind the sidecar.
+// outrider ledger is the application that the demonstration and the integration tests put behind the sidecar.
 //
-// stdout: one line "listening on http://IP:PORT" when it serves; a line a request on stderr unless --quiet.
-// --journal FILE: each transfer that took effect is appended to it as one line, "REFERENCE ID FROM TO AMOUNT" (REFERENCE "-": it had
-// none), before it is answered. What is there outlives a kill -9 of this process, though not the machine: nothing is synced. It is never
-// read: whoever wants to know how often something took effect counts the lines.
-// --shared: several ledgers keep one journal. Each applies what the others appended, and lines end with the fencing token of their
-// request. A write whose token is below the highest in the journal is refused: its sender no longer leads.
-// SIGTERM, SIGINT: stops accepting, answers what it has, exit 0; a second one, or --drain-timeout: at once.
-// Exit codes: 0 clean, 1 cannot start (reason on stderr), 2 usage.
+//   * Output: stdout gets one line, "listening on http://IP:PORT", once the ledger serves. stderr gets a line
+//     for each request unless --quiet.
+//   * --journal FILE: each executed transfer is appended as "REFERENCE ID FROM TO AMOUNT" before its response
+//     is sent; a missing REFERENCE is "-". The file survives a kill -9 of this process, but not a machine
+//     crash: nothing is synced. Only --shared reads it. Count its lines to learn how often a transfer took
+//     effect.
+//   * --shared: several ledgers keep one journal. Each applies what the others appended, and lines end with
+//     the fencing token of their request. A write whose token is below the highest in the journal is refused:
+//     its sender no longer leads.
+//   * SIGTERM, SIGINT: the ledger stops accepting, drains, and exits with 0. A second signal, or
+//     --drain-timeout, ends it at once.
+//   * Exit codes: 0 clean, 1 cannot start (reason on stderr), 2 usage.
 #include "cli/demo/ledger/ledger_command.h"
 
 #include <cerrno>
@@ -43,7 +47,8 @@ struct Options {
     bool quiet = false;
 };
 
-// Records every transfer that took effect. One write(2) a line in append mode: whole, and in the kernel's hands when it returns.
+// Records every transfer that took effect. Each line is one write(2) in append mode, so the kernel has the
+// whole line when the call returns.
 class Journal {
   public:
     bool open(const std::string& path) {
@@ -51,14 +56,15 @@ class Journal {
         lines_.open(path);
         return file_ >= 0 && lines_.is_open();
     }
-    // Applies what other ledgers have appended. Null: the token is missing, or the journal has a higher one.
+    // Applies what other ledgers have appended. Returns null if the token is missing, or the journal has a
+    // higher one.
     std::shared_ptr<void> lock(std::uint64_t token, Ledger& ledger) {
         while (::flock(file_, LOCK_EX) != 0 && errno == EINTR) {
         }
         std::shared_ptr<void> locked(this, [](Journal* journal) { ::flock(journal->file_, LOCK_UN); });
         std::string reference;
         Transfer read;
-        lines_.clear();  // of the end that it reached last time
+        lines_.clear();  // resets the previous EOF
         while (lines_ >> reference >> read.id.value >> read.from.value >> read.to.value >>
                read.amount.value >> token_) {
             if (read.id > ledger.last_transfer()) ledger.transfer(read.from, read.to, read.amount);
@@ -68,7 +74,7 @@ class Journal {
         token_ = token;
         return locked;
     }
-    // The token of the last transfer that the ledger has applied; 0 unless shared.
+    // Returns the token of the last transfer that the ledger has applied; 0 unless shared.
     std::uint64_t applied() const { return applied_; }
     void append(std::string_view reference, const Transfer& transfer) {
         if (file_ < 0) return;
@@ -89,7 +95,7 @@ class Journal {
     std::uint64_t applied_ = 0;
 };
 
-// "127.0.0.1:3000", "[::1]:3000", "unix:/run/app.sock".
+// Accepts "127.0.0.1:3000", "[::1]:3000" and "unix:/run/app.sock".
 Result<uv::SocketAddress> parse_listen(const std::string& text) {
     if (text.starts_with("unix:")) return uv::SocketAddress::parse(text, 0);
     const Error wrong{"'" + text + "' is not an address to listen on, such as 127.0.0.1:3000 or [::1]:3000"};
@@ -119,13 +125,14 @@ void describe(CLI::App& app, Options& options) {
     app.add_option("--initial", options.initial, "balance of each account at the beginning, in cents")
         ->check(CLI::Range(std::int64_t{0}, Ledger::kInitialMax.value))
         ->capture_default_str();
-    app.add_option("--latency", options.latency, "between a request's effect and its answer, such as 20ms")
+    app.add_option("--latency", options.latency,
+                   "delay between a request's effect and its response, such as 20ms")
         ->check(check_duration)
         ->capture_default_str();
     app.add_option("--drain-timeout", options.drain_timeout, "after a signal, for requests in flight")
         ->check(check_duration)
         ->capture_default_str();
-    app.add_option("--fail-percent", options.fail_percent, "of requests that are answered with 503")
+    app.add_option("--fail-percent", options.fail_percent, "percentage of requests that get 503")
         ->check(CLI::Range(0.0, 100.0))
         ->capture_default_str();
     app.add_option("--journal", options.journal, "a file that each transfer's effect is appended to");
@@ -133,7 +140,7 @@ void describe(CLI::App& app, Options& options) {
            "--shared", options.shared,
            "several ledgers keep this journal: apply what others append, refuse outdated fencing tokens")
         ->needs("--journal");
-    app.add_flag("--quiet", options.quiet, "no line a request");
+    app.add_flag("--quiet", options.quiet, "do not log requests");
 }
 
 int serve(const Options& options) {
@@ -143,7 +150,8 @@ int serve(const Options& options) {
         return 2;
     }
     init_log();
-    std::signal(SIGPIPE, SIG_IGN);  // a write to a client that left is an error of that connection
+    // A write to a disconnected client must fail only that connection.
+    std::signal(SIGPIPE, SIG_IGN);
     uv::raise_open_files();
     Ledger ledger(options.accounts, {options.initial});
     Journal journal;

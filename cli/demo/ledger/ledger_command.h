@@ -1,4 +1,4 @@
-// The ledger as a subcommand of outrider.
+// Adds the ledger as a subcommand of outrider.
 #pragma once
 
 namespace CLI {
@@ -7,7 +7,7 @@ class App;
 
 namespace outrider::demo {
 
-// `code`: the exit code, when the command has run.
+// The command sets `code` to its exit code.
 void add_ledger(CLI::App& app, int& code);
 
 }  // namespace outrider::demo

@@ -14,12 +14,12 @@ namespace {
 using Json = nlohmann::ordered_json;
 
 constexpr std::size_t kStreamPiece = 64 * 1024;
-constexpr std::size_t kStreamATurn =
-    512 * 1024;  // then others get their turn; also what may be kept for a slow client
+// Bounds one stream's output in a loop iteration, and so also what is buffered for a slow client.
+constexpr std::size_t kStreamBytesPerTurnMax = 512 * 1024;
 constexpr std::uint64_t kStreamMax = std::uint64_t{1} << 40;
-constexpr std::size_t kBodyKept = 4096;  // a pooled exchange keeps no larger buffer
+constexpr std::size_t kBodyCapacityMax = 4096;  // a pooled exchange's largest buffer
 
-// Lines of 64 bytes, so that a lost or doubled piece can be seen.
+// Returns lines of 64 bytes, so that a lost or duplicated piece is visible.
 const std::array<char, kStreamPiece>& stream_piece() {
     static const auto kPiece = [] {
         std::array<char, kStreamPiece> out{};
@@ -38,36 +38,36 @@ bool is_echo(std::string_view path) {
 }
 }  // namespace
 
-void LedgerExchange::on_over() {
+void LedgerExchange::on_closed() {
     server_.loop_.cancel(*this);
     server_.hanging_.erase(this);
     stage_ = Stage::kReceiving;
-    cut_ = streamed_ = chunked_ = false;
+    abort_ = streamed_ = chunked_ = false;
     stream_left_ = 0;
     body_.clear();
     applied_.clear();
-    if (body_.capacity() > kBodyKept) body_.shrink_to_fit();
-    answer_ = Answer();
+    if (body_.capacity() > kBodyCapacityMax) body_.shrink_to_fit();
+    response_ = ApiResponse();
     server_.exchanges_.give(this);
 }
 
-// ---- the request ------------------------------------------------------------------------------------------
+// ---- request ----
 
 void LedgerExchange::on_request() {
     if (client_->request_complete()) {
-        take_effect({});
+        execute({});
         return;
     }
-    client_->ask_for_body();
+    client_->send_continue();
 }
 
 void LedgerExchange::on_request_body(std::span<const std::string_view> slices) {
     for (const std::string_view slice : slices)
-        body_.append(slice);  // the parser holds the limit
+        body_.append(slice);  // the parser enforces the limit
 }
 
 void LedgerExchange::on_request_end(std::span<const http::Field> trailers) {
-    take_effect(trailers);
+    execute(trailers);
 }
 
 void LedgerExchange::on_bad_request(int status, const char* reason) {
@@ -77,34 +77,34 @@ void LedgerExchange::on_bad_request(int status, const char* reason) {
 void LedgerExchange::on_aborted(http::AbortReason) {
     server_.loop_.cancel(*this);
     server_.hanging_.erase(this);
-    stage_ = Stage::kOver;
+    stage_ = Stage::kDone;
 }
 
-void LedgerExchange::take_effect(std::span<const http::Field> trailers) {
+void LedgerExchange::execute(std::span<const http::Field> trailers) {
     const Controls controls = server_.api_.controls();
     const std::string_view path = client_->request().path();
     stage_ = Stage::kWaiting;
     if (LedgerApi::is_management(path)) {
-        answer_ = make_answer(trailers);
+        response_ = make_response(trailers);
         note_position();
         if (controls.hang && !server_.api_.controls().hang) server_.release_hanging();
-        answer();
+        send_response();
         return;
     }
-    const bool fails = server_.draws_failure();
-    if (!fails || controls.fail_after_effect) answer_ = make_answer(trailers);
+    const bool fails = server_.should_fail();
+    if (!fails || controls.fail_after_effect) response_ = make_response(trailers);
     note_position();
     if (fails) {
         streamed_ = false;
-        cut_ = controls.fail_status == 0;
-        if (!cut_) answer_ = problem(controls.fail_status, "a failure as ordered by /control");
+        abort_ = controls.fail_status == 0;
+        if (!abort_) response_ = problem(controls.fail_status, "a failure as ordered by /control");
     }
     if (controls.hang) {
         server_.hanging_.insert(this);
     } else if (controls.latency_ms != 0) {
         server_.loop_.schedule(*this, std::chrono::milliseconds(controls.latency_ms));
     } else {
-        answer();
+        send_response();
     }
 }
 
@@ -112,20 +112,20 @@ void LedgerExchange::note_position() {
     if (server_.options_.applied) applied_ = server_.options_.applied();
 }
 
-Answer LedgerExchange::make_answer(std::span<const http::Field> trailers) {
+ApiResponse LedgerExchange::make_response(std::span<const http::Field> trailers) {
     const http::RequestHead& head = client_->request();
     const std::string_view path = head.path();
     if (is_echo(path)) return echo(trailers);
-    Answer refused;
+    ApiResponse refused;
     if (prepare_stream(refused)) return refused;
     std::uint64_t token = 0;
     read_number(head.value_of("Outrider-Fencing-Token"), token);
-    return server_.api_.answer(
+    return server_.api_.handle(
         {head.method, path, head.query(), head.value_of(http::FieldId::kContentType), body_, token});
 }
 
-// True when the path is a stream's; then `refused` says whether it can be had.
-bool LedgerExchange::prepare_stream(Answer& refused) {
+// Returns true if the path names a stream. For an invalid request, `refused` is then the error response.
+bool LedgerExchange::prepare_stream(ApiResponse& refused) {
     const http::RequestHead& head = client_->request();
     const std::string_view path = head.path();
     constexpr std::string_view kBytes = "/bytes/";
@@ -145,7 +145,7 @@ bool LedgerExchange::prepare_stream(Answer& refused) {
     return true;
 }
 
-Answer LedgerExchange::echo(std::span<const http::Field> trailers) {
+ApiResponse LedgerExchange::echo(std::span<const http::Field> trailers) {
     const http::RequestHead& head = client_->request();
     Json fields = Json::array();
     for (const http::FieldRef& field : head.all()) {
@@ -165,46 +165,47 @@ Answer LedgerExchange::echo(std::span<const http::Field> trailers) {
         for (const http::Field& field : trailers)
             list.push_back({field.name, field.value});
     }
-    Answer answer;
-    answer.body = out.dump(2, ' ', false, Json::error_handler_t::replace) + "\n";
-    return answer;
+    ApiResponse response;
+    response.body = out.dump(2, ' ', false, Json::error_handler_t::replace) + "\n";
+    return response;
 }
 
-// ---- the answer -------------------------------------------------------------------------------------------
+// ---- response ----
 
 void LedgerExchange::on_timeout(Instant) {
     if (stage_ == Stage::kStreaming) {
         stream();
     } else {
-        answer();
+        send_response();
     }
 }
 
-void LedgerExchange::answer() {
-    if (cut_) {
-        stage_ = Stage::kOver;
+void LedgerExchange::send_response() {
+    if (abort_) {
+        stage_ = Stage::kDone;
         log(0);
-        client_->cut();
+        client_->abort();
     } else if (streamed_) {
         start_stream();
     } else {
-        send(answer_);
+        send(response_);
     }
 }
 
-void LedgerExchange::send(const Answer& answer) {
-    stage_ = Stage::kOver;
-    log(answer.status);
-    if (client_->response_started()) {  // a body that broke off after an answer began
-        client_->cut();
+void LedgerExchange::send(const ApiResponse& response) {
+    stage_ = Stage::kDone;
+    log(response.status);
+    if (client_->response_started()) {  // request body failed mid-response
+        client_->abort();
         return;
     }
-    const std::size_t bound = 250 + answer.content_type.size() + answer.location.size() + answer.allow.size();
-    client_->respond(answer.status, answer.body, bound, [&](http::HeadWriter& head) {
+    const std::size_t bound =
+        250 + response.content_type.size() + response.location.size() + response.allow.size();
+    client_->respond(response.status, response.body, bound, [&](http::HeadWriter& head) {
         head.field("Date", server_.date());
-        head.field("Content-Type", answer.content_type);
-        if (!answer.location.empty()) head.field("Location", answer.location);
-        if (!answer.allow.empty()) head.field("Allow", answer.allow);
+        head.field("Content-Type", response.content_type);
+        if (!response.location.empty()) head.field("Location", response.location);
+        if (!response.allow.empty()) head.field("Allow", response.allow);
         if (!applied_.empty()) head.field("Outrider-Applied", applied_);
     });
 }
@@ -222,8 +223,9 @@ void LedgerExchange::start_stream() {
 }
 
 void LedgerExchange::stream() {
-    // Whether the client keeps up is known only after a turn's output was handed to the kernel, so each turn has its bound.
-    std::size_t budget = kStreamATurn;
+    // Backpressure shows only after an iteration's output has reached the kernel, so each iteration has a
+    // budget.
+    std::size_t budget = kStreamBytesPerTurnMax;
     while (stream_left_ != 0 && budget != 0 && !client_->blocked()) {
         const std::size_t size =
             static_cast<std::size_t>(std::min<std::uint64_t>(stream_left_, kStreamPiece));
@@ -233,7 +235,7 @@ void LedgerExchange::stream() {
         budget -= kStreamPiece;
     }
     if (stream_left_ == 0) {
-        stage_ = Stage::kOver;
+        stage_ = Stage::kDone;
         client_->finish();
     } else if (!client_->blocked()) {
         server_.loop_.schedule(*this, Duration(0));

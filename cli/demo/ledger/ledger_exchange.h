@@ -1,6 +1,7 @@
-// One request to the ledger's server and its answer: what depends on the connection, on time and on Controls.
+// Handles one request to the ledger's server: the part that depends on the connection, on time and on
+// Controls.
 //
-// Stages: the body is collected -> effect -> latency (or hanging) -> answer, at once or streamed.
+// Stages: collect the body -> execute -> latency (or hang) -> respond, at once or streamed.
 #pragma once
 
 #include <string>
@@ -18,8 +19,8 @@ class LedgerExchange final : public http::RequestHandler, private Timer {
     explicit LedgerExchange(LedgerServer& server) : server_(server) {}
 
     void begin(http::ServerStream& client) { client_ = &client; }
-    // It was hanging and may answer now.
-    void answer_now() { answer(); }
+    // Ends a hang, and sends the held response.
+    void respond_now() { send_response(); }
 
   private:
     void on_request() override;
@@ -27,19 +28,19 @@ class LedgerExchange final : public http::RequestHandler, private Timer {
     void on_request_end(std::span<const http::Field> trailers) override;
     void on_bad_request(int status, const char* reason) override;
     void on_aborted(http::AbortReason reason) override;
-    void on_over() override;
+    void on_closed() override;
     void on_response_drained() override;
     void on_timeout(Instant now) override;
 
-    enum class Stage : std::uint8_t { kReceiving, kWaiting, kStreaming, kOver };
+    enum class Stage : std::uint8_t { kReceiving, kWaiting, kStreaming, kDone };
 
-    void take_effect(std::span<const http::Field> trailers);
+    void execute(std::span<const http::Field> trailers);
     void note_position();
-    Answer make_answer(std::span<const http::Field> trailers);
-    bool prepare_stream(Answer& refused);
-    Answer echo(std::span<const http::Field> trailers);
-    void answer();
-    void send(const Answer& answer);
+    ApiResponse make_response(std::span<const http::Field> trailers);
+    bool prepare_stream(ApiResponse& refused);
+    ApiResponse echo(std::span<const http::Field> trailers);
+    void send_response();
+    void send(const ApiResponse& response);
     void start_stream();
     void stream();
     void log(int status) const;
@@ -47,13 +48,13 @@ class LedgerExchange final : public http::RequestHandler, private Timer {
     LedgerServer& server_;
     http::ServerStream* client_ = nullptr;
     Stage stage_ = Stage::kReceiving;
-    bool cut_ = false;  // the failure drawn is a cut connection
+    bool abort_ = false;  // injected failure aborts the connection
     bool streamed_ = false;
     bool chunked_ = false;
     std::uint64_t stream_left_ = 0;
     std::string body_;
-    Answer answer_;
-    std::string applied_;  // when the answer was made
+    ApiResponse response_;
+    std::string applied_;  // as of the execution
 };
 
 }  // namespace outrider::demo

@@ -23,7 +23,7 @@ LedgerServer::LedgerServer(uv::Loop& loop, LedgerApi& api, const ServerOptions& 
     : http2::Server(loop, limits_of(options)), api_(api), options_(options), random_(random_seed) {}
 
 LedgerServer::~LedgerServer() {
-    require(connections() == 0, "a ledger's server is drained before it dies");
+    require(connections() == 0, "a ledger server must be drained before it is destroyed");
 }
 
 http::RequestHandler& LedgerServer::new_handler(http::AcceptedConnection&, http::ServerStream& stream) {
@@ -32,7 +32,7 @@ http::RequestHandler& LedgerServer::new_handler(http::AcceptedConnection&, http:
     return *exchange;
 }
 
-bool LedgerServer::draws_failure() {
+bool LedgerServer::should_fail() {
     const double percent = api_.controls().fail_percent;
     if (percent <= 0) return false;
     constexpr std::uint64_t kSteps = 1'000'000;
@@ -40,14 +40,14 @@ bool LedgerServer::draws_failure() {
 }
 
 void LedgerServer::release_hanging() {
-    // Not here and now: this is called from within another exchange.
+    // The work is deferred, because another exchange calls this function.
     loop_.post([this] {
         if (api_.controls().hang) return;
         const uv::Loop::Event event(loop_);
         while (!hanging_.empty()) {
             LedgerExchange* exchange = *hanging_.begin();
             hanging_.erase(hanging_.begin());
-            exchange->answer_now();
+            exchange->respond_now();
         }
     });
 }

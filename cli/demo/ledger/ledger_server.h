@@ -1,15 +1,15 @@
-// The ledger on a socket: HTTP/1.1 by base/http on one loop, with settable latency and failures.
+// Serves the ledger over HTTP on one loop, with configurable latency and failures.
 //
-// A request takes effect when it has come whole; the latency passes between the effect and the answer, as it does in
-// a service whose answer is lost. Only /healthz and /control are answered at once and never fail.
+// A request takes effect once it has arrived whole. The latency passes between the effect and the response,
+// as in a service whose response is lost. Only /healthz and /control respond at once and never fail.
 //
-// Beside what LedgerApi serves:
+// The server adds these paths to those of LedgerApi:
 //   any  /echo, /echo/…   method, target, fields, body and trailers as they came, as JSON
 //   GET  /bytes/N         N bytes with Content-Length, produced as fast as the client takes them
 //   GET  /chunked/N       the same, chunked
 //
-// Bounds: a request's body by ServerOptions::body_bytes_max (413); requests that wait for their answer by connections
-// times the pipelining limit.
+// ServerOptions::body_bytes_max bounds a request's body (413). Connections times the pipelining limit bounds
+// the requests that wait for a response.
 #pragma once
 
 #include <unordered_set>
@@ -28,13 +28,13 @@ class LedgerExchange;
 struct ServerOptions {
     std::uint64_t body_bytes_max = 1024 * 1024;
     Duration header_timeout = std::chrono::seconds(10);
-    Duration idle_timeout = std::chrono::seconds(75);  // longer than a proxy in front keeps its connections
+    Duration idle_timeout = std::chrono::seconds(75);  // outlasts a proxy's idle timeout
     Duration body_idle_timeout = std::chrono::seconds(30);
     bool log_requests = true;
-    std::function<std::string()> applied{};  // Outrider-Applied as of now; empty: without
+    std::function<std::string()> applied{};  // current Outrider-Applied; empty: omitted
 };
 
-// Lives on its loop's thread, and dies after the loop has stopped and before it is destroyed.
+// Lives on its loop's thread. Destroy it after the loop has stopped, and before the loop is destroyed.
 class LedgerServer final : public http2::Server {
   public:
     LedgerServer(uv::Loop& loop, LedgerApi& api, const ServerOptions& options, std::uint64_t random_seed);
@@ -46,8 +46,8 @@ class LedgerServer final : public http2::Server {
     http::RequestHandler& new_handler(http::AcceptedConnection& connection,
                                       http::ServerStream& stream) override;
 
-    // For the exchanges.
-    bool draws_failure();
+    // The exchanges call these.
+    bool should_fail();
     void release_hanging();
     std::string_view date() { return http::http_date(loop_.wall().unix_seconds()); }
 

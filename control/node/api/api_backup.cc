@@ -1,7 +1,8 @@
-// /v3/maintenance/snapshot: the state as a stream of pieces with what remains, as etcd sends it. The bytes are a snapshot file
-// (snapshot_file.h) and behind it the SHA-256 of all before.
+// /v3/maintenance/snapshot streams the state in pieces, each with the remaining size, as etcd does. The bytes
+// are a snapshot file (snapshot_file.h) followed by its SHA-256.
 //
-// The state is first written to a file without a name, while the node goes on; the stream then takes as much as the client reads.
+// The state is first written to an unlinked file while the node keeps serving. The stream then advances as
+// fast as the client reads.
 #include "control/node/api/api_backup.h"
 
 #include <utility>
@@ -36,7 +37,7 @@ void ApiCall::begin_backup() {
                 // etcdctl takes only whole sectors in front of the SHA-256. read_backup() skips these zeros.
                 const std::string zeros(kSectorBytes - bytes % kSectorBytes, '\0');
                 backup_->digest.add(zeros);
-                write_line(responder().snapshot_piece(zeros, bytes + Sha256::kBytes));
+                write_line(responder().snapshot_chunk(zeros, bytes + Sha256::kBytes));
             }
             send_backup();
         });
@@ -62,7 +63,7 @@ void ApiCall::send_backup() {
         if (left == 0) {
             const Sha256::Digest digest = backup.digest.finish();
             backup_.reset();
-            write_line(responder().snapshot_piece(std::string(digest.begin(), digest.end()), 0));
+            write_line(responder().snapshot_chunk(std::string(digest.begin(), digest.end()), 0));
             end_stream();
             return;
         }
@@ -70,12 +71,12 @@ void ApiCall::send_backup() {
         const wal::File::Count count = backup.file->read_at(backup.at, room);
         if (count.error || count.bytes != room.size()) {
             backup_.reset();
-            client_.cut();  // the client must see that it is cut
+            client_.abort();  // the client must notice truncation
             return;
         }
         backup.digest.add(room);
         backup.at += room.size();
-        write_line(responder().snapshot_piece(room, backup.bytes - backup.at + Sha256::kBytes));
+        write_line(responder().snapshot_chunk(room, backup.bytes - backup.at + Sha256::kBytes));
         server_.loop().flush();
     }
 }

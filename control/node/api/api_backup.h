@@ -1,4 +1,4 @@
-// A backup on its way to a client.
+// The state of a backup that is being streamed to a client.
 #pragma once
 
 #include <cstdint>

@@ -46,16 +46,16 @@ bool ApiCall::reserve(std::size_t bytes) {
 
 void ApiCall::on_request() {
     const http::RequestHead& head = client_.request();
-    if (head.method != http::Method::kPost && answer_page()) return;
+    if (head.method != http::Method::kPost && serve_page()) return;
     if (pages_only_) {
-        send({404, kText, "only /health /ready /live /version and /metrics are served here\n"});
+        send({404, kText, "this port serves only /health /ready /live /version and /metrics\n"});
         return;
     }
     if (head.method == http::Method::kGet && begin_websocket()) return;
     if (grpc::is_content_type(head.value_of("content-type"))) encoding_ = api::Encoding::kGrpc;
     const auto found = (is_grpc() ? api::find_grpc_call : api::find_call)(head.method_text(), head.path());
-    if (const auto* answer = std::get_if<api::Answer>(&found)) {
-        send(*answer);
+    if (const auto* reply = std::get_if<api::HttpResponse>(&found)) {
+        send(*reply);
         return;
     }
     call_ = std::get<api::Call>(found);
@@ -67,9 +67,9 @@ void ApiCall::on_request() {
     if (!take_session() || !require_leader()) return;
     if (stream_) {
         server_.add_stream(*this);
-        client_.let_body_rest();
+        client_.disable_body_timeouts();
     }
-    client_.ask_for_body();
+    client_.send_continue();
     if (client_.request_complete()) on_request_end({});
 }
 
@@ -113,7 +113,7 @@ void ApiCall::on_bad_request(int status, const char* reason) {
     if (client_.response_started()) {
         drop_watches();
         server_.node().forget(*this);
-        client_.cut();
+        client_.abort();
     } else {
         send({status, kText, std::string(reason) + "\n", grpc::code_for(status), reason});
     }
@@ -126,12 +126,12 @@ void ApiCall::on_aborted(http::AbortReason) {
     drop_watches();
 }
 
-void ApiCall::on_over() {
+void ApiCall::on_closed() {
     server_.count(counts_as_.value_or(client_.response_status()));
     delete this;
 }
 
-// False: refused.
+// Returns false if the request was refused.
 bool ApiCall::take_session() {
     std::vector<std::string_view> sessions;
     std::vector<std::string_view> sequences;
@@ -141,8 +141,8 @@ bool ApiCall::take_session() {
         if (iequals(head.name(field), api::kSequenceHeader)) sequences.push_back(head.value(field));
     }
     const auto use = api::session_use(call_, sessions, sequences, server_.node().identity().cluster_id);
-    if (const auto* answer = std::get_if<api::Answer>(&use)) {
-        send(*answer);
+    if (const auto* reply = std::get_if<api::HttpResponse>(&use)) {
+        send(*reply);
         return false;
     }
     session_ = std::get<api::SessionUse>(use);
@@ -158,18 +158,18 @@ void ApiCall::begin_response(int status, http::Framing body, std::uint64_t lengt
                            });
 }
 
-void ApiCall::send(const api::Answer& answer) {
+void ApiCall::send(const api::HttpResponse& reply) {
     stream_ = false;
-    if (is_grpc()) return send_grpc(answer);
-    begin_response(answer.status, http::Framing::kLength, answer.body.size(), answer.content_type);
-    const std::string_view body = answer.body;
+    if (is_grpc()) return send_grpc(reply);
+    begin_response(reply.status, http::Framing::kLength, reply.body.size(), reply.content_type);
+    const std::string_view body = reply.body;
     client_.write_body({&body, 1}, false);
     client_.finish();
 }
 
-// ---- pages ----------------------------------------------------------------------------------------------------------
+// ---- pages ------------------------------------------------------------------------------------------------
 
-bool ApiCall::answer_page() {
+bool ApiCall::serve_page() {
     const std::string_view path = client_.request().path();
     if (path == "/health") {
         send({ready() ? 200 : 503, "application/json",
@@ -195,13 +195,13 @@ bool ApiCall::answer_page() {
     return true;
 }
 
-// ---- unary calls ----------------------------------------------------------------------------------------------------
+// ---- unary calls ------------------------------------------------------------------------------------------
 
 void ApiCall::run() {
     auto parsed = api::parse_request(call_, body_, encoding_);
     std::string().swap(body_);
-    if (const auto* answer = std::get_if<api::Answer>(&parsed)) {
-        send(*answer);
+    if (const auto* reply = std::get_if<api::HttpResponse>(&parsed)) {
+        send(*reply);
         return;
     }
     request_ = std::move(std::get<api::Request>(parsed));
@@ -273,7 +273,7 @@ void ApiCall::run() {
         case api::Call::kSessionClose:
             begin_command({{},
                            0,
-                           store::SessionCloseRequest{api::session_named(
+                           store::SessionCloseRequest{api::session_from_name(
                                std::get<api::SessionClose>(*request_).name, node.identity().cluster_id)}});
             break;
         case api::Call::kAuthenticate:
@@ -308,20 +308,21 @@ void ApiCall::begin(store::RangeRequest& range) {
         status != store::Status::kOk) {
         refuse(api::problem_of(status));
     } else if (range.serializable) {
-        answer_range();
+        send_range();
     } else {
         server_.node().read(*this);
     }
 }
 
-void ApiCall::answer_range() {
+void ApiCall::send_range() {
     const Node& node = server_.node();
     const auto result = node.store().range(std::get<store::RangeRequest>(*request_), node.limits());
     send(responder().range(node.store().revision(), result));
 }
 
 void ApiCall::begin(store::TxnRequest& txn) {
-    // With a session it goes through the log although it only reads: its answer is to be the same when it is repeated.
+    // A read-only transaction with a session still goes through the log, so that a retry gets the same
+    // response.
     if (session_.sequence != 0 || !store::Store::read_only(txn)) {
         begin_command({session_.session, session_.sequence, std::move(txn)});
         return;
@@ -350,20 +351,21 @@ void ApiCall::begin_command(store::Command command) {
     }
 }
 
-// The store shows what had taken effect when this was asked; whatever had is answered so, also when it filled the store.
-void ApiCall::answer_without_space() {
+// The store is full, and reflects all writes before this request. A retry of an applied command gets its
+// stored response, even if that command filled the store.
+void ApiCall::respond_without_space() {
     const store::SessionTable& sessions = server_.node().store().sessions();
-    switch (sessions.judge(session_.session, session_.sequence)) {
-        case store::SessionTable::Verdict::kRepeat:
-            send(responder().command(call_, sessions.repeat(session_.session)));
+    switch (sessions.check_duplicate(session_.session, session_.sequence)) {
+        case store::SessionTable::DedupResult::kDuplicate:
+            send(responder().command(call_, sessions.replay(session_.session)));
             break;
-        case store::SessionTable::Verdict::kStale:
+        case store::SessionTable::DedupResult::kStale:
             refuse(api::problem_of(store::Status::kSessionStale));
             break;
-        case store::SessionTable::Verdict::kUnknown:
+        case store::SessionTable::DedupResult::kUnknown:
             refuse(api::problem_of(store::Status::kSessionUnknown));
             break;
-        case store::SessionTable::Verdict::kApply:
+        case store::SessionTable::DedupResult::kApply:
             refuse(api::problem_of(store::Status::kNoSpace));
             break;
     }
@@ -382,15 +384,15 @@ void ApiCall::on_readable() {
     if (candidate_) {
         confirm_turn();
     } else if (without_space_) {
-        answer_without_space();
+        respond_without_space();
     } else if (call_ == api::Call::kLeaseRevoke) {
         begin_revoke();
     } else if (call_ == api::Call::kLeader) {
-        answer_leader();
+        send_leader();
     } else if (call_ == api::Call::kObserve) {
         observe_leader();
     } else if (call_ == api::Call::kRange) {
-        answer_range();
+        send_range();
     } else if (call_ == api::Call::kTxn) {
         send(responder().command(call_, node.store().read(std::get<store::TxnRequest>(*request_))));
     } else {
@@ -398,7 +400,7 @@ void ApiCall::on_readable() {
     }
 }
 
-void ApiCall::answer_time_to_live(std::int64_t seconds) {
+void ApiCall::send_time_to_live(std::int64_t seconds) {
     const auto& ask = std::get<api::LeaseTimeToLive>(*request_);
     const store::Store& store = server_.node().store();
     const store::LeaseTable::Lease* lease = store.leases().find(ask.id);
@@ -412,10 +414,10 @@ void ApiCall::answer_time_to_live(std::int64_t seconds) {
 
 void ApiCall::on_lease(std::int64_t seconds) {
     if (!stream_) {
-        answer_time_to_live(seconds);
+        send_time_to_live(seconds);
         return;
     }
-    // etcd answers a lease that it does not know with no TTL at all.
+    // etcd's response for an unknown lease has no TTL.
     write_line(responder().keep_alive(server_.node().store().revision(), lease_,
                                       std::max<std::int64_t>(seconds, 0)));
     next_message();
@@ -423,7 +425,7 @@ void ApiCall::on_lease(std::int64_t seconds) {
 
 void ApiCall::refuse(const api::Problem& problem) {
     if (problem.text == api::kNoSpace.text)
-        send(api::refuse_without_space(Bytes{server_.node().limits().store_bytes_max}));
+        send(api::refuse_no_space(Bytes{server_.node().limits().store_bytes_max}));
     else
         send(api::refuse(call_, problem));
 }

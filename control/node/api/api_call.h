@@ -1,4 +1,4 @@
-// One request of a client and its answer, unary or stream.
+// Handles one client request, unary or streaming.
 #pragma once
 
 #include <cstdint>
@@ -31,9 +31,9 @@ class ApiCall final : public http::RequestHandler, public Request, private Timer
     // ---- a watch stream ----
     bool may_write() const { return !client_.blocked(); }
     void on_batch(std::int64_t watch_id, store::WatchId id, const store::WatchBatch& batch);
-    // Its client is slow: woken when it has read.
+    // Parks a watch until the slow client has read its pending output.
     void stall(store::WatchId id) { stalled_.push_back(id); }
-    // The server stops: the stream ends in good order.
+    // Ends the stream gracefully, because the server is stopping.
     void stop();
 
   private:
@@ -43,7 +43,7 @@ class ApiCall final : public http::RequestHandler, public Request, private Timer
     void on_request_end(std::span<const http::Field> trailers) override;
     void on_bad_request(int status, const char* reason) override;
     void on_aborted(http::AbortReason reason) override;
-    void on_over() override;
+    void on_closed() override;
     void on_response_drained() override;
     void on_client_ended() override;
 
@@ -58,27 +58,27 @@ class ApiCall final : public http::RequestHandler, public Request, private Timer
     api::Responder responder() const { return server_.responder(encoding_); }
     bool take_session();
     void begin_response(int status, http::Framing body, std::uint64_t length, std::string_view content_type);
-    void send(const api::Answer& answer);
+    void send(const api::HttpResponse& reply);
     void refuse(const api::Problem& problem);
-    bool answer_page();
+    bool serve_page();
     bool ready() const { return server_.node().has_leader() && !server_.draining(); }
 
-    // Says that the request now holds so many bytes. False: the request was refused for it.
+    // Records that the request now holds `bytes`. Returns false if that got the request refused.
     bool reserve(std::size_t bytes);
 
-    // Unary calls; `request_` is what was asked.
+    // These handle unary calls, whose parsed request is `request_`.
     void take_body(std::span<const std::string_view> slices);
     void run();
     void begin(store::RangeRequest& range);
     void begin(store::TxnRequest& txn);
     void begin_command(store::Command command);
-    void answer_without_space();
-    void answer_range();
-    void answer_time_to_live(std::int64_t seconds);
+    void respond_without_space();
+    void send_range();
+    void send_time_to_live(std::int64_t seconds);
     api::Status status() const;
 
     // api_grpc.cc
-    void send_grpc(const api::Answer& answer);
+    void send_grpc(const api::HttpResponse& reply);
     bool require_leader();
     void look_for_leader();
     void begin_move();
@@ -108,7 +108,7 @@ class ApiCall final : public http::RequestHandler, public Request, private Timer
     bool waits_for_another();
     void confirm_turn();
     void withdraw();
-    void answer_leader();
+    void send_leader();
     void begin_observation();
     void observe_leader();
 
@@ -128,7 +128,7 @@ class ApiCall final : public http::RequestHandler, public Request, private Timer
     bool told_progress(std::int64_t watch_id);
     void fail_stream(const api::Problem& problem) { end_stream(api::refuse(problem)); }
     // `last` is a refusal, or empty.
-    void end_stream(const api::Answer& last = {});
+    void end_stream(const api::HttpResponse& last = {});
     void drop_watches();
 
     ApiServer& server_;
@@ -137,7 +137,7 @@ class ApiCall final : public http::RequestHandler, public Request, private Timer
     api::Call call_ = api::Call::kRange;
     api::Encoding encoding_ = api::Encoding::kJson;
     std::optional<int> counts_as_;  // gRPC always sends status 200
-    unsigned looks_ = 0;            // for a leader, in vain
+    unsigned looks_ = 0;            // polls that found no leader
     bool stream_ = false;
     bool input_ended_ = false;
     bool taking_ = false;  // next_message() runs
@@ -145,22 +145,23 @@ class ApiCall final : public http::RequestHandler, public Request, private Timer
     std::string body_;
     api::SessionUse session_;
     std::optional<api::Request> request_;
-    bool without_space_ = false;  // for a session's command, which may be a repeat
+    bool without_space_ = false;  // quota hit; perhaps a retry
     api::MessageSplitter messages_;
-    std::optional<api::WebSocketReader> socket_;  // the stream is a WebSocket, which is open
+    std::optional<api::WebSocketReader> socket_;  // set for an open WebSocket
     std::map<std::int64_t, store::WatchId> watches_;
     std::int64_t next_watch_id_ = 0;
-    std::set<std::int64_t> progress_owed_;  // by these watches, before one answer tells all of them
+    // These watches must report progress before one notification covers all of them.
+    std::set<std::int64_t> progress_owed_;
     std::vector<store::WatchId> stalled_;
-    store::LeaseId lease_;  // of the keepalive under way
+    store::LeaseId lease_;  // of the keepalive in flight
     std::optional<std::uint64_t> added_member_;
-    std::optional<api::Candidate> candidate_;  // of a lock or a campaign, until it is answered
-    store::Revision entered_;                  // at which its key was created
-    store::Revision observed_;                 // of the leader's key, as it was told last
+    std::optional<api::Candidate> candidate_;  // a pending lock or campaign
+    store::Revision entered_;                  // its key's create revision
+    store::Revision observed_;                 // leader revision last sent
     struct Backup;
     std::unique_ptr<Backup> backup_;
-    const std::shared_ptr<bool> alive_ =
-        std::make_shared<bool>(true);  // false: nobody waits for this call's answer
+    // Becomes false when the call is aborted or destroyed.
+    const std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
 }  // namespace outrider::node

@@ -1,5 +1,6 @@
-// Locks and elections (control/api/election.h). A candidate waits at the node that its client has asked, which watches the key before its
-// own; nothing in the log depends on that node. A client that goes away while it waits takes its candidate along.
+// Implements locks and elections (control/api/election.h). A candidate waits at the node that its client
+// called, which watches the preceding key. Nothing in the log depends on that node. If a waiting client
+// disconnects, its candidate is withdrawn.
 #include <utility>
 
 #include "control/node/api/api_call.h"
@@ -7,8 +8,8 @@
 namespace outrider::node {
 namespace {
 
-// A command whose answer nobody waits for.
-class Unheard final : public Request {
+// A command whose response is discarded.
+class FireAndForget final : public Request {
     void on_applied(const store::Response&) override { delete this; }
     void on_readable() override {}
     void on_lease(std::int64_t) override {}
@@ -45,12 +46,12 @@ void ApiCall::on_entered(const store::Response& response) {
     }
 }
 
-// The key before the candidate's has gone, here at least: this node may be behind, and the candidate's own key be gone as well.
+// The preceding key is gone on this node. The node may lag, so the candidate's own key may be gone too.
 void ApiCall::on_another_gone() {
     if (!waits_for_another()) server_.node().read(*this);
 }
 
-// False: the candidate is the first. What is gone from before it does not come back.
+// Returns false if the candidate is first in line. A deleted predecessor never comes back.
 bool ApiCall::waits_for_another() {
     drop_watches();
     const Node& node = server_.node();
@@ -67,7 +68,7 @@ bool ApiCall::waits_for_another() {
     return true;
 }
 
-// Its lease may have ended while it waited.
+// The candidate's lease may have expired while it waited.
 void ApiCall::confirm_turn() {
     const Node& node = server_.node();
     store::RangeRequest own;
@@ -87,14 +88,14 @@ void ApiCall::withdraw() {
     if (!candidate || candidate->lease.value == 0) return;
     store::Command command;
     command.request = store::DeleteRequest{{candidate->key(), {}}, false};
-    server_.node().propose(*new Unheard, std::move(command));
+    server_.node().propose(*new FireAndForget, std::move(command));
 }
 
-void ApiCall::answer_leader() {
+void ApiCall::send_leader() {
     const Node& node = server_.node();
     const auto found = node.store().range(std::get<store::RangeRequest>(*request_), node.limits());
     if (found.response.kvs.empty()) {
-        refuse(api::kNobodyLeads);
+        refuse(api::kElectionNoLeader);
     } else {
         send(responder().leader(node.store().revision(), found.response.kvs.front()));
     }
@@ -107,7 +108,8 @@ void ApiCall::begin_observation() {
     server_.node().read(*this);
 }
 
-// Sends the leader, or its new proclamation, after each change. Of changes in quick succession only the last one is sent.
+// Sends the leader, or its new proclamation, after each change. Of changes in quick succession only the last
+// one is sent.
 void ApiCall::observe_leader() {
     const Node& node = server_.node();
     const auto& leader = std::get<store::RangeRequest>(*request_);

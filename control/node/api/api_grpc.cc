@@ -1,10 +1,11 @@
-// What only gRPC has: a status behind each response, calls that require a leader, and MoveLeader.
+// Implements the gRPC-only parts: status trailers, calls that require a leader, and MoveLeader.
 #include "control/node/api/api_call.h"
 
 namespace outrider::node {
 namespace {
 
-// A stream that requires a leader ends when two looks in a row find none. So an ordinary election does not end it.
+// A stream that requires a leader ends when two polls in a row find none, so an ordinary election does not
+// end it.
 constexpr Duration kLeaderLookEvery = std::chrono::seconds(1);
 constexpr unsigned kLeaderLooksMax = 2;
 
@@ -16,11 +17,11 @@ constexpr api::Problem kBadTransferee{api::Code::kFailedPrecondition, "etcdserve
 
 }  // namespace
 
-void ApiCall::send_grpc(const api::Answer& answer) {
-    if (answer.code == api::Code::kOk) write_line(answer.body);
-    const std::string message = grpc::percent_encoded(answer.error);
-    const http::Field status[] = {{"grpc-status", grpc::code_text(answer.code)}, {"grpc-message", message}};
-    counts_as_ = answer.status;
+void ApiCall::send_grpc(const api::HttpResponse& reply) {
+    if (reply.code == api::Code::kOk) write_line(reply.body);
+    const std::string message = grpc::percent_encoded(reply.error);
+    const http::Field status[] = {{"grpc-status", grpc::code_text(reply.code)}, {"grpc-message", message}};
+    counts_as_ = reply.status;
     if (client_.response_started()) return client_.finish(status);
     // Trailers-Only: the head ends the stream.
     client_.start_response(200, "OK", http::Framing::kNone, 0, message.size() + 128,
@@ -32,10 +33,12 @@ void ApiCall::send_grpc(const api::Answer& answer) {
     client_.finish();
 }
 
-// etcd's clients send `hasleader` so that they do not wait at a node that is cut off. False: the call was refused.
+// etcd's clients send `hasleader` so that they do not wait at a node that is cut off. False: the call was
+// refused.
 bool ApiCall::require_leader() {
     if (client_.request().value_of("hasleader") != "true") return true;
-    // A watch moves here just when its node stops and hands over the lead. etcd's clients give up a watch that is refused.
+    // A watch reconnects just when its node stops and hands over leadership. etcd's clients abandon a refused
+    // watch.
     if (call_ != api::Call::kWatch && !server_.node().has_leader()) {
         refuse(api::kNoLeader);
         return false;

@@ -1,6 +1,6 @@
-// Changes of members as clients ask for them: etcd's calls, refused with etcd's words.
+// Implements etcd's membership calls, with etcd's error texts.
 //
-// Other than in etcd a member that is added as a voter begins as a learner and becomes a voter by itself when it has caught up: until
+// Unlike in etcd, a member added as a voter starts as a learner and is promoted once it has caught up. Until
 // then it costs no availability (thesis 4.2.1).
 #include <algorithm>
 

@@ -1,4 +1,4 @@
-// Keeps other callers from what only the quorum's `operators` may do (control/api/operators.h).
+// Restricts operator-only calls to the quorum's `operators` (control/api/operators.h).
 #include "base/tls/caller.h"
 #include "control/api/operators.h"
 #include "control/node/api/api_call.h"
@@ -15,10 +15,11 @@ bool ApiCall::restricted() const {
 
 bool ApiCall::allowed(const api::Request& request) const {
     if (!restricted()) return true;
-    // A stranger's command in an operator's session would make the operator's next write look like a repeat.
+    // Another caller's command in an operator's session would make the operator's next write look like a
+    // retry.
     const auto* const close = std::get_if<api::SessionClose>(&request);
     const store::SessionId session =
-        close != nullptr ? api::session_named(close->name, server_.node().identity().cluster_id)
+        close != nullptr ? api::session_from_name(close->name, server_.node().identity().cluster_id)
                          : session_.session;
     const auto& services = server_.settings().services;
     const api::BelongsTo belongs_to = [&](const std::string& name) {

@@ -20,9 +20,10 @@ http::ServerLimits port_limits(bool pages_only, const tls::Options& api_tls) {
     limits.header_timeout = 10s;
     limits.idle_timeout = pages_only ? 60s : 300s;
     limits.body_idle_timeout = kSlowReader;
-    limits.read_rate_min = 0;  // a watch may rest; what does not leave at all for kSlowReader is cut
+    // A watch may be idle. Only output that is stalled for kSlowReader closes the connection.
+    limits.read_rate_min = 0;
     limits.pipelined_max = limits.pipelined_first = 64;
-    limits.parser.body_bytes_max = 0;  // streams have no end; calls look at their own
+    limits.parser.body_bytes_max = 0;  // calls enforce their own limits
     return limits;
 }
 
@@ -49,11 +50,11 @@ class ApiServer::Port final : public http2::Server {
         if (plain_requests_ != nullptr && !stream.transport().secured()) plain_requests_->add();
         return *new ApiCall(server_, stream, pages_only_);
     }
-    void count_tls(tls::Trouble trouble) override {
+    void count_tls(tls::FailureKind kind) override {
         server_.metrics_
             .counter("tls_handshakes_total", "TLS handshakes of clients, by outcome.",
                      {"listener", "outcome"})
-            .at({"api", tls::kOutcomes[static_cast<std::size_t>(trouble)]}, 0)
+            .at({"api", tls::kOutcomes[static_cast<std::size_t>(kind)]}, 0)
             .add();
     }
 
@@ -67,7 +68,7 @@ ApiServer::ApiServer(uv::Loop& loop, Node& node, Registry& metrics, const config
     : loop_(loop),
       node_(node),
       metrics_(metrics),
-      answers_(metrics.status_counters("control_requests_total", "Answers to clients of the API").at({}, 0)),
+      responses_(metrics.status_counters("control_requests_total", "Responses to API clients").at({}, 0)),
       settings_(settings),
       certificates_(certificates) {
     node_.set_watch_sink(this);
@@ -123,14 +124,16 @@ api::Responder ApiServer::responder(api::Encoding encoding) const {
 }
 
 std::vector<api::Member> ApiServer::members() const {
-    // Clients find the other members by these URLs. While this node is "optional", another one may be without TLS.
+    // Clients find the other members by these URLs. While this node is "optional", another one may be without
+    // TLS.
     const bool plain = settings_.tls == tls::Mode::kOff || settings_.tls == tls::Mode::kOptional;
     const std::string scheme = plain ? "http://" : "https://";
     std::vector<api::Member> out;
     for (const raft::Member& member : node_.members().members) {
         const MemberAddress address = parse_member_address(member.address);
         const bool own = member.id == node_.identity().node;
-        if (own && node_.retired()) continue;  // in a configuration that it is not sent any more
+        // A removed node receives no later configuration, so it may still list itself.
+        if (own && node_.retired()) continue;
         const NodePeers::Status known = node_.peers().status(member.id);
         api::Member one;
         one.id = member.id.value;
@@ -144,7 +147,7 @@ std::vector<api::Member> ApiServer::members() const {
     return out;
 }
 
-// ---- watches --------------------------------------------------------------------------------------------------------
+// ---- watches ----------------------------------------------------------------------------------------------
 
 std::optional<store::WatchId> ApiServer::add_watch(ApiCall& call, std::int64_t watch_id,
                                                    store::WatchRequest request) {

@@ -1,11 +1,14 @@
-// The client's side of a node: etcd v3's API (control/api) in JSON and gRPC, and /health /ready /live /version /metrics.
+// A node's client-facing server: etcd v3's API (control/api) in JSON and gRPC, plus /health /ready /live
+// /version /metrics.
 //
-// Every connection's requests are answered in order; what a request waits for is the node's (Node, Request). Streams (watch, lease
-// keepalive) are ordinary requests whose answer goes on: one JSON object a line, or gRPC messages.
+// Each connection gets its responses in request order. Node does the waiting (see Request). Streams (watch,
+// lease keepalive) are ordinary requests with an open-ended response: one JSON object per line, or gRPC
+// messages.
 //
-// Bounds: connections (one above is answered 503), bodies (control/api/requests.h), requests that wait (RequestTable), watchers
-// (WatchHub). A watch whose client does not read costs one batch and its place in history; when nothing has left for
-// kSlowReader its connection is cut. A client that hangs up while it is written to is one that has gone.
+// Connections (503 above the limit), bodies (control/api/requests.h), waiting requests (RequestTable) and
+// watchers (WatchHub) are bounded. A watch whose client does not read costs one batch and its position in
+// history. Its connection is closed after kSlowReader without progress. A hang-up during a write is an
+// ordinary disconnect.
 #pragma once
 
 #include <cstdint>
@@ -31,8 +34,8 @@ inline constexpr Duration kSlowReader = std::chrono::seconds(30);
 
 class ApiCall;
 
-// Bounds the bytes of all requests that arrive or wait for their answers: a slow client, or a cluster without a leader, must not take
-// the memory of the node.
+// Bounds the bytes of all requests that are arriving or waiting. A slow client or a leaderless cluster must
+// not exhaust the node's memory.
 inline constexpr std::uint64_t kReservedBytesMax = std::uint64_t{256} << 20;
 // A request below this size is never refused for the bytes of others: keepalives and most writes.
 inline constexpr std::uint64_t kReservedBytesFree = std::uint64_t{64} << 10;
@@ -45,13 +48,14 @@ class ApiServer final : private WatchSink {
     ApiServer(const ApiServer&) = delete;
     ApiServer& operator=(const ApiServer&) = delete;
 
-    // `pages_only`: no API, for [admin] listen.
+    // With `pages_only` the port serves no API, as [admin] listen requires.
     Result<void> listen(const config::HostPort& address, const char* key, bool pages_only);
     std::string address_text() const;
 
-    // No new connections; what is being answered is, streams end. `done` when all are closed.
+    // Stops accepting, finishes requests in flight and ends streams. Calls `done` when all connections are
+    // closed.
     void drain(std::function<void()> done);
-    // At once.
+    // Closes all connections immediately.
     void kill();
 
     // ---- for its calls ----
@@ -62,19 +66,20 @@ class ApiServer final : private WatchSink {
     const config::ControlSettings& settings() const { return settings_; }
     Registry& metrics() { return metrics_; }
     std::string_view date() { return http::http_date(loop_.wall().unix_seconds()); }
-    void count(int status) { answers_.add(status); }
-    // Nothing: there are too many.
+    void count(int status) { responses_.add(status); }
+    // Returns nothing if there are too many watches.
     std::optional<store::WatchId> add_watch(ApiCall& call, std::int64_t watch_id,
                                             store::WatchRequest request);
     void remove_watch(store::WatchId id);
     bool draining() const { return draining_; }
-    // Ended in good order when the server stops.
+    // Registered streams are ended gracefully when the server stops.
     void add_stream(ApiCall& call) { streams_.insert(&call); }
     void remove_stream(ApiCall& call) { streams_.erase(&call); }
-    // The text of a batch; the last one made is kept, since many watch the same.
+    // Encodes a batch. The last result is cached, because many clients watch the same keys.
     const std::string& batch_text(std::int64_t watch_id, const store::WatchBatch& batch,
                                   api::Encoding encoding);
-    // A call holds so many bytes of its request now, and held `before`. False: all together hold too many, and this one many.
+    // Changes a call's reservation from `before` to `now` bytes. Returns false if the total is over its limit
+    // and this call is large.
     bool reserve(std::uint64_t before, std::uint64_t now) {
         reserved_bytes_ += now - before;
         return reserved_bytes_ <= kReservedBytesMax || now <= kReservedBytesFree;
@@ -95,7 +100,7 @@ class ApiServer final : private WatchSink {
     uv::Loop& loop_;
     Node& node_;
     Registry& metrics_;
-    StatusCounters& answers_;
+    StatusCounters& responses_;
     const config::ControlSettings& settings_;
     const uv::IdentityFiles& certificates_;
     std::vector<std::unique_ptr<Port>> ports_;
@@ -109,7 +114,7 @@ class ApiServer final : private WatchSink {
     api::Encoding batch_encoding_{};
     std::int64_t batch_watch_id_ = 0;
     store::WatchBatch batch_;
-    std::uint64_t batch_applied_ = 0;  // records of the batch were valid then
+    std::uint64_t batch_applied_ = 0;  // applied index of batch_'s records
 };
 
 }  // namespace outrider::node

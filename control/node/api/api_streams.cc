@@ -20,8 +20,8 @@ void ApiCall::write_line(std::string_view text) {
     client_.write_body({&text, 1}, false);
 }
 
-// One message after the other; the next one waits while one is being worked on, and while the client does not read its answers.
-// A refusal ends the call, and then this object may be gone.
+// Processes messages one at a time. The next one waits while one is in progress or the client is not reading.
+// A refusal ends the call, which may destroy this object.
 void ApiCall::next_message() {
     if (taking_) return;  // it is running
     taking_ = true;
@@ -45,13 +45,13 @@ void ApiCall::next_message() {
     if (!input_ended_) busy ? client_.pause_request() : client_.resume_request();
     if (input_ended_ && !busy && is_grpc() && messages_.pending() != 0)
         return fail_stream({api::Code::kInvalidArgument, "the stream ended within a message"});
-    // A watch goes on when its client has said all it has to say.
+    // A watch continues after its client has finished sending.
     if (input_ended_ && !busy && call_ == api::Call::kLeaseKeepAlive) end_stream();
 }
 
 void ApiCall::take_message(std::string_view message) {
     auto parsed = api::parse_request(call_, message, encoding_);
-    if (const auto* answer = std::get_if<api::Answer>(&parsed)) return end_stream(*answer);
+    if (const auto* reply = std::get_if<api::HttpResponse>(&parsed)) return end_stream(*reply);
     api::Request& request = std::get<api::Request>(parsed);
     if (!allowed(request)) return fail_stream(api::kPermissionDenied);
     if (const auto* keep = std::get_if<api::LeaseKeepAlive>(&request)) {
@@ -68,11 +68,11 @@ void ApiCall::take_message(std::string_view message) {
 
 void ApiCall::stop() {
     if (client_.response_finished()) return;
-    // etcd's gRPC clients try another node after UNAVAILABLE. After OK they give their watches up.
+    // etcd's gRPC clients try another node after UNAVAILABLE. After OK they abandon their watches.
     candidate_ || is_grpc() ? on_refused(api::kStopped) : end_stream();
 }
 
-void ApiCall::end_stream(const api::Answer& last) {
+void ApiCall::end_stream(const api::HttpResponse& last) {
     drop_watches();
     const bool cut = std::exchange(backup_, nullptr) != nullptr;
     server_.node().forget(*this);
@@ -81,22 +81,23 @@ void ApiCall::end_stream(const api::Answer& last) {
     if (is_grpc() || (failed && !client_.response_started())) return send(last);
     if (failed) write_line(last.body + "\n");
     if (socket_) return close_websocket(api::kWebSocketNormal);
-    if (cut) return client_.cut();  // half a backup must not look like a whole one
+    // A truncated backup must not look complete.
+    if (cut) return client_.abort();
     if (!client_.response_started()) write_line({});
     stream_ = false;
     client_.finish();
 }
 
-// Nobody would learn from a watch without changes that its client has gone.
+// Closes the call now, because a watch without events would never notice that its client has gone.
 void ApiCall::on_client_ended() {
     const bool rests = stream_ && (call_ == api::Call::kWatch || call_ == api::Call::kObserve);
     if (!rests && !candidate_) return;
     withdraw();
     drop_watches();
-    client_.cut();
+    client_.abort();
 }
 
-// ---- watches --------------------------------------------------------------------------------------------------------
+// ---- watches ----------------------------------------------------------------------------------------------
 
 void ApiCall::take_watch(const api::WatchCreate& create) {
     const store::Revision revision = server_.node().store().revision();
@@ -172,7 +173,7 @@ void ApiCall::on_batch(std::int64_t watch_id, store::WatchId, const store::Watch
         return;
     }
     if (call_ == api::Call::kObserve) {
-        if (batch.kind == Kind::kCancelled) watches_.clear();  // compaction overtook it: it watches anew
+        if (batch.kind == Kind::kCancelled) watches_.clear();  // compacted: start a new watch
         observe_leader();
         return;
     }

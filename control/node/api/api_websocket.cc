@@ -1,4 +1,5 @@
-// GET of a stream's path with `Upgrade: websocket`, as etcd's gateway takes it: browsers and node.js watch like this.
+// Serves a stream's path over `Upgrade: websocket`, as etcd's gateway does. Browsers and node.js watch this
+// way.
 #include <algorithm>
 
 #include "base/bytes.h"
@@ -7,10 +8,10 @@
 
 namespace outrider::node {
 
-// False: this is no such request.
+// Returns false if the request is not a WebSocket upgrade of a stream.
 bool ApiCall::begin_websocket() {
     const http::RequestHead& head = client_.request();
-    // Not value_of(): a field of one hop counts as dropped.
+    // value_of() would not find Upgrade, because hop-by-hop fields count as dropped.
     const auto fields = head.all();
     const bool asked = std::any_of(fields.begin(), fields.end(), [&](const http::FieldRef& field) {
         return field.id == http::FieldId::kUpgrade && iequals(head.value(field), "websocket");
@@ -19,7 +20,7 @@ bool ApiCall::begin_websocket() {
     const auto found = api::find_call("POST", head.path());
     const auto* call = std::get_if<api::Call>(&found);
     if (call == nullptr || !api::is_stream(*call)) return false;
-    // A browser lets every page open a WebSocket anywhere: one of another origin must not read the keys.
+    // A browser lets any page open a WebSocket to any host. A page of another origin must not read the keys.
     if (const std::string_view origin = head.value_of("Origin"); !origin.empty()) {
         const std::size_t scheme = origin.find("://");
         if (scheme == std::string_view::npos || !iequals(origin.substr(scheme + 3), head.authority())) {

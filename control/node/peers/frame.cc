@@ -44,7 +44,7 @@ void append_frame(std::string_view payload, std::string& out) {
 
 void FrameReader::add(std::string_view bytes) {
     if (!error_.empty()) return;
-    require(input_.empty(), "input that has come before has been read");
+    require(input_.empty(), "earlier input must be consumed before add()");
     if (used_ != 0) {
         pending_.erase(0, used_);
         used_ = 0;

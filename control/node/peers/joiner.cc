@@ -13,8 +13,8 @@
 #include "base/uv/tcp_stream.h"
 #include "config/syntax.h"
 #include "control/node/alarm.h"
-#include "control/node/peers/complaints.h"
 #include "control/node/peers/frame.h"
+#include "control/node/peers/log_throttle.h"
 #include "control/node/peers/peers.h"
 #include "control/node/peers/wire.h"
 
@@ -23,27 +23,27 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr Duration kAnswerTime = 2s;
+constexpr Duration kJoinTimeout = 2s;
 constexpr Duration kBetween = 500ms;
 
-// One question to one peer.
-class Question final : public uv::TcpStream {
+// Sends one join request to one peer.
+class JoinCall final : public uv::TcpStream {
   public:
     using Done = std::function<void(const Result<proto::JoinTell>&)>;
-    Question(uv::Loop& loop, std::string own_address, Done done)
+    JoinCall(uv::Loop& loop, std::string own_address, Done done)
         : TcpStream(loop),
           own_address_(std::move(own_address)),
           done_(std::move(done)),
-          alarm_([this](Instant) { end(Error{"no answer"}); }) {}
+          alarm_([this](Instant) { end(Error{"no response"}); }) {}
 
     void ask(const uv::SocketAddress& peer, const tls::Options& options) {
-        loop().schedule(alarm_, kAnswerTime);
+        loop().schedule(alarm_, kJoinTimeout);
         if (const int error = connect(peer); error != 0) return end(Error{uv::error_text(error)});
         secure(options);
     }
 
   private:
-    ~Question() override = default;
+    ~JoinCall() override = default;
     void end(Result<proto::JoinTell> result) {
         if (closing()) return;
         loop().cancel(alarm_);
@@ -69,7 +69,7 @@ class Question final : public uv::TcpStream {
             if (!frame.ParseFromArray((**payload).data(), static_cast<int>((**payload).size())))
                 end(Error{"the other end is not an outrider node"});
             else if (!frame.has_join_tell())
-                end(Error{"that node's version cannot answer a node that joins; upgrade that node first"});
+                end(Error{"that node's version does not support joining; upgrade that node first"});
             else
                 end(frame.join_tell());
         }
@@ -94,16 +94,16 @@ Result<proto::JoinTell> ask(const config::HostPort& peer, const std::string& own
                             const tls::Options& options) {
     uv::Loop loop;
     uv::Resolver resolver(loop.raw());
-    Result<proto::JoinTell> result = Error{"no answer"};
+    Result<proto::JoinTell> result = Error{"no response"};
     const auto begin = [&](const std::string& ip) {
         const auto address = uv::SocketAddress::parse(ip, peer.port);
-        auto* question = new Question(loop, own_address, [&](const Result<proto::JoinTell>& answer) {
-            result = answer;
+        auto* call = new JoinCall(loop, own_address, [&](const Result<proto::JoinTell>& reply) {
+            result = reply;
             resolver.close();
-            loop.after(1ms, [&] { loop.stop(); });  // libuv lets go of what was closed in its next turn
+            loop.after(1ms, [&] { loop.stop(); });  // libuv frees handles next turn
         });
         const uv::Loop::Event event(loop);
-        question->ask(*address, options);
+        call->ask(*address, options);
     };
     if (config::is_ip_literal(peer.host)) {
         begin(peer.host);
@@ -134,41 +134,42 @@ Result<Identity> ask_to_join(const config::ControlSettings& settings,
                              const std::optional<tls::Files>& certificates) {
     const std::string own_address = config::to_string(settings.peers.at(settings.name));
     log_info("joining: asking the cluster for the member with the address {}", own_address);
-    for (std::map<std::string, Complaints> complaints;; pause()) {  // by the peer's name
-        // No loop follows the files yet, and this may take longer than a certificate lives.
+    for (std::map<std::string, LogThrottle> throttles;; pause()) {  // by the peer's name
+        // No loop reloads the certificates yet, and joining may outlast a certificate.
         PeerTls peer_tls{settings.tls, nullptr, settings.peers};
         if (const auto identity = uv::read_identity(certificates.value_or(tls::Files{})))
             peer_tls.identity = *identity;
-        // A member gives an id that it has not met with data; it may be the only one of them that has not.
+        // Ask every member, because the one that grants the id may be the only one that never saw this node's
+        // data.
         std::optional<Identity> given;
         bool lost = false;
         for (const auto& [name, peer] : settings.peers) {
             if (name == settings.name) continue;
-            Result<proto::JoinTell> answer = ask(peer, own_address, peer_tls.to_dial(peer));
-            if (!answer && peer_tls.falls_back()) answer = ask(peer, own_address, {});
+            Result<proto::JoinTell> reply = ask(peer, own_address, peer_tls.to_dial(peer));
+            if (!reply && peer_tls.falls_back()) reply = ask(peer, own_address, {});
             std::string problem;
-            if (!answer) {
-                problem = name + ": " + answer.error();
-            } else if (answer->cluster() != settings.cluster) {
-                return Error{"control.cluster: the cluster of " + name + " is named \"" + answer->cluster() +
+            if (!reply) {
+                problem = name + ": " + reply.error();
+            } else if (reply->cluster() != settings.cluster) {
+                return Error{"control.cluster: the cluster of " + name + " is named \"" + reply->cluster() +
                              "\", but control.cluster is \"" + settings.cluster + "\""};
-            } else if (answer->lost()) {
+            } else if (reply->lost()) {
                 lost = true;
                 problem = "the member with the address " + own_address +
                           " already had data, but this node's directory is empty: remove the member and add "
                           "it again (outrider ctl member remove, member add)";
-            } else if (answer->node_id() == 0) {
+            } else if (reply->node_id() == 0) {
                 problem = "no member of the cluster has the address " + own_address +
                           " yet: add it (outrider ctl member add http://" + own_address + ")";
             } else {
                 given.emplace();
-                given->cluster_id = answer->cluster_id();
-                given->node = {answer->node_id()};
+                given->cluster_id = reply->cluster_id();
+                given->node = {reply->node_id()};
                 given->name = settings.name;
                 given->cluster = settings.cluster;
                 continue;
             }
-            if (complaints[name].due(problem, uv::read_clock())) log_warning("joining: {}", problem);
+            if (throttles[name].due(problem, uv::read_clock())) log_warning("joining: {}", problem);
         }
         if (given && !lost) return std::move(*given);
     }

@@ -1,4 +1,4 @@
-// Asks the members of a cluster for this node's id: so a node with an empty disk finds the place that a member/add has made for it.
+// Asks a cluster's members for the id that member/add assigned to this node, whose disk is empty.
 #pragma once
 
 #include "base/result.h"
@@ -7,8 +7,8 @@
 
 namespace outrider::node {
 
-// Asks one peer after the other, again and again, until one knows this node's address: an operator may add it later. Blocks; the
-// process is ended by its signals as ever. An error is one that waiting does not mend.
+// Polls the peers in turn until one knows this node's address, which an operator may add later. Blocks, but
+// signals still end the process. Returns an error only if waiting cannot help.
 Result<Identity> ask_to_join(const config::ControlSettings& settings,
                              const std::optional<tls::Files>& certificates);
 

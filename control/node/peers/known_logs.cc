@@ -8,11 +8,11 @@
 
 namespace outrider::node {
 
-KnownLogs::Verdict KnownLogs::judge(raft::NodeId node, std::uint64_t log) const {
-    if (log == 0) return Verdict::kUntold;
+KnownLogs::LogMatch KnownLogs::match(raft::NodeId node, std::uint64_t log) const {
+    if (log == 0) return LogMatch::kNotSent;
     const std::uint64_t met = of(node);
-    if (met == 0) return Verdict::kNew;
-    return met == log ? Verdict::kKnown : Verdict::kAnother;
+    if (met == 0) return LogMatch::kNew;
+    return met == log ? LogMatch::kKnown : LogMatch::kMismatch;
 }
 
 std::uint64_t KnownLogs::of(raft::NodeId node) const {
@@ -20,18 +20,18 @@ std::uint64_t KnownLogs::of(raft::NodeId node) const {
     return it == logs_.end() ? 0 : it->second.log;
 }
 
-std::uint32_t KnownLogs::knowledge_of(raft::NodeId node) const {
+std::uint32_t KnownLogs::features_of(raft::NodeId node) const {
     const auto it = logs_.find(node);
-    return it == logs_.end() ? 0 : it->second.knowledge;
+    return it == logs_.end() ? 0 : it->second.features;
 }
 
-bool KnownLogs::learn(raft::NodeId node, std::uint32_t knowledge) {
+bool KnownLogs::set_features(raft::NodeId node, std::uint32_t features) {
     const auto it = logs_.find(node);
-    return it != logs_.end() && std::exchange(it->second.knowledge, knowledge) != knowledge;
+    return it != logs_.end() && std::exchange(it->second.features, features) != features;
 }
 
 void KnownLogs::remember(raft::NodeId node, std::uint64_t log) {
-    require(judge(node, log) == Verdict::kNew, "a member's log is remembered once");
+    require(match(node, log) == LogMatch::kNew, "a member's log is remembered once");
     logs_.emplace(node, Known{.log = log});
 }
 
@@ -46,7 +46,7 @@ std::string encode(const KnownLogs& logs) {
         proto::KnownLog& entry = *out.add_logs();
         entry.set_node_id(node.value);
         entry.set_log_id(known.log);
-        entry.set_knows(known.knowledge);
+        entry.set_knows(known.features);
     }
     std::string bytes;
     append_frame(out.SerializeAsString(), bytes);
@@ -68,10 +68,10 @@ Result<KnownLogs> parse_known_logs(std::string_view bytes) {
                      ": start it with the newer outrider that wrote it"};
     KnownLogs out;
     for (const proto::KnownLog& known : in.logs()) {
-        if (out.judge({known.node_id()}, known.log_id()) != KnownLogs::Verdict::kNew)
+        if (out.match({known.node_id()}, known.log_id()) != KnownLogs::LogMatch::kNew)
             return Error{"it lists a member twice, or a member without a log"};
         out.remember({known.node_id()}, known.log_id());
-        out.learn({known.node_id()}, known.knows());
+        out.set_features({known.node_id()}, known.knows());
     }
     return out;
 }

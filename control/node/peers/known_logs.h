@@ -1,24 +1,28 @@
-// Remembers the log of each other member, as this node has met it: so a node that has lost its data is told from the one
-// that had it. Pure.
+// Remembers each other member's log id, to detect a node that has lost its data. Pure.
 //
-// A write-ahead log draws an id when it is made (base/wal/format.h) and keeps it for as long as there is anything of it, on
-// whatever disk. A node whose directory was emptied makes a new one: under its old name, it has forgotten how it voted and what it
-// acknowledged, and counted as the same voter it could elect a leader that lacks an acknowledged write. So each node tells its
-// log's id in its greeting (Hello, control/proto/node.proto), and each remembers those of the members, durably, before it takes the
-// first message of consensus from one. A member with another log is refused, and ends.
+// A write-ahead log gets a random id when it is created (base/wal/format.h), and keeps it on any disk. A
+// wiped node creates a new log under its old name, and has forgotten its votes and acknowledgements. Counted
+// as the same voter, it could elect a leader that lacks an acknowledged write. So each node sends its log id
+// in the handshake (Hello, control/proto/node.proto). The receiver persists a member's id before it processes
+// that member's first Raft message. A member with a different log is rejected, and stops.
 //
-// A member that tells no log is of the version before, and is taken also when its log is known: else that version could not be
-// put back once this one has run, which is how an upgrade that went wrong is mended. So an emptied node passes while it runs
-// that version. It is believed less: its word that this node's log is lost does not end this node (Peers::on_reject).
+// A member that sends no log id runs the previous version, and is accepted even if its log is known.
+// Otherwise a failed upgrade could not be rolled back. So a wiped node passes while it runs that version.
+// Such a member is trusted less: its claim that this node lost its log does not stop this node
+// (Peers::on_reject).
 //
-// This does not notice: a log that was put back to an earlier state (of a virtual machine, or a copy), a log that is new
-// to every node that the emptied one meets (control/node/peers/founding.h makes that rare), and a log that only versions before this have met.
+// Three cases go undetected:
+//   * A log was rolled back to an earlier state, by a virtual machine snapshot or a copy.
+//   * No peer that the wiped node reaches has seen its old log (control/node/peers/bootstrap.h makes that
+//     rare).
+//   * Only earlier versions have seen the old log.
 //
-// With each log stands what its member's version knows that others do not (Knowledge): a command that a member cannot read ends it,
-// at each start anew, so what is new goes into the log when every member has told that it knows it. Remembered, so that it may go
-// there also while some member is away.
+// Each record also holds the features that the member's version supports (Feature). A command that a member
+// cannot decode stops it at every start. So a new command enters the log only once every member has announced
+// support. Features are persisted, so that this also works while a member is down.
 //
-// The file `peers` of the data directory: one frame (control/node/peers/frame.h) with a control.node.KnownLogs.
+// The data directory's file `peers` holds one frame (control/node/peers/frame.h) with a
+// control.node.KnownLogs.
 #pragma once
 
 #include <cstddef>
@@ -35,32 +39,33 @@ namespace outrider::node {
 inline constexpr std::uint32_t kKnownLogsFormat = 1;
 inline constexpr std::size_t kKnownLogsBytesMax = std::size_t{64} << 10;
 
-// Bits; numbers are never used again.
-enum Knowledge : std::uint32_t {
-    kKnowsSessions = 1,  // of clients, and that they age (store::SessionsAgeRequest)
+// These are bit flags. A value is never reused.
+enum Feature : std::uint32_t {
+    kFeatureSessions = 1,  // client sessions, and store::SessionsAgeRequest
 };
-inline constexpr std::uint32_t kOwnKnowledge = kKnowsSessions;
+inline constexpr std::uint32_t kOwnFeatures = kFeatureSessions;
 
 class KnownLogs {
   public:
-    enum class Verdict : std::uint8_t {
-        kKnown,    // it is the one that was met
-        kNew,      // none was met: to be remembered
-        kAnother,  // it has lost the one that was met
-        kUntold,   // its version does not tell: taken as ever, also if one was met
+    enum class LogMatch : std::uint8_t {
+        kKnown,     // same as the remembered log
+        kNew,       // none is remembered yet
+        kMismatch,  // the remembered log was lost
+        // The peer's version sends no log id. It is accepted even if a log is remembered.
+        kNotSent,
     };
-    // `log` 0: not told.
-    Verdict judge(raft::NodeId node, std::uint64_t log) const;
-    // 0: none was met.
+    // `log` is 0 if the peer sent no log id.
+    LogMatch match(raft::NodeId node, std::uint64_t log) const;
+    // Returns the node's remembered log id, or 0.
     std::uint64_t of(raft::NodeId node) const;
-    // Remembers the log of a node that was not met before.
+    // Remembers the log of a node that was not seen before.
     void remember(raft::NodeId node, std::uint64_t log);
-    // The features that the node announced last; 0 for a node that was not met.
-    std::uint32_t knowledge_of(raft::NodeId node) const;
-    // True when it is news. Nothing is kept of a node that was not met.
-    bool learn(raft::NodeId node, std::uint32_t knowledge);
-    // Forgets who is not a member; true when there was one. Ids are never given twice, so nothing is lost with them, provided that
-    // the configuration is committed.
+    // Returns the features that the node announced last, or 0 for an unknown node.
+    std::uint32_t features_of(raft::NodeId node) const;
+    // Stores a known node's features. Returns whether they changed.
+    bool set_features(raft::NodeId node, std::uint32_t features);
+    // Forgets non-members, and returns whether there were any. `members` must be committed. Ids are never
+    // reused, so nothing is lost.
     bool forget_others(const raft::Configuration& members);
 
     bool operator==(const KnownLogs&) const = default;
@@ -69,7 +74,7 @@ class KnownLogs {
     friend std::string encode(const KnownLogs& logs);
     struct Known {
         std::uint64_t log = 0;
-        std::uint32_t knowledge = 0;
+        std::uint32_t features = 0;
         bool operator==(const Known&) const = default;
     };
     std::map<raft::NodeId, Known> logs_;

@@ -1,5 +1,5 @@
-// One connection of Peers (control/node/peers/peers.h): its frames in both directions, its silence, and its end. For peers.cc and
-// peers_greeting.cc.
+// One connection of Peers (control/node/peers/peers.h): its framing, its timeouts and its closing. Only
+// peers.cc and peers_handshake.cc include this.
 #pragma once
 
 #include <cstddef>
@@ -15,15 +15,15 @@
 
 namespace outrider::node {
 
-// At most so many queued bytes are collected in a turn before they go to the kernel.
+// Above this many queued bytes, a link writes without waiting for the end of the turn.
 inline constexpr std::size_t kLinkBufferKept = std::size_t{1} << 20;
 
 class Peers::Link final : public uv::TcpStream {
   public:
-    // Dialled, to `peer`.
+    // Creates an outbound link to `peer`.
     Link(Peers& owner, raft::NodeId peer)
         : TcpStream(owner.loop_), owner_(owner), peer_(peer), dialled_(true), watch_(make_watch()) {}
-    // Accepted, from nobody known.
+    // Creates an inbound link, whose peer is not yet known.
     explicit Link(Peers& owner) : TcpStream(owner.loop_), owner_(owner), watch_(make_watch()) {}
 
     raft::NodeId peer() const { return peer_; }
@@ -35,28 +35,28 @@ class Peers::Link final : public uv::TcpStream {
         keep_alive();
         watch();
     }
-    // Sets aside what comes from now on, of the node that has greeted like this.
-    void hold(const proto::Hello& greeting) {
-        greeting_ = greeting;
+    // Stores the peer's Hello, and buffers all further frames until release_held().
+    void hold(const proto::Hello& peer_hello) {
+        peer_hello_ = peer_hello;
         held_ = true;
         reader_.set_payload_max(kPeerFrameBytesMax);
     }
     bool held() const { return held_; }
-    const proto::Hello& greeting() const { return greeting_; }
-    // Takes what was set aside. The link is open.
-    void go_on() {
+    const proto::Hello& peer_hello() const { return peer_hello_; }
+    // Processes the buffered frames. The link must be open.
+    void release_held() {
         held_ = false;
-        std::vector<std::string> aside;
-        aside.swap(aside_);
-        aside_bytes_ = 0;
-        for (const std::string& payload : aside) {
+        std::vector<std::string> frames;
+        frames.swap(held_frames_);
+        held_bytes_ = 0;
+        for (const std::string& payload : frames) {
             if (!take(payload)) return;
         }
     }
-    // The handshake, or the silence, is bounded from now on.
+    // Restarts the timeout for the handshake or, once the link is open, for silence.
     void watch() {
         heard_ = loop().now();
-        loop().schedule(*watch_, open_ ? owner_.patience_ / 3 : owner_.patience_);
+        loop().schedule(*watch_, open_ ? owner_.silence_timeout_ / 3 : owner_.silence_timeout_);
     }
     void queue(const proto::Frame& frame) {
         if (closing()) return;
@@ -92,12 +92,13 @@ class Peers::Link final : public uv::TcpStream {
     }
     void on_watch(Instant now) {
         if (closing()) return;
-        if (now >= heard_ + owner_.patience_) {
+        if (now >= heard_ + owner_.silence_timeout_) {
             const uv::Loop::Event event(loop());
-            end(open_ ? "the peer was silent for too long" : "no answer");
+            end(open_ ? "the peer was silent for too long" : "no response");
             return;
         }
-        loop().schedule(*watch_, open_ ? owner_.patience_ / 3 : heard_ + owner_.patience_ - now);
+        loop().schedule(*watch_,
+                        open_ ? owner_.silence_timeout_ / 3 : heard_ + owner_.silence_timeout_ - now);
         if (!open_) return;
         proto::Frame frame;
         frame.mutable_ping();
@@ -105,50 +106,51 @@ class Peers::Link final : public uv::TcpStream {
         queue(frame);
         send_queued();
     }
-    // Ends a connection on which came bytes that no node sends.
-    void end_of_nonsense(const std::string& why) {
+    // Closes a connection that received bytes that no outrider node sends.
+    void end_on_garbage(const std::string& why) {
         if (!dialled_ && !open_ && !closing()) owner_.note_stranger(TcpStream::peer().text(), why);
         end(why);
     }
     void on_connected() override {
         start_reading();
-        owner_.greet(*this);
+        owner_.send_hello(*this);
     }
     void on_secured() override {
         if (owner_.is_node(*tls_session())) return;
-        end_of_nonsense("the certificate of \"" + std::string(caller()) +
-                        "\" has neither this node's SPIFFE id nor a DNS name of control.peers");
+        end_on_garbage("the certificate of \"" + std::string(caller()) +
+                       "\" has neither this node's SPIFFE id nor a DNS name of control.peers");
     }
     void on_peer_expiring() override { end("a certificate of the connection expires"); }
     void on_read(std::string_view data) override {
-        if (open_) heard_ = loop().now();  // before, whatever comes: the handshake has its time
+        // Input does not extend the handshake's deadline.
+        if (open_) heard_ = loop().now();
         const bool like_tls = !open_ && data.starts_with("\x16\x03");
         reader_.add(data);
         while (!closing()) {
             auto payload = reader_.next();
             if (!payload) {
-                end_of_nonsense(like_tls ? "the peer speaks TLS, and control.tls is \"off\""
-                                         : payload.error());
+                end_on_garbage(like_tls ? "the peer speaks TLS, and control.tls is \"off\""
+                                        : payload.error());
                 return;
             }
             if (!*payload) return;
             if (!take(**payload)) return;
         }
     }
-    // False: nothing more is to be taken.
+    // Returns false if no further frame may be processed.
     bool take(std::string_view payload) {
         if (held_) {
-            aside_bytes_ += payload.size();
-            if (aside_bytes_ > kPeerFrameBytesMax) {
+            held_bytes_ += payload.size();
+            if (held_bytes_ > kPeerFrameBytesMax) {
                 end("the peer sent too much before this node accepted it");
                 return false;
             }
-            aside_.emplace_back(payload);
+            held_frames_.emplace_back(payload);
             return true;
         }
         proto::Frame& frame = owner_.incoming_;
         if (!frame.ParseFromArray(payload.data(), static_cast<int>(payload.size()))) {
-            end_of_nonsense("not a valid message");
+            end_on_garbage("not a valid message");
             return false;
         }
         if (!open_) return owner_.on_first_frame(*this, frame);
@@ -156,7 +158,7 @@ class Peers::Link final : public uv::TcpStream {
             owner_.on_reject(*this, frame.reject());
             return false;
         }
-        if (!dialled_ && !std::exchange(taken_, true)) owner_.handler_->on_peer_taken(peer_);
+        if (!dialled_ && !std::exchange(handshake_accepted_, true)) owner_.handler_->on_peer_accepted(peer_);
         if (!frame.has_ping()) owner_.handler_->on_frame(peer_, frame);
         return !closing();
     }
@@ -173,14 +175,14 @@ class Peers::Link final : public uv::TcpStream {
     raft::NodeId peer_;
     const bool dialled_ = false;
     bool open_ = false;
-    bool taken_ =
-        false;  // by the node that dialled: it has answered the greeting with something else than a Reject
+    // The dialling node has accepted the handshake: it sent a frame other than Reject.
+    bool handshake_accepted_ = false;
     bool held_ = false;
-    proto::Hello greeting_;
-    std::vector<std::string> aside_;  // payloads that came while held
-    std::size_t aside_bytes_ = 0;
+    proto::Hello peer_hello_;
+    std::vector<std::string> held_frames_;  // payloads buffered while held
+    std::size_t held_bytes_ = 0;
     Instant heard_{};
-    FrameReader reader_{kGreetingBytesMax};
+    FrameReader reader_{kHandshakeBytesMax};
     std::string outgoing_;
     std::unique_ptr<Alarm> watch_;
 };

@@ -1,7 +1,7 @@
-// What the nodes of a quorum ask of each other's certificates.
+// Defines how quorum nodes verify each other's certificates.
 //
-// Every service has a certificate of the same `ca`. So a peer must also show this node's SPIFFE id, or a DNS name of a member.
-// An IP address proves nothing, because it passes from pod to pod.
+// Every service has a certificate of the same `ca`. So a peer must also show this node's SPIFFE id, or a DNS
+// name of a member. An IP address proves nothing, because it passes from pod to pod.
 #pragma once
 
 #include <algorithm>

@@ -22,14 +22,14 @@ config::HostPort host_port_of(const std::string& text) {
 
 }  // namespace
 
-Peers::Peers(uv::Loop& loop, config::HostPort at, Self self, KnownLogs known_logs, Duration patience,
+Peers::Peers(uv::Loop& loop, config::HostPort at, Self self, KnownLogs known_logs, Duration silence_timeout,
              std::uint64_t seed)
     : loop_(loop),
       at_(std::move(at)),
       self_(std::move(self)),
       logs_(std::move(known_logs)),
-      kept_logs_(logs_),
-      patience_(patience),
+      durable_logs_(logs_),
+      silence_timeout_(silence_timeout),
       random_(seed),
       resolver_(loop.raw()) {}
 
@@ -90,7 +90,7 @@ void Peers::follow(const raft::Configuration& members) {
 void Peers::dial_later(Peer& peer, bool at_once) {
     if (closing_ || !peer.listed || peer.link != nullptr || peer.dialling != nullptr) return;
     Duration wait = at_once ? Duration(0) : backoff(peer.failures, kReconnectMin, kReconnectMax, random_);
-    if (self_.id > peer.id) wait += kOtherWaits;
+    if (self_.id > peer.id) wait += kHigherIdDialDelay;
     loop_.schedule(*peer.redial, wait);
 }
 
@@ -138,10 +138,10 @@ void Peers::dial_failed(raft::NodeId id, const std::string& why) {
     note_problem(*peer, why);
     ++peer->failures;
     dial_later(*peer, false);
-    handler_->on_peer_not_reached(id);
+    handler_->on_peer_unreachable(id);
 }
 
-// Not each time: it is tried again for ever.
+// Throttles the log, because dialling is retried forever.
 void Peers::note_problem(Peer& peer, const std::string& why) {
     if (peer.last_problem == why) return;
     peer.last_problem = why;
@@ -152,8 +152,8 @@ void Peers::note_problem(Peer& peer, const std::string& why) {
 // Limits the lines, because a stranger may connect again and again.
 void Peers::note_stranger(const std::string& address, const std::string& why) {
     const Instant now = loop_.now();
-    if (stranger_told_ && now - *stranger_told_ < kStrangersTold) return;
-    stranger_told_ = now;
+    if (stranger_logged_at_ && now - *stranger_logged_at_ < kStrangerLogInterval) return;
+    stranger_logged_at_ = now;
     log_warning("control.peer_listen: closed the connection from {}: not an outrider node ({})", address,
                 why);
 }
@@ -178,7 +178,7 @@ bool Peers::is_node(const tls::Session& session) const {
     const auto shows = [&](const config::HostPort& peer) {
         return session.peer_has_host(self_.tls.dns_name(peer));
     };
-    return session.peer_has_own_id() ||
+    return session.peer_has_own_spiffe_id() ||
            std::any_of(self_.tls.peers.begin(), self_.tls.peers.end(),
                        [&](const auto& one) { return shows(one.second); }) ||
            std::any_of(peers_.begin(), peers_.end(),
@@ -225,7 +225,7 @@ bool Peers::send(raft::NodeId to, const proto::Frame& frame) {
 }
 
 void Peers::flush() {
-    // Ending one may queue for others.
+    // Closing one link may queue frames on others.
     while (!unsent_.empty()) {
         std::vector<Link*> now;
         now.swap(unsent_);

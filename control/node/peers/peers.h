@@ -1,21 +1,22 @@
-// The connections to the other nodes: one TCP connection a pair (single-socket link), frames in order in both directions.
+// Manages the connections to the other nodes: one TCP connection per pair, with ordered frames in both
+// directions.
 //
-// The node with the lower id dials; the other dials as well when nothing has come for kOtherWaits, because a node that
-// was cut off may not know that a new one exists. When both have, the newer connection stays; when each holds another for the
-// newer, both end, and one is dialled anew.
+// The node with the lower id dials. The other node also dials after kHigherIdDialDelay, because a partitioned
+// node may not know that a new member exists. If both dial, the newer connection wins. If the ends disagree
+// on which is newer, both connections close and one is redialled.
 //
-// Each end begins with a Hello (control/proto/node.proto). Who belongs to another cluster, is another node than was called, or
-// speaks another protocol gets a Reject with the reason, and both ends log it. So does a member that has another log than
-// the one it was met with (known_logs.h): on_log_lost() tells it there.
+// Each end starts the handshake with a Hello (control/proto/node.proto). A peer with the wrong cluster, node
+// id or protocol gets a Reject with the reason, and both ends log it. So does a member whose log differs from
+// the remembered one (known_logs.h); that member's handler gets on_log_lost().
 //
 // Invariants
-//   * A peer has at most one open link. Frames handed to send() leave in order, in one system call a turn, or are lost
-//     together with the link; on_peer_lost() says so.
-//   * Nothing that a member says is handed on before the log it has is remembered durably: until then it is set aside.
-//   * A link on which nothing was heard for the patience is closed: both ends ping three times as often. TCP alone would
-//     go on for minutes after a partition has healed.
-//   * What waits for a slow peer is bounded (kQueuedBytesMax), connections that have not said Hello are (kStrangersMax).
-//   * A hang-up at any moment, also while it is being written to, is an event like another.
+//   * A peer has at most one open link. Frames passed to send() leave in order, in one system call per turn,
+//     or are lost with the link. on_peer_lost() reports the loss.
+//   * A member's frames are buffered until its log id is durably remembered.
+//   * A link that is silent for `silence_timeout` is closed; both ends ping three times per timeout. TCP
+//     alone would take minutes to recover after a partition has healed.
+//   * Output to a slow peer is bounded by kQueuedBytesMax, and connections without a Hello by kStrangersMax.
+//   * A hang-up is an ordinary event at any moment, even during a write.
 #pragma once
 
 #include <cstdint>
@@ -33,11 +34,11 @@
 #include "base/uv/resolver.h"
 #include "config/settings.h"
 #include "control/node/alarm.h"
-#include "control/node/peers/complaints.h"
+#include "control/node/environment.h"
 #include "control/node/peers/known_logs.h"
+#include "control/node/peers/log_throttle.h"
 #include "control/node/peers/peer_tls.h"
 #include "control/node/peers/wire.h"
-#include "control/node/surroundings.h"
 #include "control/raft/types.h"
 
 namespace outrider::node {
@@ -45,10 +46,10 @@ namespace outrider::node {
 inline constexpr std::uint32_t kPeerProtocol = 1;
 inline constexpr std::size_t kQueuedBytesMax = std::size_t{64} << 20;
 inline constexpr std::size_t kStrangersMax = 64;
-inline constexpr Duration kStrangersTold = std::chrono::seconds(30);  // in the log, at most so often
+inline constexpr Duration kStrangerLogInterval = std::chrono::seconds(30);
 // Bounds the frames up to the Hello, and the Hello itself.
-inline constexpr std::size_t kGreetingBytesMax = std::size_t{64} << 10;
-inline constexpr Duration kOtherWaits = std::chrono::seconds(1);
+inline constexpr std::size_t kHandshakeBytesMax = std::size_t{64} << 10;
+inline constexpr Duration kHigherIdDialDelay = std::chrono::seconds(1);
 
 class Peers final : public NodePeers {
   public:
@@ -61,8 +62,8 @@ class Peers final : public NodePeers {
         PeerTls tls{};
     };
 
-    // `at`: where the others come. `patience`: how long a peer may be silent. `known_logs`: as they were kept.
-    Peers(uv::Loop& loop, config::HostPort at, Self self, KnownLogs known_logs, Duration patience,
+    // `at` is the listen address. `known_logs` is the persisted table.
+    Peers(uv::Loop& loop, config::HostPort at, Self self, KnownLogs known_logs, Duration silence_timeout,
           std::uint64_t seed);
     ~Peers() override;
     Peers(const Peers&) = delete;
@@ -71,12 +72,12 @@ class Peers final : public NodePeers {
     std::uint16_t port() const;
 
     Result<void> listen(PeersHandler& handler) override;
-    void set_taking_part() override { taking_part_ = true; }
+    void set_participating() override { participating_ = true; }
     void follow(const raft::Configuration& members) override;
     void forget_others(const raft::Configuration& members) override;
-    bool has_met(raft::NodeId peer) const override { return logs_.of(peer) != 0; }
-    bool knows(raft::NodeId peer, Knowledge what) const override {
-        return (logs_.knowledge_of(peer) & what) != 0;
+    bool knows_log_of(raft::NodeId peer) const override { return logs_.of(peer) != 0; }
+    bool supports(raft::NodeId peer, Feature what) const override {
+        return (logs_.features_of(peer) & what) != 0;
     }
     bool connected(raft::NodeId peer) const override;
     Status status(raft::NodeId peer) const override;
@@ -98,9 +99,9 @@ class Peers final : public NodePeers {
         bool resolving = false;
         bool plain_next = false;  // PeerTls::falls_back()
         unsigned failures = 0;
-        std::string last_problem;  // in reaching it
-        Complaints problems;
-        Complaints lost_log;  // it was refused for that, whoever dialled
+        std::string last_problem;  // last connection failure
+        LogThrottle problems;
+        LogThrottle lost_log;  // rejections for a lost log
         std::unique_ptr<Alarm> redial;
     };
 
@@ -116,16 +117,16 @@ class Peers final : public NodePeers {
     bool is_node(const tls::Session& session) const;
 
     // The steps of a link.
-    void greet(Link& link);
+    void send_hello(Link& link);
     bool on_first_frame(Link& link, proto::Frame& frame);
     bool on_hello(Link& link, const proto::Hello& hello);
     std::size_t unlisted_open() const;
     void reject(Link& link, const std::string& why, proto::Reject::Cause cause = proto::Reject::OTHER);
     void on_reject(Link& link, const proto::Reject& reject);
-    bool may_end_this_node(const Link& link) const;
+    bool may_stop_this_node(const Link& link) const;
     void admit(Link& link);
     void admit_held();
-    void keep_logs();
+    void save_logs();
     void hold_new_member(Peer& peer);
     void opened(Link& link, const proto::Hello& hello);
     void ended(Link& link, const std::string& why);
@@ -137,20 +138,20 @@ class Peers final : public NodePeers {
     const config::HostPort at_;
     const Self self_;
     KnownLogs logs_;
-    KnownLogs kept_logs_;  // of those, what is durable; and perhaps what is being forgotten
-    const Duration patience_;
+    KnownLogs durable_logs_;  // durable; may include forgotten nodes
+    const Duration silence_timeout_;
     Random random_;
     PeersHandler* handler_ = nullptr;  // from listen() on
     uv::Resolver resolver_;
     uv::Acceptor* acceptor_ = nullptr;
     std::map<raft::NodeId, Peer> peers_;
-    Complaints refusals_;  // of who dialled, members or not
+    LogThrottle refusals_;  // rejections of inbound peers
     std::vector<Link*> links_;
     std::vector<Link*> unsent_;  // with frames of this turn
     proto::Frame incoming_;
-    std::optional<Instant> stranger_told_;
+    std::optional<Instant> stranger_logged_at_;
     std::function<void()> closed_;
-    bool taking_part_ = false;
+    bool participating_ = false;
     bool closing_ = false;
 };
 

@@ -5,7 +5,7 @@
 namespace outrider::node {
 namespace {
 
-using namespace raft;  // NOLINT: this file is about nothing else
+using namespace raft;  // NOLINT: converts only raft types
 
 struct BodyWriter {
     proto::RaftMessage& out;

@@ -1,7 +1,7 @@
 // Converts the plain values of consensus to messages (control/proto/node.proto) and back. Pure.
 //
-// Input from outside is checked here as far as the core does not do it: types that are known, configurations that are
-// sorted and within their bound.
+// Decoding validates what the core does not: types must be known, and configurations sorted and within their
+// bound.
 #pragma once
 
 #include "base/result.h"
@@ -18,7 +18,7 @@ void to_proto(const raft::Entry& in, proto::Entry& out);
 void to_proto(const raft::SnapshotMeta& in, proto::SnapshotMeta& out);
 void to_proto(const raft::Message& in, proto::RaftMessage& out);
 
-// They take the bytes of commands and chunks out of `in`.
+// These move the bytes of commands and chunks out of `in`.
 Result<raft::ConfigurationRef> from_proto(const proto::Configuration& in);
 Result<raft::Entry> from_proto(proto::Entry& in);
 Result<raft::SnapshotMeta> from_proto(const proto::SnapshotMeta& in);

@@ -133,9 +133,9 @@ Result<BackupStatus> restore_backup(wal::FileSystem& files, const std::string& f
     const BackupStatus status = status_of(*loaded);
     if (status.revision > INT64_MAX - kRevisionBumpMax)
         return Error{fmt::format("{}: the revision {} is too high to continue from", file, status.revision)};
-    if (bump != 0) loaded->snapshot.store->leap(bump);
+    if (bump != 0) loaded->snapshot.store->bump_revision(bump);
 
-    const Identity identity = found_identity(settings, origin_of(loaded->digest, bump));
+    const Identity identity = bootstrap_identity(settings, origin_of(loaded->digest, bump));
     raft::SnapshotMeta meta = loaded->snapshot.head.meta;
     meta.configuration = identity.founders;
     auto storage = Storage::open(files, building, settings.segment_bytes.value);

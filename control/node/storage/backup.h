@@ -1,4 +1,4 @@
-// Backups as files: what /v3/maintenance/snapshot sends (api_backup.cc), looked at, and made into data directories again.
+// Inspects and restores the backup files that /v3/maintenance/snapshot sends (api_backup.cc).
 #pragma once
 
 #include <cstdint>
@@ -11,10 +11,10 @@
 
 namespace outrider::node {
 
-// More than any cluster writes between a backup and its end; etcdutl's documentation recommends the same.
+// Exceeds what any cluster writes after a backup. etcdutl's documentation recommends the same value.
 inline constexpr std::int64_t kRevisionBump = 1'000'000'000;
-inline constexpr std::int64_t kRevisionBumpMax =
-    1'000'000'000'000'000;  // clients may keep a revision as a double
+// Clients may store a revision as a double.
+inline constexpr std::int64_t kRevisionBumpMax = 1'000'000'000'000'000;
 
 struct BackupStatus {
     std::uint64_t cluster_id = 0;
@@ -30,18 +30,20 @@ struct BackupStatus {
 // One line of the stream that brings a backup.
 struct BackupPiece {
     std::string bytes;
-    std::uint64_t remaining_bytes = 0;  // behind it
+    std::uint64_t remaining_bytes = 0;  // after this piece
 };
 Result<BackupPiece> parse_backup_line(std::string_view line);
 
-// Reads all of it: a backup that this accepts can be restored.
+// Reads and verifies the whole file. A backup that passes can be restored.
 Result<BackupStatus> read_backup(wal::FileSystem& files, const std::string& file);
 
-// Makes the data directory of one node of a new cluster that begins with the backup's state. Every node of it restores the same
-// file with the same list of peers; its id is drawn from both, so it is never mistaken for the cluster that was backed up.
-// The directory is built beside and renamed when it is whole and durable; one that is there already is not touched.
-// `bump`: so many revisions are left out (Store::leap); 0: none, and history stays. Nodes that were restored with different ones belong
-// to different clusters.
+// Creates the data directory of one node of a new cluster that starts from the backup. Every node restores
+// the same file with the same list of peers. The cluster id derives from both, so it differs from that of the
+// original cluster. The directory is built under a temporary name and renamed once durable; an existing
+// directory is not touched.
+//
+// `bump` revisions are skipped (Store::bump_revision); 0 skips none and keeps the history. Nodes restored
+// with different values belong to different clusters.
 Result<BackupStatus> restore_backup(wal::FileSystem& files, const std::string& file,
                                     const config::ControlSettings& settings, std::int64_t bump);
 

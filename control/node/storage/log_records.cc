@@ -144,7 +144,8 @@ Result<LogReplay::State> LogReplay::finish() {
                      std::to_string(entries_.front().index.value - 1) + " are missing from the log"};
     out.hard_state = hard_state_;
     const raft::Term last = entries_.empty() ? out.snapshot.term : entries_.back().term;
-    if (out.hard_state.term < last) out.hard_state = {last, {}};  // a crash within the first write of a term
+    // A crash may have interrupted the first write of a term.
+    if (out.hard_state.term < last) out.hard_state = {last, {}};
     out.entries.assign(std::make_move_iterator(entries_.begin()), std::make_move_iterator(entries_.end()));
     out.identity = std::move(identity_);
     return out;

@@ -1,13 +1,13 @@
 // The records of a node's write-ahead log, and the state that the node reads from them when it starts. Pure.
 //
 // Records (control/proto/node.proto), by type:
-//   1 Identity        whose data this is; the first record
+//   1 Identity        the node that owns the data; the first record
 //   2 HardState       term and vote; the last one counts
-//   3 Entry           of the replicated log. One at an index that is there already replaces it and all behind it
-//   4 Truncation      entries behind an index do not count any more
-//   5 SnapshotRecord  a snapshot file is durable. Entries up to it are in it
-// The newest Identity, HardState and SnapshotRecord are written again before segments that hold them are deleted, so the
-// log's remaining records always tell everything.
+//   3 Entry           a Raft entry; it replaces any entry at its index and all later ones
+//   4 Truncation      discards the entries after an index
+//   5 SnapshotRecord  a snapshot file is durable, and covers the entries up to its index
+// The newest Identity, HardState and SnapshotRecord are rewritten before their segments are deleted, so the
+// remaining records are always complete.
 #pragma once
 
 #include <deque>
@@ -38,7 +38,7 @@ struct Identity {
     raft::NodeId node;
     std::string name;
     std::string cluster;
-    // With which the cluster began; empty on a node that joined it later.
+    // The initial members of the cluster. Empty on a node that joined later.
     raft::ConfigurationRef founders = std::make_shared<const raft::Configuration>();
 };
 
@@ -46,7 +46,7 @@ std::string encode(const Identity& identity);
 std::string encode(const raft::HardState& state);
 std::string encode_truncation(raft::LogIndex after);
 std::string encode(const raft::SnapshotMeta& snapshot, bool installed);
-// Into `out`, which keeps its memory.
+// Encodes into `out`, reusing its memory.
 void encode(const raft::Entry& entry, proto::Entry& scratch, std::string& out);
 
 // Takes the log's records in order.
@@ -58,10 +58,10 @@ class LogReplay {
     struct State {
         std::optional<Identity> identity;  // nothing: the log is empty
         raft::HardState hard_state;
-        raft::SnapshotMeta snapshot;  // of index 0: none; the founders' configuration
+        raft::SnapshotMeta snapshot;  // index 0: only the founders
         std::vector<raft::Entry> entries;
     };
-    // Everything has been added.
+    // Call this after the last record.
     Result<State> finish();
 
   private:

@@ -1,4 +1,4 @@
-// A snapshot as a file, and as it travels to a node that is behind: the same bytes. Pure.
+// The snapshot file format. A lagging node receives the same bytes. Pure.
 //
 //    0   8  magic: "OUTRSNP\n"
 //    8   4  format version: 1
@@ -6,7 +6,8 @@
 //   16   …  header: control.node.SnapshotHeader
 //    …   8  check: XXH3_64 of all bytes before it
 //    …      the state: control/store/snapshot.h, which has checks and an end of its own
-// Integers are little-endian. The name is snapshot-INDEX.snap, twenty digits; what ends in .tmp is unfinished and is deleted.
+// Integers are little-endian. The name is snapshot-INDEX.snap, with twenty digits. A .tmp file is unfinished
+// and gets deleted.
 #pragma once
 
 #include <cstddef>
@@ -32,10 +33,10 @@ struct SnapshotHead {
 
 std::string encode(const SnapshotHead& head);
 std::string snapshot_name(raft::LogIndex index);
-// Nothing for a name that is not a snapshot's.
+// Returns nothing if the name is not a snapshot's.
 std::optional<raft::LogIndex> parse_snapshot_name(std::string_view name);
 
-// Takes the file's bytes in pieces of any size. After an error, the same again.
+// Accepts the file's bytes in pieces of any size. Errors are sticky.
 class SnapshotParser {
   public:
     Result<void> add(std::string_view bytes);

@@ -29,7 +29,7 @@ void Storage::start(StorageHandler& handler, Post post) {
     file_thread_ = std::make_unique<TaskThread>();
 }
 
-// ---- writing --------------------------------------------------------------------------------------------------------
+// ---- writing ----------------------------------------------------------------------------------------------
 
 wal::Batch Storage::encode_batch(const raft::Effects& effects) {
     wal::Batch batch;
@@ -80,7 +80,7 @@ void Storage::note_written(wal::Index first, const std::optional<raft::LogIndex>
     disk_bytes_ = log_at_work_->disk_bytes();
 }
 
-// A part of a snapshot, or its end: files beside the log, in the log's order.
+// Writes a snapshot chunk or installs the snapshot. These files are written in order with the log's records.
 void Storage::write_by_task(raft::Effects& effects) {
     auto moved = std::make_shared<raft::Effects>();
     moved->write = effects.write;
@@ -150,7 +150,7 @@ Result<std::unique_ptr<store::Store>> Storage::install(const raft::SnapshotMeta&
         return failed("create", mark, marked.error);
     if (const wal::IoError error = files_.sync_directory(directory_))
         return failed("sync", directory_, error);
-    if (auto placed = put_in_place(files_, *incoming_, directory_, incoming_path(), name); !placed)
+    if (auto placed = sync_and_rename(files_, *incoming_, directory_, incoming_path(), name); !placed)
         return Error{placed.error()};
     incoming_.reset();
     return std::move(snapshot->store);
@@ -179,7 +179,7 @@ void Storage::report_failure(const std::string& reason) {
     post_([this, reason] { handler_->on_storage_failed(reason); });
 }
 
-void Storage::keep_known_logs(const KnownLogs& logs, std::function<void()> done) {
+void Storage::save_known_logs(const KnownLogs& logs, std::function<void()> done) {
     file_thread_->submit([this, bytes = encode(logs), done = std::move(done)]() mutable {
         if (failed_) return;
         if (auto written = write_file(files_, directory_, kPeers, bytes); !written)
@@ -188,16 +188,16 @@ void Storage::keep_known_logs(const KnownLogs& logs, std::function<void()> done)
     });
 }
 
-// ---- snapshots ------------------------------------------------------------------------------------------------------
+// ---- snapshots --------------------------------------------------------------------------------------------
 
-// Frames are made on the loop, at most a few ahead of the thread that writes them.
+// The loop encodes frames, at most a few ahead of the thread that writes them.
 struct Storage::Saver {
     static constexpr unsigned kAheadMax = 4;
     raft::SnapshotMeta meta;
     std::unique_ptr<store::SnapshotWriter> writer;
     unsigned ahead = 0;
     bool all_made = false;
-    OnBackup backup;  // set: it is not the node's own
+    OnBackup backup;  // set only for a backup
     std::atomic<bool> cancelled{false};
     // These belong to the thread that writes.
     std::unique_ptr<wal::File> file;
@@ -223,11 +223,11 @@ void Storage::begin_save(store::Store& store, raft::SnapshotMeta meta, OnBackup 
     file_thread_->submit([this, saver = saver_] {
         const std::string name = saver->name + ".tmp";
         auto opened = files_.open(name, wal::FileSystem::OpenMode::kCreate);
-        if (opened.error) return give_up(saver, failed("create", name, opened.error).message);
+        if (opened.error) return abort_save(saver, failed("create", name, opened.error).message);
         saver->file = std::move(opened.file);
         const std::string head = encode(SnapshotHead{identity_.cluster_id, saver->meta});
         if (auto written = write_all(*saver->file, name, 0, head); !written)
-            return give_up(saver, written.error());
+            return abort_save(saver, written.error());
         saver->at = head.size();
     });
     save_more();
@@ -243,7 +243,7 @@ void Storage::save_more() {
             if (failed_ || saver->file == nullptr) return;
             if (!last && !saver->cancelled) {
                 if (auto written = write_all(*saver->file, saver->name + ".tmp", saver->at, *frame); !written)
-                    return give_up(saver, written.error());
+                    return abort_save(saver, written.error());
                 saver->at += frame->size();
             }
             const auto placed = last ? put_saved(*saver) : Result<bool>(false);
@@ -261,11 +261,12 @@ void Storage::save_more() {
     }
 }
 
-// On the files' thread, after the first write that failed.
-void Storage::give_up(const std::shared_ptr<Saver>& saver, const std::string& problem) {
+// Runs on the file thread, after the first failed write.
+void Storage::abort_save(const std::shared_ptr<Saver>& saver, const std::string& problem) {
     if (saver->file != nullptr) {
         saver->file.reset();
-        (void)files_.remove(saver->name + ".tmp");  // for its room; it goes at the next start else
+        // This frees the space. If it fails, the next start deletes the file.
+        (void)files_.remove(saver->name + ".tmp");
     }
     post_([this, saver, problem] {
         if (saver != saver_) return;
@@ -274,7 +275,7 @@ void Storage::give_up(const std::shared_ptr<Saver>& saver, const std::string& pr
     });
 }
 
-// On the files' thread. True when the snapshot is whole, and in its place.
+// Runs on the file thread. Returns true once the snapshot is complete and in place.
 Result<bool> Storage::put_saved(Saver& saver) {
     if (saver.cancelled) return false;
     const std::string name = saver.name + ".tmp";
@@ -282,7 +283,7 @@ Result<bool> Storage::put_saved(Saver& saver) {
         if (const wal::IoError error = files_.remove(name)) return failed("delete", name, error);
         return true;
     }
-    if (auto done = put_in_place(files_, *saver.file, directory_, name, saver.name); !done)
+    if (auto done = sync_and_rename(files_, *saver.file, directory_, name, saver.name); !done)
         return Error{done.error()};
     return true;
 }
@@ -331,7 +332,7 @@ Result<void> Storage::release(wal::Wal& log, const raft::SnapshotMeta& saved, ra
     const wal::Index before = marks_.empty() ? *appended : std::min(marks_.front().at, *appended);
     if (auto released = log.release(before); !released) return released;
     disk_bytes_ = log.disk_bytes();
-    // Not what is unfinished or newer: it is being written.
+    // Unfinished and newer snapshots stay, because they are still being written.
     return remove_files([&](std::string_view name) {
         const auto index = parse_snapshot_name(name);
         return index && *index < saved.index;

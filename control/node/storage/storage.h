@@ -1,13 +1,14 @@
-// A node's data directory: the write-ahead log (wal/), beside it the newest snapshot, and the file `peers`. What consensus wants written goes to
-// the log's thread, snapshots of the state to a thread of their own; what has become durable comes back on the loop.
+// A node's data directory: the write-ahead log (wal/), the newest snapshot and the file `peers`. Raft writes
+// go to the log's thread, and snapshots to the file thread. Completions are reported on the loop.
 //
 // Invariants
-//   * Writes become durable in the order in which write() was given them, one fdatasync for all that wait (base/wal).
-//   * on_durable() comes after the sync that covers the write, on_installed() before the on_durable() of its write.
-//   * The snapshot that the log names exists, whole and synced: it is renamed into its place before the log names it, and an
-//     older one is deleted after the log's new name for it is durable.
-//   * After the first failure nothing more is reported as durable; on_storage_failed() says what happened, and the node ends.
-//     Nothing is tried again (base/wal/wal.h says why).
+//   * Writes become durable in the order of write(), with one fdatasync for all pending ones (base/wal).
+//   * on_durable() follows the sync that covers the write. on_installed() precedes the on_durable() of its
+//     write.
+//   * The snapshot that the log names exists, complete and synced. It is renamed into place before the log
+//     names it. An older snapshot is deleted only after the new record is durable.
+//   * After the first failure nothing more is reported as durable. on_storage_failed() gives the reason, and
+//     the node stops. Nothing is retried (base/wal/wal.h says why).
 #pragma once
 
 #include <atomic>
@@ -25,10 +26,10 @@
 #include "base/wal/files.h"
 #include "base/wal/wal.h"
 #include "base/wal/wal_thread.h"
+#include "control/node/environment.h"
 #include "control/node/peers/known_logs.h"
 #include "control/node/storage/log_records.h"
 #include "control/node/storage/snapshot_file.h"
-#include "control/node/surroundings.h"
 #include "control/raft/effects.h"
 #include "control/store/snapshot.h"
 
@@ -38,7 +39,8 @@ inline constexpr std::size_t kSnapshotChunkBytes = std::size_t{512} << 10;
 
 class Storage final : public NodeStorage {
   public:
-    // Makes the directory if it is missing (not its parents), locks it and reads it. `files` outlives the storage.
+    // Makes the directory if it is missing (not its parents), locks it and reads it. `files` outlives the
+    // storage.
     static Result<std::unique_ptr<Storage>> open(wal::FileSystem& files, const std::string& directory,
                                                  std::uint64_t segment_bytes);
     ~Storage() override;
@@ -46,8 +48,8 @@ class Storage final : public NodeStorage {
     Storage& operator=(const Storage&) = delete;
 
     Found& found() override { return found_; }
-    // Begins an empty directory: durable on return. With a snapshot: the state that the cluster begins with, whose
-    // file is in its place.
+    // Durably initializes an empty directory. `snapshot` is the cluster's initial state, if any; its file
+    // must already be in place.
     Result<void> begin(const Identity& identity, const raft::SnapshotMeta* snapshot = nullptr);
     // From now on the log belongs to its thread.
     void start(StorageHandler& handler, Post post) override;
@@ -59,18 +61,20 @@ class Storage final : public NodeStorage {
     bool saving() const override { return saver_ != nullptr; }
     void cancel_save() override;
     void compact(const raft::SnapshotMeta& saved, raft::LogIndex first_kept) override;
-    void keep_known_logs(const KnownLogs& logs, std::function<void()> done) override;
+    void save_known_logs(const KnownLogs& logs, std::function<void()> done) override;
     std::uint64_t disk_bytes() const override { return disk_bytes_.load(std::memory_order_relaxed); }
-    // Drawn when the log was made, and another when it was made anew (control/node/peers/known_logs.h).
+    // Returns the random id that the log got when it was created (control/node/peers/known_logs.h).
     std::uint64_t log_id() const { return log_id_; }
 
   private:
-    // Behind the name of a leader's snapshot, an empty file, from before that is in place until the log names it.
+    // An empty file with this suffix marks a leader's snapshot, from before its rename until the log names
+    // it.
     static constexpr std::string_view kInstalling = ".installing";
     static constexpr const char* kPeers = "peers";  // known_logs.h
 
     struct Saver;
-    // Says where in the log the raft entry `entry` stands, or the first one behind it. Used on the log's thread only.
+    // Maps the Raft entry `entry`, or the first one after it, to its WAL index. Only the log's thread uses
+    // marks.
     struct Mark {
         raft::LogIndex entry;
         wal::Index at;
@@ -109,7 +113,7 @@ class Storage final : public NodeStorage {
     void save_more();
     Result<bool> put_saved(Saver& saver);
     void end_save(bool done, const std::string& problem = {});
-    void give_up(const std::shared_ptr<Saver>& saver, const std::string& problem);
+    void abort_save(const std::shared_ptr<Saver>& saver, const std::string& problem);
 
     wal::FileSystem& files_;
     const std::string directory_;

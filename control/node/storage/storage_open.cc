@@ -1,4 +1,4 @@
-// A data directory as it is found: what its files say, and whether that can be all.
+// Opens a data directory, and checks that its files are complete.
 #include <algorithm>
 #include <utility>
 
@@ -46,7 +46,7 @@ Result<void> write_snapshot_file(wal::FileSystem& files, const std::string& dire
         at += bytes.size();
         bytes.clear();
     } while (writer.next(bytes));
-    return put_in_place(files, *opened.file, directory, temporary, name);
+    return sync_and_rename(files, *opened.file, directory, temporary, name);
 }
 
 Result<std::unique_ptr<Storage>> Storage::open(wal::FileSystem& files, const std::string& directory,
@@ -82,7 +82,7 @@ Result<void> Storage::recover(std::uint64_t segment_bytes) {
     if (!state) return Error{fmt::format("{}: {}", path("wal"), state.error())};
     found_.state = std::move(*state);
     found_.recovery = log_->recovery();
-    // Where each entry stands is known again with the next snapshot: until then all of the log is kept.
+    // The WAL positions of entries are unknown until the next snapshot, so the whole log is kept until then.
     marks_.push_back({{}, log_->first_index()});
     if (auto whole = check_whole(); !whole) return whole;
     if (auto read = read_peers(); !read) return read;
@@ -94,8 +94,9 @@ Result<void> Storage::recover(std::uint64_t segment_bytes) {
     return {};
 }
 
-// A node's own snapshot is of entries that its log held, durably: a log that ends before one has lost them, and with them what
-// was acknowledged and voted. Only a leader's may be newer than the log, until its record is there.
+// A node's own snapshot covers only durable entries. A log that ends before such a snapshot has lost
+// acknowledged writes and votes. Only a leader's snapshot may be newer than the log, until its record is
+// written.
 Result<void> Storage::check_whole() const {
     std::vector<std::string> names;
     if (const wal::IoError error = files_.list(directory_, names)) return failed("read", directory_, error);
@@ -115,7 +116,7 @@ Result<void> Storage::check_whole() const {
     return {};
 }
 
-// The file is written when the log has long said whose it is: one without the other has lost it.
+// The file `peers` is written long after the identity record. If only the file exists, the log was lost.
 Result<void> Storage::read_peers() {
     std::vector<std::string> names;
     if (const wal::IoError error = files_.list(directory_, names)) return failed("read", directory_, error);
@@ -154,7 +155,8 @@ Result<void> Storage::load_snapshot() {
     return {};
 }
 
-// A mark outlives what it is the mark of, also on the disk: check_whole() takes a snapshot without one for this node's own.
+// A marker must durably outlive its snapshot, because check_whole() treats an unmarked snapshot as this
+// node's own.
 Result<void> Storage::remove_unwanted() {
     const auto unwanted = [kept = found_.state.snapshot.index](std::string_view name) {
         const auto index = parse_snapshot_name(name);

@@ -14,7 +14,7 @@ spec:
       expression: >-
         object.spec.containers.all(c, c.name != "outrider") &&
         (!has(object.spec.initContainers) || object.spec.initContainers.all(c, c.name != "outrider"))
-    - name: has-its-own-network         # otherwise the sidecar would take ports of the machine
+    - name: has-its-own-network         # otherwise the sidecar would take ports of the host
       expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"
   failurePolicy: Fail
   reinvocationPolicy: Never

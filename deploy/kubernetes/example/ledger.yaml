@@ -3,7 +3,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: ledger
-  labels: { app: ledger, outrider: sidecar }      # the second one asks for the sidecar
+  labels: { app: ledger, outrider: sidecar }      # the second label requests the sidecar
 spec:
   replicas: 2
   selector:
@@ -12,7 +12,7 @@ spec:
     metadata:
       labels: { app: ledger }
       annotations:
-        # Where the sidecar finds the application. One that cannot listen on a Unix socket: "127.0.0.1:3000".
+        # Where the sidecar finds the application. Use "127.0.0.1:3000" if it cannot listen on a Unix socket.
         outrider/upstream: "unix:/run/outrider/app.sock"
         prometheus.io/scrape: "true"
         prometheus.io/port: "9902"

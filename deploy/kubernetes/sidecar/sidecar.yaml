@@ -1,4 +1,4 @@
-# The sidecar, as kustomize adds it to a Deployment. `outrider inject` has this file inside and adds the same lines to
+# The sidecar, as kustomize adds it to a Deployment. `outrider inject` embeds this file and adds the same lines to
 # any workload. The admission policy has a copy, which tests/kubernetes compares.
 apiVersion: apps/v1
 kind: Deployment
@@ -10,7 +10,7 @@ spec:
       initContainers:
         - name: outrider
           image: outrider:0.1.0
-          restartPolicy: Always       # a sidecar: starts before the application and ends after it
+          restartPolicy: Always       # a sidecar: starts before the application and exits after it
           args: ["run", "-c", "/etc/outrider/sidecar.toml"]
           env:
             - name: POD_NAME
@@ -38,7 +38,7 @@ spec:
           lifecycle:
             preStop:                  # runs as soon as the pod is deleted, beside the application's own hook
               exec: { command: ["outrider", "drain"] }
-          resources:                  # to begin with: look at process_resident_memory_bytes and the CPU use
+          resources:                  # initial values: watch process_resident_memory_bytes and the CPU use
             requests: { cpu: 100m, memory: 64Mi }
             # Workers and default bounds follow the limits; stores of keys get half of the memory.
             limits: { cpu: "1", memory: 256Mi }

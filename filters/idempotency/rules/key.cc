@@ -33,8 +33,7 @@ bool bare_key_char(char c) {
     return printable(c) && c != ' ' && c != '"' && c != ',' && c != ';' && c != '\\';
 }
 
-// Takes an Item of RFC 9651 apart from its start. Once something does not fit, `ok` stays false and nothing more is
-// taken.
+// Parses an RFC 9651 Item from left to right. After the first error `ok` stays false and nothing is consumed.
 struct ItemReader {
     std::string_view rest;
     bool ok = true;
@@ -83,14 +82,14 @@ struct ItemReader {
         ok = ok && whole <= 12 && part >= 1 && part <= 3;
     }
 
-    // Section 4.2.7. Whether the base64 inside is complete is of no interest here.
+    // Section 4.2.7. The base64 is not checked for completeness.
     void byte_sequence() {
         expect(':');
         take_while([](char c) { return alpha(c) || ascii_digit(c) || c == '+' || c == '/' || c == '='; });
         expect(':');
     }
 
-    // Section 4.2.10; what it decodes to is of no interest here.
+    // Section 4.2.10. The value is not decoded.
     void display_string() {
         const auto hex = [](char c) { return ascii_digit(c) || (c >= 'a' && c <= 'f'); };
         expect('%');
@@ -190,7 +189,7 @@ KeyField read_idempotency_key(std::span<const std::string_view> lines, KeySyntax
     if (lines.size() > 1) return MalformedKey{"there is more than one line with an idempotency key"};
     Result<std::string> key = parse_idempotency_key(lines.front(), syntax);
     if (!key) return MalformedKey{key.error()};
-    return SoundKey{std::move(*key)};
+    return ValidKey{std::move(*key)};
 }
 
 // Digests

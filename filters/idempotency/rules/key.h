@@ -1,23 +1,23 @@
-// Decides whether two requests are "the same": by the key that the client sent and the fingerprint of what it sent with it. Pure.
+// Decides whether two requests are "the same", by the client's key and the request's fingerprint. Pure.
 //
-// The field is that of draft-ietf-httpapi-idempotency-key-header-07: an Item of RFC 9651 whose value is a String.
+// The field follows draft-ietf-httpapi-idempotency-key-header-07: an RFC 9651 Item whose value is a String.
 //   strict   exactly that: "8e03978e-40d5-43e8-bc93-6894a57f9324"
-//   lenient  also without the quotes, as most clients in use send it: 1 or more bytes of printable ASCII other than
-//            space and " , ; \ (so a list, parameters or a half-quoted string are not taken for a key)
-// The quotes and escapes are not part of the key: abc and "abc" are one key, so a client that begins to quote keeps
-// what it has recorded.
+//   lenient  also unquoted, as most clients send it: 1 or more bytes of printable ASCII other than space
+//            and " , ; \ (so a list, parameters or a half-quoted string are not mistaken for a key)
+// Quotes and escapes are not part of the key: abc and "abc" are one key. So a client that starts quoting
+// keeps its recorded responses.
 //
-// Parameters after a String ("k";v=1) must be well-formed (RFC 9651 section 4.2.3.2) and are then ignored: the draft
-// defines none, and a receiver built on a library for structured fields ignores what it does not know.
+// Parameters after a String ("k";v=1) must be well-formed (RFC 9651 section 4.2.3.2) and are then ignored.
+// The draft defines none, and a receiver built on a structured-fields library ignores unknown parameters.
 //
-// Digests are SHA-256, since an attacker chooses what goes in. Every part but a body is preceded by its length in 8
-// bytes, little-endian, and the kinds begin with different words: no two inputs are the same bytes.
-//   key          "outrider key 1", number of scope values, for each: name in lower case, '1' and value or '0'; route;
-//                key
-//   fingerprint  "outrider fingerprint 1", method, path and query, '1' and content type or '0'; body (no length: it
-//                comes last, in pieces)
+// Digests are SHA-256, since an attacker chooses the input. Every part except a body is preceded by its
+// length in 8 bytes, little-endian, and each kind begins with its own tag. So no two inputs encode alike.
+//   key          "outrider key 1", number of scope values, for each: name in lower case, '1' and value
+//                or '0'; route; key
+//   fingerprint  "outrider fingerprint 1", method, path and query, '1' and content type or '0'; body (no
+//                length: it comes last, in pieces)
 //   operation    "outrider operation 1", the bytes of the shared key, the bytes of the fingerprint, partition
-// They are stored: another layout needs another number, and makes every recorded key a new one.
+// Digests are stored. A new layout needs a new number, and makes every recorded key look new.
 #pragma once
 
 #include <array>
@@ -40,19 +40,20 @@ enum class KeySyntax : std::uint8_t { kStrict, kLenient };
 
 // The possible contents of the key's field. The reason is a sentence for the client.
 struct NoKey {};
-struct MissingKey {};  // none, and the route requires one: 400
-struct MalformedKey {  // 400, required or not: a client that sends a broken key believes that it is protected
+struct MissingKey {};  // required but absent: 400
+// A malformed key gets 400 even if keys are optional, because its sender believes that it is protected.
+struct MalformedKey {
     std::string reason;
 };
-struct SoundKey {
+struct ValidKey {
     std::string key;
 };
-using KeyField = std::variant<NoKey, MissingKey, MalformedKey, SoundKey>;
+using KeyField = std::variant<NoKey, MissingKey, MalformedKey, ValidKey>;
 
-// `lines`: the value of each line of the field, in any number.
+// `lines` holds the value of each line of the field, and may be empty.
 KeyField read_idempotency_key(std::span<const std::string_view> lines, KeySyntax syntax, bool require_key);
 
-// The key of one line.
+// Parses the key of one line.
 Result<std::string> parse_idempotency_key(std::string_view value, KeySyntax syntax);
 
 struct Digest {
@@ -61,24 +62,24 @@ struct Digest {
 
     std::string hex() const;  // 64 lower-case digits
     std::string_view raw() const { return {reinterpret_cast<const char*>(bytes.data()), kSize}; }
-    // In a time that does not depend on where they differ.
+    // Compares in constant time.
     friend bool operator==(const Digest& a, const Digest& b);
-    // For ordered containers; not in constant time.
+    // Orders digests for containers; this is not constant-time.
     friend bool operator<(const Digest& a, const Digest& b) { return a.bytes < b.bytes; }
 };
 
 std::optional<Digest> parse_digest(std::string_view hex);  // either case
 
-// For tables. Clients choose what is hashed, so `secret` (of this process) decides about the place in the table.
+// Hashes digests for tables. Clients choose the input, so a per-process `secret` determines the bucket.
 struct DigestHash {
     std::uint64_t secret = 0;
     std::size_t operator()(const Digest& digest) const noexcept;
 };
 
-// One entry of the route's `scope`: who the caller is. An absent value is not an empty one. Of a field with several
-// lines the caller passes one value, joined by ", " (RFC 9110 section 5.3).
+// One entry of the route's `scope`, which identifies the caller. An absent value differs from an empty one.
+// The lines of a repeated field are passed as one value, joined by ", " (RFC 9110 section 5.3).
 struct ScopeValue {
-    std::string_view name;  // as configured ("header:Authorization"); case does not matter
+    std::string_view name;  // as configured ("header:Authorization"), case-insensitive
     std::optional<std::string_view> value;
 };
 
@@ -86,22 +87,22 @@ Digest key_digest(std::span<const ScopeValue> scope, std::string_view route, std
 
 // A Sender describes who sent a key.
 struct Sender {
-    std::string_view host;              // in lower case; several names are joined by ", "
-    std::string_view caller;            // by its certificate; empty: none
-    std::span<const ScopeValue> scope;  // the route's `scope` in its order, without "caller"
+    std::string_view host;              // lower case, ", "-separated
+    std::string_view caller;            // from its certificate, or empty
+    std::span<const ScopeValue> scope;  // in configured order, without "caller"
 };
 
 // The names under which a store looks for a sender's key.
 struct KeyNames {
     Digest key;
-    // Earlier versions took a default port for a part of the host, and stored the key under this name.
-    // It has a value only if it differs from `key`. Stores read it, and never claim it.
+    // Earlier versions treated a default port as part of the host, and stored the key under this name. It has
+    // a value only if it differs from `key`. Stores read it, and never claim it.
     std::optional<Digest> former_key{};
 };
 KeyNames key_names(const Sender& sender, std::string_view route, std::string_view key);
 
-// Names what a request does, whoever sends it. `shared_key` is the key_digest() of only those scope values
-// that separate callers fully. `partition` is the value of the header field that partition_by names.
+// Identifies what a request does, regardless of its sender. `shared_key` is the key_digest() of only those
+// scope values that separate callers fully. `partition` is the value of the partition_by header field.
 Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std::string_view partition);
 
 // All that a store learns about a request.
@@ -128,10 +129,10 @@ class DigestWriter {
     Sha256 sha_;
 };
 
-// The parts of a request that a retry must repeat. Fed while the body comes in; the pieces' borders do not matter.
+// Hashes the parts of a request that a retry must repeat. The body may be fed in pieces of any size.
 class Fingerprint {
   public:
-    // As the client sent them, before any rewrite.
+    // Pass the values as the client sent them, before any rewrite.
     Fingerprint(std::string_view method, std::string_view path_and_query,
                 const std::optional<std::string_view>& content_type);
 

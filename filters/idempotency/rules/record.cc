@@ -14,7 +14,7 @@ namespace {
 enum class Type : std::uint8_t {
     kInFlight = 1,
     kDone = 2,
-    kDoneNoAnswer = 3,
+    kDoneNoResponse = 3,
     kUnknown = 4,
     kReleased = 5,
     kForgotten = 6,
@@ -41,24 +41,24 @@ struct Writer {
     void digest(const Digest& digest) { out += digest.raw(); }
     void text(std::string_view bytes) {
         require(bytes.size() <= std::numeric_limits<std::uint32_t>::max(),
-                "a recorded response is below 4 GiB");
+                "a recorded response must be below 4 GiB");
         number(static_cast<std::uint32_t>(bytes.size()));
         out += bytes;
     }
-    void kept(Type type, const KeptKey& kept) {
-        number(static_cast<std::uint8_t>(static_cast<int>(type) + (kept.operation ? kWithOperation : 0)));
-        digest(kept.key);
-        digest(kept.fingerprint);
-        number(kept.generation.value);
-        number(kept.claimed.unix_micros);
-        number(kept.expires.unix_micros);
-        if (!kept.operation) return;
-        digest(*kept.operation);
-        number(static_cast<std::uint8_t>(kept.rejected));
+    void stored(Type type, const StoredKey& stored) {
+        number(static_cast<std::uint8_t>(static_cast<int>(type) + (stored.operation ? kWithOperation : 0)));
+        digest(stored.key);
+        digest(stored.fingerprint);
+        number(stored.generation.value);
+        number(stored.claimed.unix_micros);
+        number(stored.expires.unix_micros);
+        if (!stored.operation) return;
+        digest(*stored.operation);
+        number(static_cast<std::uint8_t>(stored.rejected));
     }
 };
 
-// Once something does not fit, `problem` says what, and only zeros come out.
+// After the first error, `problem` describes it and every read returns zeros.
 struct Reader {
     std::string_view rest;
     const char* problem = nullptr;
@@ -90,43 +90,43 @@ struct Reader {
         return digest;
     }
     std::string_view text() { return bytes(number<std::uint32_t>()); }
-    KeptKey kept() {
-        KeptKey kept;
-        kept.key = digest();
-        kept.fingerprint = digest();
-        kept.generation = {number<std::uint64_t>()};
-        kept.claimed = {number<std::int64_t>()};
-        kept.expires = {number<std::int64_t>()};
-        const std::int64_t claimed = kept.claimed.unix_micros;
-        const std::int64_t expires = kept.expires.unix_micros;
+    StoredKey stored() {
+        StoredKey stored;
+        stored.key = digest();
+        stored.fingerprint = digest();
+        stored.generation = {number<std::uint64_t>()};
+        stored.claimed = {number<std::int64_t>()};
+        stored.expires = {number<std::int64_t>()};
+        const std::int64_t claimed = stored.claimed.unix_micros;
+        const std::int64_t expires = stored.expires.unix_micros;
         if (claimed < 0 || expires > kWallMaxMicros || expires < claimed ||
             expires - claimed > kWindowMaxMicros) {
-            refuse("has times that cannot be");
+            refuse("has invalid times");
         }
-        if (!with_operation) return kept;
-        kept.operation = digest();
+        if (!with_operation) return stored;
+        stored.operation = digest();
         const auto rejected = number<std::uint8_t>();
         if (rejected > 1) refuse("has an invalid flag");
-        kept.rejected = rejected == 1;
-        return kept;
+        stored.rejected = rejected == 1;
+        return stored;
     }
     std::uint16_t status() {
         const auto status = number<std::uint16_t>();
-        if (status < 100 || status > 999) refuse("has a status that cannot be");
+        if (status < 100 || status > 999) refuse("has an invalid status");
         return status;
     }
-    UnknownWhy why() {
+    UnknownReason why() {
         const auto value = number<std::uint8_t>();
-        if (value > static_cast<std::uint8_t>(UnknownWhy::kRestart)) refuse("has an unknown reason");
-        return static_cast<UnknownWhy>(value);
+        if (value > static_cast<std::uint8_t>(UnknownReason::kRestart)) refuse("has an unknown reason");
+        return static_cast<UnknownReason>(value);
     }
 };
 
-DoneRecord read_done(Reader& in, bool with_answer) {
+DoneRecord read_done(Reader& in, bool with_response) {
     DoneRecord record;
-    record.kept = in.kept();
+    record.stored = in.stored();
     record.status = in.status();
-    if (!with_answer) return record;
+    if (!with_response) return record;
     const std::string_view headers = in.text();
     const std::string_view body = in.text();
     if (in.problem != nullptr) return record;
@@ -139,13 +139,13 @@ DoneRecord read_done(Reader& in, bool with_answer) {
 Record read_record(Reader& in, Type type) {
     switch (type) {
         case Type::kInFlight:
-            return InFlightRecord{in.kept(), {in.number<std::uint64_t>()}};
+            return InFlightRecord{in.stored(), {in.number<std::uint64_t>()}};
         case Type::kDone:
             return read_done(in, true);
-        case Type::kDoneNoAnswer:
+        case Type::kDoneNoResponse:
             return read_done(in, false);
         case Type::kUnknown:
-            return UnknownRecord{in.kept(), in.why()};
+            return UnknownRecord{in.stored(), in.why()};
         case Type::kReleased:
             return ReleasedRecord{in.digest(), {in.number<std::uint64_t>()}};
         case Type::kForgotten:
@@ -168,7 +168,7 @@ WallTime wall_of(Instant t, const ClockAnchor& anchor) {
 const Digest& key_of(const Record& record) {
     return std::visit(Overloaded{[](const ReleasedRecord& r) -> const Digest& { return r.key; },
                                  [](const ForgottenRecord& r) -> const Digest& { return r.key; },
-                                 [](const auto& r) -> const Digest& { return r.kept.key; }},
+                                 [](const auto& r) -> const Digest& { return r.stored.key; }},
                       record);
 }
 
@@ -176,18 +176,18 @@ void append_record(std::string& out, const Record& record) {
     Writer to{out};
     std::visit(Overloaded{
                    [&](const InFlightRecord& r) {
-                       to.kept(Type::kInFlight, r.kept);
+                       to.stored(Type::kInFlight, r.stored);
                        to.number(r.token.value);
                    },
                    [&](const DoneRecord& r) {
-                       to.kept(r.response != nullptr ? Type::kDone : Type::kDoneNoAnswer, r.kept);
+                       to.stored(r.response != nullptr ? Type::kDone : Type::kDoneNoResponse, r.stored);
                        to.number(r.status);
                        if (r.response == nullptr) return;
                        to.text(r.response->headers);
                        to.text(r.response->body);
                    },
                    [&](const UnknownRecord& r) {
-                       to.kept(Type::kUnknown, r.kept);
+                       to.stored(Type::kUnknown, r.stored);
                        to.number(static_cast<std::uint8_t>(r.why));
                    },
                    [&](const ReleasedRecord& r) {
@@ -208,7 +208,7 @@ Result<Record> decode_record(std::string_view bytes) {
     const auto type = in.number<std::uint8_t>();
     in.with_operation = type > kWithOperation && type <= kWithOperation + static_cast<int>(Type::kUnknown);
     Record record = read_record(in, static_cast<Type>(in.with_operation ? type - kWithOperation : type));
-    if (!in.rest.empty()) in.refuse("goes on after its end");
+    if (!in.rest.empty()) in.refuse("has trailing bytes");
     if (in.problem != nullptr) {
         return Error{"an idempotency record of type " + std::to_string(type) + " and " +
                      std::to_string(bytes.size()) + " bytes " + in.problem};
@@ -217,20 +217,20 @@ Result<Record> decode_record(std::string_view bytes) {
 }
 
 Record record_of(const Digest& key, const KeyState& state, const ClockAnchor& anchor) {
-    const KeptKey kept{key,
-                       state.fingerprint,
-                       state.owner.generation,
-                       wall_of(state.claimed, anchor),
-                       wall_of(state.expires, anchor),
-                       state.operation,
-                       state.rejected};
+    const StoredKey stored{key,
+                           state.fingerprint,
+                           state.owner.generation,
+                           wall_of(state.claimed, anchor),
+                           wall_of(state.expires, anchor),
+                           state.operation,
+                           state.rejected};
     switch (state.phase) {
         case KeyPhase::kInFlight:
-            return InFlightRecord{kept, state.owner.token};
+            return InFlightRecord{stored, state.owner.token};
         case KeyPhase::kDone:
-            return DoneRecord{kept, state.status, state.response};
+            return DoneRecord{stored, state.status, state.response};
         case KeyPhase::kUnknown:
-            return UnknownRecord{kept, state.why};
+            return UnknownRecord{stored, state.why};
         case KeyPhase::kAbsent:
             break;
     }
@@ -239,35 +239,35 @@ Record record_of(const Digest& key, const KeyState& state, const ClockAnchor& an
 }
 
 KeyState state_after_restart(const Record& record, const ClockAnchor& anchor, Instant now) {
-    const auto kept_state = [&](const KeptKey& kept) {
+    const auto stored_state = [&](const StoredKey& stored) {
         const std::int64_t wall_now = wall_of(now, anchor).unix_micros;
-        const std::int64_t window = kept.expires.unix_micros - kept.claimed.unix_micros;
-        const std::int64_t left = std::clamp<std::int64_t>(kept.expires.unix_micros - wall_now, 0,
+        const std::int64_t window = stored.expires.unix_micros - stored.claimed.unix_micros;
+        const std::int64_t left = std::clamp<std::int64_t>(stored.expires.unix_micros - wall_now, 0,
                                                            std::max<std::int64_t>(window, 0));
         KeyState state;
         if (left == 0) return state;
         state.phase = KeyPhase::kUnknown;
-        state.why = UnknownWhy::kRestart;
-        state.fingerprint = kept.fingerprint;
-        state.operation = kept.operation;
-        state.owner = {{}, kept.generation};
+        state.why = UnknownReason::kRestart;
+        state.fingerprint = stored.fingerprint;
+        state.operation = stored.operation;
+        state.owner = {{}, stored.generation};
         state.expires = now + std::chrono::microseconds(left);
         state.claimed = state.expires - std::chrono::microseconds(window);
         return state;
     };
     return std::visit(Overloaded{
-                          [&](const InFlightRecord& r) { return kept_state(r.kept); },
+                          [&](const InFlightRecord& r) { return stored_state(r.stored); },
                           [&](const DoneRecord& r) {
-                              KeyState state = kept_state(r.kept);
+                              KeyState state = stored_state(r.stored);
                               if (state.phase == KeyPhase::kAbsent) return state;
                               state.phase = KeyPhase::kDone;
                               state.status = r.status;
-                              state.rejected = r.kept.rejected;
+                              state.rejected = r.stored.rejected;
                               state.response = r.response;
                               return state;
                           },
                           [&](const UnknownRecord& r) {
-                              KeyState state = kept_state(r.kept);
+                              KeyState state = stored_state(r.stored);
                               state.why = r.why;
                               return state;
                           },

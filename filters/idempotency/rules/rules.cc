@@ -8,36 +8,37 @@
 namespace outrider::idempotency {
 namespace {
 
-// The phase that counts at `now`, whether or not somebody called lapse().
+// Returns the effective phase at `now`, whether or not lapse() was called.
 KeyPhase phase_at(const KeyState& key, Instant now) {
     if (key.phase == KeyPhase::kAbsent || key.expired(now)) return KeyPhase::kAbsent;
     return key.lease_passed(now) ? KeyPhase::kUnknown : key.phase;
 }
 
 // Expects a key whose phase_at() is kUnknown.
-UnknownWhy why_unknown(const KeyState& key) {
-    return key.phase == KeyPhase::kInFlight ? UnknownWhy::kLeasePassed : key.why;
+UnknownReason why_unknown(const KeyState& key) {
+    return key.phase == KeyPhase::kInFlight ? UnknownReason::kLeasePassed : key.why;
 }
 
 bool same_request(const KeyState& key, const RequestDigests& request) {
     return key.fingerprint == request.fingerprint && (!key.operation || *key.operation == request.operation);
 }
 
-Verdict judge_in_flight(const Arrival& arrival, const IdempotencyPolicy& policy) {
-    if (policy.in_flight == InFlightPolicy::kConflict) return Conflict{ConflictWhy::kInFlight, 0};
+ClaimResult evaluate_in_flight(const Arrival& arrival, const IdempotencyPolicy& policy) {
+    if (policy.in_flight == InFlightPolicy::kConflict) return Conflict{ConflictReason::kInFlight, 0};
     const Instant until = arrival.arrived + policy.wait_timeout;
-    if (arrival.now >= until) return Conflict{ConflictWhy::kWaitedTooLong, 0};
+    if (arrival.now >= until) return Conflict{ConflictReason::kWaitedTooLong, 0};
     return Wait{until};
 }
 
-// For a key that will not be claimed.
-Verdict judge(const KeyState& key, KeyPhase phase, const Arrival& arrival, const IdempotencyPolicy& policy) {
+// Returns the result for a key that will not be claimed.
+ClaimResult evaluate(const KeyState& key, KeyPhase phase, const Arrival& arrival,
+                     const IdempotencyPolicy& policy) {
     if (!same_request(key, arrival.request)) return Mismatch{};
-    if (phase == KeyPhase::kInFlight) return judge_in_flight(arrival, policy);
+    if (phase == KeyPhase::kInFlight) return evaluate_in_flight(arrival, policy);
     if (phase == KeyPhase::kUnknown) {
         return OutcomeUnknown{why_unknown(key), key.expires};
     }
-    if (key.response == nullptr) return Conflict{ConflictWhy::kDoneNotReplayable, key.status};
+    if (key.response == nullptr) return Conflict{ConflictReason::kDoneNotReplayable, key.status};
     return Replay{key.status, key.response};
 }
 
@@ -59,12 +60,12 @@ bool would_forward(const KeyState& key, const Arrival& arrival, const Idempotenc
 ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy, Generation next) {
     const KeyPhase phase = phase_at(key, arrival.now);
     if (!would_forward(key, arrival, policy)) {
-        return {Write::kNothing, judge(key, phase, arrival, policy)};
+        return {Write::kNothing, evaluate(key, phase, arrival, policy)};
     }
-    require(next > key.owner.generation, "a claim's generation is above all before it");
+    require(next > key.owner.generation, "a claim's generation must exceed all earlier ones");
     const bool reexecution = phase == KeyPhase::kUnknown;
     key = KeyState{.phase = KeyPhase::kInFlight,
-                   .why = reexecution ? why_unknown(key) : UnknownWhy{},
+                   .why = reexecution ? why_unknown(key) : UnknownReason{},
                    .reexecution = reexecution,
                    .rejected = false,
                    .status = 0,
@@ -78,25 +79,26 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
     return {Write::kState, Forward{key.owner, key.lease_end, reexecution}};
 }
 
-Verdict verdict_beside(const KeyState& holder, const Arrival& arrival, const IdempotencyPolicy& policy) {
-    if (phase_at(holder, arrival.now) == KeyPhase::kInFlight) return judge_in_flight(arrival, policy);
+ClaimResult result_for_held_operation(const KeyState& holder, const Arrival& arrival,
+                                      const IdempotencyPolicy& policy) {
+    if (phase_at(holder, arrival.now) == KeyPhase::kInFlight) return evaluate_in_flight(arrival, policy);
     return OtherCredentials{};
 }
 
-Verdict verdict_without_store(OnStoreError policy) {
+ClaimResult result_without_store(OnStoreError policy) {
     if (policy == OnStoreError::kForward) return Unprotected{};
     return StoreFailed{};
 }
 
-OwnerStep answered(KeyState& key, const Owner& owner, Answer answer, Instant now) {
+OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, Instant now) {
     if (!may_settle(key, owner, now)) return {};
     key.phase = KeyPhase::kDone;
-    key.status = answer.status;
+    key.status = completion.status;
     // The execution before a re-execution may have taken effect.
-    key.rejected = answer.rejected && !key.reexecution;
-    key.response = std::move(answer.response);
-    const bool kept = key.response != nullptr;
-    return {Write::kState, kept ? Settled::kRecorded : Settled::kRecordedWithoutAnswer, true};
+    key.rejected = completion.rejected && !key.reexecution;
+    key.response = std::move(completion.response);
+    const bool stored = key.response != nullptr;
+    return {Write::kState, stored ? Settled::kRecorded : Settled::kRecordedWithoutResponse, true};
 }
 
 OwnerStep released(KeyState& key, const Owner& owner, Instant now) {
@@ -110,17 +112,17 @@ OwnerStep released(KeyState& key, const Owner& owner, Instant now) {
     return {Write::kReleased, Settled::kReleased, true};
 }
 
-OwnerStep cut(KeyState& key, const Owner& owner, Instant now) {
+OwnerStep aborted(KeyState& key, const Owner& owner, Instant now) {
     if (!may_settle(key, owner, now)) return {};
     key.phase = KeyPhase::kUnknown;
-    key.why = UnknownWhy::kCut;
+    key.why = UnknownReason::kAborted;
     return {Write::kState, Settled::kUnknown, true};
 }
 
 bool lapse(KeyState& key, Instant now) {
     if (!key.lease_passed(now)) return false;
     key.phase = KeyPhase::kUnknown;
-    key.why = UnknownWhy::kLeasePassed;
+    key.why = UnknownReason::kLeasePassed;
     return true;
 }
 

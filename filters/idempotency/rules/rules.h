@@ -1,32 +1,32 @@
-// Decides what happens to a request with an idempotency key, from the state of that ONE key. Pure: time, owners and outcomes
-// come in, verdicts go out, and what must be durable first is said beside the verdict.
+// Decides what happens to a request with an idempotency key, from the state of that ONE key. Pure: time,
+// owners and outcomes come in; results go out, each with the record that must be durable first.
 //
-//     absent --arrives--> in flight --answered--> done
-//                             |  \----never left------------------> absent; a re-execution: unknown
-//                             |------cut, lease passed, restart---> unknown --answered by the same owner--> done
-//                                                                      \--arrives, kReexecute--> in flight (next
-//                                                                                                generation)
-//     any but in flight --window over, or an operator forgets it--> absent
+//   absent --arrives--> in flight --completed--> done
+//                         |  \--never sent-----------------------> absent; a re-execution: unknown
+//                         |-----aborted, lease passed, restart---> unknown
+//   unknown --completed by the same owner--> done
+//   unknown --arrives, kReexecute----------> in flight (next generation)
+//   any but in flight --window over, or an operator forgets it--> absent
 //
-// An owner is the exchange that was told to forward; its lease says from when on another may be told to take over, the
-// generation says whether one has been. So an answer that comes after the lease is still recorded if nobody took over
-// (the outcome is known after all), and one of a former owner changes nothing. Generations grow with each claim
-// of any key, so that none is used again while an owner of it may be left, also not after a key was forgotten.
+// An owner is the exchange that got Forward. Its lease says when another request may take over, and the
+// generation says whether one has. So a response after the lease is still recorded if no request took over,
+// and a former owner's response changes nothing. Generations grow with each claim of any key, so none is
+// reused while its owner may exist, even after a key was forgotten.
 //
-// The window is counted from the claim and does not move with the answer: "remembered for `window` after the first
-// request". If the lease is longer, the window is as long as the lease: a key never expires in flight.
+// The window counts from the claim and does not move with the response: "remembered for `window` after the
+// first request". A longer lease extends the window, so a key never expires in flight.
 //
 // A key belongs to its sender's credentials, which may change between a request and its retry. So a key also
 // holds its operation (operation_digest()), and no other key is claimed for an operation that is held. The
-// key lets go of the operation when it becomes absent, or when its stored response is a rejection.
+// key releases the operation when it becomes absent, or when its stored response is a rejection.
 //
 // Invariants
 //   * At most one owner can record: the one whose token and generation the key holds.
-//   * kForward is answered for an absent or expired key, or, with OnUnknown::kReexecute, for an unknown one; for
-//     nothing else. A caller that makes each claim durable first forwards a key at most once in its window.
-//   * Another fingerprint or another operation is a mismatch in every state.
-//   * A verdict depends on `now` only through lease_end, expires and wait_timeout: it does not matter whether somebody
-//     called lapse() in time.
+//   * Only an absent or expired key yields Forward, or an unknown key with OnUnknown::kReexecute. A caller
+//     that makes each claim durable first forwards a key at most once in its window.
+//   * A different fingerprint or operation is a mismatch in every state.
+//   * A result depends on `now` only through lease_end, expires and wait_timeout. It does not matter whether
+//     lapse() was called in time.
 #pragma once
 
 #include <cstdint>
@@ -49,7 +49,7 @@ enum class OnStoreError : std::uint8_t { kReject, kForward };
 
 struct IdempotencyPolicy {
     Duration window = std::chrono::hours(24);
-    // Longer than the route's whole exchange may take, so that it passes only if the owner is lost.
+    // The lease is longer than the route's longest exchange, so that it expires only if the owner is lost.
     Duration lease = std::chrono::seconds(30);
     InFlightPolicy in_flight = InFlightPolicy::kWait;
     Duration wait_timeout = std::chrono::seconds(10);
@@ -59,7 +59,7 @@ struct IdempotencyPolicy {
 // The key
 // ---------------------------------------------------------------------------------------------------------
 
-// Names one exchange. Unique among those alive in all processes on the store; drawn at random.
+// Identifies one exchange. A token is random, and unique among the live exchanges of all processes.
 struct OwnerToken {
     std::uint64_t value = 0;
     friend auto operator<=>(const OwnerToken&, const OwnerToken&) = default;
@@ -74,35 +74,36 @@ struct Owner {
     friend bool operator==(const Owner&, const Owner&) = default;
 };
 
-// An answer to be given again. Immutable, so that it can be handed to any thread.
+// A response to replay. It is immutable, so that any thread may read it.
 struct StoredResponse {
-    std::string headers;  // in the shell's own form
+    std::string headers;  // in the shell's own format
     std::string body;
     friend bool operator==(const StoredResponse&, const StoredResponse&) = default;
 };
 
 enum class KeyPhase : std::uint8_t { kAbsent, kInFlight, kDone, kUnknown };
-enum class UnknownWhy : std::uint8_t { kCut, kLeasePassed, kRestart };  // stored: the values stay
+// These values are stored, and must not be renumbered.
+enum class UnknownReason : std::uint8_t { kAborted, kLeasePassed, kRestart };
 
 struct KeyState {
     KeyPhase phase = KeyPhase::kAbsent;  // when absent, nothing else counts
-    UnknownWhy why{};                    // unknown, or reexecution: what it was
-    bool reexecution = false;            // in flight: the key was unknown before
-    bool rejected = false;               // done: see Answer
+    UnknownReason why{};                 // if unknown, or a reexecution
+    bool reexecution = false;            // in flight, previously unknown
+    bool rejected = false;               // done: see Completion
     std::uint16_t status = 0;            // done
     Digest fingerprint;
-    std::optional<Digest> operation;  // none: stored by an earlier version
+    std::optional<Digest> operation;  // unset in earlier versions' records
     Owner owner;
     Instant claimed{};
     Instant lease_end{};  // in flight
     Instant expires{};    // never before lease_end
-    // Done; null if it cannot be given again.
+    // Only a done key has a response. Null means that the response cannot be replayed.
     std::shared_ptr<const StoredResponse> response;
 
     bool holds_operation() const { return phase != KeyPhase::kAbsent && operation && !rejected; }
     bool expired(Instant now) const { return now >= expires; }
     bool lease_passed(Instant now) const { return phase == KeyPhase::kInFlight && now >= lease_end; }
-    // When lapse() or the end of the window is due. Not for an absent key.
+    // Returns when lapse() or the end of the window is due. The key must not be absent.
     Instant due() const { return phase == KeyPhase::kInFlight ? lease_end : expires; }
 };
 
@@ -111,123 +112,128 @@ struct KeyState {
 
 struct Arrival {
     RequestDigests request;
-    OwnerToken token;   // who will own the key if this request is forwarded
-    Instant arrived{};  // when it came; when it waited and asks again, still that
+    OwnerToken token;   // the owner, if forwarded
+    Instant arrived{};  // first arrival, even after waiting
     Instant now{};
 };
 
-// Send it, then report exactly one of answered(), released(), cut(). Its own exchange may repeat and hedge it. No byte
-// leaves at or after lease_end: by then another may have been told the same (released() instead, if none left before).
+// Send the request, then report exactly one of completed(), released() and aborted(). The exchange may retry
+// and hedge. Send no byte at or after lease_end, when another request may own the key; report released() if
+// no byte was sent before.
 struct Forward {
     Owner owner;
     Instant lease_end{};
-    bool reexecution = false;  // an earlier one may have taken effect
+    // An earlier execution may have taken effect.
+    bool reexecution = false;
 };
-// Give the recorded answer.
+// Replay the recorded response.
 struct Replay {
     std::uint16_t status = 0;
     std::shared_ptr<const StoredResponse> response;  // not null
 };
-// Park it; ask again with the same `arrived` when the key changes, at the latest at `until`.
+// Park the request. Call arrive() again with the same `arrived` when the key changes, or at `until`.
 struct Wait {
     Instant until{};
 };
-enum class ConflictWhy : std::uint8_t {
-    kInFlight,           // the first one is not answered yet, and the policy says not to wait
-    kWaitedTooLong,      // … and wait_timeout is over
-    kDoneNotReplayable,  // done, but its answer was not kept
+enum class ConflictReason : std::uint8_t {
+    kInFlight,           // the policy forbids waiting
+    kWaitedTooLong,      // wait_timeout has expired
+    kDoneNotReplayable,  // the response was not stored
 };
 struct Conflict {  // 409
-    ConflictWhy why{};
-    std::uint16_t status = 0;  // kDoneNotReplayable: of the answer
+    ConflictReason why{};
+    std::uint16_t status = 0;  // kDoneNotReplayable: the response's status
 };
 struct Mismatch {};      // 422
-struct OutcomeUnknown {  // 409: it may have taken effect or not
-    UnknownWhy why{};
+struct OutcomeUnknown {  // 409: may have taken effect
+    UnknownReason why{};
     Instant until{};          // the end of its window
     bool former_key = false;  // stored under KeyNames::former_key
 };
 // 409: another key holds the operation. The request was sent before, by another caller or to another host.
 struct OtherCredentials {};
-// The store has no place for a new key. As with StoreFailed, the policy says whether it then goes unprotected.
+// The store has no room for a new key. As with StoreFailed, the policy may forward the request unprotected.
 struct StoreFull {
-    Instant room_at{};  // when the next key expires; not before `now`
+    Instant room_at{};  // next expiry, at least `now`
 };
 struct StoreFailed {};  // 503
-struct Unprotected {};  // forward it as if it had no key: not recorded, not safe to repeat
+// Forward the request as if it had no key: it is neither recorded nor retryable.
+struct Unprotected {};
 
-using Verdict = std::variant<Forward, Replay, Wait, Conflict, Mismatch, OutcomeUnknown, OtherCredentials,
-                             StoreFull, StoreFailed, Unprotected>;
+using ClaimResult = std::variant<Forward, Replay, Wait, Conflict, Mismatch, OutcomeUnknown, OtherCredentials,
+                                 StoreFull, StoreFailed, Unprotected>;
 
 // The record to write. Nothing that follows from the step may leave the process before it is durable.
 enum class Write : std::uint8_t {
     kNothing,
     kState,      // the key's new state
-    kReleased,   // that this generation is void
-    kForgotten,  // that the key is
+    kReleased,   // this generation is void
+    kForgotten,  // the key is void
 };
 
 struct ArrivalStep {
     Write write = Write::kNothing;  // kState with Forward, else kNothing
-    Verdict verdict;
+    ClaimResult result;
 };
 
-// Whether arrive() would answer Forward.
+// True if arrive() would return Forward.
 bool would_forward(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy);
 
-// `next`: above every generation that any key had before.
+// `next` must be above every generation that any key had before.
 ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy, Generation next);
 
-// The verdict for a request that its own key would forward, while the key `holder` holds its operation.
-// A holder in flight may still be released or rejected, so the request waits like any other copy.
-Verdict verdict_beside(const KeyState& holder, const Arrival& arrival, const IdempotencyPolicy& policy);
+// Returns the result for a request that its own key would forward, while the key `holder` holds its
+// operation. A holder in flight may still be released or rejected, so the request waits like any duplicate.
+ClaimResult result_for_held_operation(const KeyState& holder, const Arrival& arrival,
+                                      const IdempotencyPolicy& policy);
 
-// When the store could not be asked, or did not make the claim durable. Never for a request that was forwarded.
-Verdict verdict_without_store(OnStoreError policy);
+// Returns the result when the store is unreachable or the claim is not durable. The request must be unsent.
+ClaimResult result_without_store(OnStoreError policy);
 
 // The owner reports
 // ---------------------------------------------------------------------------------------------------------
 
 enum class Settled : std::uint8_t {
-    kRecorded,               // pass the answer on when this is durable
-    kRecordedWithoutAnswer,  // … duplicates get Conflict
-    kReleased,               // pass the answer or error on; the next duplicate runs
-    kUnknown,                // pass the error on
-    kTooLate,                // another took over, or the key is gone: nothing changed. Pass on what there is
+    kRecorded,                 // send the response once durable
+    kRecordedWithoutResponse,  // likewise; duplicates get Conflict
+    kReleased,                 // respond; the next duplicate executes
+    kUnknown,                  // send the error
+    // Another owner took over, or the key is gone. Nothing changed; send the response or error anyway.
+    kTooLate,
 };
 
 struct OwnerStep {
     Write write = Write::kNothing;
     Settled settled = Settled::kTooLate;
-    bool wake = false;  // requests that wait for this key ask again
+    bool wake = false;  // the key's waiters must retry
 };
 
-struct Answer {
+struct Completion {
     std::uint16_t status = 0;
-    // Whole; null if it is above max_response.
+    // The complete response, or null if it is above max_response.
     std::shared_ptr<const StoredResponse> response;
     // The application rejected the request, and no attempt took effect. The response binds only its own key.
     bool rejected = false;
 };
 
-// A whole final answer came.
-OwnerStep answered(KeyState& key, const Owner& owner, Answer answer, Instant now);
-// The request was not executed: no byte of it left, or the route's not_executed lists its status.
+// A complete final response arrived.
+OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, Instant now);
+// The request was not executed: no byte was sent, or the route's not_executed lists its status.
 OwnerStep released(KeyState& key, const Owner& owner, Instant now);
-// It left, and no whole answer came.
-OwnerStep cut(KeyState& key, const Owner& owner, Instant now);
+// The request was sent, and no complete response arrived.
+OwnerStep aborted(KeyState& key, const Owner& owner, Instant now);
 
-// Time passes, operators decide
+// Expiry and operator actions
 // ---------------------------------------------------------------------------------------------------------
 
-// In flight with its lease passed: becomes unknown, and true (wake those who wait). Nothing is written: an in-flight
-// record is read as unknown anyway.
+// Makes a key with an expired lease unknown, and returns true; the caller then wakes the waiters. Nothing is
+// written, since an in-flight record is read as unknown anyway.
 bool lapse(KeyState& key, Instant now);
 
 enum class Forgotten : std::uint8_t {
     kForgotten,
     kAbsent,
-    kInFlight,  // refused: somebody is executing it. Possible once its lease has passed
+    kInFlight,  // refused until its lease expires
 };
 Forgotten forget(KeyState& key, Instant now);
 

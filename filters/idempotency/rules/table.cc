@@ -7,14 +7,14 @@
 
 namespace outrider::idempotency {
 
-// Besides the entry: the map's link, cached hash and bucket, the place in the heap, the allocator's header.
+// Counts the entry, the map's link, cached hash and bucket, the heap slot, and the allocator's header.
 // The index of operations adds a node of four words, and a bucket.
 std::uint64_t IdempotencyTable::key_bytes() {
     return sizeof(Entry) + 3 * sizeof(void*) + sizeof(Entry*) + 2 * sizeof(void*) + 5 * sizeof(void*);
 }
 
-// Besides the bytes: the shared pointer's counts and three allocations' headers.
-std::uint64_t IdempotencyTable::answer_bytes(const StoredResponse& response) {
+// Counts the bytes, the shared pointer's counts and the headers of three allocations.
+std::uint64_t IdempotencyTable::response_bytes(const StoredResponse& response) {
     return sizeof(StoredResponse) + 8 * sizeof(void*) + response.headers.capacity() +
            response.body.capacity();
 }
@@ -25,36 +25,36 @@ IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::
       entries_(limits.keys_expected, DigestHash{secret}),
       holders_(limits.keys_expected, ByOperation{{secret}}) {
     require(limits.bytes_max.value >= key_bytes() + limits.reserve.value,
-            "an idempotency table has room for one key");
+            "an idempotency table must have room for one key");
 }
 
 // Requests and owners
 // ---------------------------------------------------------------------------------------------------------
 
-// No value: the request may claim its key.
-std::optional<ArrivalEffects> IdempotencyTable::judge(Entry* own, const Arrival& arrival,
-                                                      const IdempotencyPolicy& policy) {
+// Returns nullopt if the request may claim its key.
+std::optional<ArrivalEffects> IdempotencyTable::evaluate(Entry* own, const Arrival& arrival,
+                                                         const IdempotencyPolicy& policy) {
     const RequestDigests& request = arrival.request;
     Entry* const known =
         own == nullptr && request.former_key ? lookup_live(*request.former_key, arrival.now) : own;
     if (known != nullptr && !would_forward(known->second.state, arrival, policy)) {
-        Verdict verdict = outrider::idempotency::arrive(known->second.state, arrival, policy, {}).verdict;
-        if (auto* unknown = std::get_if<OutcomeUnknown>(&verdict)) unknown->former_key = known != own;
-        return ArrivalEffects{std::nullopt, std::move(verdict), known->first};
+        ClaimResult result = outrider::idempotency::arrive(known->second.state, arrival, policy, {}).result;
+        if (auto* unknown = std::get_if<OutcomeUnknown>(&result)) unknown->former_key = known != own;
+        return ArrivalEffects{std::nullopt, std::move(result), known->first};
     }
     const auto [first, last] = holders_.equal_range(request.operation);
     const auto holder = std::find_if(first, last, [&](const Entry* entry) {
         return entry != own && !entry->second.state.expired(arrival.now);
     });
     if (holder == last) return std::nullopt;
-    return ArrivalEffects{std::nullopt, verdict_beside((*holder)->second.state, arrival, policy),
+    return ArrivalEffects{std::nullopt, result_for_held_operation((*holder)->second.state, arrival, policy),
                           (*holder)->first};
 }
 
 ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const IdempotencyPolicy& policy) {
     const Digest& key = arrival.request.key;
     Entry* entry = lookup_live(key, arrival.now);
-    if (std::optional<ArrivalEffects> judged = judge(entry, arrival, policy)) return std::move(*judged);
+    if (std::optional<ArrivalEffects> decided = evaluate(entry, arrival, policy)) return std::move(*decided);
     const Generation next{last_generation_.value + 1};
     const std::uint64_t held = entry != nullptr ? key_bytes() + held_bytes(entry->second.state) : 0;
     if (!make_room(key_bytes() + limits_.reserve.value - held, arrival.now)) {
@@ -70,20 +70,21 @@ ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const Idempotenc
     const ArrivalStep step = outrider::idempotency::arrive(entry->second.state, arrival, policy, next);
     reinsert(*entry);
     last_generation_ = next;
-    return {record_of(key, entry->second.state, anchor_), step.verdict};
+    return {record_of(key, entry->second.state, anchor_), step.result};
 }
 
-OwnerEffects IdempotencyTable::answered(const Digest& key, const Owner& owner, Answer answer, Instant now) {
+OwnerEffects IdempotencyTable::completed(const Digest& key, const Owner& owner, Completion completion,
+                                         Instant now) {
     Entry* const entry = lookup(key);
     if (entry == nullptr || entry->second.state.expired(now)) return {};
-    if (answer.response != nullptr) {
-        const std::uint64_t needed = answer_bytes(*answer.response);
+    if (completion.response != nullptr) {
+        const std::uint64_t needed = response_bytes(*completion.response);
         const std::uint64_t held = held_bytes(entry->second.state);
-        if (needed > held && !make_room(needed - held, now)) answer.response.reset();
+        if (needed > held && !make_room(needed - held, now)) completion.response.reset();
     }
     count(*entry, false);
     return settle(*entry, owner,
-                  outrider::idempotency::answered(entry->second.state, owner, std::move(answer), now));
+                  outrider::idempotency::completed(entry->second.state, owner, std::move(completion), now));
 }
 
 OwnerEffects IdempotencyTable::released(const Digest& key, const Owner& owner, Instant now) {
@@ -93,11 +94,11 @@ OwnerEffects IdempotencyTable::released(const Digest& key, const Owner& owner, I
     return settle(*entry, owner, outrider::idempotency::released(entry->second.state, owner, now));
 }
 
-OwnerEffects IdempotencyTable::cut(const Digest& key, const Owner& owner, Instant now) {
+OwnerEffects IdempotencyTable::aborted(const Digest& key, const Owner& owner, Instant now) {
     Entry* const entry = lookup(key);
     if (entry == nullptr) return {};
     count(*entry, false);
-    return settle(*entry, owner, outrider::idempotency::cut(entry->second.state, owner, now));
+    return settle(*entry, owner, outrider::idempotency::aborted(entry->second.state, owner, now));
 }
 
 OwnerEffects IdempotencyTable::settle(Entry& entry, const Owner& owner, OwnerStep step) {
@@ -135,7 +136,7 @@ std::optional<Instant> IdempotencyTable::next_due() const {
     return due_.front()->second.state.due();
 }
 
-// One lease that has passed or one window that is over; false when there is none.
+// Expires one lease or one window. Returns false if none is due.
 bool IdempotencyTable::step_due(Instant now, std::size_t& expired) {
     if (due_.empty() || due_.front()->second.state.due() > now) return false;
     Entry& entry = *due_.front();
@@ -205,10 +206,9 @@ void IdempotencyTable::recover(const Record& record, std::uint64_t position, Ins
     link_newest(*entry, position);
 }
 
-// A list by position: what is located last is always the newest, so nothing is ever searched.
+// The list is ordered by position. The key located last is always the newest, so no search is needed.
 void IdempotencyTable::link_newest(Entry& entry, std::uint64_t position) {
-    require(newest_ == nullptr || position >= newest_->second.position,
-            "keys are located in the log's order");
+    require(newest_ == nullptr || position >= newest_->second.position, "keys must be located in log order");
     unlink(entry);
     Node& node = entry.second;
     node.position = position;
@@ -249,7 +249,7 @@ const KeyState* IdempotencyTable::find(const Digest& key) const {
 
 std::uint64_t IdempotencyTable::held_bytes(const KeyState& state) const {
     if (state.phase == KeyPhase::kInFlight) return limits_.reserve.value;
-    return state.response != nullptr ? answer_bytes(*state.response) : 0;
+    return state.response != nullptr ? response_bytes(*state.response) : 0;
 }
 
 void IdempotencyTable::count(const Entry& entry, bool in) {
@@ -281,7 +281,8 @@ void IdempotencyTable::erase(Entry& entry) {
     bytes_ -= key_bytes();
     unlink(entry);
     due_remove(entry);
-    entries_.erase(Digest(entry.first));  // a copy: the map may read it after the entry is gone
+    // The key is copied, because the map may read it after the entry is gone.
+    entries_.erase(Digest(entry.first));
 }
 
 // The heap

@@ -1,14 +1,14 @@
-// The request waiting list: duplicates that are parked until the first request with their key is settled. Pure: the
-// caller owns the requests and arms one timer for next_deadline(). One per worker; not safe from two threads at once.
+// The request waiting list: duplicates that are parked until the first request with their key is settled.
+// Pure: the caller owns the requests and arms one timer for next_deadline(). Each worker has its own list,
+// which is not thread-safe.
 //
-// A woken request asks again (arrive() with the instant at which it first came) instead of being handed an outcome:
-// then it is judged like any other, after a released or unknown key the first in line may become the next owner, and
-// the others park again behind it in their order.
+// A woken request is not handed an outcome; it calls arrive() again with its original arrival time. So after
+// a released or unknown key the first waiter may become the next owner, and the others park again in order.
 //
 // Invariants
-//   * At most `waiting_max` wait; at the bound park() says no, and the caller answers 409 as with in_flight =
-//     "conflict".
-//   * wake() returns those of a key in the order in which they were parked.
+//   * At most `waiting_max` requests wait. At the bound park() fails, and the caller responds 409 as with
+//     in_flight = "conflict".
+//   * wake() returns a key's waiters in the order in which they were parked.
 //   * Each parked request is returned exactly once, by wake() or time_out(), unless it left.
 #pragma once
 
@@ -25,20 +25,20 @@
 
 namespace outrider::idempotency {
 
-// Never used twice.
+// An id is never reused.
 enum class WaiterId : std::uint64_t {};
 
 class WaitingList {
   public:
     explicit WaitingList(std::size_t waiting_max) : waiting_max_(waiting_max) {}
 
-    // Nothing: full.
+    // Returns nullopt when the list is full.
     std::optional<WaiterId> park(const Digest& key, Instant until);
-    // Its client went away. False: it does not wait (any more).
+    // Removes a waiter whose client has gone. Returns false if the id is not waiting.
     bool leave(WaiterId id);
-    // Those who wait for `key`, first come first; they wait no more.
+    // Removes and returns the waiters for `key`, in arrival order.
     std::vector<WaiterId> wake(const Digest& key);
-    // Those whose time is up, the earliest first; they wait no more.
+    // Removes and returns the waiters that have timed out, earliest first.
     std::vector<WaiterId> time_out(Instant now);
 
     std::optional<Instant> next_deadline() const;

@@ -131,8 +131,8 @@ class ClientConnectionTest : public testing::Test, protected ClientOwner {
     void rebind(Caller& caller, ClientConnection::RequestOptions options = {}) {
         run_.in_event([&] { connection_->bind(caller, options); });
     }
-    // The request is sent, the answer too, and the story is over.
-    std::string answer(std::string_view response) {
+    // Sends the request, delivers this response, and returns the handler's events.
+    std::string respond_with(std::string_view response) {
         send("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
         server().send(response);
         EXPECT_TRUE(until([&] { return caller_.over(); }));
@@ -175,7 +175,7 @@ class ClientConnectionTest : public testing::Test, protected ClientOwner {
 
 const std::string kHi = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi";
 
-// ---- a request as its head and body -------------------------------------------------------------------------------
+// ---- a request as its head and body -----------------------------------------------------------------------
 
 // Sends these bytes on as a proxy does, with one field more.
 void forward(ClientStream& stream, std::string_view request, std::span<const std::string_view> body,
@@ -219,13 +219,13 @@ TEST_F(ClientConnectionTest, ClosesBehindABodyThatAnUpstreamMayTakeForTheNextReq
               "Connection: close\r\n\r\nhi");
 }
 
-// ---- reuse --------------------------------------------------------------------------------------------------------
+// ---- reuse ------------------------------------------------------------------------------------------------
 
-TEST_F(ClientConnectionTest, IsUsedAgainAfterAWholeAnswer) {
+TEST_F(ClientConnectionTest, IsUsedAgainAfterAWholeResponse) {
     open();
     for (int i = 1; i <= 10; ++i) {
         if (i > 1) rebind(caller_);
-        EXPECT_EQ(answer(kHi), i == 1 ? "connected;head 200;end;" : "head 200;end;");
+        EXPECT_EQ(respond_with(kHi), i == 1 ? "connected;head 200;end;" : "head 200;end;");
         EXPECT_EQ(std::exchange(caller_.body, {}), "hi");
         EXPECT_EQ(idle_, i);
         EXPECT_EQ(connection_->reused(), i > 1);
@@ -237,27 +237,28 @@ TEST_F(ClientConnectionTest, IsUsedAgainAfterAWholeAnswer) {
 
 TEST_F(ClientConnectionTest, ReadsChunksAndTrailers) {
     open();
-    EXPECT_EQ(answer("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\nX-T: 1\r\n\r\n"),
-              "connected;head 200;end;");
+    EXPECT_EQ(
+        respond_with("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\nX-T: 1\r\n\r\n"),
+        "connected;head 200;end;");
     EXPECT_EQ(caller_.body, "hi");
     EXPECT_EQ(caller_.trailers, std::vector<std::string>{"X-T=1"});
     EXPECT_EQ(idle_, 1);
 }
 
-TEST_F(ClientConnectionTest, AHeadAnswerThatAnnouncesABodyIsTheLastOne) {
+TEST_F(ClientConnectionTest, AHeadResponseThatAnnouncesABodyIsTheLastOne) {
     open({.head = true});
-    EXPECT_EQ(answer("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n"), "connected;head 200;end;");
+    EXPECT_EQ(respond_with("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n"), "connected;head 200;end;");
     EXPECT_TRUE(until([&] { return closed(); }));  // some upstreams send the body
     EXPECT_EQ(idle_, 0);
 }
 
-TEST_F(ClientConnectionTest, AHeadAnswerWithoutABodyStaysInStep) {
+TEST_F(ClientConnectionTest, AHeadResponseWithoutABodyStaysInStep) {
     open({.head = true});
-    EXPECT_EQ(answer("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"), "connected;head 200;end;");
+    EXPECT_EQ(respond_with("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"), "connected;head 200;end;");
     EXPECT_EQ(idle_, 1);
     rebind(caller_);
     server().take();
-    EXPECT_EQ(answer(kHi), "head 200;end;");
+    EXPECT_EQ(respond_with(kHi), "head 200;end;");
     EXPECT_EQ(caller_.body, "hi");
 }
 
@@ -266,7 +267,7 @@ TEST_F(ClientConnectionTest, IsClosedWhenTheUpstreamDoesNotKeepIt) {
                                        "HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nhi"}) {
         caller_ = {};
         open();
-        EXPECT_EQ(answer(response), "connected;head 200;end;");
+        EXPECT_EQ(respond_with(response), "connected;head 200;end;");
         EXPECT_TRUE(until([&] { return closed(); }));
         EXPECT_EQ(idle_, 0);
     }
@@ -274,21 +275,21 @@ TEST_F(ClientConnectionTest, IsClosedWhenTheUpstreamDoesNotKeepIt) {
 
 TEST_F(ClientConnectionTest, BytesLeftOverCloseTheConnection) {
     open();
-    EXPECT_EQ(answer(kHi + "HTTP/1.1 200 OK\r\n"), "connected;head 200;end;");
+    EXPECT_EQ(respond_with(kHi + "HTTP/1.1 200 OK\r\n"), "connected;head 200;end;");
     EXPECT_TRUE(until([&] { return closed(); }));
     EXPECT_EQ(idle_, 0);
 }
 
-TEST_F(ClientConnectionTest, BytesThatNobodyAskedForCloseTheConnection) {
+TEST_F(ClientConnectionTest, UnsolicitedBytesCloseTheConnection) {
     open();
-    EXPECT_EQ(answer(kHi), "connected;head 200;end;");
+    EXPECT_EQ(respond_with(kHi), "connected;head 200;end;");
     EXPECT_EQ(idle_, 1);
     server().send(kHi);
     EXPECT_TRUE(until([&] { return closed(); }));
     EXPECT_EQ(caller_.heard, "");
 }
 
-TEST_F(ClientConnectionTest, AnAnswerBeforeTheRequestsEndIsDeliveredButNotReused) {
+TEST_F(ClientConnectionTest, AResponseBeforeTheRequestsEndIsDeliveredButNotReused) {
     open();
     send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n", false);
     server().send(kHi);
@@ -301,14 +302,14 @@ TEST_F(ClientConnectionTest, AnAnswerBeforeTheRequestsEndIsDeliveredButNotReused
 TEST_F(ClientConnectionTest, AnIdleConnectionClosesAfterItsTimeout) {
     idle_timeout_ = 30ms;
     open();
-    EXPECT_EQ(answer(kHi), "connected;head 200;end;");
+    EXPECT_EQ(respond_with(kHi), "connected;head 200;end;");
     EXPECT_TRUE(until([&] { return closed(); }));
     EXPECT_EQ(idle_, 1);
 }
 
-// ---- ends ---------------------------------------------------------------------------------------------------------
+// ---- ends -------------------------------------------------------------------------------------------------
 
-TEST_F(ClientConnectionTest, AnEndInsteadOfAnAnswerIsAReset) {
+TEST_F(ClientConnectionTest, AnEndInsteadOfAResponseIsAReset) {
     open();
     send("GET / HTTP/1.1\r\n\r\n");
     server().half_close();
@@ -328,7 +329,7 @@ TEST_F(ClientConnectionTest, AnEndBeforeTheRequestSaysThatNothingWasSent) {
 
 TEST_F(ClientConnectionTest, AnEndOfAReusedConnectionSaysSo) {
     open();
-    EXPECT_EQ(answer(kHi), "connected;head 200;end;");
+    EXPECT_EQ(respond_with(kHi), "connected;head 200;end;");
     rebind(caller_);
     server().half_close();
     ASSERT_TRUE(until([&] { return closed(); }));
@@ -336,7 +337,7 @@ TEST_F(ClientConnectionTest, AnEndOfAReusedConnectionSaysSo) {
     EXPECT_TRUE(caller_.failure.reused);
 }
 
-TEST_F(ClientConnectionTest, AnEndOrAResetWithinAnAnswerIsIncomplete) {
+TEST_F(ClientConnectionTest, AnEndOrAResetWithinAResponseIsIncomplete) {
     for (const bool reset : {false, true}) {
         for (const std::string part : {"HTTP/1.1 200 O", "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n",
                                        "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhi",
@@ -384,22 +385,22 @@ TEST_F(ClientConnectionTest, WhatIsNoResponseIsAProtocolError) {
           "HTTP/1.1 200 OK\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n"}) {
         caller_ = {};
         open();
-        const std::string heard = answer(response);
+        const std::string heard = respond_with(response);
         EXPECT_TRUE(heard == "connected;protocol;" || heard == "connected;head 200;protocol;") << heard;
         EXPECT_TRUE(until([&] { return closed(); }));
     }
 }
 
-// ---- 1xx and tunnels ----------------------------------------------------------------------------------------------
+// ---- 1xx and tunnels --------------------------------------------------------------------------------------
 
 TEST_F(ClientConnectionTest, InformationalResponsesAreNeverTheLast) {
     open();
-    EXPECT_EQ(answer("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\n" + kHi),
+    EXPECT_EQ(respond_with("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\n" + kHi),
               "connected;head 100;head 103;head 200;end;");
     EXPECT_EQ(idle_, 1);
     rebind(caller_);
     server().take();
-    EXPECT_EQ(answer(kHi), "head 200;end;");
+    EXPECT_EQ(respond_with(kHi), "head 200;end;");
 }
 
 TEST_F(ClientConnectionTest, AFloodOfInformationalResponsesIsCut) {
@@ -407,21 +408,21 @@ TEST_F(ClientConnectionTest, AFloodOfInformationalResponsesIsCut) {
     std::string flood;
     for (int i = 0; i < 1000; ++i)
         flood += "HTTP/1.1 102 Processing\r\n\r\n";
-    const std::string heard = answer(flood);
+    const std::string heard = respond_with(flood);
     EXPECT_TRUE(heard.ends_with("protocol;"));
     EXPECT_LT(heard.size(), 300u);
     EXPECT_TRUE(until([&] { return closed(); }));
 }
 
-TEST_F(ClientConnectionTest, A101ThatNobodyAskedForIsAProtocolError) {
+TEST_F(ClientConnectionTest, AnUnsolicited101IsAProtocolError) {
     open();
-    EXPECT_EQ(answer("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n"),
+    EXPECT_EQ(respond_with("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n"),
               "connected;protocol;");
 }
 
 TEST_F(ClientConnectionTest, A101WithoutAnUpgradeIsAProtocolError) {
     open({.upgrade_asked = true});
-    EXPECT_EQ(answer("HTTP/1.1 101 Switching Protocols\r\n\r\n"), "connected;protocol;");
+    EXPECT_EQ(respond_with("HTTP/1.1 101 Switching Protocols\r\n\r\n"), "connected;protocol;");
 }
 
 const std::string kSwitch = "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n";
@@ -471,19 +472,19 @@ TEST_F(ClientConnectionTest, AResetTunnelIsIncomplete) {
     EXPECT_EQ(caller_.heard, "connected;head 101;incomplete;");
 }
 
-TEST_F(ClientConnectionTest, AnUpgradeThatIsRefusedIsAnOrdinaryAnswer) {
+TEST_F(ClientConnectionTest, AnUpgradeThatIsRefusedIsAnOrdinaryResponse) {
     open({.upgrade_asked = true});
-    EXPECT_EQ(answer(kHi), "connected;head 200;end;");
+    EXPECT_EQ(respond_with(kHi), "connected;head 200;end;");
     EXPECT_EQ(idle_, 1);
 }
 
-// ---- connecting ---------------------------------------------------------------------------------------------------
+// ---- connecting -------------------------------------------------------------------------------------------
 
 TEST_F(ClientConnectionTest, ARefusedConnectionSaysSo) {
     const int other = listen_on_loopback();
-    const uv::SocketAddress nobody = uv::local_address(other);
+    const uv::SocketAddress closed_port = uv::local_address(other);
     ::close(other);
-    start(nobody);
+    start(closed_port);
     EXPECT_TRUE(until([&] { return closed(); }));
     EXPECT_EQ(caller_.heard, "refused;");
     EXPECT_FALSE(caller_.failure.request_sent);
@@ -496,7 +497,7 @@ TEST_F(ClientConnectionTest, AnAddressThatCannotBeConnectedToIsRefusedFromTheLoo
     run_.in_event([&] {
         connection_->bind(caller_, {});
         connection_->open(*uv::SocketAddress::parse("255.255.255.255", 9), 10s);
-        EXPECT_EQ(caller_.heard, "") << "nobody is called back from within open()";
+        EXPECT_EQ(caller_.heard, "") << "open() never calls back";
     });
     EXPECT_TRUE(until([&] { return closed(); }));
     EXPECT_EQ(caller_.heard, "refused;");
@@ -531,7 +532,7 @@ TEST_F(ClientConnectionTest, AnAbandonedConnectIsQuiet) {
     EXPECT_TRUE(caller_.heard.empty() || caller_.heard == "connected;");
 }
 
-// ---- time and back-pressure ---------------------------------------------------------------------------------------
+// ---- time and back-pressure -------------------------------------------------------------------------------
 
 TEST_F(ClientConnectionTest, ASilentUpstreamTimesOut) {
     open({.read_timeout = 50ms});
@@ -589,7 +590,7 @@ TEST_F(ClientConnectionTest, TheReadTimeoutDoesNotCountWhilePaused) {
     EXPECT_EQ(caller_.heard, "connected;head 200;read timeout;");
 }
 
-TEST_F(ClientConnectionTest, APausedAnswerHoldsTheUpstreamBack) {
+TEST_F(ClientConnectionTest, APausedResponseHoldsTheUpstreamBack) {
     constexpr std::size_t kBig = 8 * 1024 * 1024;
     open({}, 64 * 1024);
     send("GET / HTTP/1.1\r\n\r\n");
@@ -609,7 +610,7 @@ TEST_F(ClientConnectionTest, APausedAnswerHoldsTheUpstreamBack) {
 TEST_F(ClientConnectionTest, AConnectionPausedAtItsEndStillHearsOfTheUpstreamsClose) {
     open();
     caller_.at_body = [&] { connection_->pause_response(); };
-    EXPECT_EQ(answer(kHi), "connected;head 200;end;");
+    EXPECT_EQ(respond_with(kHi), "connected;head 200;end;");
     EXPECT_EQ(idle_, 1);
     server().half_close();
     EXPECT_TRUE(until([&] { return closed(); }));
@@ -629,7 +630,7 @@ TEST_F(ClientConnectionTest, ABlockedRequestIsToldAndDrains) {
     EXPECT_EQ(connection_->queued(), 0u);
 }
 
-TEST_F(ClientConnectionTest, AnAnswerWhileTheRequestIsStillQueuedIsNotReused) {
+TEST_F(ClientConnectionTest, AResponseWhileTheRequestIsStillQueuedIsNotReused) {
     open({}, 16 * 1024);
     server().stop_reading();
     run_.in_event([&] {
@@ -642,7 +643,7 @@ TEST_F(ClientConnectionTest, AnAnswerWhileTheRequestIsStillQueuedIsNotReused) {
     EXPECT_EQ(idle_, 0);
 }
 
-// ---- a caller that goes away --------------------------------------------------------------------------------------
+// ---- a caller that goes away ------------------------------------------------------------------------------
 
 TEST_F(ClientConnectionTest, AbandonIsSafeFromEveryCallback) {
     const auto abandon = [&] { connection_->abandon(); };
@@ -690,9 +691,9 @@ TEST_F(ClientConnectionTest, AbandonIsSafeFromTheCallbacksOfATunnel) {
     }
 }
 
-// ---- fragmentation ------------------------------------------------------------------------------------------------
+// ---- fragmentation ----------------------------------------------------------------------------------------
 
-TEST_F(ClientConnectionTest, FragmentsNeverChangeTheAnswer) {
+TEST_F(ClientConnectionTest, FragmentsNeverChangeTheResponse) {
     const std::string response =
         "HTTP/1.1 103 Early Hints\r\nLink: </x>\r\n\r\n"
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n1;e=1\r\n!\r\n0\r\nX-T: "

@@ -263,7 +263,7 @@ INSTANTIATE_TEST_SUITE_P(
         Bad{"chunk_end_lf", request_with("Transfer-Encoding: chunked\r\n", "0\r\n\n"), "400"}),
     [](const testing::TestParamInfo<Bad>& bad) { return bad.param.name; });
 
-TEST(Http1Request, LimitsHaveTheirOwnAnswers) {
+TEST(Http1Request, LimitsHaveTheirOwnStatuses) {
     Feed feed;
     feed.limits.head_bytes_max = 4096;
     feed.limits.target_bytes_max = 1024;
@@ -353,7 +353,8 @@ TEST(Http1Request, ConnectionNamesEveryLineOfAFieldOnce) {
     EXPECT_EQ(seen.fields, (decltype(seen.fields){{"Host", "a"}, {"X-A", "1"}, {"X-BB", "4"}}));
 }
 
-// With the largest limits. Each option looked for among all fields took half a second; the bound leaves room for a busy machine.
+// With the largest limits, searching all fields for each option took half a second. The bound leaves room for
+// a busy machine.
 TEST(Http1RequestAtScale, OptionsOfConnectionTakeNoTime) {
     std::string head = "GET / HTTP/1.1\r\nHost: a\r\n";
     for (int i = 0; i < 990; ++i)

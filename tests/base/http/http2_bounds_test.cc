@@ -1,4 +1,5 @@
-// The pure bounds of an HTTP/2 connection, with explicit time. integration/proxy/test_http2_bounds.py attacks the real one.
+// Tests the pure limits of an HTTP/2 connection with explicit time. integration/proxy/test_http2_bounds.py
+// attacks a real connection.
 #include <gtest/gtest.h>
 
 #include "base/http2/bounds.h"
@@ -11,22 +12,22 @@ using namespace std::string_view_literals;
 
 constexpr Instant kStart{1h};
 
-FrameWatch behind_preface() {
-    FrameWatch watch;
+FrameMonitor behind_preface() {
+    FrameMonitor watch;
     watch.read(std::string(24, 'P'), kStart);
     return watch;
 }
 
 // How many empty frames a copy of the watch lets pass.
-int frames_allowed(FrameWatch watch, Instant now) {
+int frames_allowed(FrameMonitor watch, Instant now) {
     for (int count = 0;; ++count) {
         watch.read(std::string(9, '\0'), now);
         if (!watch.within_budget(0)) return count;
     }
 }
 
-TEST(FrameWatch, AllowsAThousandThen33ASecondAndTenForEachUsefulFrame) {
-    FrameWatch watch = behind_preface();
+TEST(FrameMonitor, AllowsAThousandThen33ASecondAndTenForEachUsefulFrame) {
+    FrameMonitor watch = behind_preface();
     EXPECT_EQ(frames_allowed(watch, kStart), 1000);
     watch.read(std::string(9 * 1000, '\0'), kStart);
     EXPECT_EQ(frames_allowed(watch, kStart + 1s), 33);
@@ -37,8 +38,8 @@ TEST(FrameWatch, AllowsAThousandThen33ASecondAndTenForEachUsefulFrame) {
     EXPECT_EQ(frames_allowed(watch, kStart), 100'000);
 }
 
-TEST(FrameWatch, AHeadLastsUntilItsLastByte) {
-    FrameWatch watch = behind_preface();
+TEST(FrameMonitor, AHeadLastsUntilItsLastByte) {
+    FrameMonitor watch = behind_preface();
     watch.read("\0\0\1\1\0\0\0\0\1x"sv, kStart);
     for (const char byte : "\0\0\2\x09\4\0\0\0\1xy"sv) {
         EXPECT_EQ(watch.head_began(), kStart);
@@ -57,22 +58,22 @@ TEST(EarlyResets, ForgetsAllButTheLastThousandStreams) {
     EXPECT_FALSE(resets.tolerates(2999));
 }
 
-TEST(Pace, MeasuresTheRateAfterAGraceThatARestRenews) {
-    const Pace::Rule rule{30s, 5s, 100};
-    Pace pace;
-    EXPECT_EQ(pace.judge(kStart, 0, rule), kStart + 5s);
-    EXPECT_EQ(pace.judge(kStart + 5s, 500, rule), kStart + 8s);
-    EXPECT_FALSE(pace.judge(kStart + 8s, 799, rule));
-    pace.rest();
-    EXPECT_EQ(pace.judge(kStart + 60s, 799, rule), kStart + 65s);
+TEST(RateMonitor, MeasuresTheRateAfterAGraceThatARestRenews) {
+    const RateMonitor::Rule rule{30s, 5s, 100};
+    RateMonitor monitor;
+    EXPECT_EQ(monitor.check(kStart, 0, rule), kStart + 5s);
+    EXPECT_EQ(monitor.check(kStart + 5s, 500, rule), kStart + 8s);
+    EXPECT_FALSE(monitor.check(kStart + 8s, 799, rule));
+    monitor.suspend();
+    EXPECT_EQ(monitor.check(kStart + 60s, 799, rule), kStart + 65s);
 }
 
-TEST(Pace, SilenceCountsFromTheLastProgress) {
-    const Pace::Rule rule{2s, 5s, 0};
-    Pace pace;
-    pace.judge(kStart, 0, rule);
-    EXPECT_EQ(pace.judge(kStart + 1s, 1, rule), kStart + 3s);
-    EXPECT_FALSE(pace.judge(kStart + 3s, 1, rule));
+TEST(RateMonitor, SilenceCountsFromTheLastProgress) {
+    const RateMonitor::Rule rule{2s, 5s, 0};
+    RateMonitor monitor;
+    monitor.check(kStart, 0, rule);
+    EXPECT_EQ(monitor.check(kStart + 1s, 1, rule), kStart + 3s);
+    EXPECT_FALSE(monitor.check(kStart + 3s, 1, rule));
 }
 
 }  // namespace

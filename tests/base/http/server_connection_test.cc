@@ -9,7 +9,7 @@
 namespace outrider::http::test::server_connection_test {
 namespace {
 
-// A script that leaves the answer to the test.
+// A script that leaves the response to the test.
 const Hook kWait = [](ScriptedExchange&) {};
 
 // A message whose last bytes never come.
@@ -19,7 +19,7 @@ std::string cut(const std::string& message) {
 
 class ServerConnectionTest : public ServerFixture {};
 
-// ---- sequences ----------------------------------------------------------------------------------------------------
+// ---- sequences --------------------------------------------------------------------------------------------
 
 TEST_F(ServerConnectionTest, KeepsAliveOverManyRequests) {
     connect();
@@ -65,8 +65,8 @@ TEST_F(ServerConnectionTest, WritesChunksAndTrailersWhenTheLengthIsUnknown) {
 }
 
 TEST_F(ServerConnectionTest, InformationalResponsesComeBeforeTheFinalOne) {
-    scripts_["/i"].request = [](ScriptedExchange& e) { e.client.ask_for_body(); };
-    scripts_["/i"].end = [](ScriptedExchange& e) { e.answer(200, e.story.body); };
+    scripts_["/i"].request = [](ScriptedExchange& e) { e.client.send_continue(); };
+    scripts_["/i"].end = [](ScriptedExchange& e) { e.respond(200, e.story.body); };
     connect();
     client().send("PUT /i HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n");
     ASSERT_TRUE(until([&] { return client().got("\r\n\r\n"); }));
@@ -75,8 +75,8 @@ TEST_F(ServerConnectionTest, InformationalResponsesComeBeforeTheFinalOne) {
 }
 
 TEST_F(ServerConnectionTest, ResponsesToHeadAndBodilessStatusesHaveNoBody) {
-    scripts_["/204"].request = [](ScriptedExchange& e) { e.answer(204, "no"); };
-    scripts_["/304"].request = [](ScriptedExchange& e) { e.answer(304, "no"); };
+    scripts_["/204"].request = [](ScriptedExchange& e) { e.respond(204, "no"); };
+    scripts_["/304"].request = [](ScriptedExchange& e) { e.respond(304, "no"); };
     scripts_["/unknown"].request = [](ScriptedExchange& e) {
         e.begin(200, Framing::kChunked);
         e.piece("no");
@@ -96,14 +96,14 @@ TEST_F(ServerConnectionTest, ResponsesToHeadAndBodilessStatusesHaveNoBody) {
               expected);
 }
 
-TEST_F(ServerConnectionTest, ConnectionCloseIsAnsweredAndEndsTheConnection) {
+TEST_F(ServerConnectionTest, ConnectionCloseGetsAResponseAndEndsTheConnection) {
     connect();
     EXPECT_EQ(all_until_close(get("/a", "Connection: close\r\n") + get("/never")), closing("GET /a"));
     expect_closes();
     EXPECT_FALSE(has_story("/never") && story("/never").requests != 0);
 }
 
-// ---- HTTP/1.0 -----------------------------------------------------------------------------------------------------
+// ---- HTTP/1.0 ---------------------------------------------------------------------------------------------
 
 TEST_F(ServerConnectionTest, ClosesForA10ClientThatDoesNotAsk) {
     connect();
@@ -141,22 +141,22 @@ TEST_F(ServerConnectionTest, ACutBodyOfUnknownLengthIsResetSoThatItDoesNotLookWh
     connect();
     client().send("GET /u HTTP/1.0\r\n\r\n");
     ASSERT_TRUE(until([&] { return client().got("until"); }));
-    run_.in_event([&] { live("/u")->client.cut(); });
+    run_.in_event([&] { live("/u")->client.abort(); });
     EXPECT_TRUE(until([&] { return client().over() && closed(); }));
     EXPECT_TRUE(client().was_reset());
 }
 
-TEST_F(ServerConnectionTest, NothingIsSentOfAnAnswerThatIsCutBehindAnother) {
+TEST_F(ServerConnectionTest, NothingIsSentOfAResponseThatIsCutBehindAnother) {
     scripts_["/slow"].request = kWait;
     scripts_["/u"].request = [](ScriptedExchange& e) {
         e.begin(200, Framing::kChunked);
         e.piece("until");
-        e.client.cut();
+        e.client.abort();
     };
     connect();
     client().send(get("/slow") + "GET /u HTTP/1.0\r\n\r\n");
     ASSERT_TRUE(wait_for("/u"));
-    answer("/slow", "a");
+    respond("/slow", "a");
     EXPECT_EQ(all_until_close(""), ok("a"));
     expect_closes();
 }
@@ -179,7 +179,7 @@ TEST_F(ServerConnectionTest, ACutChunkedBodyHasNoLastChunk) {
     scripts_["/c"].request = [](ScriptedExchange& e) {
         e.begin(200, Framing::kChunked);
         e.piece("cut");
-        e.client.cut();
+        e.client.abort();
     };
     connect();
     EXPECT_EQ(all_until_close(get("/c") + get("/never")),
@@ -188,20 +188,20 @@ TEST_F(ServerConnectionTest, ACutChunkedBodyHasNoLastChunk) {
     EXPECT_FALSE(has_story("/never"));
 }
 
-// ---- pipelining ---------------------------------------------------------------------------------------------------
+// ---- pipelining -------------------------------------------------------------------------------------------
 
-TEST_F(ServerConnectionTest, SafeRequestsRunTogetherAndAreAnsweredInOrder) {
+TEST_F(ServerConnectionTest, SafeRequestsRunTogetherAndCompleteInOrder) {
     scripts_["/slow"].request = kWait;
     scripts_["/b"].request = kWait;
     connect();
     client().send(get("/slow") + get("/b") + get("/c"));
     ASSERT_TRUE(wait_for("/c"));
-    answer("/b", "b");
+    respond("/b", "b");
     settle();
-    EXPECT_EQ(client().received(), "") << "held until the first is answered";
+    EXPECT_EQ(client().received(), "") << "held until the first has its response";
     EXPECT_EQ(connection().in_flight(), 3u);
     const std::string expected = ok("a") + ok("b") + ok("GET /c");
-    answer("/slow", "a");
+    respond("/slow", "a");
     ASSERT_TRUE(until([&] { return client().received().size() >= expected.size(); }));
     EXPECT_EQ(client().take(), expected);
     EXPECT_TRUE(connection().idle());
@@ -216,12 +216,12 @@ TEST_F(ServerConnectionTest, UnsafeRequestsWaitForWhatIsBeforeThem) {
     settle();
     EXPECT_EQ(connection().in_flight(), 2u);
     EXPECT_FALSE(has_story("/p")) << "not begun";
-    answer("/slow", "a");
+    respond("/slow", "a");
     ASSERT_TRUE(until([&] { return has_story("/p") && story("/p").ends == 1; }));
     EXPECT_EQ(story("/p").body, "hello");
     settle();
     EXPECT_FALSE(has_story("/last")) << "nothing runs beside a request that is not safe";
-    answer("/p", "p");
+    respond("/p", "p");
     const std::string expected = ok("a") + ok("p") + ok("GET /last");
     ASSERT_TRUE(until([&] { return client().received().size() >= expected.size(); }));
     EXPECT_EQ(client().take(), expected);
@@ -245,7 +245,7 @@ TEST_F(ServerConnectionTest, NoMoreThanPipelinedMaxAreTakenAtOnce) {
         settle();
         EXPECT_LE(connection().in_flight(), 3u);
         EXPECT_EQ(has_story("/" + std::to_string(i + 3)), false);
-        answer(target, target);
+        respond(target, target);
     }
     ASSERT_TRUE(until([&] { return client().received().size() >= expected.size(); }));
     EXPECT_EQ(client().take(), expected);
@@ -265,7 +265,7 @@ TEST_F(ServerConnectionTest, ARequestKeepsTheLimitsThatItBeganWith) {
     ASSERT_TRUE(until([&] { return client().received().find("413") != std::string::npos; }));
 }
 
-TEST_F(ServerConnectionTest, EachAnswerThatIsTakenAllowsOneMoreRequestAtATime) {
+TEST_F(ServerConnectionTest, EachResponseThatIsTakenAllowsOneMoreRequestAtATime) {
     limits_.pipelined_first = 1;
     limits_.pipelined_max = 3;
     connect();
@@ -282,11 +282,11 @@ TEST_F(ServerConnectionTest, EachAnswerThatIsTakenAllowsOneMoreRequestAtATime) {
         ASSERT_TRUE(wait_for(target));
         settle();
         EXPECT_EQ(connection().in_flight(), expected[i]) << i;
-        answer(target, target);
+        respond(target, target);
     }
 }
 
-TEST_F(ServerConnectionTest, ALaterAnswerIsHeldWithinBounds) {
+TEST_F(ServerConnectionTest, ALaterResponseIsHeldWithinBounds) {
     constexpr std::size_t kBig = 4 * 1024 * 1024;
     scripts_["/slow"].request = kWait;
     scripts_["/big"].request = [](ScriptedExchange& e) { e.stream(Framing::kLength, kBig); };
@@ -295,7 +295,7 @@ TEST_F(ServerConnectionTest, ALaterAnswerIsHeldWithinBounds) {
     ASSERT_TRUE(wait_for("/big"));
     settle();
     EXPECT_LE(produced_, 64u * 1024) << "the producer is told to wait";
-    answer("/slow", "a");
+    respond("/slow", "a");
     const std::string head = "HTTP/1.1 200 OK\r\nContent-Length: " + std::to_string(kBig) + "\r\n\r\n";
     const std::size_t size = ok("a").size() + head.size() + kBig;
     ASSERT_TRUE(until([&] { return client().received().size() >= size; }));
@@ -303,23 +303,23 @@ TEST_F(ServerConnectionTest, ALaterAnswerIsHeldWithinBounds) {
     EXPECT_LE(queued_max_, 256u * 1024);
 }
 
-TEST_F(ServerConnectionTest, AFinishedHeldAnswerLeavesWhenItsTurnComes) {
+TEST_F(ServerConnectionTest, AFinishedHeldResponseLeavesWhenItsTurnComes) {
     scripts_["/slow"].request = kWait;
     const std::string big(3'000'000, 'b');
-    scripts_["/big"].request = [&](ScriptedExchange& e) { e.answer(200, big); };
+    scripts_["/big"].request = [&](ScriptedExchange& e) { e.respond(200, big); };
     connect();
     client().send(get("/slow") + get("/big") + get("/c"));
     ASSERT_TRUE(wait_for("/slow"));
     settle();
-    answer("/slow", "a");
+    respond("/slow", "a");
     const std::string expected = ok("a") + ok(big) + ok("GET /c");
     ASSERT_TRUE(until([&] { return client().received().size() >= expected.size(); }));
     EXPECT_TRUE(client().take() == expected);
 }
 
-TEST_F(ServerConnectionTest, ARequestBehindABlockedAnswerWaits) {
+TEST_F(ServerConnectionTest, ARequestBehindABlockedResponseWaits) {
     const std::string big(2'000'000, 'b');
-    scripts_["/big"].request = [&](ScriptedExchange& e) { e.answer(200, big); };
+    scripts_["/big"].request = [&](ScriptedExchange& e) { e.respond(200, big); };
     scripts_["/stream"].request = [](ScriptedExchange& e) { e.stream(Framing::kChunked, 1'000'000); };
     connect(16 * 1024);
     client().stop_reading();
@@ -333,22 +333,22 @@ TEST_F(ServerConnectionTest, ARequestBehindABlockedAnswerWaits) {
     EXPECT_EQ(produced_, 1'000'000u);
 }
 
-TEST_F(ServerConnectionTest, ARequestBehindAnUnansweredOneThatClosesIsNeverStarted) {
+TEST_F(ServerConnectionTest, ARequestBehindAPendingOneThatClosesIsNeverStarted) {
     scripts_["/slow"].request = kWait;
     connect();
     client().send(get("/slow", "Connection: close\r\n") + get("/b"));
     ASSERT_TRUE(wait_for("/slow"));
     settle();
-    answer("/slow", "a");
+    respond("/slow", "a");
     EXPECT_EQ(all_until_close(""), closing("a"));
     expect_closes();
     EXPECT_EQ(story("/b").requests, 0);
     EXPECT_EQ(story("/b").aborts, 0);
 }
 
-// ---- what is no request -------------------------------------------------------------------------------------------
+// ---- what is no request -----------------------------------------------------------------------------------
 
-TEST_F(ServerConnectionTest, GoodRequestsAreAnsweredBeforeTheBadOne) {
+TEST_F(ServerConnectionTest, GoodRequestsAreServedBeforeTheBadOne) {
     scripts_["/slow"].request = kWait;
     connect();
     client().send(get("/slow") + get("/b") + "G(T / HTTP/1.1\r\n\r\n" + get("/never"));
@@ -357,7 +357,7 @@ TEST_F(ServerConnectionTest, GoodRequestsAreAnsweredBeforeTheBadOne) {
     client().send(get("/never"));
     settle();
     EXPECT_EQ(client().received(), "");
-    answer("/slow", "a");
+    respond("/slow", "a");
     EXPECT_EQ(all_until_close(""),
               ok("a") + ok("GET /b") +
                   "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
@@ -365,7 +365,7 @@ TEST_F(ServerConnectionTest, GoodRequestsAreAnsweredBeforeTheBadOne) {
     EXPECT_FALSE(has_story("/never"));
 }
 
-TEST_F(ServerConnectionTest, ABadChunkIsAnsweredWith400AndClosed) {
+TEST_F(ServerConnectionTest, ABadChunkGets400AndClosed) {
     scripts_["/c"].request = kWait;
     connect();
     EXPECT_EQ(all_until_close("POST /c HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabcX" +
@@ -377,7 +377,7 @@ TEST_F(ServerConnectionTest, ABadChunkIsAnsweredWith400AndClosed) {
     EXPECT_FALSE(has_story("/never"));
 }
 
-TEST_F(ServerConnectionTest, ABadChunkAfterTheAnswerBeganCutsTheAnswer) {
+TEST_F(ServerConnectionTest, ABadChunkAfterTheResponseBeganCutsTheResponse) {
     scripts_["/c"].request = [](ScriptedExchange& e) { e.begin(200, Framing::kLength, 10); };
     connect();
     EXPECT_EQ(all_until_close("POST /c HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabcX"),
@@ -385,15 +385,15 @@ TEST_F(ServerConnectionTest, ABadChunkAfterTheAnswerBeganCutsTheAnswer) {
     expect_closes();
 }
 
-TEST_F(ServerConnectionTest, AHeadBeyondTheLimitIsAnsweredWith431) {
+TEST_F(ServerConnectionTest, AHeadBeyondTheLimitGets431) {
     limits_.parser.head_bytes_max = 1024;
     connect();
-    const std::string answer = all_until_close(get("/a", "X: " + std::string(5000, 'x') + "\r\n"));
-    EXPECT_EQ(answer.substr(0, 13), "HTTP/1.1 431 ");
+    const std::string response = all_until_close(get("/a", "X: " + std::string(5000, 'x') + "\r\n"));
+    EXPECT_EQ(response.substr(0, 13), "HTTP/1.1 431 ");
     expect_closes();
 }
 
-TEST_F(ServerConnectionTest, RefuseAnswersWithItsStatusWhateverComes) {
+TEST_F(ServerConnectionTest, RefuseRespondsWithItsStatusWhateverComes) {
     connect();
     run_.in_event([&] { connection().refuse(503, "too many connections"); });
     client().send(get("/never"));
@@ -404,9 +404,9 @@ TEST_F(ServerConnectionTest, RefuseAnswersWithItsStatusWhateverComes) {
     EXPECT_FALSE(client().was_reset());
 }
 
-// ---- half-close ---------------------------------------------------------------------------------------------------
+// ---- half-close -------------------------------------------------------------------------------------------
 
-TEST_F(ServerConnectionTest, AHalfClosedClientGetsItsAnswer) {
+TEST_F(ServerConnectionTest, AHalfClosedClientGetsItsResponse) {
     scripts_["/slow"].request = kWait;
     connect();
     client().send(get("/slow"));
@@ -414,14 +414,14 @@ TEST_F(ServerConnectionTest, AHalfClosedClientGetsItsAnswer) {
     ASSERT_TRUE(wait_for("/slow"));
     settle();
     EXPECT_EQ(client().received(), "");
-    answer("/slow", "a");
+    respond("/slow", "a");
     EXPECT_TRUE(until([&] { return client().eof() && closed(); }));
     EXPECT_EQ(client().received(), ok("a"));
 }
 
-TEST_F(ServerConnectionTest, AHalfClosedClientGetsTheWholeOfABigAnswer) {
+TEST_F(ServerConnectionTest, AHalfClosedClientGetsTheWholeOfABigResponse) {
     const std::string big(5'000'000, 'b');
-    scripts_["/big"].request = [&](ScriptedExchange& e) { e.answer(200, big); };
+    scripts_["/big"].request = [&](ScriptedExchange& e) { e.respond(200, big); };
     connect(16 * 1024);
     client().stop_reading();
     client().send(get("/big"));
@@ -434,7 +434,7 @@ TEST_F(ServerConnectionTest, AHalfClosedClientGetsTheWholeOfABigAnswer) {
     EXPECT_TRUE(client().received() == ok(big)) << client().received().size();
 }
 
-TEST_F(ServerConnectionTest, AHalfClosedClientGetsAnswersToRequestsThatHadToWait) {
+TEST_F(ServerConnectionTest, AHalfClosedClientGetsResponsesToRequestsThatHadToWait) {
     limits_.pipelined_max = 1;
     scripts_["/slow"].request = kWait;
     connect();
@@ -442,7 +442,7 @@ TEST_F(ServerConnectionTest, AHalfClosedClientGetsAnswersToRequestsThatHadToWait
     client().half_close();
     ASSERT_TRUE(wait_for("/slow"));
     settle();
-    answer("/slow", "a");
+    respond("/slow", "a");
     EXPECT_TRUE(until([&] { return client().eof() && closed(); }));
     EXPECT_EQ(client().received(), ok("a") + ok("GET /b") + ok("POST /p hello") + ok("GET /c"));
 }
@@ -455,19 +455,19 @@ TEST_F(ServerConnectionTest, AWholeBodyThatHadToWaitIsNoBrokenRequest) {
     ASSERT_TRUE(wait_for("/slow"));
     settle();
     ASSERT_FALSE(closed());
-    answer("/slow", "a");
+    respond("/slow", "a");
     EXPECT_TRUE(until([&] { return client().eof() && closed(); }));
     EXPECT_EQ(client().received(), ok("a") + ok("POST /p hello"));
 }
 
-TEST_F(ServerConnectionTest, ABodyThatBreaksOffWhileItWaitsIsAbortedAfterTheAnswersBeforeIt) {
+TEST_F(ServerConnectionTest, ABodyThatBreaksOffWhileItWaitsIsAbortedAfterTheResponsesBeforeIt) {
     scripts_["/slow"].request = kWait;
     connect();
     client().send(get("/slow") + cut(post("/p", "hello")));
     client().half_close();
     ASSERT_TRUE(wait_for("/slow"));
     settle();
-    answer("/slow", "a");
+    respond("/slow", "a");
     EXPECT_TRUE(until([&] { return client().over() && closed(); }));
     EXPECT_EQ(client().received(), ok("a"));
     EXPECT_EQ(story("/p").aborts, 1);
@@ -503,7 +503,7 @@ TEST_F(ServerConnectionTest, WithoutHalfCloseAResponseWithinTheGraceIsDelivered)
     client().send(get("/slow"));
     client().half_close();
     ASSERT_TRUE(until([&] { return has_story("/slow") && story("/slow").fins != 0; }));
-    answer("/slow", "a");
+    respond("/slow", "a");
     EXPECT_TRUE(until([&] { return client().eof() && closed(); }));
     EXPECT_EQ(client().received(), ok("a"));
 }
@@ -569,7 +569,7 @@ TEST_F(ServerConnectionTest, AFinBehindAPausedBodyIsReported) {
     EXPECT_EQ(story("/p").abort_reason, AbortReason::kClientGone);
 }
 
-// ---- a client that goes away --------------------------------------------------------------------------------------
+// ---- a client that goes away ------------------------------------------------------------------------------
 
 TEST_F(ServerConnectionTest, AResetBeforeAndBetweenRequestsIsQuiet) {
     connect();
@@ -601,7 +601,7 @@ TEST_F(ServerConnectionTest, AResetWithinABodyAbortsOnce) {
     EXPECT_EQ(story("/p").aborts, 1);
 }
 
-TEST_F(ServerConnectionTest, AResetWhileTheAnswerIsAwaitedAbortsAllThatBegan) {
+TEST_F(ServerConnectionTest, AResetWhileTheResponseIsAwaitedAbortsAllThatBegan) {
     scripts_["/slow"].request = kWait;
     scripts_["/b"].request = [](ScriptedExchange& e) { e.begin(200, Framing::kChunked); };
     connect();
@@ -616,7 +616,7 @@ TEST_F(ServerConnectionTest, AResetWhileTheAnswerIsAwaitedAbortsAllThatBegan) {
     EXPECT_EQ(story("/p").requests + story("/p").aborts, 0) << "never begun";
 }
 
-TEST_F(ServerConnectionTest, AResetWithinABlockedAnswerAbortsOnce) {
+TEST_F(ServerConnectionTest, AResetWithinABlockedResponseAbortsOnce) {
     scripts_["/big"].request = [](ScriptedExchange& e) { e.stream(Framing::kChunked, 50'000'000); };
     connect(16 * 1024);
     client().stop_reading();
@@ -648,10 +648,11 @@ TEST_F(ServerConnectionTest, AResetWhileLingeringIsQuiet) {
     EXPECT_TRUE(until([&] { return closed(); }));
 }
 
-// ---- answers that overtake their request --------------------------------------------------------------------------
+// ---- responses that precede the request's end
+// ---------------------------------------------------------------
 
-TEST_F(ServerConnectionTest, AnEarlyAnswerIsDeliveredAndTheRestIsNeverReadAsARequest) {
-    scripts_["/p"].request = [](ScriptedExchange& e) { e.answer(413, "no"); };
+TEST_F(ServerConnectionTest, AnEarlyResponseIsDeliveredAndTheRestIsNeverReadAsARequest) {
+    scripts_["/p"].request = [](ScriptedExchange& e) { e.respond(413, "no"); };
     connect();
     client().send("POST /p HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n" + get("/smuggled"));
     EXPECT_EQ(all_until_close(std::string(500'000, 'x')),
@@ -663,7 +664,7 @@ TEST_F(ServerConnectionTest, AnEarlyAnswerIsDeliveredAndTheRestIsNeverReadAsAReq
     EXPECT_EQ(story("/p").body, "");
 }
 
-TEST_F(ServerConnectionTest, AnAnswerThatBeginsEarlyClosesEvenIfTheRequestCompletes) {
+TEST_F(ServerConnectionTest, AResponseThatBeginsEarlyClosesEvenIfTheRequestCompletes) {
     scripts_["/p"].request = [](ScriptedExchange& e) { e.begin(200, Framing::kChunked); };
     scripts_["/p"].body = [](ScriptedExchange& e) { e.piece(e.story.body); };
     scripts_["/p"].end = [](ScriptedExchange& e) { e.client.finish(); };
@@ -675,17 +676,17 @@ TEST_F(ServerConnectionTest, AnAnswerThatBeginsEarlyClosesEvenIfTheRequestComple
     EXPECT_FALSE(has_story("/never"));
 }
 
-TEST_F(ServerConnectionTest, AClientThatNeverClosesIsLetGo) {
+TEST_F(ServerConnectionTest, AClientThatNeverClosesIsDisconnected) {
     connect();
     EXPECT_EQ(all_until_close(get("/a", "Connection: close\r\n")), closing("GET /a"));
     EXPECT_TRUE(until([&] { return closed(); }));  // after the lingering's 2 s
 }
 
-TEST_F(ServerConnectionTest, AnAnswerFromWithinEveryCallbackIsSafe) {
-    scripts_["/body"].body = [](ScriptedExchange& e) { e.answer(200, "early"); };
-    scripts_["/abort-request"].request = [](ScriptedExchange& e) { e.client.cut(); };
-    scripts_["/abort-body"].body = [](ScriptedExchange& e) { e.client.cut(); };
-    scripts_["/abort-end"].end = [](ScriptedExchange& e) { e.client.cut(); };
+TEST_F(ServerConnectionTest, AResponseFromWithinEveryCallbackIsSafe) {
+    scripts_["/body"].body = [](ScriptedExchange& e) { e.respond(200, "early"); };
+    scripts_["/abort-request"].request = [](ScriptedExchange& e) { e.client.abort(); };
+    scripts_["/abort-body"].body = [](ScriptedExchange& e) { e.client.abort(); };
+    scripts_["/abort-end"].end = [](ScriptedExchange& e) { e.client.abort(); };
     for (const std::string target : {"/body", "/abort-request", "/abort-body", "/abort-end"}) {
         connect();
         EXPECT_EQ(all_until_close(post(target, "hello") + get("/never")),
@@ -712,9 +713,9 @@ TEST_F(ServerConnectionTest, AKillFromWithinEveryCallbackIsSafe) {
     }
 }
 
-// ---- back-pressure ------------------------------------------------------------------------------------------------
+// ---- back-pressure ----------------------------------------------------------------------------------------
 
-TEST_F(ServerConnectionTest, ABigAnswerToASlowReaderIsBounded) {
+TEST_F(ServerConnectionTest, ABigResponseToASlowReaderIsBounded) {
     constexpr std::size_t kBig = 8 * 1024 * 1024;
     scripts_["/big"].request = [](ScriptedExchange& e) { e.stream(Framing::kLength, kBig); };
     connect(16 * 1024);
@@ -738,7 +739,7 @@ TEST_F(ServerConnectionTest, ABigAnswerToASlowReaderIsBounded) {
 TEST_F(ServerConnectionTest, APausedBodyHoldsTheClientBack) {
     constexpr std::size_t kBig = 8 * 1024 * 1024;
     scripts_["/p"].request = [](ScriptedExchange& e) { e.client.pause_request(); };
-    scripts_["/p"].end = [](ScriptedExchange& e) { e.answer(200, "done"); };
+    scripts_["/p"].end = [](ScriptedExchange& e) { e.respond(200, "done"); };
     connect(64 * 1024);
     client().send(post("/p", std::string(kBig, 'x')));
     ASSERT_TRUE(wait_for("/p"));
@@ -763,12 +764,12 @@ TEST_F(ServerConnectionTest, RequestsThatMustWaitAreKeptWithinBounds) {
     ASSERT_TRUE(wait_for("/slow"));
     settle();
     EXPECT_FALSE(connection().reading()) << "the rest waits in the kernel";
-    answer("/slow", "a");
+    respond("/slow", "a");
     ASSERT_TRUE(until([&] { return client().received().size() >= expected.size(); }));
     EXPECT_TRUE(client().take() == expected);
 }
 
-// ---- tunnels ------------------------------------------------------------------------------------------------------
+// ---- tunnels ----------------------------------------------------------------------------------------------
 
 const std::string kUpgrade = "Connection: upgrade\r\nUpgrade: x\r\n";
 const std::string kSwitched = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\n\r\n";
@@ -818,7 +819,7 @@ TEST_F(ServerConnectionTest, BytesBehindARefusedUpgradeAreTheNextRequest) {
     client().send(get("/t", kUpgrade) + get("/next"));
     ASSERT_TRUE(wait_for("/t"));
     settle();
-    answer("/t", "no");
+    respond("/t", "no");
     const std::string expected = ok("no") + ok("GET /next");
     ASSERT_TRUE(until([&] { return client().received().size() >= expected.size(); }));
     EXPECT_EQ(client().take(), expected);
@@ -862,7 +863,7 @@ TEST_F(ServerConnectionTest, OurEndOfATunnelLeavesTheirsOpen) {
     EXPECT_EQ(story("/t").ends, 1);
 }
 
-TEST_F(ServerConnectionTest, ATunnelWhoseClientNeverEndsItIsLetGo) {
+TEST_F(ServerConnectionTest, ATunnelWhoseClientNeverEndsItIsDisconnected) {
     limits_.idle_timeout = 100ms;
     scripts_["/t"].request = [](ScriptedExchange& e) {
         e.begin(101, Framing::kNone);
@@ -874,7 +875,7 @@ TEST_F(ServerConnectionTest, ATunnelWhoseClientNeverEndsItIsLetGo) {
     EXPECT_TRUE(until([&] { return closed(); }));
 }
 
-// ---- draining -----------------------------------------------------------------------------------------------------
+// ---- draining ---------------------------------------------------------------------------------------------
 
 TEST_F(ServerConnectionTest, ADrainingIdleConnectionClosesAfterItsSecond) {
     connect();
@@ -885,19 +886,19 @@ TEST_F(ServerConnectionTest, ADrainingIdleConnectionClosesAfterItsSecond) {
     EXPECT_LT(uv::read_clock() - began, 3s);
 }
 
-TEST_F(ServerConnectionTest, ADrainingBusyConnectionClosesWithItsAnswer) {
+TEST_F(ServerConnectionTest, ADrainingBusyConnectionClosesWithItsResponse) {
     scripts_["/slow"].request = kWait;
     connect();
     client().send(get("/slow"));
     ASSERT_TRUE(wait_for("/slow"));
     run_.in_event([&] { connection().drain(); });
     settle();
-    answer("/slow", "a");
+    respond("/slow", "a");
     EXPECT_EQ(all_until_close(""), closing("a"));
     expect_closes();
 }
 
-TEST_F(ServerConnectionTest, ARequestWithinTheDrainsSecondIsStillAnswered) {
+TEST_F(ServerConnectionTest, ARequestWithinTheDrainsSecondIsStillServed) {
     connect();
     EXPECT_EQ(exchange(get("/a"), ok("GET /a").size()), ok("GET /a"));
     run_.in_event([&] { connection().drain(); });
@@ -905,7 +906,7 @@ TEST_F(ServerConnectionTest, ARequestWithinTheDrainsSecondIsStillAnswered) {
     expect_closes();
 }
 
-// ---- deadlines ----------------------------------------------------------------------------------------------------
+// ---- deadlines --------------------------------------------------------------------------------------------
 
 TEST_F(ServerConnectionTest, ASilentNewConnectionIsClosedAfterTheHeaderTimeout) {
     limits_.header_timeout = 50ms;
@@ -914,7 +915,7 @@ TEST_F(ServerConnectionTest, ASilentNewConnectionIsClosedAfterTheHeaderTimeout) 
     EXPECT_EQ(client().received(), "");
 }
 
-TEST_F(ServerConnectionTest, ASlowHeadIsAnsweredWith408) {
+TEST_F(ServerConnectionTest, ASlowHeadGets408) {
     limits_.header_timeout = 50ms;
     connect();
     EXPECT_EQ(all_until_close("GET /a HTTP/1.1\r\nHost"),
@@ -922,14 +923,14 @@ TEST_F(ServerConnectionTest, ASlowHeadIsAnsweredWith408) {
     expect_closes();
 }
 
-TEST_F(ServerConnectionTest, ASlowSecondHeadIsAnsweredWith408BehindTheFirstAnswer) {
+TEST_F(ServerConnectionTest, ASlowSecondHeadGets408BehindTheFirstResponse) {
     limits_.header_timeout = 50ms;
     scripts_["/slow"].request = kWait;
     connect();
     client().send(get("/slow") + "GET /b HTTP");
     ASSERT_TRUE(until([&] { return has_story("!408"); }));
     EXPECT_EQ(client().received(), "");
-    answer("/slow", "a");
+    respond("/slow", "a");
     EXPECT_EQ(all_until_close(""),
               ok("a") + "HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
     expect_closes();
@@ -943,7 +944,7 @@ TEST_F(ServerConnectionTest, AnIdleConnectionIsClosedAfterTheIdleTimeout) {
     EXPECT_EQ(client().received(), "");
 }
 
-TEST_F(ServerConnectionTest, TheIdleTimeoutDoesNotCountWhileAnAnswerIsAwaited) {
+TEST_F(ServerConnectionTest, TheIdleTimeoutDoesNotCountWhileAResponseIsAwaited) {
     limits_.idle_timeout = 30ms;
     limits_.header_timeout = 30ms;
     scripts_["/slow"].request = kWait;
@@ -954,11 +955,11 @@ TEST_F(ServerConnectionTest, TheIdleTimeoutDoesNotCountWhileAnAnswerIsAwaited) {
     run_.loop().after(200ms, [&] { later = true; });
     ASSERT_TRUE(until([&] { return later; }));
     ASSERT_FALSE(closed());
-    answer("/slow", "a");
+    respond("/slow", "a");
     ASSERT_TRUE(until([&] { return client().received() == ok("a"); }));
 }
 
-TEST_F(ServerConnectionTest, ASlowBodyIsAnsweredWith408) {
+TEST_F(ServerConnectionTest, ASlowBodyGets408) {
     limits_.rate_window = 50ms;
     limits_.body_rate_min = 1000;
     scripts_["/p"].request = kWait;
@@ -971,7 +972,7 @@ TEST_F(ServerConnectionTest, ASlowBodyIsAnsweredWith408) {
     EXPECT_EQ(story("/p").aborts, 0);
 }
 
-TEST_F(ServerConnectionTest, ASlowBodyWhoseAnswerBeganIsAborted) {
+TEST_F(ServerConnectionTest, ASlowBodyWhoseResponseBeganIsAborted) {
     limits_.rate_window = 50ms;
     scripts_["/p"].request = [](ScriptedExchange& e) { e.begin(200, Framing::kChunked); };
     scripts_["/p"].end = kWait;
@@ -988,8 +989,8 @@ TEST_F(ServerConnectionTest, ABodyThatStopsIsTimedOutEvenWithoutALeastRate) {
     limits_.body_idle_timeout = 100ms;
     scripts_["/p"].request = kWait;
     connect();
-    const std::string answer = all_until_close(post("/p", std::string(1000, 'x')).substr(0, 60));
-    EXPECT_EQ(answer.substr(0, 13), "HTTP/1.1 408 ");
+    const std::string response = all_until_close(post("/p", std::string(1000, 'x')).substr(0, 60));
+    EXPECT_EQ(response.substr(0, 13), "HTTP/1.1 408 ");
     expect_closes();
 }
 
@@ -1010,7 +1011,7 @@ TEST_F(ServerConnectionTest, ABodyThatWePausedIsNotSlow) {
     ASSERT_TRUE(until([&] { return story("/p").ends == 1; }));
 }
 
-TEST_F(ServerConnectionTest, ABodyThatWaitsBehindAnAnswerIsNotSlow) {
+TEST_F(ServerConnectionTest, ABodyThatWaitsBehindAResponseIsNotSlow) {
     limits_.rate_window = 20ms;
     limits_.body_idle_timeout = 50ms;
     scripts_["/slow"].request = kWait;
@@ -1021,7 +1022,7 @@ TEST_F(ServerConnectionTest, ABodyThatWaitsBehindAnAnswerIsNotSlow) {
     run_.loop().after(200ms, [&] { later = true; });
     ASSERT_TRUE(until([&] { return later; }));
     ASSERT_FALSE(closed());
-    answer("/slow", "a");
+    respond("/slow", "a");
     const std::string expected = ok("a") + ok("POST /p hello") + ok("GET /c");
     until([&] { return client().received().size() >= expected.size() || closed(); });
     EXPECT_EQ(client().take(), expected);
@@ -1038,10 +1039,10 @@ TEST_F(ServerConnectionTest, ASlowReaderIsCutOff) {
     EXPECT_EQ(story("/big").abort_reason, AbortReason::kReadTimeout);
 }
 
-TEST_F(ServerConnectionTest, AReaderThatIgnoresAFinishedAnswerIsCutOff) {
+TEST_F(ServerConnectionTest, AReaderThatIgnoresAFinishedResponseIsCutOff) {
     limits_.rate_window = 50ms;
     const std::string big(60'000, 'b');
-    scripts_["/big"].request = [&](ScriptedExchange& e) { e.answer(200, big); };
+    scripts_["/big"].request = [&](ScriptedExchange& e) { e.respond(200, big); };
     connect(16 * 1024);
     client().stop_reading();
     client().send(get("/big"));
@@ -1061,7 +1062,7 @@ TEST_F(ServerConnectionTest, ASteadyReaderIsNotCutOff) {
     EXPECT_FALSE(closed());
 }
 
-// ---- fragmentation ------------------------------------------------------------------------------------------------
+// ---- fragmentation ----------------------------------------------------------------------------------------
 
 TEST_F(ServerConnectionTest, FragmentsNeverChangeTheBytesOut) {
     scripts_["/c"].end = [](ScriptedExchange& e) {
@@ -1096,8 +1097,8 @@ TEST_F(ServerConnectionTest, FragmentsNeverChangeTheBytesOut) {
     }
 }
 
-// Any order of answers, any sizes, any cuts: the client sees its answers in order and whole.
-TEST_F(ServerConnectionTest, AnyOrderOfAnswersComesOutInOrder) {
+// For any order, sizes and fragmentation, the client sees its responses complete and in order.
+TEST_F(ServerConnectionTest, AnyOrderOfResponsesComesOutInOrder) {
     for (unsigned seed = 0; seed < 40; ++seed) {
         SCOPED_TRACE("seed " + std::to_string(seed));
         std::mt19937 random(seed);
@@ -1106,7 +1107,7 @@ TEST_F(ServerConnectionTest, AnyOrderOfAnswersComesOutInOrder) {
         std::string in;
         std::string expected;
         const std::size_t before = stories_.size();
-        std::map<std::string, std::string> answers;
+        std::map<std::string, std::string> bodies;
         for (int i = 0; i < 12; ++i) {
             const std::string target = "/" + std::to_string(seed) + "/" + std::to_string(i);
             const std::string body(random() % 3 == 0 ? random() % 200'000 : random() % 20,
@@ -1115,7 +1116,7 @@ TEST_F(ServerConnectionTest, AnyOrderOfAnswersComesOutInOrder) {
             in += unsafe ? post(target, body.substr(0, 3000)) : get(target);
             scripts_[target].request = kWait;
             scripts_[target].end = kWait;
-            answers[target] = body;
+            bodies[target] = body;
             expected += ok(body);
         }
         client().send(in);
@@ -1139,7 +1140,7 @@ TEST_F(ServerConnectionTest, AnyOrderOfAnswersComesOutInOrder) {
             const auto choice = ready();
             if (choice.empty()) break;
             const std::string target = choice[random() % choice.size()]->story.target;
-            answer(target, answers[target]);
+            respond(target, bodies[target]);
         }
         until([&] { return client().received().size() >= expected.size() || client().over(); });
         ASSERT_TRUE(client().received() == expected)

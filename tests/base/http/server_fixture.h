@@ -48,7 +48,7 @@ class ScriptedExchange final : public RequestHandler {
     void on_bad_request(int status, const char* reason) override;
     void on_aborted(AbortReason reason) override;
     void on_client_ended() override;
-    void on_over() override;
+    void on_closed() override;
     void on_response_blocked() override;
     void on_response_drained() override;
 
@@ -56,7 +56,7 @@ class ScriptedExchange final : public RequestHandler {
         client.start_response(status, reason_phrase(status), body, length, 0, [](HeadWriter&) {});
     }
     void piece(std::string_view text) { client.write_body({&text, 1}, false); }
-    void answer(int status, std::string_view text) {
+    void respond(int status, std::string_view text) {
         client.respond(status, text, 0, [](HeadWriter&) {});
     }
     // Writes `size` bytes in pieces as long as it is not told to wait, then ends.
@@ -76,8 +76,8 @@ class ScriptedExchange final : public RequestHandler {
 
 using Hook = std::function<void(ScriptedExchange&)>;
 
-// What exchanges with one target do. Without a script: answer 200 with "METHOD target" and the body, when the request
-// is complete.
+// Scripts the exchanges with one target. By default, a complete request gets 200 with "METHOD target" and its
+// body.
 struct Script {
     Hook request;
     Hook body;  // after each piece
@@ -150,10 +150,10 @@ class ServerFixture : public testing::Test, protected ServerHandler {
     bool wait_for(std::string_view target) {
         return until([&] { return live(target) != nullptr && live(target)->story.requests == 1; });
     }
-    void answer(std::string_view target, std::string_view text) {
+    void respond(std::string_view target, std::string_view text) {
         ScriptedExchange* e = live(target);
         ASSERT_NE(e, nullptr) << target;
-        run_.in_event([&] { e->answer(200, text); });
+        run_.in_event([&] { e->respond(200, text); });
     }
     const Story& story(std::string_view target) {
         for (const Story& s : stories_) {
@@ -217,7 +217,7 @@ inline void ScriptedExchange::on_request() {
         return;
     }
     if (client.request_complete())
-        answer(200, std::string(client.request().method_text()) + " " + story.target);
+        respond(200, std::string(client.request().method_text()) + " " + story.target);
 }
 
 inline void ScriptedExchange::on_request_body(std::span<const std::string_view> slices) {
@@ -240,7 +240,7 @@ inline void ScriptedExchange::on_request_end(std::span<const Field> trailers) {
         if (script->second.end) script->second.end(*this);
         return;
     }
-    answer(200, std::string(client.request().method_text()) + " " + story.target + " " + story.body);
+    respond(200, std::string(client.request().method_text()) + " " + story.target + " " + story.body);
 }
 
 inline void ScriptedExchange::on_bad_request(int status, const char* reason) {
@@ -251,9 +251,9 @@ inline void ScriptedExchange::on_bad_request(int status, const char* reason) {
     if (script != fixture_.scripts_.end() && script->second.bad) {
         script->second.bad(*this);
     } else if (client.response_started()) {
-        client.cut();
+        client.abort();
     } else {
-        answer(status, "");
+        respond(status, "");
     }
 }
 
@@ -269,7 +269,7 @@ inline void ScriptedExchange::on_client_ended() {
     if (script != fixture_.scripts_.end() && script->second.fin) script->second.fin(*this);
 }
 
-inline void ScriptedExchange::on_over() {
+inline void ScriptedExchange::on_closed() {
     fixture_.release(*this);
 }
 

@@ -15,7 +15,7 @@ std::string question_for(const std::string& name) {
 }
 
 std::string response(const std::vector<test::DnsRecord>& records) {
-    const test::DnsZone zone = {{{"_x._tcp.y", test::kTypeSrv}, {test::DnsReply::Kind::kAnswer, records}}};
+    const test::DnsZone zone = {{{"_x._tcp.y", test::kTypeSrv}, {test::DnsReply::Kind::kRecords, records}}};
     return test::make_dns_response(zone, question_for("_x._tcp.y"), false);
 }
 
@@ -68,7 +68,7 @@ TEST(SrvResponse, EveryCutIsMalformed) {
     const std::string whole = response({srv_record(1, 1, 80, "a.y", 40), srv_record(1, 1, 80, "b.y", 40)});
     for (std::size_t size = 0; size < whole.size(); ++size) {
         // A copy of its own size, so that AddressSanitizer sees a read past its end.
-        EXPECT_EQ(outcome(std::string(whole.data(), size)), "malformed answer") << size;
+        EXPECT_EQ(outcome(std::string(whole.data(), size)), "malformed response") << size;
     }
     EXPECT_EQ(outcome(whole), "ok");
 }
@@ -88,25 +88,26 @@ TEST(SrvResponse, RefusesPointersThatDoNotPointBack) {
     for (const std::string pointer : {"\xc0\x37", "\xff\xff", "\xc0\x35"}) {
         test::DnsRecord record = srv_record(1, 1, 80, "", 40);
         record.data = std::string("\0\1\0\1\0\x50", 6) + pointer;
-        EXPECT_EQ(outcome(response({record})), "malformed answer");
+        EXPECT_EQ(outcome(response({record})), "malformed response");
     }
     // Two pointers at each other: the second one does not point before the first.
     std::string loop = question_for("y");
-    loop[7] = 1;  // one answer, whose name begins with a pointer to itself
+    // The message has one record, whose name begins with a pointer to itself.
+    loop[7] = 1;
     loop += std::string("\xc0\x13", 2) + std::string(20, '\0');
-    EXPECT_EQ(outcome(loop), "malformed answer");
+    EXPECT_EQ(outcome(loop), "malformed response");
 }
 
 TEST(SrvResponse, RefusesTargetsThatAreNoHostNames) {
     for (const std::string& target : {std::string("a b.y"), std::string("a/../b"), std::string("a\nb"),
                                       std::string("caf\xc3\xa9"), std::string("a\0b", 3)}) {
-        EXPECT_EQ(outcome(response({srv_record(1, 1, 80, target, 40)})), "malformed answer") << target;
+        EXPECT_EQ(outcome(response({srv_record(1, 1, 80, target, 40)})), "malformed response") << target;
     }
     std::string long_name;
     for (int i = 0; i < 5; ++i) {
         long_name += std::string(60, 'a') + ".";
     }
-    EXPECT_EQ(outcome(response({srv_record(1, 1, 80, long_name + "y", 40)})), "malformed answer");
+    EXPECT_EQ(outcome(response({srv_record(1, 1, 80, long_name + "y", 40)})), "malformed response");
 }
 
 }  // namespace

@@ -145,12 +145,12 @@ void DnsServer::run() const {
     for (;;) {
         if (poll(waits, 3, -1) < 0) continue;
         if (waits[2].revents != 0) return;
-        if (waits[0].revents != 0) answer_datagram();
-        if (waits[1].revents != 0) answer_connection();
+        if (waits[0].revents != 0) serve_datagram();
+        if (waits[1].revents != 0) serve_connection();
     }
 }
 
-void DnsServer::answer_datagram() const {
+void DnsServer::serve_datagram() const {
     char bytes[4096];
     sockaddr_in peer{};
     socklen_t size = sizeof peer;
@@ -163,12 +163,12 @@ void DnsServer::answer_datagram() const {
     (void)sendto(udp_, reply.data(), reply.size(), 0, reinterpret_cast<sockaddr*>(&peer), size);
 }
 
-// One query, one answer, close (RFC 1035 section 4.2.2: two bytes of length before each message).
-void DnsServer::answer_connection() const {
+// Serves one query and closes. A two-byte length precedes each message (RFC 1035 section 4.2.2).
+void DnsServer::serve_connection() const {
     const int connection = accept4(tcp_, nullptr, nullptr, SOCK_CLOEXEC);
     if (connection < 0) return;
-    const timeval patience{.tv_sec = 2, .tv_usec = 0};
-    setsockopt(connection, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience);
+    const timeval receive_timeout{.tv_sec = 2, .tv_usec = 0};
+    setsockopt(connection, SOL_SOCKET, SO_RCVTIMEO, &receive_timeout, sizeof receive_timeout);
     std::string query;
     char bytes[4096];
     while (query.size() < 2 || query.size() < 2U + (static_cast<unsigned char>(query[0]) << 8 |

@@ -1,5 +1,5 @@
 // A small DNS server on a loopback port of its own (UDP and TCP), for tests of the resolver: real
-// sockets, scripted answers. Runs in a thread from construction to destruction; the zone never
+// sockets, scripted responses. Runs in a thread from construction to destruction; the zone never
 // changes meanwhile.
 #pragma once
 
@@ -34,7 +34,7 @@ std::string wire_name(const std::string& name);
 
 struct DnsReply {
     enum class Kind : std::uint8_t {
-        kAnswer,         // records; with none: the name exists without records of this type
+        kRecords,        // records; with none: the name exists without records of this type
         kNotFound,       // NXDOMAIN; also what every name outside the zone gets
         kServerFailure,  // SERVFAIL
         kSilent,         // no packet at all
@@ -42,7 +42,7 @@ struct DnsReply {
         kCutRecord,      // header and question are right, the record claims more bytes than there are
         kTruncated,      // TC over UDP, the records over TCP
     };
-    Kind kind = Kind::kAnswer;
+    Kind kind = Kind::kRecords;
     std::vector<DnsRecord> records;
 };
 
@@ -64,8 +64,8 @@ class DnsServer {
   private:
     void open_sockets();
     void run() const;
-    void answer_datagram() const;
-    void answer_connection() const;
+    void serve_datagram() const;
+    void serve_connection() const;
 
     DnsZone zone_;
     int udp_ = -1;

@@ -1,8 +1,8 @@
 // Both ends of a TCP connection on one loop of the test's own thread.
 //
-// The code under test runs on a uv::Loop; the other end is a Peer: a plain socket read and written with recv(2) and
-// send(2), so that what the tests see is what a stranger would see. Nothing here sleeps: LoopRun turns the loop until
-// something the test waits for is true.
+// The code under test runs on a uv::Loop. The other end is a Peer, a plain socket used with recv(2) and
+// send(2), so the tests see what any client would see. Nothing sleeps: LoopRun turns the loop until the
+// awaited condition is true.
 #pragma once
 
 #include <cerrno>
@@ -33,7 +33,7 @@ inline int listen_on_loopback() {
 }
 
 // What a test that fails must not hang for.
-inline constexpr std::uint64_t kPatienceMs = 20'000;
+inline constexpr std::uint64_t kTimeoutMs = 20'000;
 
 class LoopRun {
   public:
@@ -50,7 +50,7 @@ class LoopRun {
         expired_ = false;
         uv_timer_start(
             &guard_, [](uv_timer_t* timer) { static_cast<LoopRun*>(timer->data)->expired_ = true; },
-            kPatienceMs, 0);
+            kTimeoutMs, 0);
         while (!expired_ && !holds())
             uv_run(loop_.raw(), UV_RUN_ONCE);
         uv_timer_stop(&guard_);
@@ -67,8 +67,8 @@ class LoopRun {
         EXPECT_TRUE(until([&] { return done; }));
     }
 
-    // Until everything that can happen by itself without time passing has happened: a message to oneself through
-    // the kernel comes back after the events that were ready before it.
+    // Runs everything that can happen without time passing. A message to oneself through the kernel arrives
+    // after the events that were ready before it.
     void settle(int turns = 20) {
         for (int i = 0; i < turns; ++i)
             in_event([] {});

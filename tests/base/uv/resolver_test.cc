@@ -83,13 +83,14 @@ std::string outcome(const Resolution<T>& result) {
     return error == nullptr ? "ok" : to_string(error->failure);
 }
 
-DnsReply answer(std::vector<test::DnsRecord> records) {
-    return {Kind::kAnswer, std::move(records)};
+DnsReply reply_with(std::vector<test::DnsRecord> records) {
+    return {Kind::kRecords, std::move(records)};
 }
 
 TEST_F(ResolverTest, GivesBothFamiliesAndTheSmallestTtl) {
-    serve({{{"both.test", kTypeA}, answer({test::a_record("10.0.0.1", 30), test::a_record("10.0.0.2", 30)})},
-           {{"both.test", kTypeAaaa}, answer({test::aaaa_record("fd00::1", 12)})}});
+    serve({{{"both.test", kTypeA},
+            reply_with({test::a_record("10.0.0.1", 30), test::a_record("10.0.0.2", 30)})},
+           {{"both.test", kTypeAaaa}, reply_with({test::aaaa_record("fd00::1", 12)})}});
     const auto result = addresses("both.test");
     ASSERT_EQ(outcome(result), "ok");
     EXPECT_EQ(std::get<ResolvedAddresses>(result).ips, (Strings{"10.0.0.1", "10.0.0.2", "fd00::1"}));
@@ -97,11 +98,11 @@ TEST_F(ResolverTest, GivesBothFamiliesAndTheSmallestTtl) {
 }
 
 TEST_F(ResolverTest, OneFamilyIsEnough) {
-    serve({{{"four.test", kTypeA}, answer({test::a_record("10.0.0.1", 30)})},
-           {{"four.test", kTypeAaaa}, answer({})},
-           {{"six.test", kTypeA}, answer({})},
-           {{"six.test", kTypeAaaa}, answer({test::aaaa_record("fd00::1", 9)})},
-           {{"half.test", kTypeA}, answer({test::a_record("10.0.0.3", 30)})},
+    serve({{{"four.test", kTypeA}, reply_with({test::a_record("10.0.0.1", 30)})},
+           {{"four.test", kTypeAaaa}, reply_with({})},
+           {{"six.test", kTypeA}, reply_with({})},
+           {{"six.test", kTypeAaaa}, reply_with({test::aaaa_record("fd00::1", 9)})},
+           {{"half.test", kTypeA}, reply_with({test::a_record("10.0.0.3", 30)})},
            {{"half.test", kTypeAaaa}, {Kind::kServerFailure, {}}}});
     EXPECT_EQ(std::get<ResolvedAddresses>(addresses("four.test")).ips, Strings{"10.0.0.1"});
     EXPECT_EQ(std::get<ResolvedAddresses>(addresses("six.test")).ips, Strings{"fd00::1"});
@@ -111,15 +112,15 @@ TEST_F(ResolverTest, OneFamilyIsEnough) {
 TEST_F(ResolverTest, ACnameOnTheWayCountsForTheTtl) {
     test::DnsRecord address = test::a_record("10.0.0.1", 300);
     address.owner = "real.test";
-    serve({{{"alias.test", kTypeA}, answer({test::cname_record("real.test", 5), address})},
-           {{"alias.test", kTypeAaaa}, answer({})}});
+    serve({{{"alias.test", kTypeA}, reply_with({test::cname_record("real.test", 5), address})},
+           {{"alias.test", kTypeAaaa}, reply_with({})}});
     const auto result = addresses("alias.test");
     ASSERT_EQ(outcome(result), "ok");
     EXPECT_EQ(std::get<ResolvedAddresses>(result).ttl, 5s);
 }
 
 TEST_F(ResolverTest, ATtlOfZeroFromDnsStaysZero) {
-    serve({{{"brief.test", kTypeA}, answer({test::a_record("10.0.0.1", 0)})}});
+    serve({{{"brief.test", kTypeA}, reply_with({test::a_record("10.0.0.1", 0)})}});
     EXPECT_EQ(std::get<ResolvedAddresses>(addresses("brief.test")).ttl, 0s);
 }
 
@@ -135,8 +136,8 @@ TEST_F(ResolverTest, HostsFileAndLiteralsNeedNoServer) {
 }
 
 TEST_F(ResolverTest, FailuresAreToldApart) {
-    serve({{{"empty.test", kTypeA}, answer({})},
-           {{"empty.test", kTypeAaaa}, answer({})},
+    serve({{{"empty.test", kTypeA}, reply_with({})},
+           {{"empty.test", kTypeAaaa}, reply_with({})},
            {{"failing.test", kTypeA}, {Kind::kServerFailure, {}}},
            {{"failing.test", kTypeAaaa}, {Kind::kServerFailure, {}}},
            {{"cut.test", kTypeA}, {Kind::kCutRecord, {}}},
@@ -144,7 +145,7 @@ TEST_F(ResolverTest, FailuresAreToldApart) {
     EXPECT_EQ(outcome(addresses("missing.test")), "not found");
     EXPECT_EQ(outcome(addresses("empty.test")), "not found");
     EXPECT_EQ(outcome(addresses("failing.test")), "server failure");
-    EXPECT_EQ(outcome(addresses("cut.test")), "malformed answer");
+    EXPECT_EQ(outcome(addresses("cut.test")), "malformed response");
     const auto error = addresses("missing.test");
     EXPECT_EQ(std::get<ResolveError>(error).message.find("missing.test: not found ("), 0u);
 }
@@ -158,16 +159,16 @@ TEST_F(ResolverTest, SilenceIsATimeout) {
     EXPECT_EQ(outcome(srv("_silent._tcp.test")), "timeout");
 }
 
-TEST_F(ResolverTest, NoiseInsteadOfAnAnswerIsAFailure) {
+TEST_F(ResolverTest, NoiseInsteadOfAResponseIsAFailure) {
     serve({{{"noise.test", kTypeA}, {Kind::kNoise, {}}}, {{"noise.test", kTypeAaaa}, {Kind::kNoise, {}}}},
           50ms);
     // 1.18 ignores what has no matching id and times out, 1.34 refuses what does not parse.
-    EXPECT_THAT(outcome(addresses("noise.test")), testing::AnyOf("timeout", "malformed answer"));
+    EXPECT_THAT(outcome(addresses("noise.test")), testing::AnyOf("timeout", "malformed response"));
 }
 
-TEST_F(ResolverTest, ATruncatedAnswerIsAskedForAgainOverTcp) {
+TEST_F(ResolverTest, ATruncatedResponseIsAskedForAgainOverTcp) {
     serve({{{"large.test", kTypeA}, {Kind::kTruncated, {test::a_record("10.0.0.9", 30)}}},
-           {{"large.test", kTypeAaaa}, answer({})},
+           {{"large.test", kTypeAaaa}, reply_with({})},
            {{"_large._tcp.test", kTypeSrv}, {Kind::kTruncated, {test::srv_record(1, 1, 80, "a.test", 8)}}}});
     EXPECT_EQ(std::get<ResolvedAddresses>(addresses("large.test")).ips, Strings{"10.0.0.9"});
     EXPECT_EQ(std::get<SrvRecords>(srv("_large._tcp.test")).ttl, 8s);
@@ -191,11 +192,12 @@ TEST_F(ResolverTest, AnUnreachableOrMistypedServerIsAServerFailure) {
 }
 
 TEST_F(ResolverTest, GivesSrvRecordsWithTheirTtl) {
-    serve({{{"_ledger._tcp.test", kTypeSrv},
-            answer({test::srv_record(20, 1, 81, "b.test", 60), test::srv_record(10, 3, 80, "a.test", 15)})},
-           {{"_none._tcp.test", kTypeSrv}, answer({test::srv_record(0, 0, 0, "", 60)})},
-           {{"_cut._tcp.test", kTypeSrv}, {Kind::kCutRecord, {}}},
-           {{"_bad._tcp.test", kTypeSrv}, answer({test::srv_record(0, 0, 0, "a b", 60)})}});
+    serve(
+        {{{"_ledger._tcp.test", kTypeSrv},
+          reply_with({test::srv_record(20, 1, 81, "b.test", 60), test::srv_record(10, 3, 80, "a.test", 15)})},
+         {{"_none._tcp.test", kTypeSrv}, reply_with({test::srv_record(0, 0, 0, "", 60)})},
+         {{"_cut._tcp.test", kTypeSrv}, {Kind::kCutRecord, {}}},
+         {{"_bad._tcp.test", kTypeSrv}, reply_with({test::srv_record(0, 0, 0, "a b", 60)})}});
     const auto result = srv("_ledger._tcp.test");
     ASSERT_EQ(outcome(result), "ok");
     EXPECT_EQ(std::get<SrvRecords>(result).targets,
@@ -203,19 +205,20 @@ TEST_F(ResolverTest, GivesSrvRecordsWithTheirTtl) {
     EXPECT_EQ(std::get<SrvRecords>(result).ttl, 15s);
     EXPECT_EQ(outcome(srv("_missing._tcp.test")), "not found");
     EXPECT_EQ(outcome(srv("_none._tcp.test")), "not found");
-    EXPECT_EQ(outcome(srv("_cut._tcp.test")), "malformed answer");
-    EXPECT_EQ(outcome(srv("_bad._tcp.test")), "malformed answer");
+    EXPECT_EQ(outcome(srv("_cut._tcp.test")), "malformed response");
+    EXPECT_EQ(outcome(srv("_bad._tcp.test")), "malformed response");
 }
 
 TEST_F(ResolverTest, ResolvesTheTargetsOfSrvRecords) {
     serve(
         {{{"_ledger._tcp.test", kTypeSrv},
-          answer({test::srv_record(10, 3, 80, "a.test", 60), test::srv_record(20, 1, 81, "b.test", 60)})},
-         {{"a.test", kTypeA}, answer({test::a_record("10.0.0.1", 45), test::a_record("10.0.0.2", 45)})},
-         {{"b.test", kTypeA}, answer({test::a_record("10.0.0.3", 50)})},
+          reply_with({test::srv_record(10, 3, 80, "a.test", 60), test::srv_record(20, 1, 81, "b.test", 60)})},
+         {{"a.test", kTypeA}, reply_with({test::a_record("10.0.0.1", 45), test::a_record("10.0.0.2", 45)})},
+         {{"b.test", kTypeA}, reply_with({test::a_record("10.0.0.3", 50)})},
          {{"_part._tcp.test", kTypeSrv},
-          answer({test::srv_record(10, 3, 80, "gone.test", 60), test::srv_record(20, 1, 81, "b.test", 60)})},
-         {{"_lost._tcp.test", kTypeSrv}, answer({test::srv_record(10, 3, 80, "gone.test", 60)})}});
+          reply_with(
+              {test::srv_record(10, 3, 80, "gone.test", 60), test::srv_record(20, 1, 81, "b.test", 60)})},
+         {{"_lost._tcp.test", kTypeSrv}, reply_with({test::srv_record(10, 3, 80, "gone.test", 60)})}});
     const auto whole = srv_addresses("_ledger._tcp.test");
     ASSERT_EQ(outcome(whole), "ok");
     const SrvTarget a = {"a.test", 80, 10, 3};
@@ -237,7 +240,7 @@ TEST_F(ResolverTest, ResolvesMoreTargetsThanItAsksForAtOnce) {
     for (unsigned i = 0; i < 100; ++i) {
         const std::string host = "h" + std::to_string(i) + ".test";
         records.push_back(test::srv_record(1, 1, 80, host, 60));
-        zone[{host, kTypeA}] = answer({test::a_record("10.0.1." + std::to_string(i), 60)});
+        zone[{host, kTypeA}] = reply_with({test::a_record("10.0.1." + std::to_string(i), 60)});
     }
     zone[{"_many._tcp.test", kTypeSrv}] = {Kind::kTruncated, records};
     serve(std::move(zone));
@@ -247,7 +250,7 @@ TEST_F(ResolverTest, ResolvesMoreTargetsThanItAsksForAtOnce) {
     EXPECT_EQ(std::get<ResolvedSrv>(result).endpoints[57].ip, "10.0.1.57");
 }
 
-// Whatever the order of the answer, the same addresses: otherwise the endpoints would change at each refresh.
+// The selection must not depend on the records' order, or the endpoints would change at each refresh.
 TEST_F(ResolverTest, OfATargetWithTooManyAddressesSomeAreUsed) {
     DnsZone zone;
     std::vector<test::DnsRecord> targets;
@@ -267,11 +270,11 @@ TEST_F(ResolverTest, OfATargetWithTooManyAddressesSomeAreUsed) {
     EXPECT_EQ(std::get<ResolvedAddresses>(addresses("wide.test")).ips.size(), 200u);
 }
 
-TEST_F(ResolverTest, AnswersManyLookupsAtOnce) {
+TEST_F(ResolverTest, ResolvesManyLookupsAtOnce) {
     DnsZone zone;
     for (int i = 0; i < 100; ++i) {
         zone[{"h" + std::to_string(i) + ".test", kTypeA}] =
-            answer({test::a_record("10.0.2." + std::to_string(i), 60)});
+            reply_with({test::a_record("10.0.2." + std::to_string(i), 60)});
     }
     serve(std::move(zone));
     int right = 0;
@@ -287,7 +290,7 @@ TEST_F(ResolverTest, AnswersManyLookupsAtOnce) {
 }
 
 TEST_F(ResolverTest, ALookupAboveTheLimitFailsAtOnce) {
-    server_.emplace(DnsZone{{{"a.test", kTypeA}, answer({test::a_record("10.0.0.1", 60)})}});
+    server_.emplace(DnsZone{{{"a.test", kTypeA}, reply_with({test::a_record("10.0.0.1", 60)})}});
     use({.servers = {server_->address()}, .lookups_max = 2});
     Strings outcomes;
     for (int i = 0; i < 3; ++i) {
@@ -317,7 +320,7 @@ TEST_F(ResolverTest, AfterCloseNoCallbackFires) {
 }
 
 TEST_F(ResolverTest, ACallbackMayDestroyTheResolver) {
-    serve({{{"a.test", kTypeA}, answer({test::a_record("10.0.0.1", 60)})},
+    serve({{{"a.test", kTypeA}, reply_with({test::a_record("10.0.0.1", 60)})},
            {{"silent.test", kTypeA}, {Kind::kSilent, {}}}});
     int calls = 0;
     resolver_->resolve_addresses("silent.test", [&](const auto&) { ++calls; });
@@ -332,7 +335,7 @@ TEST_F(ResolverTest, ACallbackMayDestroyTheResolver) {
 }
 
 TEST_F(ResolverTest, ACallbackMayAskAgain) {
-    serve({{{"a.test", kTypeA}, answer({test::a_record("10.0.0.1", 60)})}});
+    serve({{{"a.test", kTypeA}, reply_with({test::a_record("10.0.0.1", 60)})}});
     int left = 5;
     std::function<void(Resolution<ResolvedAddresses>)> again = [&](const auto&) {
         if (--left > 0) resolver_->resolve_addresses(left % 2 == 0 ? "a.test" : "localhost", again);

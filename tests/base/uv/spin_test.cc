@@ -1,4 +1,5 @@
-// Polling before sleeping, on a loop: what its next poll would do is asked of libuv. When is tests/base/spin_policy_test.cc's.
+// Tests busy polling on a real loop, by asking libuv what its next poll would do.
+// tests/base/spin_policy_test.cc tests the policy.
 #include "tests/base/uv/loop_fixture.h"
 
 namespace outrider::uv::spin_test {
@@ -17,22 +18,22 @@ bool polls_after_an_event(LoopRun& run) {
     return uv_backend_timeout(run.loop().raw()) == 0;
 }
 
-TEST(LoopSpin, PollsOnlyWhileAnAnswerIsAwaited) {
+TEST(LoopSpin, PollsOnlyWhileAResponseIsAwaited) {
     LoopRun run;
     run.loop().spin(1h);
     EXPECT_FALSE(polls_after_an_event(run));
-    run.loop().answer_awaited();
+    run.loop().response_awaited();
     EXPECT_TRUE(polls_after_an_event(run));
-    run.loop().answer_awaited();
-    run.loop().answer_ended();
+    run.loop().response_awaited();
+    run.loop().response_ended();
     EXPECT_TRUE(polls_after_an_event(run)) << "one is left";
-    run.in_event([&] { run.loop().answer_ended(); });
+    run.in_event([&] { run.loop().response_ended(); });
     EXPECT_FALSE(polls_after_an_event(run));
 }
 
 TEST(LoopSpin, SleepsByDefaultAndWhenSwitchedOff) {
     LoopRun run;
-    run.loop().answer_awaited();
+    run.loop().response_awaited();
     EXPECT_FALSE(polls_after_an_event(run));
     run.loop().spin(1h);
     EXPECT_TRUE(polls_after_an_event(run));
@@ -43,7 +44,7 @@ TEST(LoopSpin, SleepsByDefaultAndWhenSwitchedOff) {
 TEST(LoopSpin, ATimerStillFiresMeanwhile) {
     LoopRun run;
     run.loop().spin(1h);
-    run.loop().answer_awaited();
+    run.loop().response_awaited();
     bool fired = false;
     run.in_event([&] { run.loop().after(5ms, [&] { fired = true; }); });
     EXPECT_TRUE(run.until([&] { return fired; }));
@@ -52,7 +53,7 @@ TEST(LoopSpin, ATimerStillFiresMeanwhile) {
 TEST(LoopSpin, SleepsWhenItsTimeIsSpent) {
     LoopRun run;
     run.loop().spin(1ms);
-    run.loop().answer_awaited();
+    run.loop().response_awaited();
     run.in_event([] {});
     // Without an event polling ends by itself; UV_RUN_NOWAIT never sleeps, so this counts turns, not time.
     EXPECT_TRUE(run.until([&] {

@@ -1,16 +1,17 @@
-// A disk in memory that does what disks and kernels may do, chosen by a seed: the same seed does the same again.
+// An in-memory disk that fails as disks and kernels may. A seed chooses the faults, so they replay exactly.
 //
 // What it may do, and what a log that runs on it may rely on
-//   * power_loss(): of what was not synced, each write survives by sectors of 512 bytes, any of them, in no order; a
-//     truncation survives or not; a file may have grown over what was lost, which then reads as zeros. Names that
-//     were not followed by sync_directory() survive or not, each on its own.
-//   * A failed sync_data() loses what it should have written, apart from some sectors, and the next one succeeds without
-//     writing it (the pages are marked clean). Reading shows the lost bytes until the power goes, or the old ones
-//     at once, as file systems differ. Sizes are not lost so: they are the journal's.
-//   * A failed sync_directory() loses nothing by itself: a journal keeps its transaction or refuses all further ones.
-//   * A full disk writes what fits, then says ENOSPC.
-//   * die_after(n): the n-th change from now on and all later ones are answered with an error, as if the machine had
-//     stopped within whatever the log was doing. The bytes of that one write may be among what survives.
+//   * power_loss(): any 512-byte sectors of an unsynced write may survive, in no order. A truncation may
+//     survive or not. A file may have grown over lost data, which then reads as zeros. Each name change
+//     without a later sync_directory() may survive or not.
+//   * A failed sync_data() loses its data, apart from some sectors, and the next one succeeds without writing
+//     it (the pages are marked clean). Reads show the lost bytes until a power loss, or the old bytes at
+//     once, as file systems differ. Sizes are journaled, and are not lost this way.
+//   * A failed sync_directory() loses nothing by itself: a journal keeps its transaction or refuses all
+//     further ones.
+//   * A full disk writes what fits, then returns ENOSPC.
+//   * die_after(n): the n-th change from now and all later ones fail, as if the machine had stopped in
+//     mid-operation. The bytes of that one write may survive.
 #pragma once
 
 #include <cstdint>
@@ -84,7 +85,7 @@ class VirtualDisk final : public FileSystem {
     class Lock;
 
     bool happens(std::uint64_t one_in) { return one_in != 0 && random_.below(one_in) == 0; }
-    // Of each call that changes something. False: the machine is dead.
+    // Each modifying call runs this. Returns false if the machine is dead.
     bool change_begins();
     static void apply(std::string& bytes, const Change& change);
     static void apply(Names& names, const NameChange& change);

@@ -299,7 +299,7 @@ TEST(Wal, AfterAFailedSyncNothingIsConfirmedUntilItIsOpenedAgain) {
     ASSERT_FALSE(failed);
     EXPECT_EQ(failed.error(),
               "write-ahead log: cannot sync d/00000000000000000001.wal: Input/output error; "
-              "nothing more is accepted until the log is opened anew");
+              "nothing more is accepted until the log is reopened");
     disk.faults = {};
     EXPECT_TRUE(opened.log->failed());
     EXPECT_EQ(opened.log->durable_index(), Index{2});

@@ -30,10 +30,10 @@ Batch batch_of(std::string_view payload) {
     return batch;
 }
 
-// Keeps the log's thread busy until it is let go.
+// Keeps the log's thread busy until the gate is opened.
 class Gate {
   public:
-    // What the task touches outlives the gate: the thread may still be on its way into the wait when it is opened.
+    // The task's state outlives the gate, because the thread may reach its wait after the gate was opened.
     explicit Gate(WalThread& thread) {
         const auto entered = std::make_shared<std::promise<void>>();
         std::future<void> here = entered->get_future();
@@ -49,9 +49,9 @@ class Gate {
     std::promise<void> open_;
 };
 
-TEST(WalThread, BatchesThatWaitShareOneSyncAndAreAnsweredInOrder) {
+TEST(WalThread, BatchesThatWaitShareOneSyncAndCompleteInOrder) {
     VirtualDisk disk(1);
-    std::vector<std::uint64_t> answers;
+    std::vector<std::uint64_t> results;
     std::uint64_t syncs = 0;
     {
         WalThread thread(open(disk), {});
@@ -61,7 +61,7 @@ TEST(WalThread, BatchesThatWaitShareOneSyncAndAreAnsweredInOrder) {
             Batch batch = batch_of("a");
             batch.add(2, "b");
             ASSERT_TRUE(thread.append(std::move(batch), [&, before](const Result<Index>& first) {
-                answers.push_back(first ? first->value : 0);
+                results.push_back(first ? first->value : 0);
                 EXPECT_EQ(disk.sync_calls() - before, 1u) << "not before the sync";
             }));
         }
@@ -72,9 +72,9 @@ TEST(WalThread, BatchesThatWaitShareOneSyncAndAreAnsweredInOrder) {
         gate.open();
     }
     EXPECT_EQ(syncs, 1u);
-    ASSERT_EQ(answers.size(), 100u);
-    for (std::size_t i = 0; i < answers.size(); ++i)
-        EXPECT_EQ(answers[i], 1 + 2 * i);
+    ASSERT_EQ(results.size(), 100u);
+    for (std::size_t i = 0; i < results.size(); ++i)
+        EXPECT_EQ(results[i], 1 + 2 * i);
     std::uint64_t delivered = 0;
     open(disk, [&](const Entry& entry) {
         EXPECT_EQ(entry.payload, delivered % 2 == 0 ? "a" : "b");
@@ -103,9 +103,9 @@ TEST(WalThread, AFullQueueSaysSoAndHasRoomAgain) {
     VirtualDisk disk(1);
     WalThread thread(open(disk), {.queue_bytes_max = 1000});
     Gate gate(thread);
-    int answered = 0;
-    ASSERT_TRUE(thread.append(batch_of(std::string(600, 'x')), [&](const Result<Index>&) { ++answered; }));
-    EXPECT_FALSE(thread.append(batch_of(std::string(600, 'x')), [&](const Result<Index>&) { ++answered; }));
+    int completed = 0;
+    ASSERT_TRUE(thread.append(batch_of(std::string(600, 'x')), [&](const Result<Index>&) { ++completed; }));
+    EXPECT_FALSE(thread.append(batch_of(std::string(600, 'x')), [&](const Result<Index>&) { ++completed; }));
     EXPECT_FALSE(thread.submit([](Wal&) {}));
     gate.open();
     while (thread.queued_bytes() != 0)
@@ -116,10 +116,10 @@ TEST(WalThread, AFullQueueSaysSoAndHasRoomAgain) {
         done.set_value();
     }));
     done.get_future().wait();
-    EXPECT_EQ(answered, 1);
+    EXPECT_EQ(completed, 1);
 }
 
-TEST(WalThread, AfterAFailedSyncEveryBatchIsAnsweredWithIt) {
+TEST(WalThread, AfterAFailedSyncEveryBatchGetsItsError) {
     VirtualDisk disk(1);
     std::vector<std::string> errors;
     {
@@ -137,23 +137,23 @@ TEST(WalThread, AfterAFailedSyncEveryBatchIsAnsweredWithIt) {
     EXPECT_EQ(errors, std::vector<std::string>(
                           4,
                           "write-ahead log: cannot sync d/00000000000000000001.wal: Input/output "
-                          "error; nothing more is accepted until the log is opened anew"));
+                          "error; nothing more is accepted until the log is reopened"));
 }
 
 TEST(WalThread, ManyThreadsKeepTheirOrder) {
     VirtualDisk disk(1);
     constexpr int kEach = 500;
-    std::map<std::string, std::uint64_t> answers;  // written by the log's thread
+    std::map<std::string, std::uint64_t> results;  // written by the log's thread
     {
         WalThread thread(open(disk), {});
         std::vector<std::thread> writers;
         for (int w = 0; w < 4; ++w) {
-            writers.emplace_back([&thread, &answers, w] {
+            writers.emplace_back([&thread, &results, w] {
                 for (int i = 0; i < kEach; ++i) {
                     const std::string payload = fmt::format("{}:{:04}", w, i);
                     ASSERT_TRUE(
-                        thread.append(batch_of(payload), [&answers, payload](const Result<Index>& first) {
-                            answers[payload] = first->value;
+                        thread.append(batch_of(payload), [&results, payload](const Result<Index>& first) {
+                            results[payload] = first->value;
                         }));
                 }
             });
@@ -165,7 +165,7 @@ TEST(WalThread, ManyThreadsKeepTheirOrder) {
     std::uint64_t delivered = 0;
     open(disk, [&](const Entry& entry) {
         const std::string payload(entry.payload);
-        EXPECT_EQ(answers[payload], entry.index.value);
+        EXPECT_EQ(results[payload], entry.index.value);
         EXPECT_LT(newest[payload[0]], payload);
         newest[payload[0]] = payload;
         ++delivered;

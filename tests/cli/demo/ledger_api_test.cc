@@ -12,23 +12,24 @@ struct Service {
     Ledger ledger{3, {1000}};
     LedgerApi api{ledger};
 
-    Answer get(std::string_view path, std::string_view query = "") {
-        return api.answer({Method::kGet, path, query, "", ""});
+    ApiResponse get(std::string_view path, std::string_view query = "") {
+        return api.handle({Method::kGet, path, query, "", ""});
     }
-    Answer post(std::string_view path, std::string_view body, std::string_view type = "application/json") {
-        return api.answer({Method::kPost, path, "", type, body});
+    ApiResponse post(std::string_view path, std::string_view body,
+                     std::string_view type = "application/json") {
+        return api.handle({Method::kPost, path, "", type, body});
     }
     int transfer(std::string_view body) { return post("/transfers", body).status; }
 };
 
-TEST(LedgerApi, PostingATransferAnswersWithTheBalances) {
+TEST(LedgerApi, PostingATransferRespondsWithTheBalances) {
     Service service;
-    const Answer answer = service.post("/transfers", R"({"from":1,"to":2,"amount":250})");
-    EXPECT_EQ(answer.status, 201);
-    EXPECT_EQ(answer.location, "/transfers/1");
-    EXPECT_EQ(answer.body, R"({"id":1,"from":1,"to":2,"amount":250,"balances":{"1":750,"2":1250}})"
-                           "\n");
-    EXPECT_EQ(Json::parse(service.get(answer.location).body)["amount"], 250);
+    const ApiResponse response = service.post("/transfers", R"({"from":1,"to":2,"amount":250})");
+    EXPECT_EQ(response.status, 201);
+    EXPECT_EQ(response.location, "/transfers/1");
+    EXPECT_EQ(response.body, R"({"id":1,"from":1,"to":2,"amount":250,"balances":{"1":750,"2":1250}})"
+                             "\n");
+    EXPECT_EQ(Json::parse(service.get(response.location).body)["amount"], 250);
     EXPECT_EQ(Json::parse(service.get("/accounts/2").body),
               Json::parse(R"({"id":2,"balance":1250,"transfers":1})"));
 }
@@ -63,12 +64,12 @@ TEST(LedgerApi, TheMediaTypeMayHaveParametersAndAnyCase) {
     EXPECT_EQ(service.post("/transfers", body, "application/jsonp").status, 415);
 }
 
-TEST(LedgerApi, InABulkElementIAnswersRequestIAndABadOneSpoilsNoOther) {
+TEST(LedgerApi, BulkResultsKeepTheRequestOrderAndFailIndependently) {
     Service service;
-    const Answer answer = service.post("/transfers/bulk", R"([{"from":1,"to":2,"amount":100}, 7,
+    const ApiResponse response = service.post("/transfers/bulk", R"([{"from":1,"to":2,"amount":100}, 7,
         {"from":1,"to":2,"amount":5000}, {"from":1,"to":8,"amount":1}, {"from":2,"to":3,"amount":1100}])");
-    EXPECT_EQ(answer.status, 200);
-    const Json out = Json::parse(answer.body);
+    EXPECT_EQ(response.status, 200);
+    const Json out = Json::parse(response.body);
     ASSERT_EQ(out.size(), 5u);
     EXPECT_EQ(out[0]["status"], 201);
     EXPECT_EQ(out[0]["id"], 1);
@@ -118,10 +119,10 @@ TEST(LedgerApi, UnknownThingsAre404WithAProblem) {
     Service service;
     for (const char* path : {"/", "/nothing", "/accounts/9", "/accounts/x", "/accounts/", "/transfers/1",
                              "/accounts/4294967297", "/transfers/99999999999999999999"}) {
-        const Answer answer = service.get(path);
-        EXPECT_EQ(answer.status, 404) << path;
-        EXPECT_EQ(answer.content_type, "application/problem+json");
-        EXPECT_EQ(Json::parse(answer.body)["status"], 404);
+        const ApiResponse response = service.get(path);
+        EXPECT_EQ(response.status, 404) << path;
+        EXPECT_EQ(response.content_type, "application/problem+json");
+        EXPECT_EQ(Json::parse(response.body)["status"], 404);
     }
 }
 
@@ -129,7 +130,7 @@ TEST(LedgerApi, TheWrongMethodNamesTheRightOnes) {
     Service service;
     EXPECT_EQ(service.get("/transfers/bulk").allow, "POST");
     EXPECT_EQ(service.post("/accounts", "{}").allow, "GET, HEAD");
-    EXPECT_EQ(service.api.answer({Method::kDelete, "/transfers", "", "", ""}).allow, "GET, HEAD, POST");
+    EXPECT_EQ(service.api.handle({Method::kDelete, "/transfers", "", "", ""}).allow, "GET, HEAD, POST");
 }
 
 TEST(LedgerApi, AControlChangeIsWholeOrNotAtAll) {

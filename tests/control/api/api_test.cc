@@ -7,10 +7,10 @@
 namespace outrider::api::api_test {
 namespace {
 
-Answer refusal(Call call, std::string_view body) {
+HttpResponse refusal(Call call, std::string_view body) {
     auto parsed = parse_request(call, body);
-    const auto* answer = std::get_if<Answer>(&parsed);
-    return answer == nullptr ? Answer{} : std::move(*std::get_if<Answer>(&parsed));
+    const auto* reply = std::get_if<HttpResponse>(&parsed);
+    return reply == nullptr ? HttpResponse{} : std::move(*std::get_if<HttpResponse>(&parsed));
 }
 
 TEST(Requests, AMisspelledEnumIsRefused) {
@@ -35,9 +35,9 @@ TEST(Requests, DepthInsideOfStringsDoesNotCount) {
 }
 
 TEST(Requests, ARefusalQuotesWithoutBreakingTheJson) {
-    const Answer answer = refuse(Code::kInvalidArgument, "a \"quoted\"\n\xff text");
-    EXPECT_EQ(answer.body, R"({"error":"a \"quoted\"\u000a\ufffd text",)"
-                           R"("message":"a \"quoted\"\u000a\ufffd text","code":3})");
+    const HttpResponse reply = refuse(Code::kInvalidArgument, "a \"quoted\"\n\xff text");
+    EXPECT_EQ(reply.body, R"({"error":"a \"quoted\"\u000a\ufffd text",)"
+                          R"("message":"a \"quoted\"\u000a\ufffd text","code":3})");
 }
 
 TEST(Errors, StatusesAreThoseOfEtcdsGateway) {
@@ -45,14 +45,14 @@ TEST(Errors, StatusesAreThoseOfEtcdsGateway) {
     EXPECT_EQ(refuse(store::Status::kNoSpace).body,
               R"({"error":"etcdserver: mvcc: database space exceeded",)"
               R"("message":"etcdserver: mvcc: database space exceeded","code":8})");
-    EXPECT_EQ(refuse_without_space(Bytes{2 << 20}).status, 429);
-    EXPECT_EQ(refuse_without_space(Bytes{2 << 20}).body,
+    EXPECT_EQ(refuse_no_space(Bytes{2 << 20}).status, 429);
+    EXPECT_EQ(refuse_no_space(Bytes{2 << 20}).body,
               R"({"error":"etcdserver: mvcc: database space exceeded",)"
               R"("message":"etcdserver: mvcc: database space exceeded: control.max_store is 2MiB. )"
               R"(Delete keys to make room","code":8})");
     EXPECT_EQ(refuse(kNoLeader).status, 503);
     EXPECT_EQ(refuse(Code::kUnknown, "x").status, 500);
-    for (int i = 1; i <= static_cast<int>(store::Status::kSessionAnswerGone); ++i)
+    for (int i = 1; i <= static_cast<int>(store::Status::kSessionResponseGone); ++i)
         EXPECT_GE(refuse(static_cast<store::Status>(i)).status, 400);
 }
 

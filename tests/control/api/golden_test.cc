@@ -1,7 +1,8 @@
-// What Debian's etcd-server answered (golden.json, by record_golden.py) against what the store and the API answer.
+// Compares the store and the API with the responses of Debian's etcd-server (golden.json, recorded by
+// record_golden.py).
 //
-// Compared: HTTP status and the whole JSON, but for what no two clusters share (ids, terms, sizes, a lease id that the
-// server chose) and what DIFFERENCES below names. Of a refusal of malformed JSON the code is compared and not the text.
+// The HTTP status and the whole JSON must match. Exceptions are cluster-specific values (ids, terms, sizes,
+// server-chosen lease ids) and DIFFERENCES below. For malformed JSON only the error code is compared.
 #include <fstream>
 #include <map>
 #include <set>
@@ -34,26 +35,26 @@ const std::map<std::pair<std::string, std::string>, std::string> kDifferences{
 // The least of a node: one member, applies at once, its clock stands still.
 class Member {
   public:
-    // The answer, or of a stream the first `lines` messages.
-    Answer ask(const std::string& method, const std::string& path, const std::string& body,
-               std::vector<std::string>& stream) {
+    // Returns the response, or the first `lines` messages of a stream.
+    HttpResponse ask(const std::string& method, const std::string& path, const std::string& body,
+                     std::vector<std::string>& stream) {
         const auto found = find_call(method, path);
-        if (const auto* refused = std::get_if<Answer>(&found)) return *refused;
+        if (const auto* refused = std::get_if<HttpResponse>(&found)) return *refused;
         call_ = std::get<Call>(found);
         if (is_stream(call_)) return serve_stream(body, stream);
         const auto parsed = parse_request(call_, body);
-        if (const auto* refused = std::get_if<Answer>(&parsed)) return *refused;
+        if (const auto* refused = std::get_if<HttpResponse>(&parsed)) return *refused;
         return std::visit([this](const auto& request) { return serve(request); }, std::get<Request>(parsed));
     }
 
   private:
-    Answer serve_stream(const std::string& body, std::vector<std::string>& stream) {
+    HttpResponse serve_stream(const std::string& body, std::vector<std::string>& stream) {
         MessageSplitter splitter;
         splitter.add(body);
         watches_.clear();
         for (auto message = splitter.next(); message.ok() && *message; message = splitter.next()) {
             const auto parsed = parse_request(call_, **message);
-            if (const auto* refused = std::get_if<Answer>(&parsed)) return *refused;
+            if (const auto* refused = std::get_if<HttpResponse>(&parsed)) return *refused;
             std::visit([&](const auto& request) { stream.push_back(serve(request).body); },
                        std::get<Request>(parsed));
         }
@@ -69,7 +70,7 @@ class Member {
     }
 
     template <typename R>
-    Answer run(R request) {
+    HttpResponse run(R request) {
         store::Command command;
         command.request = std::move(request);
         if (const auto status = store_.admit(command, limits_); status != store::Status::kOk)
@@ -83,12 +84,12 @@ class Member {
         return responder_.command(call_, applied.response);
     }
 
-    Answer serve(const store::RangeRequest& r) {
+    HttpResponse serve(const store::RangeRequest& r) {
         return responder_.range(store_.revision(), store_.range(r, limits_));
     }
-    Answer serve(const store::PutRequest& r) { return run(r); }
-    Answer serve(const store::DeleteRequest& r) { return run(r); }
-    Answer serve(const store::TxnRequest& r) {
+    HttpResponse serve(const store::PutRequest& r) { return run(r); }
+    HttpResponse serve(const store::DeleteRequest& r) { return run(r); }
+    HttpResponse serve(const store::TxnRequest& r) {
         store::Command command;
         command.request = r;
         const auto status = store::Store::check(command, limits_);
@@ -96,22 +97,22 @@ class Member {
             return responder_.command(call_, store_.read(r));
         return run(r);
     }
-    Answer serve(const store::CompactRequest& r) { return run(r); }
-    Answer serve(const store::LeaseGrantRequest& r) { return run(r); }
-    Answer serve(const store::LeaseRevokeRequest& r) { return run(r); }
-    Answer serve(const LeaseKeepAlive& r) {
+    HttpResponse serve(const store::CompactRequest& r) { return run(r); }
+    HttpResponse serve(const store::LeaseGrantRequest& r) { return run(r); }
+    HttpResponse serve(const store::LeaseRevokeRequest& r) { return run(r); }
+    HttpResponse serve(const LeaseKeepAlive& r) {
         return {200,
                 {},
                 responder_.keep_alive(store_.revision(), r.id, clock_.keep_alive(now_, r.id).value_or(0))};
     }
-    Answer serve(const LeaseTimeToLive& r) {
+    HttpResponse serve(const LeaseTimeToLive& r) {
         const auto* lease = store_.leases().find(r.id);
         return responder_.time_to_live(store_.revision(), r.id, clock_.seconds_left(now_ + 1ms, r.id),
                                        lease == nullptr ? 0 : lease->ttl_seconds,
                                        r.keys ? store_.leases().keys(r.id) : std::vector<std::string>{});
     }
-    Answer serve(const LeaseLeases&) { return responder_.leases(store_.revision(), store_.leases()); }
-    Answer serve(const WatchCreate& r) {
+    HttpResponse serve(const LeaseLeases&) { return responder_.leases(store_.revision(), store_.leases()); }
+    HttpResponse serve(const WatchCreate& r) {
         const auto watch_id = r.watch_id;
         if (r.request.empty())
             return {200, {}, responder_.watch_refused(store_.revision(), kWatchRangeEmpty)};
@@ -122,32 +123,36 @@ class Member {
         watches_[hub_.add(store_, r.request)->value] = watch_id;
         return {200, {}, responder_.watch_created(store_.revision(), watch_id)};
     }
-    Answer serve(const WatchCancel& r) {
+    HttpResponse serve(const WatchCancel& r) {
         return {200, {}, responder_.watch_cancelled(store_.revision(), r.watch_id)};
     }
-    Answer serve(const WatchProgress&) { return {200, {}, responder_.watch_progress(store_.revision())}; }
-    Answer serve(const WatchNothing&) { return {}; }
-    Answer serve(const StatusCall&) {
+    HttpResponse serve(const WatchProgress&) {
+        return {200, {}, responder_.watch_progress(store_.revision())};
+    }
+    HttpResponse serve(const WatchNothing&) { return {}; }
+    HttpResponse serve(const StatusCall&) {
         Status status;
         status.version = "3.4.23";
         status.db_size = status.db_size_in_use = 1;
         status.leader = status.raft_index = status.raft_term = status.raft_applied_index = 1;
         return responder_.status(store_.revision(), status);
     }
-    Answer serve(const HashCall&) { return responder_.hash(store_.revision(), 1); }
-    Answer serve(const DefragmentCall&) { return responder_.empty(); }
-    Answer serve(const MoveLeader&) { return responder_.empty(); }
-    Answer serve(const AlarmCall&) { return responder_.empty(); }
-    Answer serve(const SnapshotCall&) { return responder_.empty(); }
-    Answer serve(const SessionOpen&) { return run(store::SessionOpenRequest{}); }
-    Answer serve(const SessionClose&) { return responder_.empty(); }
-    Answer serve(const Authenticate&) { return refuse(kAuthNotEnabled); }
-    Answer serve(const Candidate&) { return {}; }
-    Answer serve(const MemberList&) { return responder_.members({{1, "default", {"p"}, {"c"}, false}}); }
-    Answer serve(const MemberAdd&) { return refuse(kMemberUrlsInvalid); }
-    Answer serve(const MemberRemove&) { return refuse(kMemberNotFound); }
-    Answer serve(const MemberUpdate&) { return refuse(kMemberNotFound); }
-    Answer serve(const MemberPromote&) { return refuse(kMemberNotFound); }
+    HttpResponse serve(const HashCall&) { return responder_.hash(store_.revision(), 1); }
+    HttpResponse serve(const DefragmentCall&) { return responder_.empty(); }
+    HttpResponse serve(const MoveLeader&) { return responder_.empty(); }
+    HttpResponse serve(const AlarmCall&) { return responder_.empty(); }
+    HttpResponse serve(const SnapshotCall&) { return responder_.empty(); }
+    HttpResponse serve(const SessionOpen&) { return run(store::SessionOpenRequest{}); }
+    HttpResponse serve(const SessionClose&) { return responder_.empty(); }
+    HttpResponse serve(const Authenticate&) { return refuse(kAuthNotEnabled); }
+    HttpResponse serve(const Candidate&) { return {}; }
+    HttpResponse serve(const MemberList&) {
+        return responder_.members({{1, "default", {"p"}, {"c"}, false}});
+    }
+    HttpResponse serve(const MemberAdd&) { return refuse(kMemberUrlsInvalid); }
+    HttpResponse serve(const MemberRemove&) { return refuse(kMemberNotFound); }
+    HttpResponse serve(const MemberUpdate&) { return refuse(kMemberNotFound); }
+    HttpResponse serve(const MemberPromote&) { return refuse(kMemberNotFound); }
 
     store::Store store_;
     store::WatchHub hub_;
@@ -194,13 +199,13 @@ std::string request_text(const Json& request) {
            std::string(request["value_bytes"].get<std::size_t>() / 3 * 4, 'A') + R"("})";
 }
 
-Json answer_of(Member& member, const Json& exchange, int& status) {
+Json reply_to(Member& member, const Json& exchange, int& status) {
     std::vector<std::string> stream;
-    const Answer answer =
+    const HttpResponse reply =
         member.ask(exchange["method"], exchange["path"], request_text(exchange["request"]), stream);
-    status = answer.status;
+    status = reply.status;
     if (!exchange.contains("lines")) {
-        return answer.content_type == "application/json" ? Json::parse(answer.body) : Json(answer.body);
+        return reply.content_type == "application/json" ? Json::parse(reply.body) : Json(reply.body);
     }
     Json lines = Json::array();
     for (const std::string& line : stream) {
@@ -216,7 +221,7 @@ bool about_json(const Json& expected) {
            expected["error"].get<std::string>().rfind("etcdserver: ", 0) != 0;
 }
 
-TEST(Golden, AnswersAsEtcdDoes) {
+TEST(Golden, RespondsAsEtcdDoes) {
     std::ifstream file(GOLDEN_FILE);
     ASSERT_TRUE(file) << GOLDEN_FILE;
     const Json golden = Json::parse(file);
@@ -226,7 +231,7 @@ TEST(Golden, AnswersAsEtcdDoes) {
     for (const Json& exchange : golden["exchanges"]) {
         SCOPED_TRACE(exchange["path"].get<std::string>() + " " + exchange["request"].dump().substr(0, 400));
         int status = 0;
-        Json actual = answer_of(member, exchange, status);
+        Json actual = reply_to(member, exchange, status);
         Json expected = exchange["answer"];
         if (exchange["request"].is_string() &&
             kDifferences.contains({exchange["path"], exchange["request"]})) {

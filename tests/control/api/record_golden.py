@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Asks Debian's etcd-server and writes down what it answers: golden.json, which api_test.cc replays.
+"""Asks Debian's etcd-server and records its responses: golden.json, which api_test.cc replays.
 
     record_golden.py [--etcd /usr/bin/etcd] [--out golden.json]
 
-The exchanges run in order against a fresh, single etcd on free loopback ports, whose data is thrown away. Ids, terms and
-sizes in the answers are as etcd made them; the test does not compare those.
+The exchanges run in order against a fresh, single etcd on free loopback ports, whose data is thrown away.
+Ids, terms and sizes in the responses are as etcd made them; the test does not compare those.
 """
 
 import argparse
@@ -50,7 +50,8 @@ ALL = "\0"
 
 
 def exchanges():
-    """(path, body, options): body an object, a string as it is, or None; options: method, lines (of a stream)."""
+    """(path, body, options): body an object, a string as it is, or None; options: method, lines (of a
+    stream)."""
     kv = "/v3/kv/"
     # Puts.
     yield kv + "put", put("foo", "bar"), {}
@@ -145,14 +146,16 @@ def exchanges():
     yield txn, {"compare": [compare("t", "BOGUS", "EQUAL")]}, {}
     yield txn, {"compare": [compare("t", 3, 0, value=b64("1"))]}, {}
     for target, union in (("VERSION", {"version": "1"}), ("CREATE", {"create_revision": 3}),
-                          ("MOD", {"mod_revision": "4"}), ("VALUE", {"value": b64("1")}), ("LEASE", {"lease": 0})):
+                          ("MOD", {"mod_revision": "4"}), ("VALUE", {"value": b64("1")}),
+                          ("LEASE", {"lease": 0})):
         for result in ("EQUAL", "GREATER", "LESS", "NOT_EQUAL"):
             yield txn, {"compare": [compare("t", target, result, **union)]}, {}
     yield txn, {"compare": [compare("none", "VERSION", "EQUAL", version=0)],
                 "success": [{"request_put": put("lock", "me", prev_kv=True)}],
                 "failure": [{"request_range": key("lock")}]}, {}
     yield txn, {"compare": [compare("lock", "CREATE", "EQUAL", create_revision=0)],
-                "success": [{"request_put": put("lock", "you")}], "failure": [{"request_range": key("lock")}]}, {}
+                "success": [{"request_put": put("lock", "you")}],
+                "failure": [{"request_range": key("lock")}]}, {}
     yield txn, {"compare": [compare("none", "VALUE", "NOT_EQUAL", value=b64("1"))]}, {}
     yield txn, {"compare": [compare("t", "VERSION", "EQUAL", create_revision=1)]}, {}
     yield txn, {"compare": [compare("a", "VERSION", "GREATER", end="d", version=0)]}, {}
@@ -160,8 +163,8 @@ def exchanges():
     yield txn, {"compare": [compare("a", "MOD", "GREATER", end=ALL, mod_revision=1)]}, {}
     yield txn, {"success": [{"request_put": put("x1", "1")}, {"request_txn": {
         "compare": [compare("x1", "VERSION", "EQUAL", version=0)],
-        "success": [{"request_put": put("x2", "absent")}], "failure": [{"request_put": put("x2", "present")}]}},
-        {"request_range": key("x", "y")}]}, {}
+        "success": [{"request_put": put("x2", "absent")}],
+        "failure": [{"request_put": put("x2", "present")}]}}, {"request_range": key("x", "y")}]}, {}
     # Deletions.
     yield kv + "deleterange", key("x1", prev_kv=True), {}
     yield kv + "deleterange", key("x1", prev_kv=True), {}
@@ -193,6 +196,7 @@ def exchanges():
     yield kv + "lease/revoke", {"ID": 7}, {}
     yield "/v3/lease/revoke", {}, {}
     # Watches of what has been.
+
     def watch(name, end=None, lines=2, **more):
         return "/v3/watch", {"create_request": key(name, end, **more)}, {"lines": lines}
     yield watch("foo", start_revision=2)
@@ -208,7 +212,8 @@ def exchanges():
     yield watch("b", "b", lines=1)
     yield watch("foo", lines=1, watch_id=7)
     yield "/v3/watch", (json.dumps({"create_request": key("foo", watch_id=7)}) + json.dumps(
-        {"create_request": key("foo", watch_id="7")}) + json.dumps({"cancel_request": {"watch_id": 7}})), {"lines": 3}
+        {"create_request": key("foo", watch_id="7")})
+                        + json.dumps({"cancel_request": {"watch_id": 7}})), {"lines": 3}
     yield "/v3/watch", {"progress_request": {}}, {"lines": 1}
     # Compaction.
     yield kv + "compaction", {"revision": 9999}, {}
@@ -255,17 +260,17 @@ def ask(port, path, body, options):
     connection.request(method, path, body=text)
     response = connection.getresponse()
     if lines:
-        answer = [json.loads(response.readline()) for _ in range(lines)]
+        reply = [json.loads(response.readline()) for _ in range(lines)]
     else:
         raw = response.read().decode()
         # After an error's body this gateway writes trailers as text.
         raw = raw.split("Grpc-Trailer-", 1)[0]
         kind = response.headers.get("Content-Type", "")
-        answer = json.loads(raw) if kind.startswith("application/json") else raw
+        reply = json.loads(raw) if kind.startswith("application/json") else raw
     connection.close()
     if len(text) > 10_000:
         text = {"key_b64": "YmlnCg==", "value_bytes": 1_600_000}
-    return {"method": method, "path": path, "request": text, "status": response.status, "answer": answer,
+    return {"method": method, "path": path, "request": text, "status": response.status, "answer": reply,
             **({"lines": lines} if lines else {})}
 
 
@@ -281,19 +286,20 @@ def record(etcd):
         urls = [f"http://127.0.0.1:{port}" for port in (client, peer)]
         server = subprocess.Popen(
             [etcd, "--data-dir", folder, "--listen-client-urls", urls[0], "--advertise-client-urls", urls[0],
-             "--listen-peer-urls", urls[1], "--initial-advertise-peer-urls", urls[1],
-             "--initial-cluster", f"default={urls[1]}"], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+             "--listen-peer-urls", urls[1], "--initial-advertise-peer-urls", urls[1], "--initial-cluster",
+             f"default={urls[1]}"], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
         try:
             if not any("ready to serve client requests" in line for line in server.stderr):
                 sys.exit("etcd does not serve")
-            threading.Thread(target=server.stderr.read, daemon=True).start()  # or it would wait for its reader
-            answers = []
+            # Or it would wait for its reader.
+            threading.Thread(target=server.stderr.read, daemon=True).start()
+            responses = []
             for path, body, options in exchanges():
                 try:
-                    answers.append(ask(client, path, body, options))
+                    responses.append(ask(client, path, body, options))
                 except OSError as error:
                     sys.exit(f"no answer to {path} {body}: {error}")
-            return answers
+            return responses
         finally:
             server.terminate()
             server.wait()

@@ -1,4 +1,4 @@
-// What the two header fields of a client session say, and what a repeated answer looks like.
+// Tests the two header fields of a client session, and replayed responses.
 #include "control/api/session.h"
 
 #include <array>
@@ -17,16 +17,16 @@ using Texts = std::vector<std::string_view>;
 
 std::string refusal(Call call, const Texts& sessions, const Texts& sequences) {
     const auto use = session_use(call, sessions, sequences, kCluster);
-    const auto* answer = std::get_if<Answer>(&use);
-    return answer == nullptr ? "" : std::to_string(answer->status) + answer->body;
+    const auto* reply = std::get_if<HttpResponse>(&use);
+    return reply == nullptr ? "" : std::to_string(reply->status) + reply->body;
 }
 
 TEST(Session, ItsNameIsReadBackInItsClusterAndIsAnotherInEveryOther) {
     for (const std::uint64_t id : {std::uint64_t{1}, std::uint64_t{4711}, std::uint64_t{1} << 62}) {
         const std::uint64_t name = session_name({id}, kCluster);
         EXPECT_LT(name, std::uint64_t{1} << 63);
-        EXPECT_EQ(session_named(name, kCluster).value, id);
-        EXPECT_NE(session_named(name, kCluster + 1).value, id);
+        EXPECT_EQ(session_from_name(name, kCluster).value, id);
+        EXPECT_NE(session_from_name(name, kCluster + 1).value, id);
     }
 }
 
@@ -69,8 +69,8 @@ TEST(Session, ANameThatStandsForNoSessionIsOneThatIsNotOpen) {
     EXPECT_EQ(refusal(Call::kPut, {name}, {"1"}).substr(0, 3), "404");
 }
 
-// A sequence that was used for a put, repeated as another call: not an answer that looks as if that had been done.
-TEST(Session, ARememberedAnswerOfAnotherCallIsRefused) {
+// Reusing a put's sequence number for another call must not look as if that call had succeeded.
+TEST(Session, AStoredResponseOfAnotherCallIsRefused) {
     const Responder responder({kCluster, 2, 3});
     store::Response put;
     put.body = store::PutResponse{};
@@ -86,13 +86,13 @@ TEST(Session, ARememberedAnswerOfAnotherCallIsRefused) {
     EXPECT_EQ(responder.command(Call::kPut, grant).status, 412);
 }
 
-TEST(Session, OpeningAnswersTheNameAsAString) {
+TEST(Session, OpeningReturnsTheNameAsAString) {
     store::Response opened;
     opened.session = {9};
-    const Answer answer = Responder({kCluster, 2, 3}).command(Call::kSessionOpen, opened);
-    EXPECT_NE(answer.body.find("\"session\":\"" + std::to_string(session_name({9}, kCluster)) + "\""),
+    const HttpResponse reply = Responder({kCluster, 2, 3}).command(Call::kSessionOpen, opened);
+    EXPECT_NE(reply.body.find("\"session\":\"" + std::to_string(session_name({9}, kCluster)) + "\""),
               std::string::npos)
-        << answer.body;
+        << reply.body;
 }
 
 }  // namespace

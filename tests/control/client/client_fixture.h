@@ -57,7 +57,7 @@ class Bench {
         std::optional<Reply<Response>> said;
         bool inside = true;
         client->call(request, options, [&](const Reply<Response>& reply) {
-            EXPECT_FALSE(inside) << "answered from within the call";
+            EXPECT_FALSE(inside) << "the callback ran from within the call";
             said = reply;
         });
         inside = false;
@@ -101,7 +101,7 @@ class Observed {
         options.check_timeout = 2s;
         watch = std::make_unique<Watch>(
             *bench.client, options, [this](const WatchUpdate& update) { take(update); },
-            [this](const std::string& reason) { troubles.push_back(reason); });
+            [this](const std::string& reason) { errors.push_back(reason); });
     }
 
     void take(const WatchUpdate& update) {
@@ -127,7 +127,7 @@ class Observed {
 
     std::map<std::string, std::string> state;
     std::vector<std::string> values;  // as they were put
-    std::vector<std::string> troubles;
+    std::vector<std::string> errors;
     std::int64_t seen = 0;
     int resyncs = 0;
     std::unique_ptr<Watch> watch;

@@ -65,10 +65,10 @@ TEST(Client, ATransactionIsOneStep) {
     EXPECT_EQ(failed.body.responses(0).response_range().kvs(0).value(), "2");
 }
 
-TEST(Client, ManyCallsAreUnderWayAtOnceAndLeaveInOrder) {
+TEST(Client, ManyCallsAreInFlightAtOnceAndLeaveInOrder) {
     Bench bench(one().endpoints());
     constexpr int kCalls = 300;
-    int answered = 0;
+    int completed = 0;
     std::int64_t last = 0;
     bench.run.in_event([&] {
         for (int i = 0; i < kCalls; ++i) {
@@ -77,12 +77,12 @@ TEST(Client, ManyCallsAreUnderWayAtOnceAndLeaveInOrder) {
                                    EXPECT_TRUE(reply.ok()) << reply.reason;
                                    EXPECT_GT(reply.body.header().revision(), last);
                                    last = reply.body.header().revision();
-                                   ++answered;
+                                   ++completed;
                                });
         }
         EXPECT_EQ(bench.client->outstanding(), static_cast<std::size_t>(kCalls));
     });
-    ASSERT_TRUE(bench.run.until([&] { return answered == kCalls; }));
+    ASSERT_TRUE(bench.run.until([&] { return completed == kCalls; }));
     EXPECT_EQ(bench.client->outstanding(), 0u);
     EXPECT_EQ(bench.value("client/many"), std::to_string(kCalls - 1));
 }
@@ -92,7 +92,7 @@ TEST(Client, WhatIsBeyondItsBoundsIsRefusedVisibly) {
     ClientOptions options;
     options.endpoints = one().endpoints();
     options.calls_max = 2;
-    options.answer_bytes_max = 10'000;
+    options.response_bytes_max = 10'000;
     {
         Client client(run.loop(), options);
         int unavailable = 0;
@@ -134,8 +134,8 @@ TEST(Client, CancelledCallsAndADestroyedClientSayNothing) {
     EXPECT_EQ(told, 2);
 }
 
-TEST(Client, WithoutAnEndpointThatAnswersACallEndsAtItsDeadline) {
-    const int listening = http::test::listen_on_loopback();  // accepts, and never answers
+TEST(Client, WithoutAnEndpointThatRespondsACallEndsAtItsDeadline) {
+    const int listening = http::test::listen_on_loopback();  // accepts, and never responds
     const std::string silent = uv::local_address(listening).text();
     const int closed = http::test::listen_on_loopback();
     const std::string refusing = uv::local_address(closed).text();
@@ -165,8 +165,8 @@ TEST(Client, WithoutAnEndpointThatAnswersACallEndsAtItsDeadline) {
     ::close(listening);
 }
 
-// Members are killed with kill -9 and stopped with SIGSTOP while one writes. What was acknowledged is there, what was "not
-// done" is not, and nothing is there twice.
+// Members get SIGKILL and SIGSTOP during writes. Acknowledged writes exist, writes reported as not done do
+// not, and none is applied twice.
 TEST(Client, SaysTheTruthAboutEachWriteWhileMembersAreKilledAndStopped) {
     ServerCluster cluster(3);
     Bench bench(cluster.endpoints());
@@ -183,7 +183,7 @@ TEST(Client, SaysTheTruthAboutEachWriteWhileMembersAreKilledAndStopped) {
     int n = 0;
     for (const bool kill : {true, false}) {
         const std::size_t victim = bench.current(cluster);
-        // Some are under way when it happens.
+        // Some are in flight when it happens.
         int outstanding = 0;
         bench.run.in_event([&] {
             for (int i = 0; i < 50; ++i, ++n) {

@@ -1,4 +1,4 @@
-// Writes that take effect exactly once: what is sent again and with what, and real quorums whose members are killed.
+// Tests exactly-once writes: retries against a scripted server, and real quorums whose members are killed.
 #include <cstdlib>
 
 #include "control/api/errors.h"
@@ -30,7 +30,7 @@ TEST(Sessions, TheClientAndTheServerAgreeOnWhatTheyCarry) {
                         v3::MemberAddRequest, v3::SessionOpenRequest, v3::SessionCloseRequest>();
 }
 
-// ---- against a script -------------------------------------------------------------------------------------------------
+// ---- against a script ----
 
 const std::string kDone = RefusingServer::http("200 OK", R"({"header":{"revision":"7"}})");
 
@@ -38,15 +38,15 @@ std::string opens(int session) {
     return RefusingServer::http("200 OK", R"({"session":")" + std::to_string(session) + "\"}");
 }
 std::string refuses(store::Status status) {
-    const api::Answer answer =
-        status == store::Status::kNoSpace ? api::refuse_without_space(Bytes{1 << 20}) : api::refuse(status);
-    return RefusingServer::http(std::to_string(answer.status) + " Refused", answer.body);
+    const api::HttpResponse response =
+        status == store::Status::kNoSpace ? api::refuse_no_space(Bytes{1 << 20}) : api::refuse(status);
+    return RefusingServer::http(std::to_string(response.status) + " Refused", response.body);
 }
 std::string no_leader() {
     return RefusingServer::no_leader();
 }
 
-// Answers by turn; opening a session answers the number of its turn.
+// Responds with the given texts in turn. Opening a session returns the number of its turn.
 class OnceScript : public ::testing::Test {
   protected:
     // Of writes and, when `sessions` names any, of what opens them.
@@ -121,7 +121,7 @@ TEST_F(OnceScript, AnUnknownOutcomeIsRepeatedWithTheSameNumberUntilItIsKnown) {
     EXPECT_EQ(sent(), (Sent{"open", "1/1", "1/1", "1/1", "1/1", "1/1"}));
 }
 
-TEST_F(OnceScript, AnAnswerThatNeverComesIsUnknownAtTheDeadlineAndTheNextWriteHasAnotherNumber) {
+TEST_F(OnceScript, AResponseThatNeverComesIsUnknownAtTheDeadlineAndTheNextWriteHasAnotherNumber) {
     serve(std::vector<std::string>(10'000, ""));
     EXPECT_EQ(once(300ms).outcome, Outcome::kUnknown);
     const std::size_t before = sent().size();
@@ -163,8 +163,8 @@ TEST_F(OnceScript, AFullStoreRefusesAFirstCopyAndSaysNothingOfTheOneBefore) {
     EXPECT_NE(reply.reason.find("control.max_store is 1MiB"), std::string::npos) << reply.reason;
 }
 
-TEST_F(OnceScript, WhatTookEffectAndCannotBeAnsweredIsUnknownAndSaysWhy) {
-    serve({"", refuses(store::Status::kSessionAnswerGone)});
+TEST_F(OnceScript, WhatTookEffectAndHasNoStoredResponseIsUnknownAndSaysWhy) {
+    serve({"", refuses(store::Status::kSessionResponseGone)});
     const auto reply = once();
     EXPECT_EQ(reply.outcome, Outcome::kUnknown);
     EXPECT_EQ(reply.code, 9);
@@ -173,15 +173,15 @@ TEST_F(OnceScript, WhatTookEffectAndCannotBeAnsweredIsUnknownAndSaysWhy) {
 }
 
 TEST_F(OnceScript, WhereThereAreNoSessionsItIsRefusedBeforeItIsSent) {
-    for (const std::string& answer :
+    for (const std::string& response :
          {std::string("HTTP/1.1 404 Not Found\r\nContent-Length: 10\r\n\r\nNot Found\n"),
           RefusingServer::http("404 Not Found", R"({"code":5,"message":"Not Found","details":[]})"),
           RefusingServer::http("200 OK", "welcome"), RefusingServer::http("200 OK", "{}")}) {
         opened_ = 0;
         client_.reset();
-        serve({}, {answer});
+        serve({}, {response});
         const auto reply = once();
-        EXPECT_EQ(reply.outcome, Outcome::kRefused) << answer;
+        EXPECT_EQ(reply.outcome, Outcome::kRefused) << response;
         EXPECT_EQ(reply.code, static_cast<int>(api::Code::kUnimplemented));
         EXPECT_EQ(reply.endpoint, server_->endpoint());
         EXPECT_NE(reply.reason.find("no client sessions"), std::string::npos) << reply.reason;
@@ -195,7 +195,7 @@ TEST_F(OnceScript, WhenNoSessionIsToBeHadThoseInLineHearIt) {
     EXPECT_EQ(reply.outcome, Outcome::kRefused);
     EXPECT_EQ(reply.code, 8);
     EXPECT_EQ(reply.reason, "too many sessions are open: close some, or wait until idle ones end");
-    EXPECT_TRUE(once().ok()) << "the next write asks anew";
+    EXPECT_TRUE(once().ok()) << "the next write asks again";
 }
 
 TEST_F(OnceScript, WithoutASessionInTimeNothingTookEffect) {
@@ -220,7 +220,7 @@ TEST_F(OnceScript, WhoIsInLineMayBeCancelledAndAClientDestroyedWithALine) {
     client_->cancel(all[0]);
     client_->cancel(all[3]);
     ASSERT_TRUE(run_.until([&] { return told == 3; }));
-    // Many, so that some are in line and some under way when the client goes, from within a callback.
+    // Some writes are queued and some are in flight when a callback destroys the client.
     for (int i = 0; i < 100; ++i)
         write([&, i] {
             if (i == 20) client_.reset();
@@ -231,7 +231,7 @@ TEST_F(OnceScript, WhoIsInLineMayBeCancelledAndAClientDestroyedWithALine) {
     EXPECT_EQ(told, before);
 }
 
-// ---- against real members ---------------------------------------------------------------------------------------------
+// ---- against real members ----
 
 bool on_outrider() {
     return std::getenv("OUTRIDER_CONTROL") != nullptr;
@@ -280,27 +280,27 @@ TEST(Once, EveryCallThatASessionCarriesIsServedAndSessionsAreGivenBack) {
     EXPECT_TRUE(bench.call(put("once/a", "3"), once).ok());
 }
 
-TEST(Once, AsManyAreUnderWayAsThereAreSessionsAndTheRestWaits) {
+TEST(Once, AsManyAreInFlightAsThereAreSessionsAndTheRestWaits) {
     if (!on_outrider()) GTEST_SKIP() << "etcd has no sessions";
     ServerCluster cluster(1);
     Bench bench(cluster.endpoints());
-    int answered = 0;
+    int completed = 0;
     bench.run.in_event([&] {
         for (int i = 0; i < 200; ++i) {
             bench.client->call(put("once/many", std::to_string(i)), {.timeout = 20s, .once = true},
                                [&](const Reply<v3::PutResponse>& reply) {
                                    EXPECT_TRUE(reply.ok()) << reply.reason;
-                                   ++answered;
+                                   ++completed;
                                });
         }
     });
-    ASSERT_TRUE(bench.run.until([&] { return answered == 200; }));
+    ASSERT_TRUE(bench.run.until([&] { return completed == 200; }));
     EXPECT_EQ(bench.client->sessions(), bench.client->options().sessions_max);
     EXPECT_EQ(bench.must(get("once/many")).body.kvs(0).version(), 200);
 }
 
-// Puts without a guard, which the key's version counts, while members are killed and stopped: each is told as done, and each was
-// done once.
+// The key's version counts unguarded puts while members are killed and stopped. Each put succeeds and is
+// applied once.
 TEST(Once, EachWriteCountsOnceWhileMembersAreKilledAndStopped) {
     if (!on_outrider()) GTEST_SKIP() << "etcd has no sessions";
     ServerCluster cluster(3);

@@ -1,4 +1,5 @@
-// What a caller hears when no endpoint serves a call: the attempt that says most, and of a write whether it took effect.
+// When no endpoint serves a call, the caller gets the most informative reason, and learns whether a write
+// took effect.
 #include "tests/control/client/client_fixture.h"
 #include "tests/control/client/refusing_server.h"
 
@@ -14,11 +15,11 @@ std::string closed_endpoint() {
     return text;
 }
 
-// One server beside two endpoints that refuse connections, and a client that waits for an answer for `attempt` each time.
+// Sets up one server and two endpoints that refuse connections. The client's attempt timeout is `attempt`.
 class Refusals : public ::testing::Test {
   protected:
-    void serve(std::string answer, Duration after, Duration attempt) {
-        server_ = std::make_unique<RefusingServer>(std::move(answer), after);
+    void serve(std::string response, Duration after, Duration attempt) {
+        server_ = std::make_unique<RefusingServer>(std::move(response), after);
         ClientOptions options;
         options.endpoints = {closed_endpoint(), server_->endpoint(), closed_endpoint()};
         options.attempt_timeout = attempt;
@@ -43,7 +44,7 @@ class Refusals : public ::testing::Test {
     std::unique_ptr<Client> client_;
 };
 
-// Sent once more it could not be answered by the deadline, and nobody would know any more that it did not happen.
+// A retry would miss the deadline, and would turn the write's known outcome into an unknown one.
 TEST_F(Refusals, AWriteThatWasRefusedIsNotMadeUnknownByOneMoreTry) {
     serve(RefusingServer::no_leader(), 500ms, 200ms);
     const auto reply = call(put("x", "y"), 900ms);
@@ -69,8 +70,8 @@ TEST_F(Refusals, AReadHearsTheRefusalAndNotWhoCouldNotBeReached) {
         EXPECT_EQ(call(get("x"), 200ms).reason, no_leader());
 }
 
-// The member takes longer to say so than an attempt lasts; nobody else is there to ask.
-TEST_F(Refusals, AReadWaitsForTheOnlyOneThatCouldAnswer) {
+// The member's refusal takes longer than the attempt timeout, and no other endpoint is reachable.
+TEST_F(Refusals, AReadWaitsForTheOnlyOneThatCouldRespond) {
     serve(RefusingServer::no_leader(), 500ms, 200ms);
     const auto reply = call(get("x"), 1500ms);
     EXPECT_EQ(reply.outcome, Outcome::kUnavailable);
@@ -90,7 +91,7 @@ TEST_F(Refusals, AServerThatDoesNotKnowTheMethodDidNotWrite) {
     serve(RefusingServer::http("501 Unsupported method", "<p>no</p>"), 0ms, 200ms);
     const auto reply = call(put("x", "y"), 2s);
     EXPECT_EQ(reply.outcome, Outcome::kRefused);
-    EXPECT_EQ(reply.reason, "the endpoint answered with HTTP status 501");
+    EXPECT_EQ(reply.reason, "the endpoint responded with HTTP status 501");
     EXPECT_EQ(reply.endpoint, server_->endpoint());
 }
 

@@ -1,4 +1,5 @@
-// An endpoint that answers every request with the same text after a fixed time, and counts them. Threads of its own.
+// Responds to every request with the same text after a fixed delay, and counts requests. Runs its own
+// threads.
 #pragma once
 
 #include <condition_variable>
@@ -13,10 +14,10 @@ namespace outrider::client::test {
 
 class RefusingServer {
   public:
-    RefusingServer(std::string answer, Duration after)
-        : answer_(std::move(answer)), after_(after), server_([this](int, const std::string&) {
+    RefusingServer(std::string response, Duration after)
+        : response_(std::move(response)), after_(after), server_([this](int, const std::string&) {
               std::unique_lock lock(mutex_);
-              return told_.wait_for(lock, after_, [this] { return over_; }) ? std::string() : answer_;
+              return told_.wait_for(lock, after_, [this] { return over_; }) ? std::string() : response_;
           }) {}
     ~RefusingServer() {
         {
@@ -42,7 +43,7 @@ class RefusingServer {
     }
 
   private:
-    const std::string answer_;
+    const std::string response_;
     const Duration after_;
     std::mutex mutex_;
     std::condition_variable told_;

@@ -1,4 +1,4 @@
-// An endpoint that answers each request as a function says, and remembers them. A thread of its own for each connection.
+// Responds to each request as a function says, and records the requests. Each connection has its own thread.
 #pragma once
 
 #include <functional>
@@ -19,8 +19,8 @@ namespace outrider::client::test {
 
 class ScriptedServer {
   public:
-    // Given the head of the n-th request, from 0 on, its answer. Empty: the connection ends without one. Called by the threads of
-    // all connections.
+    // Returns the response to the n-th request, counted from 0. An empty result closes the connection. All
+    // connection threads call the script.
     using Script = std::function<std::string(int n, const std::string& head)>;
 
     explicit ScriptedServer(Script script)
@@ -64,12 +64,12 @@ class ScriptedServer {
                 const std::size_t length = std::stoul(field(head, "Content-Length"));
                 if (text.size() < end + 4 + length) break;
                 text.erase(0, end + 4 + length);
-                const std::string answer = take(head);
-                if (answer.empty()) {
+                const std::string response = take(head);
+                if (response.empty()) {
                     ::shutdown(fd, SHUT_RDWR);
                     return;
                 }
-                (void)::send(fd, answer.data(), answer.size(), MSG_NOSIGNAL);
+                (void)::send(fd, response.data(), response.size(), MSG_NOSIGNAL);
             }
         }
     }

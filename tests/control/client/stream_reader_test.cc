@@ -73,7 +73,7 @@ TEST(Wire, RefusalsAreReadAndWhatIsNoneSaysSo) {
     const auto one_text = refusal_from(503, R"({"message":"etcdserver: no leader","code":14})");
     EXPECT_EQ(one_text.error(), "etcdserver: no leader");
     EXPECT_EQ(refusal_from(404, "Not Found\n").code(), 0);
-    EXPECT_EQ(refusal_from(502, "").message(), "the endpoint answered with HTTP status 502");
+    EXPECT_EQ(refusal_from(502, "").message(), "the endpoint responded with HTTP status 502");
     EXPECT_EQ(refusal_from(500, R"({"code":"many"})").code(), 0);
 }
 

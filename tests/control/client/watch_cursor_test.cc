@@ -186,7 +186,7 @@ TEST(WatchCursor, ADifferenceDoesNotNameAKeyWhoseDeletionWasTold) {
     EXPECT_EQ(w.log.take(), Texts{"resync compacted @10"});
 }
 
-TEST(WatchCursor, APageThatIsCompactedMeanwhileBeginsTheReadAnew) {
+TEST(WatchCursor, APageThatIsCompactedMeanwhileRestartsTheRead) {
     Log log;
     WatchCursor cursor(prefix_options());
     ASSERT_TRUE(cursor.on_read(page(5, {{"a1", 3}}, true), log.deliver()).ok());
@@ -232,7 +232,7 @@ TEST(WatchCursor, AMemberThatIsBehindIsNoLoss) {
     EXPECT_EQ(w.log.take(), Texts{"@6 +a16"});
 }
 
-TEST(WatchCursor, WhatIsNoAnswerIsAnErrorAndKeepsThePlace) {
+TEST(WatchCursor, AnInvalidResponseIsAnErrorAndKeepsThePosition) {
     const std::vector<std::function<void(v3::WatchResponse&)>> bad = {
         [](auto& m) { add(m, "c", 6); },                    // not watched
         [](auto& m) { add(m, "a1", 7), add(m, "a1", 6); },  // not in order
@@ -270,7 +270,7 @@ TEST(WatchCursor, KeepsNoMoreThanItsBound) {
     EXPECT_FALSE(cursor.on_read(page(5, many), w.log.deliver()).ok());
 }
 
-// ---- a server that does its worst -----------------------------------------------------------------------------------------
+// ---- a server that does its worst ----
 
 using State = std::map<std::string, std::int64_t>;  // key -> mod_revision
 
@@ -374,8 +374,8 @@ class Scenario {
         cursor_.on_disconnected();
         streaming_ = false;
     }
-    // Streams of a server that is restored break. In the same cluster it is noticed before new revisions have made up for those
-    // that were lost.
+    // A restore breaks the server's streams. With the same cluster id, the cursor notices before new
+    // revisions replace the lost ones.
     void lose_history() {
         server_.lose_history();
         disconnect();
@@ -389,7 +389,7 @@ class Scenario {
     }
     void turn() {
         if (cursor_.want() != Want::kWatch) {
-            answer_read();
+            serve_read();
         } else if (!streaming_) {
             position_ = cursor_.watch_request().create_request().start_revision();
             streaming_ = true;
@@ -400,7 +400,7 @@ class Scenario {
             stream();
         }
     }
-    void answer_read() {
+    void serve_read() {
         const v3::RangeRequest request = cursor_.read_request();
         if (request.count_only()) {
             ASSERT_TRUE(
@@ -433,7 +433,7 @@ class Scenario {
             streaming_ = false;
             return;
         }
-        // Some revisions, in fragments perhaps, with repetitions of what came before, and notices that come too early.
+        // Sends some revisions, possibly fragmented, with duplicates and premature progress notifications.
         const std::int64_t to =
             std::min(server_.newest(), position_ + static_cast<std::int64_t>(random_.below(4)));
         auto events = server_.changes(position_ - 1, to);

@@ -35,10 +35,10 @@ TEST(Watch, TellsTheStateThenEachChangeOnce) {
     ASSERT_TRUE(bench.run.until([&] { return !seen.state.contains("w/b") && seen.values.size() == 50; }));
     EXPECT_EQ(seen.values, numbers(0, 50));
     EXPECT_EQ(seen.watch->streams(), 1u);
-    EXPECT_TRUE(seen.troubles.empty());
+    EXPECT_TRUE(seen.errors.empty());
 }
 
-// The endpoint of the stream is killed, another is stopped: what was written meanwhile comes, each value once.
+// The stream's endpoint is killed and another is stopped. Each value written meanwhile arrives once.
 TEST(Watch, LosesNothingWhenItsEndpointIsKilledOrStops) {
     ServerCluster cluster(3);
     Bench bench(cluster.endpoints());
@@ -123,21 +123,21 @@ TEST(Watch, BeginsAtARevisionOrFromNow) {
     EXPECT_EQ(from_first.values, numbers(0, 3));
 }
 
-TEST(Watch, AMessageBeyondTheBoundEndsTheStreamWithTrouble) {
+TEST(Watch, AMessageBeyondTheBoundEndsTheStreamWithAnError) {
     ServerCluster cluster(1);
     Bench bench(cluster.endpoints());
     WatchOptions options;
     options.cursor.range = {"w/", prefix_end("w/")};
     options.message_bytes_max = 10'000;
     int updates = 0;
-    std::vector<std::string> troubles;
+    std::vector<std::string> errors;
     Watch watch(
         *bench.client, options, [&](const WatchUpdate&) { ++updates; },
-        [&](const std::string& reason) { troubles.push_back(reason); });
+        [&](const std::string& reason) { errors.push_back(reason); });
     ASSERT_TRUE(bench.run.until([&] { return watch.streaming(); }));
     bench.must(put("w/large", std::string(20'000, 'x')));
-    ASSERT_TRUE(bench.run.until([&] { return troubles.size() >= 2; }));
-    EXPECT_NE(troubles[0].find("longer than 10000 bytes"), std::string::npos) << troubles[0];
+    ASSERT_TRUE(bench.run.until([&] { return errors.size() >= 2; }));
+    EXPECT_NE(errors[0].find("longer than 10000 bytes"), std::string::npos) << errors[0];
     EXPECT_EQ(updates, 1);
 }
 
@@ -162,7 +162,7 @@ TEST(Watch, MayBeDestroyedFromItsOwnCallback) {
     }
 }
 
-// ---- leases -------------------------------------------------------------------------------------------------------------
+// ---- leases ----
 
 TEST(Lease, IsKeptWhileMembersDieAndGoesAtOnceWhenReleased) {
     ServerCluster cluster(3);
@@ -190,7 +190,7 @@ TEST(Lease, IsKeptWhileMembersDieAndGoesAtOnceWhenReleased) {
     EXPECT_EQ(lost, "");
 }
 
-TEST(Lease, IsLostWhenTheClusterDoesNotAnswerOrForgetsIt) {
+TEST(Lease, IsLostWhenTheClusterDoesNotRespondOrForgetsIt) {
     ServerCluster cluster(1);
     Bench bench(cluster.endpoints());
     bool held = false;

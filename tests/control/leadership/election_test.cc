@@ -1,4 +1,5 @@
-// What a simulation (tests/sim/sim_paxos.cc) does not show: who is told what, and how long an orderly change takes.
+// What a simulation (tests/sim/sim_paxos.cc) does not show: who is told what, and how long an orderly change
+// takes.
 #include "control/leadership/election.h"
 
 #include <deque>
@@ -30,7 +31,7 @@ class Group {
     void start_all() {
         for (const char* name : {"a", "b", "c"}) {
             start(name);
-            (*this)[name].set_well(true, now);
+            (*this)[name].set_healthy(true, now);
         }
     }
     Election& operator[](const std::string& name) { return members_.at(name); }
@@ -48,13 +49,13 @@ class Group {
                 if (member.wake_at() <= now) member.on_time(now, wall());
         }
     }
-    // The name of the leader, once there is one; within `most`.
-    std::string await_leader(Duration most) {
-        for (const Instant end = now + most; now <= end; run(1ms)) {
+    // Waits up to `timeout` for a leader, and returns its name.
+    std::string await_leader(Duration timeout) {
+        for (const Instant end = now + timeout; now <= end; run(1ms)) {
             for (const auto& [name, member] : members_)
                 if (member.lead(now)) return name;
         }
-        return "nobody";
+        return "none";
     }
 
     Instant now{100s};
@@ -62,15 +63,15 @@ class Group {
   private:
     WallTime wall() const { return {now.time_since_epoch().count() / 1000}; }
     void carry() {
-        std::deque<Effects::Outgoing> under_way;
+        std::deque<Effects::Outgoing> in_flight;
         const auto take = [&](Election& from) {
             for (auto& out : from.take_effects().send)
-                under_way.push_back(std::move(out));
+                in_flight.push_back(std::move(out));
         };
         for (auto& [name, member] : members_)
             take(member);
-        for (; !under_way.empty(); under_way.pop_front()) {
-            const auto& out = under_way.front();
+        for (; !in_flight.empty(); in_flight.pop_front()) {
+            const auto& out = in_flight.front();
             if (out.durable) states_[out.message.from] = *out.durable;
             const auto to = members_.find(out.to);
             if (to == members_.end()) continue;
@@ -96,7 +97,7 @@ TEST(Election, HasALeaderSoonAfterAllHaveListened) {
     group.start_all();
     group.run(kListens);
     const std::string leader = group.await_leader(300ms);
-    ASSERT_NE(leader, "nobody");
+    ASSERT_NE(leader, "none");
     for (const char* name : {"a", "b", "c"}) {
         const auto known = group[name].leader(group.now);
         ASSERT_TRUE(known) << name;
@@ -123,7 +124,7 @@ TEST(Election, ReplacesADeadLeaderAfterItsLease) {
     Group group;
     group.start_all();
     group.kill(group.await_leader(6s));
-    EXPECT_NE(group.await_leader(kLease + 300ms), "nobody");
+    EXPECT_NE(group.await_leader(kLease + 300ms), "none");
 }
 
 TEST(Election, AnOrderlyChangeTakesLessThan300Ms) {
@@ -135,12 +136,12 @@ TEST(Election, AnOrderlyChangeTakesLessThan300Ms) {
         ASSERT_TRUE(group[leader].transfer(group.now));
         EXPECT_EQ(group[leader].state(), State::kReleasing);
         group.run(3s);
-        EXPECT_TRUE(group[leader].lead(group.now)) << "it renews while requests are under way";
-        group[leader].on_quiet(group.now);
+        EXPECT_TRUE(group[leader].lead(group.now)) << "it renews while requests are in flight";
+        group[leader].on_quiesced(group.now);
         EXPECT_EQ(group[leader].state(), State::kAside);
         EXPECT_FALSE(group[leader].lead(group.now));
         const std::string next = group.await_leader(300ms);
-        ASSERT_NE(next, "nobody");
+        ASSERT_NE(next, "none");
         EXPECT_NE(next, leader);
         EXPECT_GT(group[next].lead(group.now)->token, token);
         leader = next;
@@ -160,11 +161,11 @@ TEST(Election, AMemberThatDrainsStillVotes) {
     group.start_all();
     const std::string leader = group.await_leader(6s);
     group[leader].drain(group.now);
-    group[leader].on_quiet(group.now);
+    group[leader].on_quiesced(group.now);
     const std::string second = group.await_leader(300ms);
     group.kill(second);
     const std::string third = group.await_leader(kLease + 500ms);
-    EXPECT_NE(third, "nobody");
+    EXPECT_NE(third, "none");
     EXPECT_NE(third, leader);
 }
 
@@ -173,10 +174,10 @@ TEST(Election, AnApplicationThatIsNotWellDoesNotLead) {
     for (const char* name : {"a", "b", "c"})
         group.start(name);
     EXPECT_EQ(group["a"].state(), State::kAside);
-    EXPECT_EQ(group.await_leader(10s), "nobody");
-    group["b"].set_well(true, group.now);
+    EXPECT_EQ(group.await_leader(10s), "none");
+    group["b"].set_healthy(true, group.now);
     EXPECT_EQ(group.await_leader(300ms), "b");
-    group["b"].set_well(false, group.now);
+    group["b"].set_healthy(false, group.now);
     EXPECT_EQ(group["b"].state(), State::kReleasing);
 }
 
@@ -186,9 +187,9 @@ TEST(Election, TheNextTokenIsAboveTheApplications) {
     const std::string leader = group.await_leader(6s);
     const Token known = group[leader].lead(group.now)->token + 1'000'000;
     group[leader].outdated(known, group.now);
-    group[leader].on_quiet(group.now);
+    group[leader].on_quiesced(group.now);
     const std::string next = group.await_leader(300ms);
-    ASSERT_NE(next, "nobody");
+    ASSERT_NE(next, "none");
     EXPECT_GT(group[next].lead(group.now)->token, known);
 }
 

@@ -1,4 +1,4 @@
-// Positions, and which reads a follower may answer.
+// Positions, and which reads a follower may serve.
 #include "control/leadership/freshness.h"
 
 #include <gtest/gtest.h>
@@ -31,12 +31,12 @@ struct Follower : testing::Test {
 };
 
 TEST_F(Follower, NeedsWhatTheLeaderHadAtTheOldestQuestionThatIsRecentEnough) {
-    EXPECT_FALSE(freshness.needed(t0)) << "the leader has not answered";
+    EXPECT_FALSE(freshness.min_position(t0)) << "the leader has not responded";
     for (int i = 0; i < 10; ++i)
         freshness.on_leader({7, 100u + static_cast<unsigned>(i)}, t0 + i * 500ms);
     const struct {
         Duration now;
-        std::optional<Position> needed;
+        std::optional<Position> min_position;
     } rows[] = {
         {4500ms, Position{7, 105}},
         {4501ms, Position{7, 106}},
@@ -45,15 +45,15 @@ TEST_F(Follower, NeedsWhatTheLeaderHadAtTheOldestQuestionThatIsRecentEnough) {
         {6501ms, {}},
     };
     for (const auto& row : rows)
-        EXPECT_EQ(freshness.needed(t0 + row.now), row.needed) << row.now.count();
+        EXPECT_EQ(freshness.min_position(t0 + row.now), row.min_position) << row.now.count();
 }
 
 TEST_F(Follower, ANewLeaderThatIsBehindDoesNotMakeOldDataFresh) {
     freshness.on_leader({7, 100}, t0);
     freshness.on_leader({7, 90}, t0 + 1s);
-    EXPECT_EQ(freshness.needed(t0 + 3s), (Position{7, 100}));
+    EXPECT_EQ(freshness.min_position(t0 + 3s), (Position{7, 100}));
     freshness.on_leader({9, 1}, t0 + 4s);
-    EXPECT_EQ(freshness.needed(t0 + 5s), (Position{9, 1}));
+    EXPECT_EQ(freshness.min_position(t0 + 5s), (Position{9, 1}));
 }
 
 TEST_F(Follower, IsNotAskedWhileItsLastReportIsTooLowAndRecent) {
@@ -68,7 +68,7 @@ TEST_F(Follower, IsNotAskedWhileItsLastReportIsTooLowAndRecent) {
     };
     for (const auto& row : rows) {
         freshness.on_applied(row.applied, t0);
-        EXPECT_EQ(freshness.needed(t0 + row.later).has_value(), row.asked) << to_text(row.applied);
+        EXPECT_EQ(freshness.min_position(t0 + row.later).has_value(), row.asked) << to_text(row.applied);
     }
 }
 
@@ -76,14 +76,14 @@ TEST_F(Follower, ARestartedApplicationMayHaveLessThanBefore) {
     freshness.on_applied({7, 100}, t0);
     freshness.on_leader({7, 100}, t0);
     freshness.on_applied({7, 20}, t0 + 1s);
-    EXPECT_FALSE(freshness.needed(t0 + 1s));
+    EXPECT_FALSE(freshness.min_position(t0 + 1s));
     EXPECT_EQ(freshness.newest(), (Position{7, 100})) << "the group has it all the same";
 }
 
 TEST_F(Follower, WithoutTheSettingNothingIsFresh) {
     freshness.configure(0s);
     freshness.on_leader({7, 100}, t0);
-    EXPECT_FALSE(freshness.needed(t0 + 1ns));
+    EXPECT_FALSE(freshness.min_position(t0 + 1ns));
 }
 
 }  // namespace

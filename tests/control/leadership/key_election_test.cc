@@ -1,5 +1,5 @@
-// What a simulation (tests/sim/sim_leader_keys.cc) does not show: what the quorum is asked, how often, and how long an orderly
-// change takes.
+// What a simulation (tests/sim/sim_leader_keys.cc) does not show: what the quorum is asked, how often, and
+// how long an orderly change takes.
 #include "control/leadership/key_election.h"
 
 #include <algorithm>
@@ -15,17 +15,18 @@ using namespace std::chrono_literals;
 using Kind = Request::Kind;
 
 constexpr Duration kLease = 5s;
-constexpr Duration kAnswersIn = 5ms;
+constexpr Duration kReplyDelay = 5ms;
 constexpr const char* kNames[] = {"read", "grant", "renew", "take", "revoke"};
 
-// Members on one clock, and a quorum that tells all of them when `leader` has changed. Leases end only when they are revoked.
+// Members on one clock, and a quorum that tells all of them when `leader` has changed. Leases end only when
+// they are revoked.
 class Group {
   public:
     Group() {
         for (const char* name : {"a", "b", "c"}) {
             const KeyElection::Settings settings{name, "host-" + std::string(name), 8080, kLease, {}, kLease};
             members_.try_emplace(name, settings, static_cast<std::uint64_t>(name[0]), now);
-            members_.at(name).set_well(true, now);
+            members_.at(name).set_healthy(true, now);
         }
     }
     KeyElection& operator[](const std::string& name) { return members_.at(name); }
@@ -38,18 +39,18 @@ class Group {
                 if (member.wake_at() <= now) member.on_time(now, wall());
                 for (const Request& request : member.take_requests()) {
                     asked[name].push_back(kNames[static_cast<int>(request.kind)]);
-                    due_.emplace(now + kAnswersIn, [this, &to = member, request] { answer(to, request); });
+                    due_.emplace(now + kReplyDelay, [this, &to = member, request] { reply(to, request); });
                 }
             }
         }
     }
-    // The name of the leader, once there is one; within `most`.
-    std::string await_leader(Duration most) {
-        for (const Instant end = now + most; now <= end; run(1ms)) {
+    // Waits up to `timeout` for a leader, and returns its name.
+    std::string await_leader(Duration timeout) {
+        for (const Instant end = now + timeout; now <= end; run(1ms)) {
             for (const auto& [name, member] : members_)
                 if (member.lead(now)) return name;
         }
-        return "nobody";
+        return "none";
     }
 
     Instant now{100s};
@@ -59,7 +60,7 @@ class Group {
   private:
     WallTime wall() const { return {now.time_since_epoch().count() / 1000}; }
 
-    void answer(KeyElection& to, const Request& request) {
+    void reply(KeyElection& to, const Request& request) {
         switch (request.kind) {
             case Kind::kRead:
                 return to.on_keys(request.round, keys_, now, wall());
@@ -80,8 +81,8 @@ class Group {
     void change(const Keys& keys) {
         keys_ = keys;
         for (auto& [name, member] : members_)
-            due_.emplace(now + kAnswersIn,
-                         [this, &to = member, keys] { to.on_told(keys.leader, keys.lease, now); });
+            due_.emplace(now + kReplyDelay,
+                         [this, &to = member, keys] { to.on_watch_event(keys.leader, keys.lease, now); });
     }
 
     std::map<std::string, KeyElection> members_;
@@ -94,14 +95,14 @@ using Names = std::vector<std::string>;
 TEST(KeyElection, ReadsTheKeysBeforeItTakesTheLead) {
     Group group;
     const std::string leader = group.await_leader(300ms);
-    ASSERT_NE(leader, "nobody");
+    ASSERT_NE(leader, "none");
     EXPECT_EQ(group.asked[leader], (Names{"read", "grant", "take"}));
 }
 
 TEST(KeyElection, ALeaderRenewsThreeTimesALeaseAndAFollowerReadsOnce) {
     Group group;
     const std::string leader = group.await_leader(300ms);
-    ASSERT_NE(leader, "nobody");
+    ASSERT_NE(leader, "none");
     group.run(1s);
     const Token token = group[leader].lead(group.now)->token;
     group.asked.clear();
@@ -121,18 +122,18 @@ TEST(KeyElection, AnOrderlyChangeTakesLessThan300Ms) {
     Group group;
     std::string leader = group.await_leader(300ms);
     for (int i = 0; i < 20; ++i) {
-        ASSERT_NE(leader, "nobody");
+        ASSERT_NE(leader, "none");
         group.run(2s);
         const Token token = group[leader].lead(group.now)->token;
         ASSERT_TRUE(group[leader].transfer(group.now));
         group.run(2 * kLease);
         EXPECT_EQ(group[leader].state(), State::kReleasing);
-        EXPECT_TRUE(group[leader].lead(group.now)) << "it renews while requests are under way";
+        EXPECT_TRUE(group[leader].lead(group.now)) << "it renews while requests are in flight";
         group.asked.clear();
-        group[leader].on_quiet(group.now);
+        group[leader].on_quiesced(group.now);
         EXPECT_FALSE(group[leader].lead(group.now));
         const std::string next = group.await_leader(300ms);
-        ASSERT_NE(next, "nobody");
+        ASSERT_NE(next, "none");
         EXPECT_NE(next, leader);
         EXPECT_GT(group[next].lead(group.now)->token, token);
         EXPECT_EQ(group.asked[leader].at(0), "revoke");
@@ -143,12 +144,12 @@ TEST(KeyElection, AnOrderlyChangeTakesLessThan300Ms) {
 TEST(KeyElection, AFollowerLearnsOfTheNextLeaderAtOnce) {
     Group group;
     const std::string leader = group.await_leader(300ms);
-    ASSERT_NE(leader, "nobody");
+    ASSERT_NE(leader, "none");
     group.run(1s);
     group[leader].drain(group.now);
-    group[leader].on_quiet(group.now);
+    group[leader].on_quiesced(group.now);
     const std::string next = group.await_leader(300ms);
-    ASSERT_NE(next, "nobody");
+    ASSERT_NE(next, "none");
     group.run(50ms);
     for (const char* name : {"a", "b", "c"}) {
         const auto known = group[name].leader(group.now);
@@ -159,17 +160,17 @@ TEST(KeyElection, AFollowerLearnsOfTheNextLeaderAtOnce) {
     }
 }
 
-TEST(KeyElection, AnAnswerDoesNotReviveALeadThatHasEnded) {
+TEST(KeyElection, AResponseDoesNotReviveAnExpiredLeadership) {
     Group group;
     const std::string leader = group.await_leader(300ms);
-    ASSERT_NE(leader, "nobody");
+    ASSERT_NE(leader, "none");
     KeyElection& process = group[leader];
     const Leader lead = *process.lead(group.now);
     process.on_time(group.now + kLease / 2, {});
     const Request renewal = process.take_requests().at(0);
     process.on_leased(renewal.round, true, lead.until - 1ms);
     ASSERT_EQ(process.take_requests().at(0).kind, Kind::kRead);
-    // The process stood still, and the answer comes before on_time().
+    // The process stalled, and the response arrives before on_time().
     process.on_keys(renewal.round, {lead, renewal.lease, lead.token, 1}, lead.until, {});
     EXPECT_FALSE(process.lead(lead.until));
     const auto requests = process.take_requests();
@@ -178,14 +179,14 @@ TEST(KeyElection, AnAnswerDoesNotReviveALeadThatHasEnded) {
     EXPECT_EQ(requests[0].lease, renewal.lease);
 }
 
-TEST(KeyElection, BacksOffWhileTheQuorumAnswersReadsAndRefusesWrites) {
+TEST(KeyElection, BacksOffWhileTheQuorumServesReadsAndRefusesWrites) {
     Group group;
     group.refuses_writes = true;
     group.run(10s);
     EXPECT_LT(std::count(group.asked["a"].begin(), group.asked["a"].end(), "take"), 40);
     EXPECT_EQ(std::count(group.asked["a"].begin(), group.asked["a"].end(), "renew"), 0);
     group.refuses_writes = false;
-    EXPECT_NE(group.await_leader(1s), "nobody");
+    EXPECT_NE(group.await_leader(1s), "none");
 }
 
 }  // namespace

@@ -12,23 +12,23 @@ Message largest() {
             std::string(64, 'g'),
             std::string(64, 'f'),
             ~0ull,
-            std::string(kMembersBytesMost, 'm'),
+            std::string(kMembersBytesMax, 'm'),
             60s,
-            kBallotMost,
-            kTokenMost,
+            kBallotMax,
+            kTokenMax,
             65535,
             ~0ull,
-            kBallotMost};
+            kBallotMax};
 }
 
 TEST(LeadershipWire, TheLargestMessageFitsAndComesBack) {
     const std::string bytes = encode(largest());
-    EXPECT_LE(bytes.size(), kMessageBytesMost);
+    EXPECT_LE(bytes.size(), kMessageBytesMax);
     const auto back = decode(bytes);
     ASSERT_TRUE(back);
     EXPECT_EQ(encode(*back), bytes);
     EXPECT_EQ(back->lease, 60s);
-    EXPECT_EQ(back->promised, kBallotMost);
+    EXPECT_EQ(back->promised, kBallotMax);
 }
 
 TEST(LeadershipWire, RefusesWhatIsOutOfBounds) {
@@ -49,7 +49,7 @@ TEST(LeadershipWire, RefusesWhatIsOutOfBounds) {
     EXPECT_TRUE(refused([](Message& m) { ++m.ballot; }));
     EXPECT_TRUE(refused([](Message& m) { ++m.promised; }));
     EXPECT_FALSE(decode("no message"));
-    EXPECT_FALSE(decode(encode(largest()) + std::string(kMessageBytesMost, '\0')));
+    EXPECT_FALSE(decode(encode(largest()) + std::string(kMessageBytesMax, '\0')));
 }
 
 }  // namespace

@@ -16,23 +16,23 @@ TEST(Envelopes, ADatagramIsTakenOnceByItsReceiverWithAnyOfItsKeys) {
     EXPECT_EQ(d.unwrap(datagram).dropped, "not_decrypted");
 }
 
-struct Greeted {
+struct Connected {
     Conversation caller{{"key"}, new_id()}, callee{{"key"}, new_id()};
     const std::string process = new_id();
-    const std::string hello = caller.greet(new_id());
+    const std::string hello = caller.encode_hello(new_id());
     std::string reply;
-    Greeted() {
+    Connected() {
         EXPECT_EQ(callee.read(hello), "");
-        reply = callee.greet(process);
+        reply = callee.encode_hello(process);
         EXPECT_EQ(caller.read(reply), "");
     }
 };
 
 TEST(Conversation, AMessageArrivesWholeHoweverItIsCut) {
     for (const std::size_t size : {std::size_t{0}, Envelopes::kBodyMax, 3 * Envelopes::kBodyMax + 1}) {
-        Greeted both;
+        Connected both;
         EXPECT_EQ(both.caller.process(), both.process);
-        for (const char byte : both.caller.say(std::string(size, 'x'))) {
+        for (const char byte : both.caller.encode_message(std::string(size, 'x'))) {
             ASSERT_EQ(both.callee.message(), nullptr);
             ASSERT_EQ(both.callee.read({&byte, 1}), "");
         }
@@ -41,21 +41,22 @@ TEST(Conversation, AMessageArrivesWholeHoweverItIsCut) {
 }
 
 TEST(Conversation, ARecordingConvincesNeitherEnd) {
-    Greeted both;
+    Connected both;
     Conversation callee({"key"}, new_id());
-    EXPECT_EQ(callee.read(both.hello + both.caller.say("question")), "other_receiver");
+    EXPECT_EQ(callee.read(both.hello + both.caller.encode_message("question")), "other_receiver");
     for (const std::string& recorded : {both.hello, both.reply}) {
         Conversation caller({"key"}, new_id());
-        (void)caller.greet(new_id());
+        (void)caller.encode_hello(new_id());
         EXPECT_NE(caller.read(recorded), "");
         EXPECT_FALSE(caller.process());
     }
 }
 
 TEST(Conversation, AMissingPieceOrTooManyEndIt) {
-    Greeted gap, large;
-    EXPECT_EQ(gap.callee.read(gap.caller.say(std::string(2000, 'x')).substr(2 + kDatagramMax)), "malformed");
-    EXPECT_EQ(large.callee.read(large.caller.say(std::string(Conversation::kMessageMax + 1, 'x'))),
+    Connected gap, large;
+    EXPECT_EQ(gap.callee.read(gap.caller.encode_message(std::string(2000, 'x')).substr(2 + kDatagramMax)),
+              "malformed");
+    EXPECT_EQ(large.callee.read(large.caller.encode_message(std::string(Conversation::kMessageMax + 1, 'x'))),
               "oversize");
 }
 

@@ -107,7 +107,7 @@ TEST_F(MeshTest, AnotherSecretIsCountedAndLoggedOnce) {
     EXPECT_TRUE(got_.empty());
 }
 
-// A restarted pod has a new address, and perhaps nobody to tell it.
+// A restarted pod has a new address, which its peers may be unable to look up.
 TEST_F(MeshTest, SilentMembersAreAskedAgainEveryFiveSeconds) {
     // One ping goes to every address of a name, and newer versions of c-ares give "c.localhost" two.
     std::set<std::string> to_b, to_c;

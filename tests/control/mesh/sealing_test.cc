@@ -20,7 +20,8 @@ TEST(MeshSealing, OpensWhatItSealed) {
     }
 }
 
-// Made by another implementation of HKDF and AES-GCM: members of different versions must understand each other.
+// Another implementation of HKDF and AES-GCM made this vector. Members of different versions must
+// interoperate.
 TEST(MeshSealing, HasAFixedFormat) {
     EXPECT_EQ(seal(kSecret, kId, 7, "text"),
               "\x01" + kId + std::string(7, '\0') + "\x07" +

@@ -29,7 +29,7 @@ std::vector<std::string> deliver(const std::string& datagram, Sessions& to, Sess
     Sessions* receiver = &to;
     Sessions* sender = &from;
     for (int round = 0; !flying.empty(); ++round) {
-        EXPECT_LT(round, 6) << "two members never stop to answer each other";
+        EXPECT_LT(round, 6) << "two members never stop replying to each other";
         if (round == 6) break;
         std::vector<std::string> replies;
         for (const std::string& one : flying) {
@@ -71,7 +71,7 @@ TEST(MeshSessions, OnlyTheNewestPayloadsWaitForASilentMember) {
     EXPECT_THAT(deliver(a.ping(), b, a), ElementsAre("96", "97", "98", "99"));
 }
 
-TEST(MeshSessions, AMemberThatAnswersSlowlyIsLearntWhileFurtherPingsLeave) {
+TEST(MeshSessions, AMemberThatRespondsSlowlyIsLearntWhileFurtherPingsLeave) {
     Sessions a = process("a", '1');
     Sessions b = process("b", '2');
     const std::string first = a.send("b", "one");
@@ -132,7 +132,7 @@ TEST(MeshSessions, ALostAckIsMadeGoodByTheNextPayload) {
     Sessions a = process("a", '1');
     Sessions b = process("b", '2');
     const auto ack = b.receive(a.ping());
-    a.receive(ack.replies.at(0));  // what it answers is lost: b does not know a
+    a.receive(ack.replies.at(0));  // the reply is lost
     EXPECT_THAT(deliver(a.send("b", "lost"), b, a), ElementsAre());
     EXPECT_THAT(deliver(a.send("b", "found"), b, a), ElementsAre("found"));
 }
@@ -156,7 +156,7 @@ TEST(MeshSessions, RecordedDatagramsNeverBringBackAFormerProcess) {
     deliver(b.ping(), a, b);
     for (const std::string& old : recorded) {
         const auto received = a.receive(old);
-        EXPECT_FALSE(received.answered);
+        EXPECT_FALSE(received.acked);
         EXPECT_FALSE(received.payload);
         EXPECT_LE(received.replies.size(), 1U);
     }
@@ -183,8 +183,8 @@ TEST(MeshSessions, StrangeContentIsRefused) {
     EXPECT_EQ(dropped(id('1') + "\x09"), "malformed");
     EXPECT_EQ(dropped(id('1') + "\x02" + "short"), "malformed");
     EXPECT_EQ(dropped(id('1') + "\x02" + std::string(8, '\xff') + "b"), "malformed")
-        << "answers what never left";
-    EXPECT_EQ(dropped(id('\0') + "\x03" + "for nobody"), "other_receiver");
+        << "acknowledges a counter that was never sent";
+    EXPECT_EQ(dropped(id('\0') + "\x03" + "no receiver"), "other_receiver");
     a.ping();
     EXPECT_EQ(dropped(id('1') + "\x02" + std::string(7, '\0') + "\x01" + "stranger"), "not_a_member");
 }

@@ -21,8 +21,8 @@ std::string refused(const config::ControlSettings& with, const Identity& identit
 }
 
 TEST(Identity, FoundersAgreeOnEverybodysId) {
-    const Identity a = found_identity(settings("a"));
-    const Identity b = found_identity(settings("b"));
+    const Identity a = bootstrap_identity(settings("a"));
+    const Identity b = bootstrap_identity(settings("b"));
     EXPECT_EQ(a.cluster_id, b.cluster_id);
     EXPECT_EQ(*a.founders, *b.founders);
     EXPECT_NE(a.node, b.node);
@@ -45,25 +45,25 @@ TEST(Identity, AnotherListOrNameIsAnotherCluster) {
 TEST(Identity, AloneANodeFoundsAClusterOfOne) {
     config::ControlSettings alone;
     alone.name = "a";
-    const Identity identity = found_identity(alone);
+    const Identity identity = bootstrap_identity(alone);
     ASSERT_EQ(identity.founders->members.size(), 1U);
     EXPECT_EQ(identity.founders->members[0].address, "a=127.0.0.1:2380");
 }
 
 TEST(Identity, MayOpenItsOwnData) {
-    const Identity a = found_identity(settings("a"));
+    const Identity a = bootstrap_identity(settings("a"));
     EXPECT_EQ(refused(settings("a"), a, *a.founders), "");
 }
 
 TEST(Identity, RefusesAnotherNodesData) {
-    const Identity b = found_identity(settings("b"));
+    const Identity b = bootstrap_identity(settings("b"));
     EXPECT_THAT(refused(settings("a"), b, *b.founders), testing::HasSubstr("holds the data of node b"));
 }
 
 TEST(Identity, RefusesAnotherClustersData) {
     config::ControlSettings other = settings("a");
     other.peers = {{"a", {"x", 1}}, {"d", {"x", 2}}};
-    const Identity theirs = found_identity(settings("a"));
+    const Identity theirs = bootstrap_identity(settings("a"));
     // Its own name is at another address there.
     EXPECT_THAT(refused(other, theirs, *theirs.founders), testing::HasSubstr("a is at x:1"));
     config::ControlSettings named = settings("a");
@@ -74,7 +74,7 @@ TEST(Identity, RefusesAnotherClustersData) {
 }
 
 TEST(Identity, TheListMayFollowTheMembersAndMayLagBehind) {
-    const Identity a = found_identity(settings("a"));
+    const Identity a = bootstrap_identity(settings("a"));
     raft::Configuration now = *a.founders;
     std::erase_if(now.members, [](const raft::Member& m) { return m.address == "c=h:3"; });
     now.members.push_back({{~std::uint64_t{0}}, true, "d=h:4"});
@@ -86,7 +86,7 @@ TEST(Identity, TheListMayFollowTheMembersAndMayLagBehind) {
 }
 
 TEST(Identity, AWrongAddressIsToldWithTheRightOne) {
-    const Identity a = found_identity(settings("a"));
+    const Identity a = bootstrap_identity(settings("a"));
     config::ControlSettings wrong = settings("a");
     wrong.peers["b"] = {"h", 22};
     EXPECT_THAT(refused(wrong, a, *a.founders),

@@ -9,7 +9,7 @@
 namespace outrider::node::known_logs_test {
 namespace {
 
-using Verdict = KnownLogs::Verdict;
+using LogMatch = KnownLogs::LogMatch;
 
 KnownLogs known() {
     KnownLogs out;
@@ -25,31 +25,31 @@ std::string wrong(const std::string& bytes) {
 
 TEST(KnownLogs, TellAMemberThatLostItsLogFromTheOneThatWasMet) {
     const KnownLogs logs = known();
-    EXPECT_EQ(logs.judge({1}, 11), Verdict::kKnown);
-    EXPECT_EQ(logs.judge({1}, 22), Verdict::kAnother);
-    EXPECT_EQ(logs.judge({3}, 11), Verdict::kNew);
+    EXPECT_EQ(logs.match({1}, 11), LogMatch::kKnown);
+    EXPECT_EQ(logs.match({1}, 22), LogMatch::kMismatch);
+    EXPECT_EQ(logs.match({3}, 11), LogMatch::kNew);
     EXPECT_EQ(logs.of({2}), 22U);
     EXPECT_EQ(logs.of({3}), 0U);
 }
 
 TEST(KnownLogs, AVersionThatDoesNotTellIsTakenAsEver) {
-    EXPECT_EQ(known().judge({1}, 0), Verdict::kUntold);
-    EXPECT_EQ(known().judge({3}, 0), Verdict::kUntold);
+    EXPECT_EQ(known().match({1}, 0), LogMatch::kNotSent);
+    EXPECT_EQ(known().match({3}, 0), LogMatch::kNotSent);
 }
 
 TEST(KnownLogs, WhatAMemberKnowsIsWhatItSaidLast) {
     KnownLogs logs = known();
-    EXPECT_EQ(logs.knowledge_of({1}), 0U);
-    EXPECT_TRUE(logs.learn({1}, 5));
-    EXPECT_FALSE(logs.learn({1}, 5));
-    EXPECT_EQ(logs.knowledge_of({1}), 5U);
+    EXPECT_EQ(logs.features_of({1}), 0U);
+    EXPECT_TRUE(logs.set_features({1}, 5));
+    EXPECT_FALSE(logs.set_features({1}, 5));
+    EXPECT_EQ(logs.features_of({1}), 5U);
     const auto parsed = parse_known_logs(encode(logs));
     ASSERT_TRUE(parsed) << parsed.error();
     EXPECT_EQ(*parsed, logs);
-    EXPECT_TRUE(logs.learn({1}, 0));
+    EXPECT_TRUE(logs.set_features({1}, 0));
     EXPECT_EQ(logs, known());
-    EXPECT_FALSE(logs.learn({3}, 5)) << "it was not met";
-    EXPECT_EQ(logs.knowledge_of({3}), 0U);
+    EXPECT_FALSE(logs.set_features({3}, 5)) << "it was not met";
+    EXPECT_EQ(logs.features_of({3}), 0U);
 }
 
 TEST(KnownLogs, OnlyMembersAreRemembered) {
@@ -59,8 +59,8 @@ TEST(KnownLogs, OnlyMembersAreRemembered) {
     EXPECT_EQ(logs, known());
     const raft::Configuration one{{{{2}, true, "b"}, {{3}, true, "c"}}};
     EXPECT_TRUE(logs.forget_others(one));
-    EXPECT_EQ(logs.judge({1}, 12), Verdict::kNew);
-    EXPECT_EQ(logs.judge({2}, 22), Verdict::kKnown);
+    EXPECT_EQ(logs.match({1}, 12), LogMatch::kNew);
+    EXPECT_EQ(logs.match({2}, 22), LogMatch::kKnown);
 }
 
 TEST(KnownLogs, ComeBackFromTheFileAsTheyWere) {

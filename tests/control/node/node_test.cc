@@ -1,4 +1,5 @@
-// One node among peers that the test plays, over real sockets: what a node that has lost its data, or may have, says to whom.
+// One node among peers that the test plays, over real sockets: what a node that has lost its data, or may
+// have, says to whom.
 #include <algorithm>
 #include <cstdlib>
 #include <filesystem>
@@ -42,8 +43,8 @@ sockaddr_in loopback(std::uint16_t port) {
 class Peer {
   public:
     explicit Peer(int fd) : fd_(fd) {
-        const timeval patience{30, 0};
-        ::setsockopt(fd_, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience);
+        const timeval receive_timeout{30, 0};
+        ::setsockopt(fd_, SOL_SOCKET, SO_RCVTIMEO, &receive_timeout, sizeof receive_timeout);
     }
     ~Peer() { ::close(fd_); }
     Peer(const Peer&) = delete;
@@ -86,7 +87,7 @@ class Peer {
     FrameReader reader_;
 };
 
-// Where the node finds a peer. Nobody answers there until the test accepts.
+// The address at which the node dials a peer. Connections wait until the test accepts them.
 class Listener {
   public:
     Listener() : fd_(::socket(AF_INET, SOCK_STREAM, 0)) {
@@ -166,8 +167,8 @@ class NodeAmongPeers : public testing::Test {
         settings_.peer_listen = {"127.0.0.1", 0};
         settings_.peers = {
             {"a", {"127.0.0.1", 1}}, {"b", {"127.0.0.1", b_.port()}}, {"c", {"127.0.0.1", c_.port()}}};
-        settings_.election_timeout = 10s;  // nobody gives up waiting for an answer, or asks for votes
-        identity_ = found_identity(settings_);
+        settings_.election_timeout = 10s;  // no timeouts, no elections
+        identity_ = bootstrap_identity(settings_);
     }
     ~NodeAmongPeers() override {
         stop();
@@ -184,7 +185,7 @@ class NodeAmongPeers : public testing::Test {
         node_loop_ = std::make_unique<UvLoop>(*loop_);
         node_ = make_node(*node_loop_, settings_, "127.0.0.1:1", std::move(*storage), NodeMetrics{},
                           [this](Node::End end, const std::string& reason) {
-                              fatal_.set_value((end == Node::End::kForGood ? "for good: " : "") + reason);
+                              fatal_.set_value((end == Node::End::kPermanent ? "for good: " : "") + reason);
                           });
         ASSERT_TRUE(node_->start());
         port_ = dynamic_cast<const Peers&>(node_->peers()).port();
@@ -212,7 +213,7 @@ class NodeAmongPeers : public testing::Test {
         hello.set_node_id(node_id_of(identity_.cluster_id, name).value);
         hello.set_name(name);
         hello.set_log_id(log);
-        hello.set_knows(kOwnKnowledge);
+        hello.set_knows(kOwnFeatures);
         return out;
     }
     // Of a version that knows no sessions.
@@ -224,7 +225,8 @@ class NodeAmongPeers : public testing::Test {
     static proto::Frame ask_for_vote(std::uint64_t term) {
         proto::Frame out;
         out.mutable_raft()->set_term(term);
-        // Else it would wait for an election timeout: it cannot know that it has promised nothing to a leader.
+        // Else it would wait for an election timeout: it cannot know that it has promised nothing to a
+        // leader.
         out.mutable_raft()->mutable_vote_request()->set_transfer(true);
         return out;
     }
@@ -270,11 +272,11 @@ class NodeAmongPeers : public testing::Test {
     void make_members(Peer& b, std::uint64_t index, const std::vector<std::string>& names,
                       std::uint64_t commit) {
         send_members(b, index, names, commit);
-        for (proto::Frame answer = b.receive();; answer = b.receive()) {
-            ASSERT_TRUE(answer.has_raft());
-            if (!answer.raft().has_append_response()) continue;
-            ASSERT_FALSE(answer.raft().append_response().rejected());
-            if (answer.raft().append_response().index() >= index) return;
+        for (proto::Frame reply = b.receive();; reply = b.receive()) {
+            ASSERT_TRUE(reply.has_raft());
+            if (!reply.raft().has_append_response()) continue;
+            ASSERT_FALSE(reply.raft().append_response().rejected());
+            if (reply.raft().append_response().index() >= index) return;
         }
     }
     // As the file `peers` has it now; 0: not at all.
@@ -348,7 +350,7 @@ TEST_F(NodeAmongPeers, AFounderEndsWithoutAVoteWhenAnotherLogOfItIsKnown) {
     EXPECT_FALSE(b->receive().has_raft());
 }
 
-TEST_F(NodeAmongPeers, ARejectBehindTheGreetingIsHeardToo) {
+TEST_F(NodeAmongPeers, ARejectAfterTheHandshakeIsHandledToo) {
     start();
     const auto b = dialled_by("b");
     EXPECT_TRUE(b->receive().has_hello());
@@ -438,9 +440,9 @@ TEST_F(NodeAmongPeers, AMemberWithAnotherLogIsRefusedAlsoAfterARestart) {
     }
     for (int i = 0; i < 2; ++i) {
         const auto emptied = dialled_by("b", kTheirLog + 1);
-        const proto::Frame answer = emptied->receive();
-        EXPECT_EQ(answer.reject().cause(), proto::Reject::LOST_LOG);
-        EXPECT_THAT(answer.reject().reason(), testing::HasSubstr("node b has a new log"));
+        const proto::Frame reply = emptied->receive();
+        EXPECT_EQ(reply.reject().cause(), proto::Reject::LOST_LOG);
+        EXPECT_THAT(reply.reject().reason(), testing::HasSubstr("node b has a new log"));
         stop();
         start();
     }
@@ -450,7 +452,7 @@ TEST_F(NodeAmongPeers, AMemberWithAnotherLogIsRefusedAlsoAfterARestart) {
     EXPECT_TRUE(before->receive().has_hello());
 }
 
-// A command that a member cannot read would end it, at each start anew.
+// A command that a member cannot decode would stop it at every start.
 TEST_F(NodeAmongPeers, NoSessionIsOpenedUntilEveryMemberHasSaidThatItKnowsThem) {
     Opening with_one_to_come;
     Opening with_one_away;
@@ -505,8 +507,8 @@ TEST_F(NodeAmongPeers, AMemberThatDoesNotComeIsNamedToWhoWantsASession) {
     EXPECT_EQ(opening.code, api::Code::kFailedPrecondition);
 }
 
-// What it answers to a greeting, it has remembered: it may die at any moment from then on.
-TEST_F(NodeAmongPeers, AMemberIsRememberedBeforeItsGreetingIsAnswered) {
+// The node persists the log id before it responds to a Hello, because it may crash at any moment afterwards.
+TEST_F(NodeAmongPeers, AMemberIsRememberedBeforeItsHandshakeCompletes) {
     start();
     const auto b = dialled_by("b");
     EXPECT_TRUE(b->receive().has_hello());
@@ -543,7 +545,8 @@ TEST_F(NodeAmongPeers, AStrangerThatBecomesAMemberIsRememberedBeforeItIsHeardAga
     const auto emptied = dialled_by("z", kTheirLog + 1);
     EXPECT_EQ(emptied->receive().reject().cause(), proto::Reject::LOST_LOG);
 
-    // Of who is removed nothing is kept, when that is committed. The order of the file's writes: z's before y's.
+    // Of who is removed nothing is kept, when that is committed. The order of the file's writes: z's before
+    // y's.
     make_members(*b, 2, {}, 1);
     EXPECT_EQ(kept("z"), kTheirLog);
     make_members(*b, 3, {"y"}, 2);

@@ -13,7 +13,7 @@ using testing::ElementsAre;
 using testing::IsEmpty;
 
 constexpr Instant t0{};
-constexpr Duration kPatience = 1s;
+constexpr Duration kRetryAge = 1s;
 
 class ReadRoundsTest : public testing::Test {
   protected:
@@ -29,63 +29,66 @@ class ReadRoundsTest : public testing::Test {
         rounds_.add({.sequence = sequence});
         rounds_.ask(context, now);
     }
-    std::vector<std::uint64_t> anew(Instant now, Duration age = kPatience) {
-        return numbers(rounds_.ask_anew(now, age, [this](const ReadRounds::Item& item) {
+    std::vector<std::uint64_t> retry(Instant now, Duration age = kRetryAge) {
+        return numbers(rounds_.retry_overdue(now, age, [this](const ReadRounds::Item& item) {
             return std::find(gone_.begin(), gone_.end(), item.sequence) == gone_.end();
         }));
     }
-    std::vector<std::uint64_t> answered(std::uint64_t context) { return numbers(rounds_.answered(context)); }
+    std::vector<std::uint64_t> confirmed(std::uint64_t context) {
+        return numbers(rounds_.confirmed(context));
+    }
     std::vector<std::uint64_t> refused(std::uint64_t context) { return numbers(rounds_.refused(context)); }
 
     ReadRounds rounds_;
     std::vector<std::uint64_t> gone_;
 };
 
-// A leader whose every answer takes longer than the follower waits: the answer to the first question comes when the third is out.
-TEST_F(ReadRoundsTest, AnAnswerCountsThoughItsReadsHaveBeenAskedAboutAnew) {
+// The leader responds more slowly than the follower retries: the first response arrives after the third
+// request.
+TEST_F(ReadRoundsTest, AResponseCountsEvenAfterItsReadsWereRetried) {
     read(1, 10, t0);
     for (const std::uint64_t context : {11, 12}) {
-        const Instant now = t0 + static_cast<std::int64_t>(context - 10) * kPatience;
-        EXPECT_THAT(anew(now), IsEmpty());
+        const Instant now = t0 + static_cast<std::int64_t>(context - 10) * kRetryAge;
+        EXPECT_THAT(retry(now), IsEmpty());
         ASSERT_TRUE(rounds_.waiting());
         rounds_.ask(context, now);
     }
-    EXPECT_THAT(answered(10), ElementsAre(1));
-    EXPECT_THAT(answered(11), IsEmpty());
-    EXPECT_THAT(answered(12), IsEmpty());
+    EXPECT_THAT(confirmed(10), ElementsAre(1));
+    EXPECT_THAT(confirmed(11), IsEmpty());
+    EXPECT_THAT(confirmed(12), IsEmpty());
 }
 
 TEST_F(ReadRoundsTest, TheNewQuestionCountsWhenTheFirstWasLost) {
     read(1, 10, t0);
-    anew(t0 + kPatience);
-    rounds_.ask(11, t0 + kPatience);
-    EXPECT_THAT(answered(11), ElementsAre(1));
+    retry(t0 + kRetryAge);
+    rounds_.ask(11, t0 + kRetryAge);
+    EXPECT_THAT(confirmed(11), ElementsAre(1));
     EXPECT_FALSE(rounds_.waiting());
 }
 
-TEST_F(ReadRoundsTest, AnAnswerSaysNothingOfReadsThatCameAfterItsQuestion) {
+TEST_F(ReadRoundsTest, AResponseDoesNotConfirmReadsThatCameAfterItsRequest) {
     read(1, 10, t0);
-    anew(t0 + kPatience);
-    read(2, 11, t0 + kPatience);
-    EXPECT_THAT(answered(10), ElementsAre(1));
-    EXPECT_THAT(answered(11), ElementsAre(2));
+    retry(t0 + kRetryAge);
+    read(2, 11, t0 + kRetryAge);
+    EXPECT_THAT(confirmed(10), ElementsAre(1));
+    EXPECT_THAT(confirmed(11), ElementsAre(2));
 }
 
-TEST_F(ReadRoundsTest, AreAskedAboutAnewOnlyWhenTheirLastQuestionIsOld) {
+TEST_F(ReadRoundsTest, AreRetriedOnlyWhenTheirLastRequestIsOld) {
     read(1, 10, t0);
-    anew(t0 + kPatience - 1ms);
+    retry(t0 + kRetryAge - 1ms);
     EXPECT_FALSE(rounds_.waiting());
-    anew(t0 + kPatience);
-    rounds_.ask(11, t0 + kPatience);
-    anew(t0 + kPatience + kPatience / 2);
+    retry(t0 + kRetryAge);
+    rounds_.ask(11, t0 + kRetryAge);
+    retry(t0 + kRetryAge + kRetryAge / 2);
     EXPECT_FALSE(rounds_.waiting());
 }
 
-TEST_F(ReadRoundsTest, AnAnswerThatComesBeforeTheNewQuestionMakesItNeedless) {
+TEST_F(ReadRoundsTest, AResponseBeforeTheRetryCancelsTheRetry) {
     read(1, 10, t0);
-    anew(t0 + kPatience);
+    retry(t0 + kRetryAge);
     EXPECT_TRUE(rounds_.waiting());
-    EXPECT_THAT(answered(10), ElementsAre(1));
+    EXPECT_THAT(confirmed(10), ElementsAre(1));
     EXPECT_FALSE(rounds_.waiting());
 }
 
@@ -94,27 +97,27 @@ TEST_F(ReadRoundsTest, ARefusalCountsWhenNoOtherQuestionIsOpen) {
     EXPECT_THAT(refused(10), ElementsAre(1));
 
     read(2, 11, t0);
-    anew(t0 + kPatience);
+    retry(t0 + kRetryAge);
     EXPECT_THAT(refused(11), IsEmpty());  // it waits for the next
-    rounds_.ask(12, t0 + kPatience);
-    anew(t0 + 2 * kPatience);
-    rounds_.ask(13, t0 + 2 * kPatience);
+    rounds_.ask(12, t0 + kRetryAge);
+    retry(t0 + 2 * kRetryAge);
+    rounds_.ask(13, t0 + 2 * kRetryAge);
     EXPECT_THAT(refused(12), IsEmpty());
-    EXPECT_THAT(answered(13), ElementsAre(2));
+    EXPECT_THAT(confirmed(13), ElementsAre(2));
 }
 
-TEST_F(ReadRoundsTest, WhatIsNotToBeAskedAgainComesBackAndIsNotAnswered) {
+TEST_F(ReadRoundsTest, AnItemThatMustNotBeRetriedIsReturnedAndNotConfirmed) {
     rounds_.add({.sequence = 1});
     rounds_.add({.sequence = 2});
     rounds_.ask(10, t0);
     gone_ = {1};
-    EXPECT_THAT(anew(t0, 0s), ElementsAre(1));
-    EXPECT_THAT(answered(10), ElementsAre(2));
+    EXPECT_THAT(retry(t0, 0s), ElementsAre(1));
+    EXPECT_THAT(confirmed(10), ElementsAre(2));
     read(3, 11, t0);
     gone_ = {3};
-    EXPECT_THAT(anew(t0, 0s), ElementsAre(3));
+    EXPECT_THAT(retry(t0, 0s), ElementsAre(3));
     EXPECT_FALSE(rounds_.waiting());
-    EXPECT_THAT(answered(11), IsEmpty());
+    EXPECT_THAT(confirmed(11), IsEmpty());
 }
 
 }  // namespace

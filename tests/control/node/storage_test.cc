@@ -130,7 +130,7 @@ class StorageTest : public testing::Test, protected StorageHandler {
 
     void keep(const KnownLogs& logs) {
         bool kept = false;
-        storage_->keep_known_logs(logs, [&kept] { kept = true; });
+        storage_->save_known_logs(logs, [&kept] { kept = true; });
         loop_.run_until([&] { return kept || !failure_.empty(); });
     }
 
@@ -201,7 +201,7 @@ TEST_F(StorageTest, AFullDiskEndsTheNode) {
 }
 
 // What the log holds is there; the room that the attempt took is given back.
-TEST_F(StorageTest, ASnapshotForWhichThereIsNoRoomIsGivenUpAndTheNodeGoesOn) {
+TEST_F(StorageTest, AFullDiskAbortsTheSnapshotAndTheNodeContinues) {
     open();
     wait(append(1, 300, 1));
     store::Store store;
@@ -410,7 +410,8 @@ TEST_F(StorageTest, SurvivesAPowerLossAtEveryStepOfAnInstall) {
     }
 }
 
-// An install was broken off before the log named its snapshot, and so is the start that clears it away, at any step.
+// An install was broken off before the log named its snapshot, and so is the start that clears it away, at
+// any step.
 TEST_F(StorageTest, SurvivesAPowerLossAtEveryStepOfClearingABrokenInstallAway) {
     store::Store theirs;
     fill(theirs, 500);
@@ -534,7 +535,7 @@ TEST_F(StorageTest, SurvivesAPowerLossAtEveryStepOfKeepingWhomItMet) {
     }
 }
 
-TEST_F(StorageTest, ALogThatIsGoneFromBesideWhomItMetIsNotFoundedAnew) {
+TEST_F(StorageTest, APeersFileWithoutALogIsRefused) {
     open();
     KnownLogs logs;
     logs.remember({2}, 22);

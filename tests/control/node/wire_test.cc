@@ -86,9 +86,9 @@ TEST(Wire, RefusesConfigurationsThatCannotBe) {
     unsorted.add_members()->set_id(2);
     unsorted.add_members()->set_id(1);
     EXPECT_FALSE(from_proto(unsorted).ok());
-    proto::Configuration nobody;
-    nobody.add_members();
-    EXPECT_FALSE(from_proto(nobody).ok());
+    proto::Configuration invalid;
+    invalid.add_members();
+    EXPECT_FALSE(from_proto(invalid).ok());
     proto::Configuration many;
     for (std::uint64_t i = 1; i <= kMembersMax + 1; ++i)
         many.add_members()->set_id(i);

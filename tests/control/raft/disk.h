@@ -1,4 +1,5 @@
-// A node's disk in memory: writes wait until they are synced, and a crash keeps any prefix of those that wait.
+// A node's disk in memory: writes wait until they are synced, and a crash keeps any prefix of those that
+// wait.
 #pragma once
 
 #include <deque>

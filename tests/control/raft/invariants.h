@@ -1,13 +1,16 @@
-// What must hold after every step of any node (thesis figure 3.2, and what it rests on). It sees everything at once, as no
-// node can. Every check costs O(what changed).
+// What must hold after every step of any node (thesis figure 3.2, and what it rests on). It sees everything
+// at once, as no node can. Every check costs O(what changed).
 //
 //   * Election safety: one leader in a term.
-//   * Votes: one in a term by a node, and remembered over a restart; so is the term that a node has spoken in.
+//   * Votes: one in a term by a node, and remembered over a restart; so is the term that a node has spoken
+//     in.
 //   * Terms rise; a pre-vote raises none.
 //   * Log matching: entries of one index and term are the same, and follow one of the same term.
 //   * Leader completeness: a new leader has every entry that was committed in an earlier term.
-//   * State machine safety: nodes agree on the committed entry at each index; they apply all of them in order.
-//   * A leader commits what a majority of the voters in force has on its disks, up to an entry of its own term (3.6.2).
+//   * State machine safety: nodes agree on the committed entry at each index; they apply all of them in
+//     order.
+//   * A leader commits what a majority of the voters in force has on its disks, up to an entry of its own
+//     term (3.6.2).
 //   * A leader appends a configuration only after it has committed in its own term.
 //   * Nothing of the log survives the installation of a snapshot.
 #pragma once

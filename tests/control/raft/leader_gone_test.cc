@@ -35,19 +35,19 @@ class LeaderGoneTest : public testing::Test {
 };
 
 TEST_F(LeaderGoneTest, ItCampaignsSoonAfterTheElectionTimeoutAndNeverBefore) {
-    Duration least = 2 * t_;
+    Duration shortest = 2 * t_;
     Duration most{};
     for (std::uint64_t seed = 1; seed <= 200; ++seed) {
         const auto core = follower(seed);
         const Duration before = left(*core);
         core->step(kStart, LeaderGone{kLeader});
         EXPECT_LE(left(*core), before);
-        least = std::min(least, left(*core));
+        shortest = std::min(shortest, left(*core));
         most = std::max(most, left(*core));
     }
-    EXPECT_GT(least, t_);
+    EXPECT_GT(shortest, t_);
     EXPECT_LT(most, t_ + t_ / 2);
-    EXPECT_GT(most - least, t_ / 8);  // not all at once
+    EXPECT_GT(most - shortest, t_ / 8);  // not all at once
 }
 
 TEST_F(LeaderGoneTest, OnlyTheLeaderOfAFollowerCanBeGone) {

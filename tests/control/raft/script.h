@@ -1,11 +1,13 @@
-// Runs a script of consensus: commands, and what happens (the form of cockroachdb/datadriven). Time stands still but for the
-// commands that say otherwise; messages lie in one queue until `deliver`; disks sync at once unless held.
+// Runs a script of consensus: commands, and what happens (the form of cockroachdb/datadriven). Time stands
+// still but for the commands that say otherwise; messages lie in one queue until `deliver`; disks sync at
+// once unless held.
 //
-//   nodes N [lease|single]   a new cluster of 1..N; lease: reads by lease, clock uncertainty 10 %; single: one entry a message
+//   nodes N [lease|single]   a new cluster of 1..N; lease: lease reads with 10 % clock uncertainty;
+//                            single: one entry per message
 //   node N                   one more, not a member yet
 //   timeout N                time goes on to N's deadline, and only N is told
 //   beat N                   the same, for a leader's heartbeat, then delivers everything
-//   pass 500ms               time goes on, and nobody is told
+//   pass 500ms               time advances without a Tick
 //   deliver [A->B]           every message (between those two), and what follows from them
 //   lose [A->B]              messages in the queue are lost
 //   repeat A->B WORD         the last message from A to B that was delivered and had WORD in it comes again

@@ -1,5 +1,6 @@
-// Runs every tests/control/raft/*.txt: commands, "----", what they print, an empty line; "#" begins a comment line. With
-// OUTRIDER_REWRITE=1 in the environment the outputs are written anew: read the difference before committing it.
+// Runs every tests/control/raft/*.txt: commands, "----", what they print, an empty line; "#" begins a comment
+// line. With OUTRIDER_REWRITE=1 in the environment the outputs are rewritten: read the difference before
+// committing it.
 #include "tests/control/raft/script.h"
 
 #include <algorithm>

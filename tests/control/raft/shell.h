@@ -1,5 +1,5 @@
-// The smallest shell there can be around the core: it carries out effects on a Disk as control/raft/effects.h demands. The
-// scripts run it; the quorum's node (control/node/node.h) does the same.
+// The smallest shell there can be around the core: it carries out effects on a Disk as control/raft/effects.h
+// demands. The scripts run it; the quorum's node (control/node/node.h) does the same.
 #pragma once
 
 #include <deque>
@@ -22,7 +22,7 @@ class Shell {
         virtual void send(Message message) = 0;
         virtual void stepped(Shell& shell, const Effects& effects) = 0;  // before anything is carried out
         virtual void applied(Shell& shell, const Entry& entry, std::string result) = 0;
-        virtual void read(Shell& shell, std::uint64_t context) = 0;  // may be answered now
+        virtual void read(Shell& shell, std::uint64_t context) = 0;  // may be served now
         virtual void read_refused(Shell& shell, std::uint64_t context) = 0;
     };
 

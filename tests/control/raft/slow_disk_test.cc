@@ -1,4 +1,5 @@
-// Elections when every write takes longer than an election timeout: a leader that is elected late is better than none.
+// Elections when every write takes longer than an election timeout: a leader that is elected late is better
+// than none.
 #include <algorithm>
 #include <chrono>
 #include <cstdint>
@@ -241,13 +242,13 @@ TEST_F(SlowVotes, AVoterDoesNotCampaignBeforeItsVoteHasLeft) {
 
 TEST_F(SlowVotes, CampaignsAreSpreadMoreWidelyAfterTermsWithoutALeader) {
     const auto longest = [this] {
-        Duration most{};
+        Duration elapsed_max{};
         for (int i = 0; i < 50; ++i) {
             const Instant before = now_;
             tick();
-            most = std::max(most, now_ - before);
+            elapsed_max = std::max(elapsed_max, now_ - before);
         }
-        return most;
+        return elapsed_max;
     };
     EXPECT_LT(longest(), 2 * t_);
     for (int term = 1; term <= 4; ++term)
@@ -257,7 +258,7 @@ TEST_F(SlowVotes, CampaignsAreSpreadMoreWidelyAfterTermsWithoutALeader) {
     EXPECT_LT(longest(), 2 * t_);
 }
 
-// As long as it pleases: the write of its own vote is not a reason to begin anew.
+// The write of a candidate's own vote may take any time, and does not restart the campaign.
 TEST_F(SlowVotes, ACandidateDoesNotCampaignAgainWhileItsOwnVoteIsBeingWritten) {
     const WriteId vote = campaign();
     EXPECT_FALSE(core_->next_deadline());

@@ -1,4 +1,4 @@
-// What a leader sends again, and when: answers that are late say nothing about what left after their questions.
+// Tests what a leader resends, and when. A late response says nothing about messages sent after its request.
 #include <algorithm>
 #include <chrono>
 #include <memory>
@@ -117,7 +117,7 @@ TEST_F(SlowTransferTest, AHeartbeatFromBeforeTheChunkDoesNotBringItAgain) {
     EXPECT_NE(only_chunk(hear_far(beat())), nullptr);
 }
 
-TEST_F(SlowTransferTest, ANewerSnapshotDoesNotEndATransferThatIsAnswered) {
+TEST_F(SlowTransferTest, ANewerSnapshotDoesNotEndATransferThatMakesProgress) {
     commit();
     compact(0);
     for (std::uint64_t offset = 1000; offset <= 5000; offset += 1000) {
@@ -137,7 +137,7 @@ TEST_F(SlowTransferTest, ANewerSnapshotDoesNotEndATransferThatIsAnswered) {
     }
 }
 
-TEST_F(SlowTransferTest, ASnapshotThatTheShellHasNoMoreIsGivenUpForTheNewest) {
+TEST_F(SlowTransferTest, ADeletedSnapshotIsReplacedByTheNewest) {
     tell(kFar, SnapshotResponse{{5}, 1000});
     commit();
     compact(0);
@@ -149,7 +149,7 @@ TEST_F(SlowTransferTest, ASnapshotThatTheShellHasNoMoreIsGivenUpForTheNewest) {
 }
 
 // It has installed the one before: else it would be sent snapshot after snapshot while there are writes.
-TEST_F(SlowTransferTest, APeerThatTheLogReachesIsSentEntriesThoughANewerSnapshotIsUnderWay) {
+TEST_F(SlowTransferTest, APeerThatTheLogReachesIsSentEntriesThoughANewerSnapshotIsInFlight) {
     commit();
     compact(1);  // 6, and its entry stays
     hear_far(beat());
@@ -165,12 +165,12 @@ TEST_F(SlowTransferTest, APeerThatTheLogReachesIsSentEntriesThoughANewerSnapshot
     EXPECT_EQ(append->entries.size(), 1u);
 }
 
-TEST_F(SlowTransferTest, AnOldAnswerDoesNotEndTheTransfer) {
+TEST_F(SlowTransferTest, AStaleResponseDoesNotEndTheTransfer) {
     EXPECT_TRUE(tell(kFar, AppendResponse{.index = {1}}).empty());
     EXPECT_EQ(far().state(), Progress::State::kSnapshot);
 }
 
-TEST(SlowInstall, AFollowerAnswersAChunkThatComesAgainWhileItsDiskWorks) {
+TEST(SlowInstall, AFollowerAcknowledgesAResentChunkWhileItsWriteIsPending) {
     Configuration founders;
     for (const std::uint64_t id : {1, 2, 3})
         founders.members.push_back({{id}, true, ""});
@@ -183,10 +183,10 @@ TEST(SlowInstall, AFollowerAnswersAChunkThatComesAgainWhileItsDiskWorks) {
 
     const Effects again = core.step(now, Message{kSelf, kFar, kTerm, all});
     ASSERT_EQ(again.send.size(), 1u);
-    const auto* answer = std::get_if<SnapshotResponse>(&again.send.front().body);
-    ASSERT_NE(answer, nullptr);
-    EXPECT_EQ(answer->index, LogIndex{5});
-    EXPECT_EQ(answer->offset, all.offset);  // nothing new is asked for
+    const auto* reply = std::get_if<SnapshotResponse>(&again.send.front().body);
+    ASSERT_NE(reply, nullptr);
+    EXPECT_EQ(reply->index, LogIndex{5});
+    EXPECT_EQ(reply->offset, all.offset);  // nothing new is asked for
 
     const Effects durable = core.step(now, Persisted{*installs.write});
     ASSERT_EQ(durable.send.size(), 1u);

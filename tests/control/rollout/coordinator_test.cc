@@ -1,4 +1,5 @@
-// The simulation (tests/sim/sim_rollout.cc) checks that no rollout does harm. It accepts one that ends without a good reason.
+// The simulation (tests/sim/sim_rollout.cc) checks that no rollout does harm. It accepts one that ends
+// without a good reason.
 #include "control/rollout/coordinator.h"
 
 #include <gtest/gtest.h>
@@ -12,26 +13,26 @@ TEST(Coordinator, KnowsItsOwnProposalThatArrivesLate) {
     plan.text = "routes";
     Instant now{100s};
     Coordinator coordinator(plan, {7}, 1, now);
-    Answer stored{{2},
-                  {{plan.keys.registry() + "a", {2}, {2}, 1, encode(Registration{"p", "a:1", true}), {9}}}};
-    const auto answer_next_request = [&] {
+    TxnResult stored{
+        {2}, {{plan.keys.registry() + "a", {2}, {2}, 1, encode(Registration{"p", "a:1", true}), {9}}}};
+    const auto serve_next_request = [&] {
         ASSERT_TRUE(coordinator.poll(now += 1s));
-        coordinator.on_answer(now, stored);
+        coordinator.on_response(now, stored);
     };
 
-    answer_next_request();
+    serve_next_request();
     const store::TxnRequest proposal = coordinator.poll(now += 1s).value();
-    coordinator.on_no_answer(now, "no response in time");
-    answer_next_request();  // this read overtakes the proposal
+    coordinator.on_failure(now, "no response in time");
+    serve_next_request();  // this read overtakes the proposal
     stored.revision = {3};
     for (const store::Op& op : proposal.success) {
         const auto& written = std::get<store::PutRequest>(op.request);
         stored.keys.push_back({written.key, {3}, {3}, 1, written.value, written.lease});
     }
-    answer_next_request();
-    answer_next_request();
+    serve_next_request();
+    serve_next_request();
 
-    EXPECT_FALSE(coordinator.ending());
+    EXPECT_FALSE(coordinator.outcome());
     EXPECT_EQ(coordinator.version().number, 1u);
 }
 

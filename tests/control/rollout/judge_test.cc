@@ -11,7 +11,7 @@ namespace outrider::rollout::judge_test {
 namespace {
 
 using testing::HasSubstr;
-using Verdict = Judge::Verdict;
+using CanaryResult = Judge::CanaryResult;
 
 // Describes one second at one sidecar.
 struct Traffic {
@@ -23,7 +23,7 @@ struct Traffic {
 using Pattern = std::function<Traffic(int sidecar, int second)>;
 
 struct Outcome {
-    Verdict verdict = Verdict::kTooFew;
+    CanaryResult canary_result = CanaryResult::kTooFew;
     int second = 0;
     std::string reason;
 };
@@ -34,7 +34,7 @@ Outcome trial(const Pattern& pattern, std::uint64_t seed = 1, int sidecars = 30)
     std::vector<std::pair<Meter, Totals>> all(static_cast<std::size_t>(sidecars));
     Judge judge;
     Outcome out;
-    for (int second = -2; second < 60 && out.verdict != Verdict::kBad; ++second) {
+    for (int second = -2; second < 60 && out.canary_result != CanaryResult::kBad; ++second) {
         const Instant now{1h + second * 1s};
         const bool due = second % 5 == 4;
         std::map<std::string, Counts> reports;
@@ -48,7 +48,7 @@ Outcome trial(const Pattern& pattern, std::uint64_t seed = 1, int sidecars = 30)
             if (due) reports[std::to_string(i)] = meter.counts();
             ++i;
         }
-        if (due) out = {judge.weigh(now, reports), second, judge.reason()};
+        if (due) out = {judge.evaluate(now, reports), second, judge.reason()};
     }
     return out;
 }
@@ -59,7 +59,7 @@ Pattern canaries_have(Traffic tried, Traffic usual = {}, int hurt = 3) {
 
 TEST(Judge, UndoesAVersionThatFailsEverythingAtTheFirstReport) {
     const Outcome outcome = trial(canaries_have({1, 404, "no route matched"}));
-    EXPECT_EQ(outcome.verdict, Verdict::kBad);
+    EXPECT_EQ(outcome.canary_result, CanaryResult::kBad);
     EXPECT_EQ(outcome.second, 4);
     EXPECT_THAT(outcome.reason, HasSubstr("404 by outrider: no route matched"));
 }
@@ -76,43 +76,43 @@ TEST(Judge, UndoesFivePercentOfErrorsWithinFifteenSeconds) {
 }
 
 TEST(Judge, CountsCanariesAndNotRequests) {
-    EXPECT_EQ(trial(canaries_have({1}, {}, 1)).verdict, Verdict::kGood);
-    EXPECT_EQ(trial(canaries_have({0.1}, {}, 2)).verdict, Verdict::kBad);
+    EXPECT_EQ(trial(canaries_have({1}, {}, 1)).canary_result, CanaryResult::kGood);
+    EXPECT_EQ(trial(canaries_have({0.1}, {}, 2)).canary_result, CanaryResult::kBad);
 }
 
 TEST(Judge, AllowsTheApplicationMoreRejectionsThanOutrider) {
-    EXPECT_EQ(trial(canaries_have({0.03, 404, "", 500})).verdict, Verdict::kGood);
-    EXPECT_EQ(trial(canaries_have({0.08, 404, "", 500})).verdict, Verdict::kBad);
-    EXPECT_EQ(trial(canaries_have({0.03, 404, "no route matched", 500})).verdict, Verdict::kBad);
+    EXPECT_EQ(trial(canaries_have({0.03, 404, "", 500})).canary_result, CanaryResult::kGood);
+    EXPECT_EQ(trial(canaries_have({0.08, 404, "", 500})).canary_result, CanaryResult::kBad);
+    EXPECT_EQ(trial(canaries_have({0.03, 404, "no route matched", 500})).canary_result, CanaryResult::kBad);
 }
 
 TEST(Judge, BlamesNoVersionForWhatFailsEverywhere) {
-    EXPECT_EQ(trial(canaries_have({1}, {1})).verdict, Verdict::kGood);
+    EXPECT_EQ(trial(canaries_have({1}, {1})).canary_result, CanaryResult::kGood);
     for (std::uint64_t seed = 0; seed < 30; ++seed)
-        EXPECT_NE(trial(canaries_have({0.3}, {0.3}), seed, 6).verdict, Verdict::kBad);
+        EXPECT_NE(trial(canaries_have({0.3}, {0.3}), seed, 6).canary_result, CanaryResult::kBad);
 }
 
 TEST(Judge, UndoesAVersionUnderWhichOnlyTheCanariesLoseTheirRequests) {
     const Outcome outcome = trial(canaries_have({0, 0, "", 0}));
     EXPECT_THAT(outcome.reason, HasSubstr("below a fifth"));
     EXPECT_EQ(outcome.second, 9);
-    EXPECT_EQ(trial(canaries_have({0, 0, "", 5})).verdict, Verdict::kGood);
-    EXPECT_EQ(trial(canaries_have({0, 0, "", 1}, {}, 30)).verdict, Verdict::kGood);
+    EXPECT_EQ(trial(canaries_have({0, 0, "", 5})).canary_result, CanaryResult::kGood);
+    EXPECT_EQ(trial(canaries_have({0, 0, "", 1}, {}, 30)).canary_result, CanaryResult::kGood);
 }
 
 TEST(Judge, AFewGoodRequestsDoNotClearAQuietCanary) {
     const Pattern now_and_then = [](int sidecar, int second) {
         return Traffic{sidecar < 3 && second > 0 && second % 15 < 3 ? 1.0 : 0.0, 500, "", 2};
     };
-    EXPECT_EQ(trial(now_and_then).verdict, Verdict::kBad);
+    EXPECT_EQ(trial(now_and_then).canary_result, CanaryResult::kBad);
     for (std::uint64_t seed = 0; seed < 50; ++seed)
-        EXPECT_NE(trial(canaries_have({0.01, 500, "", 2}, {0.01, 500, "", 2}), seed, 6).verdict,
-                  Verdict::kBad);
+        EXPECT_NE(trial(canaries_have({0.01, 500, "", 2}, {0.01, 500, "", 2}), seed, 6).canary_result,
+                  CanaryResult::kBad);
 }
 
 TEST(Judge, WaitsForFiftyRequests) {
-    EXPECT_EQ(trial([](int, int second) { return Traffic{0, 0, "", second % 5 == 0 ? 1 : 0}; }).verdict,
-              Verdict::kTooFew);
+    EXPECT_EQ(trial([](int, int second) { return Traffic{0, 0, "", second % 5 == 0 ? 1 : 0}; }).canary_result,
+              CanaryResult::kTooFew);
 }
 
 // Each sidecar fails 0.1% of its requests, and about once a minute half of a second's requests.
@@ -123,7 +123,7 @@ TEST(Judge, UndoesAtMostOneOfFourHundredHealthyTrialsWithBursts) {
     const Pattern bursts = [&](int, int) { return Traffic{random.below(60) == 0 ? 0.5 : 0.001}; };
     int undone = 0;
     for (int i = 0; i < trials; ++i)
-        undone += trial(bursts, random.next(), full ? 30 : 6).verdict == Verdict::kBad ? 1 : 0;
+        undone += trial(bursts, random.next(), full ? 30 : 6).canary_result == CanaryResult::kBad ? 1 : 0;
     std::printf("%d of %d healthy trials are undone\n", undone, trials);
     EXPECT_LE(undone, trials / 400);
 }

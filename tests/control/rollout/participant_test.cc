@@ -15,8 +15,8 @@ class Shell : public testing::Test {
         const Instant now{1h + since_start};
         while (const auto effect = core.poll(now, condition)) {
             std::visit(
-                Overloaded{[&](const Participant::Ask&) {
-                               core.presence().on_answer(
+                Overloaded{[&](const Participant::SendTxn&) {
+                               core.presence().on_response(
                                    now, {{2}, {{key, {2}, {2}, 1, encode(Current{id}), {}}}});
                            },
                            [&](const Participant::Fetch&) { core.on_text(now, id, text); },

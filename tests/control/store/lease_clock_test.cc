@@ -20,11 +20,11 @@ TEST(LeaseClock, HandsOutALeaseAtItsDeadlineAndNotBefore) {
 
 TEST(LeaseClock, AMemberThatStoodStillGivesTheTimeBack) {
     LeaseClock clock;
-    clock.awake(t0, 1s);
+    clock.compensate_stall(t0, 1s);
     clock.granted(t0, {7}, 10);
     clock.granted(t0, {8}, 1);
-    EXPECT_EQ(clock.awake(t0 + 1s, 1s), 0s);
-    EXPECT_EQ(clock.awake(t0 + 61s, 1s), 60s);
+    EXPECT_EQ(clock.compensate_stall(t0 + 1s, 1s), 0s);
+    EXPECT_EQ(clock.compensate_stall(t0 + 61s, 1s), 60s);
     EXPECT_EQ(clock.seconds_left(t0 + 61s, {7}), 9);
     EXPECT_EQ(clock.expired(t0 + 61s, 9), (std::vector<LeaseId>{{8}}));
 }
@@ -42,7 +42,8 @@ TEST(LeaseClock, AKeepaliveGivesTheWholeTtlAgain) {
 TEST(LeaseClock, WhatHasExpiredStaysSo) {
     LeaseClock clock;
     clock.granted(t0, {7}, 10);
-    EXPECT_EQ(clock.keep_alive(t0 + 10s, {7}), std::nullopt) << "late, though nobody has asked yet";
+    EXPECT_EQ(clock.keep_alive(t0 + 10s, {7}), std::nullopt)
+        << "late, though expired() has not been called yet";
     clock.expired(t0 + 10s, 9);
     EXPECT_EQ(clock.keep_alive(t0 + 11s, {7}), std::nullopt);
     EXPECT_EQ(clock.seconds_left(t0 + 11s, {7}), -1);

@@ -1,7 +1,7 @@
 // Random commands against a model so simple that it is right: every state that ever was, kept whole.
 //
-// At every step the store's answers, its watchers' events and its snapshots must be what the model says. A failing seed
-// is printed and replays exactly.
+// At every step the store's responses, its watchers' events and its snapshots must be what the model says. A
+// failing seed is printed and replays exactly.
 #include <deque>
 #include <map>
 
@@ -251,7 +251,8 @@ void Property::snapshot_and_restore() {
     ASSERT_EQ(bytes, now);
 }
 
-// Under way while commands are applied and history is compacted; and what it held up, collected in small pieces.
+// A walk runs while commands are applied and history is compacted. The garbage it pinned is collected in
+// small pieces.
 void Property::walk_and_collect() {
     Store& store = *apply.store;
     if (!walk && random.below(2) == 0) {
@@ -315,7 +316,7 @@ void Property::take_events(std::size_t polls) {
         if (batch.kind == WatchBatch::Kind::kCancelled) {
             ASSERT_EQ(batch.compacted.value, model.compacted);
             ASSERT_LT(w.next, model.compacted) << "a watcher that is not behind must not be cancelled";
-            // As a client does: it begins anew with the revision it was told; the changes in between are lost to it.
+            // Like a client, the watcher restarts at the reported revision and misses the changes in between.
             WatchRequest again = w.request;
             again.start = batch.compacted;
             watched.erase(id->value);

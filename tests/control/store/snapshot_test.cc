@@ -62,7 +62,7 @@ TEST(Snapshot, StoresThatGotTheSameByOtherWaysHaveTheSameBytes) {
     EXPECT_EQ(one.store->hash(one.store->revision()), other.store->hash(other.store->revision()));
 }
 
-TEST(Snapshot, ACompactionUnderWayDoesNotChangeIt) {
+TEST(Snapshot, AConcurrentCompactionDoesNotChangeIt) {
     Driver apply;
     fill(apply);
     const std::string before = snapshot(*apply.store);

@@ -34,7 +34,7 @@ TEST(Store, CountsVersionsOfAKeyUntilItIsDeleted) {
     EXPECT_EQ(apply.store->range(get("a"), {}).response.kvs.at(0), (KeyValue{"a", {5}, {5}, 1, "3", {}}));
 }
 
-TEST(Store, PutAnswersThePreviousAndKeepsWhatItIsToldToKeep) {
+TEST(Store, PutReturnsThePreviousValueAndHonoursTheIgnoreFlags) {
     Driver apply;
     apply(LeaseGrantRequest{{7}, 60});
     apply(put("a", "1", 7));
@@ -105,7 +105,7 @@ TxnRequest reads_of(const RangeRequest& range, int times) {
     return txn;
 }
 
-TEST(Store, ATransactionWhoseAnswerIsTooLargeIsRefusedWhole) {
+TEST(Store, ATransactionWhoseResponseIsTooLargeIsRefusedWhole) {
     Driver apply;
     apply(put("a", std::string(std::size_t{1} << 20, 'x')));
     EXPECT_EQ(status_of(apply(reads_of(get("a"), 63))), Status::kOk);
@@ -149,7 +149,7 @@ TEST(StoreAtScale, WhatATransactionLooksAtIsBounded) {
     EXPECT_EQ(apply.store->range(get(kAll, kAll), {}).response.count, 0);
 }
 
-TEST(Store, ATransactionsAnswerIsCountedWithWhatItWritesItself) {
+TEST(Store, ATransactionsResponseSizeIncludesItsOwnWrites) {
     Driver apply;
     for (const char* key : {"a", "b"})
         apply(put(key, std::string(std::size_t{1} << 20, 'x')));
@@ -341,7 +341,7 @@ TEST(Store, AKeyIsWrittenOnceInATransaction) {
     EXPECT_EQ(check({{either}, {either}}), Status::kDuplicateKey);
 }
 
-TEST(Store, CompactionDropsWhatNobodyMayReadAnyMore) {
+TEST(Store, CompactionDropsRecordsThatAreNoLongerReadable) {
     Driver apply;
     apply(put("a", "1"));  // 2
     apply(put("a", "2"));  // 3
@@ -387,7 +387,7 @@ TEST(Store, ALeapLeavesTheNewestValuesAndNoHistory) {
     apply(put("a", "2"));
     apply(put("b", "1"));
     apply(erase("b"));  // 5
-    apply.store->leap(100);
+    apply.store->bump_revision(100);
     EXPECT_EQ(apply.store->revision(), Revision{105});
     EXPECT_EQ(apply.store->compacted(), Revision{105});
     EXPECT_EQ(apply.store->record_count(), 1U);
@@ -428,7 +428,8 @@ TEST(Store, ALeaseTakesItsKeysAlongInOneRevision) {
     EXPECT_EQ(status_of(apply(LeaseRevokeRequest{{7}, true})), Status::kOk) << "expired twice is no error";
 }
 
-// The leader proposes an expiry before it has applied what stands in front of it in the log. Found by sim_store.
+// The leader proposes an expiry before it has applied what stands in front of it in the log. Found by
+// sim_store.
 TEST(Store, AnExpiryDoesNotTakeTheNextGrantOfItsId) {
     Driver apply;
     apply(LeaseGrantRequest{{7}, 2});
@@ -507,7 +508,7 @@ TEST(Sessions, ARetriedCommandTakesEffectOnce) {
     EXPECT_EQ(apply.run(c).response.revision.value, 2);
     apply(put("a", "other"));
     const auto again = apply.run(c);
-    EXPECT_TRUE(again.repeated);
+    EXPECT_TRUE(again.replayed);
     EXPECT_TRUE(again.events.empty());
     EXPECT_EQ(again.response.revision.value, 2);
     c.sequence = 2;
@@ -524,7 +525,7 @@ TEST(Sessions, ARetriedCommandTakesEffectOnce) {
     EXPECT_EQ(status_of(apply.run(c)), Status::kSessionUnknown);
 }
 
-TEST(Sessions, ARefusalIsRememberedAndAnAnswerThatIsTooLargeSaysSo) {
+TEST(Sessions, ARefusalIsStoredAndAnOversizedResponseIsReportedAsGone) {
     Driver apply;
     Command c = command(put("a", "1", 99));
     c.session = apply(SessionOpenRequest{}).response.session;
@@ -532,14 +533,14 @@ TEST(Sessions, ARefusalIsRememberedAndAnAnswerThatIsTooLargeSaysSo) {
     EXPECT_EQ(status_of(apply.run(c)), Status::kLeaseNotFound);
     apply(LeaseGrantRequest{{99}, 60});
     EXPECT_EQ(status_of(apply.run(c)), Status::kLeaseNotFound);
-    PutRequest large = put("b", std::string(kAnswerBytesMax, 'x'));
+    PutRequest large = put("b", std::string(kStoredResponseBytesMax, 'x'));
     apply(large);
     large.prev_kv = true;
     c.request = large;
     c.sequence = 2;
     EXPECT_EQ(status_of(apply.run(c)), Status::kOk);
     const auto gone = apply.run(c);
-    EXPECT_EQ(status_of(gone), Status::kSessionAnswerGone);
+    EXPECT_EQ(status_of(gone), Status::kSessionResponseGone);
     EXPECT_EQ(gone.response.revision.value, 3);
 }
 

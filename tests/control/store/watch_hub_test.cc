@@ -131,7 +131,7 @@ TEST(WatchHub, FiltersAndPreviousValues) {
     request.prev_kv = true;
     const WatchId id = w.watch(request);
     w.write(put("a", "old"));
-    EXPECT_FALSE(w.hub.next_ready().has_value()) << "what is filtered wakes nobody";
+    EXPECT_FALSE(w.hub.next_ready().has_value()) << "a filtered event wakes no watcher";
     w.write(erase("a"));
     ASSERT_EQ(w.hub.next_ready(), id);
     const WatchBatch batch = w.hub.poll(*w.store, id);

@@ -39,15 +39,15 @@ TEST(Swim, ARefusalNeedsASecondWitnessUnlessThereAreTwoMembers) {
         Swim swim = one_of(count);
         run_until(swim, 1500ms);
         const Effects::Probe probe = swim.take_effects().probe.at(0);
-        swim.on_probe(probe.to.id, probe.number, Finding::kRefused, Instant(1500ms));
+        swim.on_probe(probe.to.id, probe.number, ProbeResult::kRefused, Instant(1500ms));
         EXPECT_EQ(swim.gone().contains(probe.to.id), count == 2);
-        swim.on_message({}, {.kind = Kind::kReport, .number = probe.number, .finding = Finding::kRefused},
+        swim.on_message({}, {.kind = Kind::kReport, .number = probe.number, .finding = ProbeResult::kRefused},
                         Instant(1500ms));
         EXPECT_TRUE(swim.gone().contains(probe.to.id));
     }
 }
 
-TEST(Swim, ItsOwnPauseAccusesNobody) {
+TEST(Swim, ItsOwnPauseDeclaresNoMemberDead) {
     Swim swim = one_of(2);
     run_until(swim, 1s);
     swim.on_time(Instant(1h));
@@ -93,20 +93,20 @@ TEST(Swim, TablesAreBounded) {
     EXPECT_TRUE(decode(encode(swim.state(), {}), {}));
 }
 
-TEST(Swim, TheHighestVerdictCounts) {
+TEST(Swim, TheNewestHealthResultWins) {
     Swim swim = one_of(3, 2);
-    swim.on_message({}, {.kind = Kind::kVerdicts, .clock = 9, .verdicts = {{1, false}}}, {});
-    swim.on_message({}, {.kind = Kind::kVerdicts, .clock = 8, .verdicts = {{1, true}}}, {});
-    EXPECT_FALSE(swim.take_effects().verdicts.at(1));
+    swim.on_message({}, {.kind = Kind::kHealthResults, .clock = 9, .health_results = {{1, false}}}, {});
+    swim.on_message({}, {.kind = Kind::kHealthResults, .clock = 8, .health_results = {{1, true}}}, {});
+    EXPECT_FALSE(swim.take_effects().health_results.at(1));
 
     swim.on_message({}, {.kind = Kind::kNews, .members = {member(1, State::kLeft)}}, {});
     for (std::uint64_t subject = 0; subject < 1000; ++subject)
-        swim.tell_verdict(subject, subject % 2 == 0);
+        swim.publish_health(subject, subject % 2 == 0);
     swim.on_time({});
     std::size_t told = 0;
     for (const auto& datagram : swim.take_effects().send) {
         EXPECT_LE(encode(datagram.message, {}).size(), kDatagramBytesMax);
-        if (datagram.message.clock > 9) told += datagram.message.verdicts.size();
+        if (datagram.message.clock > 9) told += datagram.message.health_results.size();
     }
     EXPECT_EQ(told, 1000u);
 }
@@ -145,20 +145,20 @@ TEST(Marks, AFullVectorStillReplacesTheMarkBefore) {
 }
 
 TEST(SwimWire, TheLargestItemsFitADatagramAndLargerOnesAreRefused) {
-    constexpr std::uint64_t kMost = UINT64_MAX;
+    constexpr std::uint64_t kMax = UINT64_MAX;
     const std::string name(253, 'n'), word(64, 'w');
-    const Member large{{kMost, kMost}, kMost, State::kLeft, kMost, name, name, word, word, true};
+    const Member large{{kMax, kMax}, kMax, State::kLeft, kMax, name, name, word, word, true};
     const Mark mark{word,
                     name,
                     true,
-                    std::vector<Mark::Version>(kAuthorsMax, {kMost, kMost}),
+                    std::vector<Mark::Version>(kAuthorsMax, {kMax, kMax}),
                     Instant(kAvoidMax),
                     Instant(kAvoidMax + 1h)};
     EXPECT_LE(encode({.members = {large}}, {}).size(), bytes_max(large));
     EXPECT_LE(encode({.marks = {mark}}, {}).size(), bytes_max(mark));
     EXPECT_LE(kEnvelopeBytesMax + std::max(bytes_max(large), bytes_max(mark)), kDatagramBytesMax);
-    Message message{Kind::kState,       kMost,   kMost,  kMost,
-                    Finding::kAnswered, {large}, {mark}, {{1, true}, {2, false}}};
+    Message message{Kind::kState,        kMax,    kMax,   kMax,
+                    ProbeResult::kAcked, {large}, {mark}, {{1, true}, {2, false}}};
     EXPECT_TRUE(decode(encode(message, {}), {}) == message);
     for (const std::string& bad : {name + "n", std::string("a\nb")}) {
         message.members[0].name = bad;

@@ -19,11 +19,11 @@ inline std::shared_ptr<const StoredResponse> response(std::string body) {
     return std::make_shared<const StoredResponse>(StoredResponse{"h: v\r\n", std::move(body)});
 }
 
-// The verdict in a reply, if it is a V.
+// The result in a reply, if it is a V.
 template <typename V>
-const V* verdict_in(const Reply& reply) {
-    const auto* verdict = std::get_if<Verdict>(&reply.what);
-    return verdict != nullptr ? std::get_if<V>(verdict) : nullptr;
+const V* result_in(const Reply& reply) {
+    const auto* result = std::get_if<ClaimResult>(&reply.what);
+    return result != nullptr ? std::get_if<V>(result) : nullptr;
 }
 
 // Stops between two rounds and comes back: the process's memory is gone, the disk stays.
@@ -54,7 +54,7 @@ class EngineOnDisk {
                                              },
                                          .secret = 5,
                                          .pause = [this](Duration d) { paused += d; },
-                                         .cells = {.errors = &errors},
+                                         .metrics = {.errors = &errors},
                                          .memory_limit = memory_limit});
         if (!opened) return opened.error();
         engine = std::move(*opened);
@@ -62,31 +62,32 @@ class EngineOnDisk {
     }
     void stop() { engine.reset(); }
 
-    std::vector<Reply> round(std::vector<Question> questions) {
+    std::vector<Reply> round(std::vector<Command> commands) {
         std::vector<Reply> replies;
         std::size_t taken = 0;
         do {
-            taken += engine->round(std::span(questions).subspan(taken), replies);
-            engine->tidy();
-        } while (taken < questions.size());
+            taken += engine->round(std::span(commands).subspan(taken), replies);
+            engine->maintain();
+        } while (taken < commands.size());
         return replies;
     }
-    // One question, one reply.
-    Reply one(Question question) {
-        std::vector<Question> questions;
-        questions.push_back(std::move(question));
-        auto replies = round(std::move(questions));
-        require(replies.size() == 1, "one question has one reply");
+    // One command, one reply.
+    Reply one(Command command) {
+        std::vector<Command> commands;
+        commands.push_back(std::move(command));
+        auto replies = round(std::move(commands));
+        require(replies.size() == 1, "one command has one reply");
         return std::move(replies[0]);
     }
     Reply ask(std::uint64_t key, std::uint32_t slot = 0) {
         return one(
-            {{1, slot}, Ask{{digest(key), digest(99), digest(key)}, policy, {++last_token}, Instant(time)}});
+            {{1, slot},
+             ClaimCommand{{digest(key), digest(99), digest(key)}, policy, {++last_token}, Instant(time)}});
     }
     Reply tell(std::uint64_t key, const Owner& owner, Report report) {
-        return one({{1, 0}, Tell{digest(key), owner, std::move(report)}});
+        return one({{1, 0}, SettleCommand{digest(key), owner, std::move(report)}});
     }
-    // Lets everything come that is due without questions, until `end`.
+    // Lets everything come that is due without commands, until `end`.
     void pass_time(Duration d) {
         const Instant end = Instant(time + d);
         for (int i = 0; i < 100'000; ++i) {

@@ -1,8 +1,9 @@
-// The promise across crashes, failing disks and full ones: whatever a seed does to the disk and wherever the machine stops,
+// Tests these guarantees across crashes and failing or full disks, for any seed and any crash point:
 //   * a key that was forwarded is not forwarded again in its window, unless its release was reported
-//   * an answer that was reported as recorded is replayed, and no other one
+//   * a response that was reported as recorded is replayed, and no other one
 //   * a key whose release was confirmed, or that was never forwarded, is free
-// (free: while the disk works; "never forwarded" may read as unknown when the machine stopped while its claim was written).
+// (A key is free only while the disk works. After a crash during its claim's write, a key that was never
+// forwarded may read as unknown.)
 #include <map>
 #include <optional>
 #include <string>
@@ -37,25 +38,25 @@ class Model {
     wal::VirtualDisk disk;
     EngineOnDisk store;
 
-    // Some questions of several clients in one round, and what they are told.
+    // Runs one round with commands of several clients, and checks their replies.
     void round() {
-        std::vector<Question> questions;
+        std::vector<Command> commands;
         const std::uint64_t count = 1 + random_.below(6);
         for (std::uint64_t i = 0; i < count; ++i) {
             if (random_.below(2) == 0 || owners_.empty()) {
                 const std::uint64_t key = random_.below(key_count_);
                 asked_.emplace(next_slot_, key);
-                questions.push_back({{1, next_slot_++},
-                                     Ask{{digest(key), digest(99), digest(key)},
-                                         store.policy,
-                                         {next_slot_},
-                                         Instant(store.time)}});
+                commands.push_back({{1, next_slot_++},
+                                    ClaimCommand{{digest(key), digest(99), digest(key)},
+                                                 store.policy,
+                                                 {next_slot_},
+                                                 Instant(store.time)}});
             } else {
-                questions.push_back(report());
+                commands.push_back(report());
             }
         }
         store.time += 100ms;
-        for (const Reply& reply : store.round(std::move(questions)))
+        for (const Reply& reply : store.round(std::move(commands)))
             hear(reply);
     }
 
@@ -76,13 +77,13 @@ class Model {
             SCOPED_TRACE("key " + std::to_string(key));
             const Reply reply = store.ask(key);
             if (known.done) {
-                const auto* replay = verdict_in<Replay>(reply);
-                ASSERT_NE(replay, nullptr) << "a recorded answer is lost";
+                const auto* replay = result_in<Replay>(reply);
+                ASSERT_NE(replay, nullptr) << "a recorded response is lost";
                 EXPECT_EQ(replay->response->body, *known.done);
             } else if (known.forwarded) {
-                EXPECT_EQ(verdict_in<Forward>(reply), nullptr) << "executed twice";
+                EXPECT_EQ(result_in<Forward>(reply), nullptr) << "executed twice";
             }
-            if (const auto* forward = verdict_in<Forward>(reply)) {
+            if (const auto* forward = result_in<Forward>(reply)) {
                 EXPECT_FALSE(known.forwarded);
                 const Reply released = store.tell(key, forward->owner, Released{});
                 EXPECT_TRUE(std::get<SettledReply>(released.what).durable);
@@ -95,19 +96,19 @@ class Model {
 
     std::size_t parked() const { return asked_.size(); }
 
-    // Everything under way ends; a working disk is given.
+    // Everything in flight ends; a working disk is given.
     void finish() {
         store.pass_time(2min);
         while (!owners_.empty()) {
-            std::vector<Question> questions;
-            questions.push_back(report());
-            for (const Reply& reply : store.round(std::move(questions)))
+            std::vector<Command> commands;
+            commands.push_back(report());
+            for (const Reply& reply : store.round(std::move(commands)))
                 hear(reply);
         }
         store.time += 2h;  // beyond wait_timeout
         for (const Reply& reply : store.round({}))
             hear(reply);
-        EXPECT_TRUE(asked_.empty()) << "questions without a reply";
+        EXPECT_TRUE(asked_.empty()) << "commands without a reply";
         EXPECT_TRUE(told_.empty()) << "reports without a reply";
     }
 
@@ -123,16 +124,16 @@ class Model {
         bool released = false;
     };
 
-    Question report() {
+    Command report() {
         const std::size_t at = random_.below(owners_.size());
         const auto [key, owner] = owners_[at];
         owners_.erase(owners_.begin() + static_cast<std::ptrdiff_t>(at));
         Report_ told{key, {}, false};
-        Report what = Cut{};
+        Report what = Aborted{};
         const std::uint64_t choice = random_.below(4);
         if (choice < 2) {
-            told.body = std::to_string(++answers_) + std::string(random_.below(700), 'x');
-            what = Answered{{200, response(*told.body)}};
+            told.body = std::to_string(++responses_) + std::string(random_.below(700), 'x');
+            what = Completed{{200, response(*told.body)}};
         } else if (choice == 2) {
             told.released = true;
             what = Released{};
@@ -140,7 +141,7 @@ class Model {
             keys_[key].forwarded = false;
         }
         told_.emplace(next_slot_, told);
-        return {{1, next_slot_++}, Tell{digest(key), owner, std::move(what)}};
+        return {{1, next_slot_++}, SettleCommand{digest(key), owner, std::move(what)}};
     }
 
     void hear(const Reply& reply) {
@@ -156,26 +157,26 @@ class Model {
             if (told.released && settled->durable && !known.forwarded) known.free = true;
             return;
         }
-        ASSERT_EQ(asked_.count(slot), 1u) << "answered twice";
+        ASSERT_EQ(asked_.count(slot), 1u) << "replied twice";
         const std::uint64_t key = asked_.at(slot);
         asked_.erase(slot);
         Known& known = keys_[key];
         if (reply.parked > Duration(0)) ++seen_.waited;
-        if (const auto* forward = verdict_in<Forward>(reply)) {
+        if (const auto* forward = result_in<Forward>(reply)) {
             EXPECT_FALSE(known.forwarded) << "key " << key << " is executed twice";
             EXPECT_FALSE(known.done.has_value());
             known = {.forwarded = true, .free = false, .done = {}};
             owners_.emplace_back(key, forward->owner);
             ++seen_.forwarded;
-        } else if (const auto* replay = verdict_in<Replay>(reply)) {
+        } else if (const auto* replay = result_in<Replay>(reply)) {
             EXPECT_EQ(replay->response->body, known.done.value_or(replay->response->body));
             known.free = false;
             ++seen_.replayed;
-        } else if (verdict_in<StoreFailed>(reply) != nullptr) {
+        } else if (result_in<StoreFailed>(reply) != nullptr) {
             known.free = false;  // its claim may be in the log when the machine stops
             ++seen_.refused;
         } else {
-            if (verdict_in<OutcomeUnknown>(reply) != nullptr) ++seen_.unknown;
+            if (result_in<OutcomeUnknown>(reply) != nullptr) ++seen_.unknown;
         }
     }
 
@@ -183,7 +184,7 @@ class Model {
     const std::uint64_t key_count_;
     Seen& seen_;
     std::uint32_t next_slot_ = 0;
-    std::uint64_t answers_ = 0;
+    std::uint64_t responses_ = 0;
     std::map<std::uint64_t, Known> keys_;
     std::map<std::uint32_t, std::uint64_t> asked_;
     std::map<std::uint32_t, Report_> told_;

@@ -25,37 +25,37 @@ class LocalEngineTest : public testing::Test {
     }
     Owner claim(std::uint64_t key) {
         const Reply reply = store_.ask(key);
-        const auto* forward = verdict_in<Forward>(reply);
+        const auto* forward = result_in<Forward>(reply);
         EXPECT_NE(forward, nullptr);
         return forward != nullptr ? forward->owner : Owner{};
     }
     bool durable(const Reply& reply) { return std::get<SettledReply>(reply.what).durable; }
-    bool answer(std::uint64_t key, const Owner& owner, std::string body) {
-        return durable(store_.tell(key, owner, Answered{{200, response(std::move(body))}}));
+    bool complete(std::uint64_t key, const Owner& owner, std::string body) {
+        return durable(store_.tell(key, owner, Completed{{200, response(std::move(body))}}));
     }
 };
 
-TEST_F(LocalEngineTest, WhatWasAnsweredIsThereAfterAPowerFailure) {
+TEST_F(LocalEngineTest, RecordedResponsesSurviveAPowerFailure) {
     start();
-    EXPECT_TRUE(answer(1, claim(1), "one"));
+    EXPECT_TRUE(complete(1, claim(1), "one"));
     claim(2);
     const Owner third = claim(3);
     EXPECT_TRUE(durable(store_.tell(3, third, Released{})));
     restart();
     const Reply done = store_.ask(1);
-    ASSERT_NE(verdict_in<Replay>(done), nullptr);
-    EXPECT_EQ(verdict_in<Replay>(done)->response->body, "one");
-    ASSERT_NE(verdict_in<OutcomeUnknown>(store_.ask(2)), nullptr);
-    EXPECT_NE(verdict_in<Forward>(store_.ask(3)), nullptr);
+    ASSERT_NE(result_in<Replay>(done), nullptr);
+    EXPECT_EQ(result_in<Replay>(done)->response->body, "one");
+    ASSERT_NE(result_in<OutcomeUnknown>(store_.ask(2)), nullptr);
+    EXPECT_NE(result_in<Forward>(store_.ask(3)), nullptr);
 }
 
 TEST_F(LocalEngineTest, AReplayDoesNotTouchTheDisk) {
     start();
-    EXPECT_TRUE(answer(1, claim(1), "one"));
+    EXPECT_TRUE(complete(1, claim(1), "one"));
     const std::uint64_t before = disk_.sync_calls();
     disk_.faults.write_error = 1;
     for (int i = 0; i < 100; ++i)
-        EXPECT_NE(verdict_in<Replay>(store_.ask(1)), nullptr);
+        EXPECT_NE(result_in<Replay>(store_.ask(1)), nullptr);
     EXPECT_EQ(disk_.sync_calls(), before);
 }
 
@@ -63,27 +63,27 @@ TEST_F(LocalEngineTest, WithoutSyncARoundDoesNotWaitForTheDisk) {
     store_.settings.sync = config::SyncMode::kNone;
     start();
     const std::uint64_t before = disk_.sync_calls();
-    EXPECT_TRUE(answer(1, claim(1), "one"));
+    EXPECT_TRUE(complete(1, claim(1), "one"));
     EXPECT_EQ(disk_.sync_calls(), before);
     store_.engine->finish();
     restart();
-    EXPECT_NE(verdict_in<Replay>(store_.ask(1)), nullptr) << "an orderly end syncs";
+    EXPECT_NE(result_in<Replay>(store_.ask(1)), nullptr) << "an orderly end syncs";
 }
 
 TEST_F(LocalEngineTest, AFullDiskRefusesClaimsAndIsWrittenAgainWhenThereIsSpace) {
     start();
     const Owner owner = claim(1);
     disk_.capacity = 0;
-    EXPECT_FALSE(answer(1, owner, std::string(300 << 10, 'x')));  // beyond what is written ahead
+    EXPECT_FALSE(complete(1, owner, std::string(300 << 10, 'x')));  // beyond what is written ahead
     EXPECT_FALSE(store_.engine->status().ok);
     EXPECT_NE(store_.engine->status().problem.find("No space left"), std::string::npos)
         << store_.engine->status().problem;
     EXPECT_GT(store_.errors.value(), 0u);
-    EXPECT_NE(verdict_in<Replay>(store_.ask(1)), nullptr) << "memory knows it";
+    EXPECT_NE(result_in<Replay>(store_.ask(1)), nullptr) << "memory knows it";
     // Until nothing fits any more.
     bool refused = false;
     for (std::uint64_t key = 100; key < 5000 && !refused; ++key)
-        refused = verdict_in<StoreFailed>(store_.ask(key)) != nullptr;
+        refused = result_in<StoreFailed>(store_.ask(key)) != nullptr;
     EXPECT_TRUE(refused);
     disk_.capacity = UINT64_MAX;
     store_.pass_time(2s);
@@ -92,49 +92,50 @@ TEST_F(LocalEngineTest, AFullDiskRefusesClaimsAndIsWrittenAgainWhenThereIsSpace)
     claim(5000);
     restart();
     const Reply reply = store_.ask(1);
-    ASSERT_NE(verdict_in<Replay>(reply), nullptr) << "the answer that could not be written was written later";
-    EXPECT_EQ(verdict_in<Replay>(reply)->response->body.size(), std::size_t{300} << 10);
+    ASSERT_NE(result_in<Replay>(reply), nullptr)
+        << "the response that could not be written was written later";
+    EXPECT_EQ(result_in<Replay>(reply)->response->body.size(), std::size_t{300} << 10);
 }
 
 TEST_F(LocalEngineTest, ADiskThatIsNearlyFullDoesNotFillTheApplicationLog) {
     const LogText log;
     start();
-    disk_.capacity = 300 << 10;  // claims fit, large answers do not
+    disk_.capacity = 300 << 10;  // claims fit, large responses do not
     const auto flap = [&](std::uint64_t key) {
-        EXPECT_FALSE(answer(key, claim(key), std::string(300 << 10, 'x')));
+        EXPECT_FALSE(complete(key, claim(key), std::string(300 << 10, 'x')));
     };
     for (std::uint64_t key = 1; key <= 50; ++key)
         flap(key);
     EXPECT_EQ(log.count("new keys are refused"), 1u) << log.text();
     EXPECT_LE(log.count("can be written again"), 1u) << log.text();
-    store_.time += LocalLog::kQuiet;
+    store_.time += LocalLog::kLogInterval;
     flap(51);
     EXPECT_EQ(log.count("new keys are refused"), 2u) << log.text();
 }
 
-TEST_F(LocalEngineTest, AfterAFailedSyncTheLogIsOpenedAnewAndNothingConfirmedIsLost) {
+TEST_F(LocalEngineTest, AfterAFailedSyncTheLogIsReopenedAndNothingConfirmedIsLost) {
     start();
     const Owner owner = claim(1);
     disk_.faults.sync_error = 1;
-    EXPECT_NE(verdict_in<StoreFailed>(store_.ask(2)), nullptr);
+    EXPECT_NE(result_in<StoreFailed>(store_.ask(2)), nullptr);
     disk_.faults.sync_error = 0;
-    EXPECT_NE(verdict_in<StoreFailed>(store_.ask(3)), nullptr) << "nothing is accepted until it is opened";
-    EXPECT_FALSE(answer(1, owner, "one"));
+    EXPECT_NE(result_in<StoreFailed>(store_.ask(3)), nullptr) << "nothing is accepted until it is opened";
+    EXPECT_FALSE(complete(1, owner, "one"));
     EXPECT_FALSE(store_.engine->status().ok);
     store_.pass_time(LocalLog::kReopenFirst);
     claim(2);
     EXPECT_TRUE(store_.engine->status().ok) << store_.engine->status().problem;
     store_.pass_time(2s);
     restart();
-    EXPECT_NE(verdict_in<Replay>(store_.ask(1)), nullptr);
-    EXPECT_NE(verdict_in<OutcomeUnknown>(store_.ask(2)), nullptr);
-    EXPECT_NE(verdict_in<Forward>(store_.ask(3)), nullptr);
+    EXPECT_NE(result_in<Replay>(store_.ask(1)), nullptr);
+    EXPECT_NE(result_in<OutcomeUnknown>(store_.ask(2)), nullptr);
+    EXPECT_NE(result_in<Forward>(store_.ask(3)), nullptr);
 }
 
 TEST_F(LocalEngineTest, ReopeningIsTriedLessAndLessOften) {
     start();
     disk_.faults.sync_error = 1;
-    EXPECT_NE(verdict_in<StoreFailed>(store_.ask(1)), nullptr);
+    EXPECT_NE(result_in<StoreFailed>(store_.ask(1)), nullptr);
     const std::uint64_t before = disk_.sync_calls();
     store_.pass_time(1h);
     EXPECT_LT(disk_.sync_calls() - before, 200u);
@@ -148,14 +149,14 @@ TEST_F(LocalEngineTest, ALogThatLostWhatItHadConfirmedIsNotUsed) {
     start();
     claim(1);
     disk_.faults.sync_error = 1;
-    EXPECT_NE(verdict_in<StoreFailed>(store_.ask(2)), nullptr);
+    EXPECT_NE(result_in<StoreFailed>(store_.ask(2)), nullptr);
     disk_.faults.sync_error = 0;
     for (const std::string& path : disk_.paths())
         if (path.ends_with(".wal")) disk_.erase(path);
     store_.pass_time(10min);
     EXPECT_NE(store_.engine->status().problem.find("lost records"), std::string::npos)
         << store_.engine->status().problem;
-    EXPECT_NE(verdict_in<StoreFailed>(store_.ask(2)), nullptr);
+    EXPECT_NE(result_in<StoreFailed>(store_.ask(2)), nullptr);
 }
 
 TEST_F(LocalEngineTest, ExpiredKeysLeaveNoMoreThanTwoSegments) {
@@ -163,7 +164,7 @@ TEST_F(LocalEngineTest, ExpiredKeysLeaveNoMoreThanTwoSegments) {
     start();
     std::uint64_t segments_max = 0;
     for (std::uint64_t key = 0; key < 3000; ++key) {
-        answer(key, claim(key), "a body");
+        complete(key, claim(key), "a body");
         segments_max = std::max(segments_max, store_.engine->status().segments);
         store_.time += 20ms;
     }
@@ -181,26 +182,26 @@ TEST_F(LocalEngineTest, AFewKeysThatLiveLongDoNotHoldTheWholeLog) {
     start();
     store_.policy.window = 24h * 30;
     for (std::uint64_t key = 0; key < 5; ++key)
-        EXPECT_TRUE(answer(key, claim(key), "long"));
+        EXPECT_TRUE(complete(key, claim(key), "long"));
     store_.policy.window = 1min;
     std::uint64_t disk_max = 0;
     for (std::uint64_t key = 100; key < 20'000; ++key) {
-        EXPECT_TRUE(answer(key, claim(key), "short"));
+        EXPECT_TRUE(complete(key, claim(key), "short"));
         disk_max = std::max(disk_max, store_.engine->status().disk_bytes);
         store_.time += 1s;
     }
     EXPECT_LT(disk_max, 6 * store_.settings.segment_bytes.value + 2 * store_.settings.max_memory.value);
     restart();
     for (std::uint64_t key = 0; key < 5; ++key)
-        EXPECT_NE(verdict_in<Replay>(store_.ask(key)), nullptr);
+        EXPECT_NE(result_in<Replay>(store_.ask(key)), nullptr);
 }
 
-TEST_F(LocalEngineTest, ALogWithoutALiveKeyIsBegunAnew) {
+TEST_F(LocalEngineTest, ALogWithoutALiveKeyIsRotatedAndTrimmed) {
     store_.settings.segment_bytes = {64 << 20};
     store_.policy.window = 1min;
     start();
     for (std::uint64_t key = 0; key < 40; ++key)
-        answer(key, claim(key), std::string(100 << 10, 'x'));
+        complete(key, claim(key), std::string(100 << 10, 'x'));
     EXPECT_GT(store_.engine->status().disk_bytes, 3u << 20);
     store_.pass_time(2min);
     EXPECT_LT(store_.engine->status().disk_bytes, 1u << 20);
@@ -211,14 +212,15 @@ TEST_F(LocalEngineTest, AMillionExpiriesDoNotStopService) {
     store_.settings.kind = config::StoreKind::kMemory;
     store_.policy.window = 60s;
     start();
-    std::vector<Question> questions;
+    std::vector<Command> commands;
     for (std::uint64_t key = 0; key < 20'000; ++key)
-        questions.push_back(
+        commands.push_back(
             {{1, 0},
-             Ask{{digest(key), digest(99), digest(key)}, store_.policy, {key + 1}, Instant(store_.time)}});
-    for (std::size_t taken = 0; taken < questions.size();) {
+             ClaimCommand{
+                 {digest(key), digest(99), digest(key)}, store_.policy, {key + 1}, Instant(store_.time)}});
+    for (std::size_t taken = 0; taken < commands.size();) {
         std::vector<Reply> replies;
-        taken += store_.engine->round(std::span(questions).subspan(taken), replies);
+        taken += store_.engine->round(std::span(commands).subspan(taken), replies);
     }
     const std::size_t all = store_.engine->rounds().bytes();
     store_.time += 1h;
@@ -230,14 +232,14 @@ TEST_F(LocalEngineTest, AMillionExpiriesDoNotStopService) {
 
 TEST_F(LocalEngineTest, AForgetThatIsNotDurableIsAnError) {
     start();
-    answer(1, claim(1), "one");
+    complete(1, claim(1), "one");
     disk_.faults.sync_error = 1;
     std::vector<Reply> replies;
     EXPECT_FALSE(store_.engine->forget(digest(1), replies));
     disk_.faults.sync_error = 0;
     store_.pass_time(5s);
     restart();
-    EXPECT_NE(verdict_in<Forward>(store_.ask(1)), nullptr) << "written later";
+    EXPECT_NE(result_in<Forward>(store_.ask(1)), nullptr) << "written later";
 }
 
 // Opening
@@ -246,7 +248,7 @@ TEST_F(LocalEngineTest, AForgetThatIsNotDurableIsAnError) {
 TEST_F(LocalEngineTest, ALogAboveMaxMemoryKeepsAllKeysAndRefusesNewOnes) {
     start();
     for (std::uint64_t key = 0; key < 30; ++key)
-        answer(key, claim(key), std::string(100 << 10, 'x'));
+        complete(key, claim(key), std::string(100 << 10, 'x'));
     store_.settings.max_memory = {2 << 20};
     store_.memory_limit = Bytes{4 << 20};
     const LogText log;
@@ -254,14 +256,14 @@ TEST_F(LocalEngineTest, ALogAboveMaxMemoryKeepsAllKeysAndRefusesNewOnes) {
     EXPECT_EQ(log.count("need 3MiB, and max_memory is 2MiB"), 1u) << log.text();
     EXPECT_EQ(log.count("memory limit of 4MiB"), 1u) << log.text();
     for (std::uint64_t key = 0; key < 30; ++key)
-        EXPECT_NE(verdict_in<Replay>(store_.ask(key)), nullptr);
-    EXPECT_NE(verdict_in<StoreFull>(store_.ask(30)), nullptr);
+        EXPECT_NE(result_in<Replay>(store_.ask(key)), nullptr);
+    EXPECT_NE(result_in<StoreFull>(store_.ask(30)), nullptr);
 }
 
 TEST_F(LocalEngineTest, ALogAboveTheMemoryLimitIsNotOpenedAndLosesNoKey) {
     start();
     for (std::uint64_t key = 0; key < 30; ++key)
-        answer(key, claim(key), std::string(100 << 10, 'x'));
+        complete(key, claim(key), std::string(100 << 10, 'x'));
     store_.stop();
     store_.memory_limit = Bytes{2 << 20};
     const std::string error = store_.start();
@@ -269,14 +271,14 @@ TEST_F(LocalEngineTest, ALogAboveTheMemoryLimitIsNotOpenedAndLosesNoKey) {
     store_.memory_limit = Bytes{8 << 20};
     start();
     for (std::uint64_t key = 0; key < 30; ++key)
-        EXPECT_NE(verdict_in<Replay>(store_.ask(key)), nullptr);
+        EXPECT_NE(result_in<Replay>(store_.ask(key)), nullptr);
 }
 
 TEST_F(LocalEngineTest, ASegmentAboveTheMemoryLimitIsNotRead) {
     store_.settings.segment_bytes = {64 << 20};
     start();
     for (std::uint64_t key = 0; key < 30; ++key)
-        answer(key, claim(key), std::string(100 << 10, 'x'));
+        complete(key, claim(key), std::string(100 << 10, 'x'));
     store_.stop();
     store_.time += 2h;  // all keys have expired
     store_.memory_limit = Bytes{2 << 20};
@@ -318,16 +320,16 @@ TEST_F(LocalEngineTest, ARecordOfAnotherVersionIsNotGuessedAt) {
 
 TEST_F(LocalEngineTest, AClockThatWasSetFarBackKeepsAKeyForOneWindowMore) {
     start();
-    answer(1, claim(1), "one");
+    complete(1, claim(1), "one");
     const Duration before = store_.time;
     store_.time -= 24h * 30;
     restart();
-    EXPECT_NE(verdict_in<Replay>(store_.ask(1)), nullptr);
+    EXPECT_NE(result_in<Replay>(store_.ask(1)), nullptr);
     store_.pass_time(61min);
-    EXPECT_NE(verdict_in<Forward>(store_.ask(1)), nullptr);
+    EXPECT_NE(result_in<Forward>(store_.ask(1)), nullptr);
     store_.time = before + 24h * 3650;
     restart();
-    EXPECT_NE(verdict_in<Forward>(store_.ask(1)), nullptr);
+    EXPECT_NE(result_in<Forward>(store_.ask(1)), nullptr);
 }
 
 // Both orders: the key came before the clock was set right, or after.
@@ -336,21 +338,21 @@ TEST_F(LocalEngineTest, AClockThatIsSetForwardEndsNoWindow) {
     store_.wall_error = -48h;
     start();
     for (std::uint64_t key = 1; key <= 5000; ++key)
-        answer(key, claim(key), std::string(500, 'x'));
+        complete(key, claim(key), std::string(500, 'x'));
     store_.wall_error = Duration(0);
     store_.pass_time(1s);  // ends with a round, which sees the new time
     store_.pass_time(1s);
-    answer(5001, claim(5001), "late");
+    complete(5001, claim(5001), "late");
     restart();
     for (std::uint64_t key = 1; key <= 5001; ++key)
-        ASSERT_NE(verdict_in<Replay>(store_.ask(key)), nullptr) << key;
+        ASSERT_NE(result_in<Replay>(store_.ask(key)), nullptr) << key;
     store_.pass_time(24h);
-    EXPECT_NE(verdict_in<Forward>(store_.ask(1)), nullptr) << "and a window ends in time";
+    EXPECT_NE(result_in<Forward>(store_.ask(1)), nullptr) << "and a window ends in time";
 }
 
-TEST_F(LocalEngineTest, AClockThatIsSetWritesTheLogAnewOnce) {
+TEST_F(LocalEngineTest, AClockThatIsSetRewritesTheLogOnce) {
     start();
-    answer(1, claim(1), "one");
+    complete(1, claim(1), "one");
     const std::uint64_t before = disk_.sync_calls();
     store_.wall_error = 1h;
     store_.pass_time(1min);

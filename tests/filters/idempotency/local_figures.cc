@@ -1,6 +1,7 @@
 // Prints what the store of kind log does on a disk, beside what the disk does: local_figures DIRECTORY [all]
 //
-// The directory must not exist; it is made and removed. `all`: also ten million keys (about 5.5 GB of memory).
+// The directory must not exist; it is made and removed. `all`: also ten million keys (about 5.5 GB of
+// memory).
 #include <algorithm>
 #include <chrono>
 #include <cstdio>
@@ -103,13 +104,13 @@ class Worker {
             begin_ = Clock::now();
             worker_.client_->arrive(*this, {key_, key_, key_}, {}, worker_.loop_.now());
         }
-        void on_verdict(const Verdict& verdict) override {
+        void on_claim_result(const ClaimResult& result) override {
             claimed_ = micros_since(begin_);
-            const auto* forward = std::get_if<Forward>(&verdict);
+            const auto* forward = std::get_if<Forward>(&result);
             if (forward == nullptr) stop("a new key is not forwarded");
             worker_.client_->settle(*this, key_, forward->owner,
-                                    Answered{{200, std::make_shared<const StoredResponse>(StoredResponse{
-                                                       std::string(80, 'h'), std::string(120, 'b')})}});
+                                    Completed{{200, std::make_shared<const StoredResponse>(StoredResponse{
+                                                        std::string(80, 'h'), std::string(120, 'b')})}});
         }
         void on_settled(Settled, bool durable) override {
             if (!durable) stop("an answer is not durable");
@@ -138,7 +139,8 @@ class Worker {
 void print_exchanges(const std::string& directory, config::StoreKind kind, int workers, int parallel) {
     uv::Loop main;
     Histogram syncs;
-    auto store = LocalStore::open(settings_of(directory, kind), main, {.cells = {nullptr, &syncs, nullptr}});
+    auto store =
+        LocalStore::open(settings_of(directory, kind), main, {.metrics = {nullptr, &syncs, nullptr}});
     if (!store) stop(store.error());
     std::vector<std::unique_ptr<Worker>> list;
     std::vector<std::thread> threads;
@@ -185,35 +187,36 @@ void print_many(const std::string& directory, std::uint64_t keys) {
         if (!engine) stop(engine.error());
         return std::move(*engine);
     };
-    const auto all = [](LocalEngine& engine, std::vector<Question>& questions, std::vector<Reply>& replies) {
-        for (std::size_t taken = 0; taken < questions.size();) {
-            taken += engine.round(std::span(questions).subspan(taken), replies);
-            engine.tidy();
+    const auto all = [](LocalEngine& engine, std::vector<Command>& commands, std::vector<Reply>& replies) {
+        for (std::size_t taken = 0; taken < commands.size();) {
+            taken += engine.round(std::span(commands).subspan(taken), replies);
+            engine.maintain();
         }
-        questions.clear();
+        commands.clear();
     };
     const auto response =
         std::make_shared<const StoredResponse>(StoredResponse{std::string(80, 'h'), std::string(120, 'b')});
     auto engine = open();
     auto begin = Clock::now();
-    std::vector<Question> questions;
+    std::vector<Command> commands;
     std::vector<Reply> replies;
     constexpr std::uint64_t kBatch = 4096;
     for (std::uint64_t key = 0; key < keys; key += kBatch) {
         const std::uint64_t end = std::min(keys, key + kBatch);
         for (std::uint64_t k = key; k < end; ++k)
-            questions.push_back(
+            commands.push_back(
                 {{1, static_cast<std::uint32_t>(k - key)},
-                 Ask{{digest(k), digest(k), digest(k)}, {.window = 1h, .lease = 30s}, {k + 1}, now}});
-        all(*engine, questions, replies);
+                 ClaimCommand{
+                     {digest(k), digest(k), digest(k)}, {.window = 1h, .lease = 30s}, {k + 1}, now}});
+        all(*engine, commands, replies);
         for (const Reply& reply : replies) {
-            const auto* forward = std::get_if<Forward>(&std::get<Verdict>(reply.what));
+            const auto* forward = std::get_if<Forward>(&std::get<ClaimResult>(reply.what));
             if (forward == nullptr) stop("a new key is not forwarded");
-            questions.push_back({reply.ticket, Tell{digest(key + reply.ticket.slot), forward->owner,
-                                                    Answered{{200, response}}}});
+            commands.push_back({reply.ticket, SettleCommand{digest(key + reply.ticket.slot), forward->owner,
+                                                            Completed{{200, response}}}});
         }
         replies.clear();
-        all(*engine, questions, replies);
+        all(*engine, commands, replies);
         replies.clear();
     }
     const StoreStatus full = engine->status();
@@ -237,7 +240,7 @@ void print_many(const std::string& directory, std::uint64_t keys) {
         engine->round({}, replies);
         longest = std::max(longest, micros_since(at));
         const auto tidied = Clock::now();
-        engine->tidy();
+        engine->maintain();
         longest_tidy = std::max(longest_tidy, micros_since(tidied));
         ++rounds;
     }

@@ -1,4 +1,4 @@
-// One round at a time, without a disk: what is answered, what is to be written, and what becomes of it when it cannot be.
+// Tests single rounds without a disk: their replies, their records, and the effects of a failed write.
 #include "filters/idempotency/local_rounds.h"
 
 #include <gtest/gtest.h>
@@ -27,15 +27,16 @@ class LocalRoundsTest : public testing::Test {
     std::vector<Reply> replies_;
 
     void ask(std::uint32_t slot, int key, std::uint32_t client = 1) {
-        rounds_.apply(
-            {{client, slot}, Ask{{digest(key), digest(1000), digest(key)}, policy_, {slot + 1}, now_}});
+        rounds_.apply({{client, slot},
+                       ClaimCommand{{digest(key), digest(1000), digest(key)}, policy_, {slot + 1}, now_}});
     }
     // All of these keys have one operation.
     void ask_with_credentials(std::uint32_t slot, int key) {
-        rounds_.apply({{1, slot}, Ask{{digest(key), digest(1000), digest(2000)}, policy_, {slot + 1}, now_}});
+        rounds_.apply(
+            {{1, slot}, ClaimCommand{{digest(key), digest(1000), digest(2000)}, policy_, {slot + 1}, now_}});
     }
     void tell(std::uint32_t slot, int key, const Owner& owner, Report report) {
-        rounds_.apply({{1, slot}, Tell{digest(key), owner, std::move(report)}});
+        rounds_.apply({{1, slot}, SettleCommand{digest(key), owner, std::move(report)}});
     }
     void commit() {
         const std::size_t count = rounds_.records().size();
@@ -56,19 +57,19 @@ class LocalRoundsTest : public testing::Test {
             if (reply.ticket == Ticket{client, slot}) return &reply;
         return nullptr;
     }
-    // Null: no reply, or another verdict.
+    // Null: no reply, or another result.
     template <typename V>
-    const V* verdict(std::uint32_t slot, std::uint32_t client = 1) {
+    const V* result(std::uint32_t slot, std::uint32_t client = 1) {
         const Reply* reply = reply_to(slot, client);
         if (reply == nullptr) return nullptr;
-        const auto* verdict = std::get_if<Verdict>(&reply->what);
-        return verdict != nullptr ? std::get_if<V>(verdict) : nullptr;
+        const auto* result = std::get_if<ClaimResult>(&reply->what);
+        return result != nullptr ? std::get_if<V>(result) : nullptr;
     }
     Owner claim(std::uint32_t slot, int key) {
         rounds_.begin(now_);
         ask(slot, key);
         commit();
-        const auto* forward = verdict<Forward>(slot);
+        const auto* forward = result<Forward>(slot);
         EXPECT_NE(forward, nullptr);
         return forward != nullptr ? forward->owner : Owner{};
     }
@@ -81,14 +82,14 @@ TEST_F(LocalRoundsTest, AfterAReleaseOneCopyIsExecutedWhateverItsCredentials) {
         ask_with_credentials(slot, keys[slot]);
     commit();
     ASSERT_EQ(replies_.size(), 1u);
-    tell(0, 1, verdict<Forward>(0)->owner, Released{});
+    tell(0, 1, result<Forward>(0)->owner, Released{});
     commit();
     ASSERT_EQ(replies_.size(), 2u);
-    ASSERT_NE(verdict<Forward>(1), nullptr);
-    tell(1, 2, verdict<Forward>(1)->owner, Answered{{201, response("made")}});
+    ASSERT_NE(result<Forward>(1), nullptr);
+    tell(1, 2, result<Forward>(1)->owner, Completed{{201, response("made")}});
     commit();
-    EXPECT_NE(verdict<OtherCredentials>(2), nullptr);
-    EXPECT_NE(verdict<Replay>(3), nullptr);
+    EXPECT_NE(result<OtherCredentials>(2), nullptr);
+    EXPECT_NE(result<Replay>(3), nullptr);
 }
 
 TEST_F(LocalRoundsTest, AClaimIsWrittenAndADuplicateInTheSameRoundWaits) {
@@ -97,12 +98,12 @@ TEST_F(LocalRoundsTest, AClaimIsWrittenAndADuplicateInTheSameRoundWaits) {
     ask(1, 1);
     EXPECT_EQ(rounds_.records().size(), 1u);
     commit();
-    EXPECT_NE(verdict<Forward>(0), nullptr);
+    EXPECT_NE(result<Forward>(0), nullptr);
     EXPECT_EQ(reply_to(1), nullptr);
     EXPECT_EQ(replies_.size(), 1u);
 }
 
-TEST_F(LocalRoundsTest, AnAnswerReachesThoseWhoWaitInOneRoundAndSaysHowLongTheyWereParked) {
+TEST_F(LocalRoundsTest, AResponseReachesTheWaitersInOneRoundAndSaysHowLongTheyWereParked) {
     const Owner owner = claim(0, 1);
     rounds_.begin(now_);
     ask(1, 1);
@@ -111,27 +112,27 @@ TEST_F(LocalRoundsTest, AnAnswerReachesThoseWhoWaitInOneRoundAndSaysHowLongTheyW
     EXPECT_TRUE(replies_.empty());
     now_ += 2s;
     rounds_.begin(now_);
-    tell(0, 1, owner, Answered{{201, response("made")}});
+    tell(0, 1, owner, Completed{{201, response("made")}});
     EXPECT_EQ(rounds_.records().size(), 1u);
     commit();
     ASSERT_NE(reply_to(0), nullptr);
     EXPECT_EQ(std::get<SettledReply>(reply_to(0)->what).settled, Settled::kRecorded);
-    ASSERT_NE(verdict<Replay>(1), nullptr);
-    ASSERT_NE(verdict<Replay>(2, 2), nullptr);
-    EXPECT_EQ(verdict<Replay>(1)->response->body, "made");
+    ASSERT_NE(result<Replay>(1), nullptr);
+    ASSERT_NE(result<Replay>(2, 2), nullptr);
+    EXPECT_EQ(result<Replay>(1)->response->body, "made");
     EXPECT_EQ(reply_to(1)->parked, Duration(2s));
 }
 
 TEST_F(LocalRoundsTest, AReplayWritesNothing) {
     const Owner owner = claim(0, 1);
     rounds_.begin(now_);
-    tell(0, 1, owner, Answered{{200, response("x")}});
+    tell(0, 1, owner, Completed{{200, response("x")}});
     commit();
     rounds_.begin(now_);
     ask(1, 1);
     EXPECT_TRUE(rounds_.records().empty());
     commit();
-    EXPECT_NE(verdict<Replay>(1), nullptr);
+    EXPECT_NE(result<Replay>(1), nullptr);
 }
 
 TEST_F(LocalRoundsTest, WhenTheOwnerReleasesTheFirstInLineIsNextAndTheOthersWaitBehindIt) {
@@ -144,25 +145,25 @@ TEST_F(LocalRoundsTest, WhenTheOwnerReleasesTheFirstInLineIsNextAndTheOthersWait
     tell(0, 1, owner, Released{});
     ask(3, 1);
     commit();
-    EXPECT_NE(verdict<Forward>(1), nullptr);
+    EXPECT_NE(result<Forward>(1), nullptr);
     EXPECT_EQ(reply_to(2), nullptr);
     EXPECT_EQ(reply_to(3), nullptr);
     rounds_.begin(now_);
-    tell(1, 1, verdict<Forward>(1) != nullptr ? verdict<Forward>(1)->owner : Owner{}, Released{});
+    tell(1, 1, result<Forward>(1) != nullptr ? result<Forward>(1)->owner : Owner{}, Released{});
     commit();
-    EXPECT_NE(verdict<Forward>(2), nullptr) << "in the order of arrival";
+    EXPECT_NE(result<Forward>(2), nullptr) << "in the order of arrival";
 }
 
-TEST_F(LocalRoundsTest, NobodyIsForwardedWhoseClaimWasNotWritten) {
+TEST_F(LocalRoundsTest, AnUnwrittenClaimIsNotForwarded) {
     rounds_.begin(now_);
     ask(0, 1);
     ask(1, 1);
     ask(2, 2);
     fail();
-    EXPECT_NE(verdict<StoreFailed>(0), nullptr);
-    EXPECT_NE(verdict<StoreFailed>(1), nullptr) << "who waited for it";
-    EXPECT_NE(verdict<StoreFailed>(2), nullptr);
-    EXPECT_EQ(rounds_.look(digest(1), now_).phase, KeyPhase::kAbsent);
+    EXPECT_NE(result<StoreFailed>(0), nullptr);
+    EXPECT_NE(result<StoreFailed>(1), nullptr) << "who waited for it";
+    EXPECT_NE(result<StoreFailed>(2), nullptr);
+    EXPECT_EQ(rounds_.inspect(digest(1), now_).phase, KeyPhase::kAbsent);
     EXPECT_EQ(rounds_.unwritten(), 0u) << "what is not in the log need not be voided";
     claim(3, 1);
 }
@@ -182,10 +183,10 @@ TEST_F(LocalRoundsTest, AClaimThatMayBeInTheLogIsVoidedLater) {
     EXPECT_FALSE(rounds_.rewrite_due().has_value());
 }
 
-TEST_F(LocalRoundsTest, AnAnswerThatCouldNotBeWrittenIsToldAndWrittenLater) {
+TEST_F(LocalRoundsTest, AResponseThatCouldNotBeWrittenIsReportedAndWrittenLater) {
     const Owner owner = claim(0, 1);
     rounds_.begin(now_);
-    tell(0, 1, owner, Answered{{200, response("kept")}});
+    tell(0, 1, owner, Completed{{200, response("kept")}});
     fail();
     ASSERT_NE(reply_to(0), nullptr);
     EXPECT_FALSE(std::get<SettledReply>(reply_to(0)->what).durable);
@@ -212,8 +213,8 @@ TEST_F(LocalRoundsTest, WaitingEndsAtItsTimeout) {
     now_ += 10s;
     rounds_.begin(now_);
     commit();
-    ASSERT_NE(verdict<Conflict>(1), nullptr);
-    EXPECT_EQ(verdict<Conflict>(1)->why, ConflictWhy::kWaitedTooLong);
+    ASSERT_NE(result<Conflict>(1), nullptr);
+    EXPECT_EQ(result<Conflict>(1)->why, ConflictReason::kWaitedTooLong);
 }
 
 TEST_F(LocalRoundsTest, ALeaseThatPassesWakesThoseWhoWait) {
@@ -226,26 +227,26 @@ TEST_F(LocalRoundsTest, ALeaseThatPassesWakesThoseWhoWait) {
     rounds_.begin(now_);
     EXPECT_TRUE(rounds_.records().empty());
     commit();
-    ASSERT_NE(verdict<OutcomeUnknown>(1), nullptr);
+    ASSERT_NE(result<OutcomeUnknown>(1), nullptr);
 }
 
-TEST_F(LocalRoundsTest, WhoLeavesIsAnsweredOnceAndHoldsNoPlace) {
+TEST_F(LocalRoundsTest, AWaiterThatLeavesGetsOneReplyAndFreesItsSlot) {
     const Owner owner = claim(0, 1);
     rounds_.begin(now_);
     for (std::uint32_t slot = 1; slot <= 4; ++slot)
         ask(slot, 1);
     commit();
-    ASSERT_NE(verdict<Conflict>(4), nullptr) << "three may wait";
-    EXPECT_EQ(verdict<Conflict>(4)->why, ConflictWhy::kInFlight);
+    ASSERT_NE(result<Conflict>(4), nullptr) << "three may wait";
+    EXPECT_EQ(result<Conflict>(4)->why, ConflictReason::kInFlight);
     rounds_.begin(now_);
-    rounds_.apply({{1, 2}, Leave{}});
-    rounds_.apply({{1, 2}, Leave{}});
+    rounds_.apply({{1, 2}, LeaveCommand{}});
+    rounds_.apply({{1, 2}, LeaveCommand{}});
     ask(4, 1);
     commit();
-    EXPECT_NE(verdict<Conflict>(2), nullptr);
+    EXPECT_NE(result<Conflict>(2), nullptr);
     EXPECT_EQ(replies_.size(), 1u);
     rounds_.begin(now_);
-    tell(0, 1, owner, Answered{{200, response("x")}});
+    tell(0, 1, owner, Completed{{200, response("x")}});
     commit();
     EXPECT_EQ(replies_.size(), 4u);
     EXPECT_EQ(reply_to(2), nullptr);
@@ -259,19 +260,19 @@ TEST_F(LocalRoundsTest, AClientThatIsGoneWaitsForNothing) {
     rounds_.apply({{2, 0}, ClientGone{}});
     commit();
     rounds_.begin(now_);
-    tell(0, 1, owner, Cut{});
+    tell(0, 1, owner, Aborted{});
     commit();
     EXPECT_EQ(reply_to(1, 2), nullptr);
     EXPECT_NE(reply_to(2, 3), nullptr);
 }
 
-TEST_F(LocalRoundsTest, AnAnswerThatNoRecordCanHoldIsDoneWithoutIt) {
+TEST_F(LocalRoundsTest, AResponseThatNoRecordCanHoldIsDoneWithoutIt) {
     const Owner owner = claim(0, 1);
     rounds_.begin(now_);
-    tell(0, 1, owner, Answered{{200, response(std::string(std::size_t{16} << 20, 'x'))}});
+    tell(0, 1, owner, Completed{{200, response(std::string(std::size_t{16} << 20, 'x'))}});
     EXPECT_LT(rounds_.records().at(0).size(), 1000u);
     commit();
-    EXPECT_EQ(std::get<SettledReply>(reply_to(0)->what).settled, Settled::kRecordedWithoutAnswer);
+    EXPECT_EQ(std::get<SettledReply>(reply_to(0)->what).settled, Settled::kRecordedWithoutResponse);
 }
 
 TEST_F(LocalRoundsTest, KeysAtTheLogsBeginningCanBeMoved) {
@@ -291,11 +292,11 @@ TEST_F(LocalRoundsTest, KeysAtTheLogsBeginningCanBeMoved) {
 
 TEST_F(LocalRoundsTest, AForgottenKeyRunsAgainAndALookSaysWhatThereIs) {
     const Owner owner = claim(0, 1);
-    EXPECT_EQ(rounds_.look(digest(1), now_).phase, KeyPhase::kInFlight);
+    EXPECT_EQ(rounds_.inspect(digest(1), now_).phase, KeyPhase::kInFlight);
     EXPECT_EQ(rounds_.forget(digest(1)), Forgotten::kInFlight);
-    tell(0, 1, owner, Answered{{204, response("")}});
+    tell(0, 1, owner, Completed{{204, response("")}});
     commit();
-    const KeyView view = rounds_.look(digest(1), now_);
+    const KeyView view = rounds_.inspect(digest(1), now_);
     EXPECT_EQ(view.phase, KeyPhase::kDone);
     EXPECT_EQ(view.status, 204);
     EXPECT_EQ(view.expires.unix_micros - view.claimed.unix_micros, 60'000'000);

@@ -1,4 +1,4 @@
-// The store with its thread: loops of several threads ask it, and hear each answer once, on their own thread.
+// Tests the store with its thread. Loops on several threads each get every reply once, on their own thread.
 #include "filters/idempotency/local_store.h"
 
 #include <algorithm>
@@ -25,23 +25,23 @@ using http::test::LoopRun;
 // Remembers what it is told.
 class Asker final : public Claimant {
   public:
-    void on_verdict(const Verdict& v) override {
-        ++answers;
-        verdict = v;
+    void on_claim_result(const ClaimResult& v) override {
+        ++replies;
+        result = v;
         if (then) then();
     }
     void on_settled(Settled s, bool d) override {
-        ++answers;
+        ++replies;
         settled = s;
         durable = d;
         if (then) then();
     }
     template <typename V>
     const V* heard() const {
-        return verdict ? std::get_if<V>(&*verdict) : nullptr;
+        return result ? std::get_if<V>(&*result) : nullptr;
     }
-    int answers = 0;
-    std::optional<Verdict> verdict;
+    int replies = 0;
+    std::optional<ClaimResult> result;
     std::optional<Settled> settled;
     bool durable = false;
     std::function<void()> then;
@@ -73,7 +73,7 @@ class LocalStoreTest : public testing::Test {
         auto opened = LocalStore::open(settings_, run_.loop(), options_);
         if (!opened) return opened.error();
         store_ = std::move(*opened);
-        client_ = store_->connect(run_.loop(), cells_);
+        client_ = store_->connect(run_.loop(), metrics_);
         return {};
     }
     void close() {
@@ -84,14 +84,14 @@ class LocalStoreTest : public testing::Test {
         if (client == nullptr) client = client_.get();
         run_.in_event([&] {
             client->arrive(asker, {digest(key), digest(99), digest(key)}, policy_, run_.loop().now());
-            EXPECT_FALSE(asker.verdict.has_value()) << "answered within the call";
+            EXPECT_FALSE(asker.result.has_value()) << "called back within the call";
         });
     }
     void tell(Asker& asker, std::uint64_t key, const Owner& owner, Report report) {
         run_.in_event([&] { client_->settle(asker, digest(key), owner, std::move(report)); });
     }
-    bool answered(const Asker& asker, int answers = 1) {
-        return run_.until([&] { return asker.answers == answers; });
+    bool got_replies(const Asker& asker, int replies = 1) {
+        return run_.until([&] { return asker.replies == replies; });
     }
     StoreStatus status() {
         std::optional<StoreStatus> status;
@@ -105,7 +105,7 @@ class LocalStoreTest : public testing::Test {
     LocalStore::Options options_;
     Histogram seconds_, sync_;
     Counter client_errors_, errors_;
-    StoreCells cells_{.seconds = &seconds_, .wal_sync = nullptr, .errors = &client_errors_};
+    StoreMetrics metrics_{.seconds = &seconds_, .wal_sync = nullptr, .errors = &client_errors_};
     std::unique_ptr<LocalStore> store_;
     std::unique_ptr<StoreClient> client_;
     IdempotencyPolicy policy_{.window = 1h, .lease = 30s, .wait_timeout = 60s};
@@ -113,25 +113,25 @@ class LocalStoreTest : public testing::Test {
 };
 
 TEST_F(LocalStoreTest, AKeyIsForwardedRecordedAndReplayedAlsoAfterARestart) {
-    options_.cells = {.seconds = nullptr, .wal_sync = &sync_, .errors = &errors_};
+    options_.metrics = {.seconds = nullptr, .wal_sync = &sync_, .errors = &errors_};
     ASSERT_EQ(open(), "");
     Asker first, second, third;
     ask(first, 1);
-    ASSERT_TRUE(answered(first));
+    ASSERT_TRUE(got_replies(first));
     ASSERT_NE(first.heard<Forward>(), nullptr);
-    tell(first, 1, first.heard<Forward>()->owner, Answered{{201, response("made")}});
-    ASSERT_TRUE(answered(first, 2));
+    tell(first, 1, first.heard<Forward>()->owner, Completed{{201, response("made")}});
+    ASSERT_TRUE(got_replies(first, 2));
     EXPECT_EQ(first.settled, Settled::kRecorded);
     EXPECT_TRUE(first.durable);
     ask(second, 1);
-    ASSERT_TRUE(answered(second));
+    ASSERT_TRUE(got_replies(second));
     ASSERT_NE(second.heard<Replay>(), nullptr);
     EXPECT_EQ(observed(sync_), 2u);
     EXPECT_EQ(observed(seconds_), 3u);
     close();
     ASSERT_EQ(open(), "");
     ask(third, 1);
-    ASSERT_TRUE(answered(third));
+    ASSERT_TRUE(got_replies(third));
     ASSERT_NE(third.heard<Replay>(), nullptr);
     EXPECT_EQ(third.heard<Replay>()->response->body, "made");
     const StoreStatus now = status();
@@ -144,42 +144,42 @@ TEST_F(LocalStoreTest, AKeyIsForwardedRecordedAndReplayedAlsoAfterARestart) {
 TEST_F(LocalStoreTest, ADuplicateOfAnotherClientWaitsAndParkedTimeIsNotTheStores) {
     settings_.kind = config::StoreKind::kMemory;
     ASSERT_EQ(open(), "");
-    auto other = store_->connect(run_.loop(), cells_);
+    auto other = store_->connect(run_.loop(), metrics_);
     Asker owner, waiter;
     ask(owner, 1);
-    ASSERT_TRUE(answered(owner));
+    ASSERT_TRUE(got_replies(owner));
     ask(waiter, 1, other.get());
     std::uint64_t waiting = 0;
     for (int i = 0; i < 10'000 && waiting == 0; ++i)
         waiting = status().waiting;
     ASSERT_EQ(waiting, 1u);
-    EXPECT_EQ(waiter.answers, 0);
-    tell(owner, 1, owner.heard<Forward>()->owner, Answered{{200, response("x")}});
-    ASSERT_TRUE(answered(waiter));
+    EXPECT_EQ(waiter.replies, 0);
+    tell(owner, 1, owner.heard<Forward>()->owner, Completed{{200, response("x")}});
+    ASSERT_TRUE(got_replies(waiter));
     EXPECT_NE(waiter.heard<Replay>(), nullptr);
     other->close();
 }
 
-TEST_F(LocalStoreTest, WhoLeavesIsAnsweredAndWhoWaitsTooLongIsTold) {
+TEST_F(LocalStoreTest, WaitersThatLeaveOrTimeOutGetAReply) {
     settings_.kind = config::StoreKind::kMemory;
     policy_.wait_timeout = 30ms;
     ASSERT_EQ(open(), "");
     Asker owner, late, leaver;
     ask(owner, 1);
-    ASSERT_TRUE(answered(owner));
+    ASSERT_TRUE(got_replies(owner));
     ask(late, 1);
-    ASSERT_TRUE(answered(late));
+    ASSERT_TRUE(got_replies(late));
     ASSERT_NE(late.heard<Conflict>(), nullptr);
-    EXPECT_EQ(late.heard<Conflict>()->why, ConflictWhy::kWaitedTooLong);
+    EXPECT_EQ(late.heard<Conflict>()->why, ConflictReason::kWaitedTooLong);
     policy_.wait_timeout = 60s;
     ask(leaver, 1);
     run_.in_event([&] { client_->leave(leaver); });
-    ASSERT_TRUE(answered(leaver));
+    ASSERT_TRUE(got_replies(leaver));
     ASSERT_NE(leaver.heard<Conflict>(), nullptr);
-    EXPECT_EQ(leaver.heard<Conflict>()->why, ConflictWhy::kInFlight);
+    EXPECT_EQ(leaver.heard<Conflict>()->why, ConflictReason::kInFlight);
     run_.in_event([&] { client_->leave(leaver); });  // nothing is outstanding
     run_.settle();
-    EXPECT_EQ(leaver.answers, 1);
+    EXPECT_EQ(leaver.replies, 1);
 }
 
 TEST_F(LocalStoreTest, ACallbackMaySettleAskAgainOrCloseTheClient) {
@@ -187,43 +187,43 @@ TEST_F(LocalStoreTest, ACallbackMaySettleAskAgainOrCloseTheClient) {
     ASSERT_EQ(open(), "");
     Asker first, second;
     first.then = [&] {
-        if (first.answers == 1) client_->settle(first, digest(1), first.heard<Forward>()->owner, Released{});
-        if (first.answers == 2)
+        if (first.replies == 1) client_->settle(first, digest(1), first.heard<Forward>()->owner, Released{});
+        if (first.replies == 2)
             client_->arrive(first, {digest(2), digest(99), digest(2)}, policy_, run_.loop().now());
-        if (first.answers == 3) client_->close();
+        if (first.replies == 3) client_->close();
     };
     run_.in_event(
         [&] { client_->arrive(first, {digest(1), digest(99), digest(1)}, policy_, run_.loop().now()); });
-    ASSERT_TRUE(answered(first, 3));
+    ASSERT_TRUE(got_replies(first, 3));
     run_.settle();
 }
 
-TEST_F(LocalStoreTest, AfterCloseNothingIsAnsweredAndWhatWasReportedIsKept) {
+TEST_F(LocalStoreTest, CloseStopsRepliesAndKeepsReports) {
     ASSERT_EQ(open(), "");
     Asker owner, other;
     ask(owner, 1);
-    ASSERT_TRUE(answered(owner));
+    ASSERT_TRUE(got_replies(owner));
     run_.in_event([&] {
-        client_->settle(owner, digest(1), owner.heard<Forward>()->owner, Answered{{200, response("x")}});
+        client_->settle(owner, digest(1), owner.heard<Forward>()->owner, Completed{{200, response("x")}});
         client_->arrive(other, {digest(2), digest(99), digest(2)}, policy_, run_.loop().now());
         client_->close();
     });
     close();
     run_.settle();
-    EXPECT_EQ(owner.answers, 1);
-    EXPECT_EQ(other.answers, 0);
+    EXPECT_EQ(owner.replies, 1);
+    EXPECT_EQ(other.replies, 0);
     ASSERT_EQ(open(), "");
     Asker again;
     ask(again, 1);
-    ASSERT_TRUE(answered(again));
+    ASSERT_TRUE(got_replies(again));
     EXPECT_NE(again.heard<Replay>(), nullptr);
 }
 
-TEST_F(LocalStoreTest, TooManyQuestionsAreRefusedAndEachIsAnsweredOnce) {
+TEST_F(LocalStoreTest, ExcessCommandsAreRefusedAndEachGetsOneReply) {
     settings_.kind = config::StoreKind::kMemory;
     settings_.max_waiting = 0;
     ASSERT_EQ(open(), "");
-    std::vector<Asker> askers(LocalStore::kQuestionsMax + 100);
+    std::vector<Asker> askers(LocalStore::kCommandsMax + 100);
     run_.in_event([&] {
         for (std::size_t i = 0; i < askers.size(); ++i)
             client_->arrive(askers[i], {digest(i % 5000), digest(99), digest(i % 5000)}, policy_,
@@ -231,7 +231,7 @@ TEST_F(LocalStoreTest, TooManyQuestionsAreRefusedAndEachIsAnsweredOnce) {
     });
     ASSERT_TRUE(run_.until([&] {
         return std::all_of(askers.begin(), askers.end(),
-                           [](const Asker& asker) { return asker.answers == 1; });
+                           [](const Asker& asker) { return asker.replies == 1; });
     }));
     const auto failed = std::count_if(askers.begin(), askers.end(), [](const Asker& asker) {
         return asker.heard<StoreFailed>() != nullptr;
@@ -244,17 +244,17 @@ TEST_F(LocalStoreTest, AnOperatorLooksAndForgets) {
     ASSERT_EQ(open(), "");
     Asker owner;
     ask(owner, 1);
-    ASSERT_TRUE(answered(owner));
+    ASSERT_TRUE(got_replies(owner));
     std::optional<Result<Forgotten>> refused, done;
     std::optional<Result<KeyView>> view;
     store_->forget(digest(1), [&](Result<Forgotten> r) { refused = std::move(r); });
-    store_->look(digest(1), [&](Result<KeyView> r) { view = std::move(r); });
+    store_->inspect(digest(1), [&](Result<KeyView> r) { view = std::move(r); });
     ASSERT_TRUE(run_.until([&] { return view.has_value(); }));
     EXPECT_EQ(refused->value(), Forgotten::kInFlight);
     EXPECT_EQ(view->value().phase, KeyPhase::kInFlight);
     EXPECT_TRUE(view->value().lease_end.has_value());
-    tell(owner, 1, owner.heard<Forward>()->owner, Cut{});
-    ASSERT_TRUE(answered(owner, 2));
+    tell(owner, 1, owner.heard<Forward>()->owner, Aborted{});
+    ASSERT_TRUE(got_replies(owner, 2));
     store_->forget(digest(1), [&](Result<Forgotten> r) { done = std::move(r); });
     ASSERT_TRUE(run_.until([&] { return done.has_value(); }));
     EXPECT_EQ(done->value(), Forgotten::kForgotten);
@@ -262,16 +262,16 @@ TEST_F(LocalStoreTest, AnOperatorLooksAndForgets) {
 
 TEST_F(LocalStoreTest, ASecondStoreOnTheDirectoryIsRefusedUntilTheFirstIsGone) {
     ASSERT_EQ(open(), "");
-    auto second = LocalStore::open(settings_, run_.loop(), {.lock_patience = 40ms});
+    auto second = LocalStore::open(settings_, run_.loop(), {.lock_timeout = 40ms});
     ASSERT_FALSE(second.ok());
     EXPECT_NE(second.error().find("is another outrider using it?"), std::string::npos) << second.error();
     close();
-    EXPECT_TRUE(LocalStore::open(settings_, run_.loop(), {.lock_patience = 40ms}).ok());
+    EXPECT_TRUE(LocalStore::open(settings_, run_.loop(), {.lock_timeout = 40ms}).ok());
 }
 
 TEST_F(LocalStoreTest, APlaceThatCannotHoldALogIsNamedWithWhatToDo) {
     const std::string path = settings_.path;
-    settings_.path = "/proc/missing/log";  // nobody may make a folder there
+    settings_.path = "/proc/missing/log";  // mkdir always fails in /proc
     EXPECT_NE(open().find("create the folder above it first"), std::string::npos);
     {
         std::ofstream(path) << "a file";
@@ -307,7 +307,7 @@ class Hammer {
         loop_.run();
         client_->close();
     }
-    int answers = 0;
+    int replies = 0;
     int replays = 0;
 
   private:
@@ -321,11 +321,11 @@ class Hammer {
                                     hammer_.loop_.now());
             if (hammer_.random_.below(20) == 0) hammer_.client_->leave(*this);
         }
-        void on_verdict(const Verdict& verdict) override {
-            ++hammer_.answers;
-            const auto* forward = std::get_if<Forward>(&verdict);
+        void on_claim_result(const ClaimResult& result) override {
+            ++hammer_.replies;
+            const auto* forward = std::get_if<Forward>(&result);
             if (forward == nullptr) {
-                if (const auto* replay = std::get_if<Replay>(&verdict)) {
+                if (const auto* replay = std::get_if<Replay>(&result)) {
                     ++hammer_.replays;
                     EXPECT_EQ(replay->response->body, std::to_string(key_));
                 }
@@ -336,7 +336,7 @@ class Hammer {
             Report report = Released{};
             if (hammer_.random_.below(3) != 0) {
                 hammer_.executed_[key_].fetch_add(1);
-                report = Answered{{200, response(std::to_string(key_))}};
+                report = Completed{{200, response(std::to_string(key_))}};
             }
             hammer_.running_[key_].fetch_sub(1);
             hammer_.client_->settle(*this, digest(key_), forward->owner, std::move(report));
@@ -385,7 +385,7 @@ TEST_F(LocalStoreTest, ManyThreadsForwardEachKeyOnce) {
             thread.join();
         int replays = 0;
         for (auto& hammer : hammers) {
-            EXPECT_EQ(hammer->answers, kExchanges + 32);
+            EXPECT_EQ(hammer->replies, kExchanges + 32);
             replays += hammer->replays;
         }
         EXPECT_GT(replays, 1000);

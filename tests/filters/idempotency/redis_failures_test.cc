@@ -10,69 +10,68 @@ namespace {
 
 TEST(RedisErrors, AreKnownByTheirFirstWordAlsoFromWithinAScript) {
     EXPECT_EQ(classify_redis_error("WRONGPASS invalid username-password pair or user is disabled."),
-              RedisTrouble::kCredentials);
-    EXPECT_EQ(classify_redis_error("NOAUTH Authentication required."), RedisTrouble::kCredentials);
-    EXPECT_EQ(classify_redis_error("LOADING Redis is loading the dataset in memory"), RedisTrouble::kLoading);
+              RedisError::kCredentials);
+    EXPECT_EQ(classify_redis_error("NOAUTH Authentication required."), RedisError::kCredentials);
+    EXPECT_EQ(classify_redis_error("LOADING Redis is loading the dataset in memory"), RedisError::kLoading);
     EXPECT_EQ(classify_redis_error(
                   "READONLY You can't write against a read only replica. script: 1f, on @user_script:9."),
-              RedisTrouble::kReadOnly);
+              RedisError::kReadOnly);
     EXPECT_EQ(classify_redis_error(
                   "ERR Error running script (call to f_12): @user_script:7: -OOM command not allowed when "
                   "used memory > 'maxmemory'."),
-              RedisTrouble::kMemoryFull);
+              RedisError::kMemoryFull);
     EXPECT_EQ(classify_redis_error(
                   "ERR Error running script (call to f_12): @user_script: 7: -READONLY You can't write"),
-              RedisTrouble::kReadOnly);
+              RedisError::kReadOnly);
     EXPECT_EQ(classify_redis_error("MISCONF Redis is configured to save RDB snapshots"),
-              RedisTrouble::kCannotPersist);
-    EXPECT_EQ(classify_redis_error("MOVED 3999 127.0.0.1:6381"), RedisTrouble::kCluster);
-    EXPECT_EQ(classify_redis_error("CLUSTERDOWN The cluster is down"), RedisTrouble::kCluster);
-    EXPECT_EQ(classify_redis_error("ERR unknown command"), RedisTrouble::kOther);
-    EXPECT_EQ(classify_redis_error(""), RedisTrouble::kOther);
+              RedisError::kCannotPersist);
+    EXPECT_EQ(classify_redis_error("MOVED 3999 127.0.0.1:6381"), RedisError::kCluster);
+    EXPECT_EQ(classify_redis_error("CLUSTERDOWN The cluster is down"), RedisError::kCluster);
+    EXPECT_EQ(classify_redis_error("ERR unknown command"), RedisError::kOther);
+    EXPECT_EQ(classify_redis_error(""), RedisError::kOther);
 }
 
 TEST(RedisErrors, AreReportedOnceAChangeWithoutControlCharacters) {
     const LogText log;
     const Instant now{};
-    RedisReport report("orders");
-    report.well("here:1");
+    RedisErrorLog report("orders");
+    report.on_recovered("here:1");
     EXPECT_EQ(log.text(), "");
-    report.trouble(RedisTrouble::kOther, "here:1", "ERR a\nb", now);
-    report.trouble(RedisTrouble::kOther, "here:1", "ERR a\nb", now);
-    EXPECT_EQ(log.count("store orders: Redis at here:1 answers with an error: ERR a?b"), 1u) << log.text();
-    report.well("here:1");
-    report.well("here:1");
-    EXPECT_EQ(log.count("answers again"), 1u);
+    report.on_error(RedisError::kOther, "here:1", "ERR a\nb", now);
+    report.on_error(RedisError::kOther, "here:1", "ERR a\nb", now);
+    EXPECT_EQ(log.count("store orders: Redis at here:1 returned an error: ERR a?b"), 1u) << log.text();
+    report.on_recovered("here:1");
+    report.on_recovered("here:1");
+    EXPECT_EQ(log.count("responds again"), 1u);
     EXPECT_EQ(report.problem(), "");
 }
 
 TEST(RedisErrors, ThatComeAndGoDoNotFillTheLog) {
     const LogText log;
-    RedisReport report("orders");
+    RedisErrorLog report("orders");
     for (int millis = 0; millis < 9999; ++millis) {
-        report.trouble(RedisTrouble::kSlow, "here:1", {}, Instant(std::chrono::milliseconds(millis)));
+        report.on_error(RedisError::kSlow, "here:1", {}, Instant(std::chrono::milliseconds(millis)));
         EXPECT_NE(report.problem(), "");
-        report.well("here:1");
+        report.on_recovered("here:1");
     }
-    EXPECT_EQ(log.count("does not answer"), 1u);
-    EXPECT_EQ(log.count("answers again"), 1u);
-    report.trouble(RedisTrouble::kReadOnly, "here:1", {}, Instant(9999ms));
-    EXPECT_EQ(log.count("read-only"), 1u) << "another trouble is said at once";
-    report.trouble(RedisTrouble::kSlow, "here:1", {}, Instant(20s));
-    EXPECT_EQ(log.count("does not answer"), 2u);
+    EXPECT_EQ(log.count("does not respond"), 1u);
+    EXPECT_EQ(log.count("responds again"), 1u);
+    report.on_error(RedisError::kReadOnly, "here:1", {}, Instant(9999ms));
+    EXPECT_EQ(log.count("read-only"), 1u) << "another error is logged at once";
+    report.on_error(RedisError::kSlow, "here:1", {}, Instant(20s));
+    EXPECT_EQ(log.count("does not respond"), 2u);
 }
 
 TEST(RedisErrors, ThatComeSoonAgainAndStayAreSaid) {
     const LogText log;
-    RedisReport report("orders");
-    report.trouble(RedisTrouble::kUnreachable, "here:1", "refused", Instant(1s));
-    report.well("here:1");
+    RedisErrorLog report("orders");
+    report.on_error(RedisError::kUnreachable, "here:1", "refused", Instant(1s));
+    report.on_recovered("here:1");
     for (int second = 2; second < 60; ++second)
-        report.trouble(RedisTrouble::kUnreachable, "here:1", "refused",
-                       Instant(std::chrono::seconds(second)));
+        report.on_error(RedisError::kUnreachable, "here:1", "refused", Instant(std::chrono::seconds(second)));
     EXPECT_EQ(log.count("cannot be reached"), 2u) << log.text();
-    report.well("here:1");
-    EXPECT_EQ(log.count("answers again"), 2u) << log.text();
+    report.on_recovered("here:1");
+    EXPECT_EQ(log.count("responds again"), 2u) << log.text();
 }
 
 TEST(RedisFailures, AStoreThatIsDownSaysSoAtOnceAndComesBack) {
@@ -92,10 +91,10 @@ TEST(RedisFailures, AStoreThatIsDownSaysSoAtOnceAndComesBack) {
     EXPECT_EQ(worker.shared->clients, 1u);
     EXPECT_NE(worker.asked(after, "k").as<Forward>(), nullptr);  // it kept nothing: no persistence
     EXPECT_EQ(log.count("cannot be reached"), 1u) << log.text();
-    EXPECT_EQ(log.count("answers again"), 1u) << log.text();
+    EXPECT_EQ(log.count("responds again"), 1u) << log.text();
 }
 
-TEST(RedisFailures, AClaimWhoseAnswerCameTooLateIsReleased) {
+TEST(RedisFailures, AClaimWhoseReplyCameTooLateIsReleased) {
     RedisServer server;
     config::StoreSettings settings = settings_for(server);
     settings.operation_timeout = 400ms;
@@ -105,9 +104,9 @@ TEST(RedisFailures, AClaimWhoseAnswerCameTooLateIsReleased) {
     EXPECT_NE(worker.asked(call, "k").as<StoreFailed>(), nullptr);
     EXPECT_TRUE(worker.client->ready()) << "one late reply does not break a connection";
     server.resume();
-    // Made by the late question, released by us: otherwise this one would wait for the lease of 30 s.
+    // The late call's claim was released; otherwise this request would wait for the lease of 30 s.
     EXPECT_NE(worker.asked(duplicate, "k").as<Forward>(), nullptr);
-    EXPECT_EQ(call.verdicts, 1);
+    EXPECT_EQ(call.results, 1);
 }
 
 TEST(RedisFailures, AClaimWhoseConnectionBrokeIsReleased) {
@@ -132,7 +131,7 @@ TEST(RedisFailures, AReportThatCouldNotBeMadeIsMadeLater) {
     TestCall first, duplicate;
     worker.asked(first, "k");
     server.pause();
-    worker.settle(first, "k", answer("kept"));
+    worker.settle(first, "k", completed_with("kept"));
     EXPECT_EQ(first.settled, Settled::kRecorded);
     EXPECT_FALSE(first.durable);
     ASSERT_TRUE(worker.run.until([&] { return !worker.client->ready(); }));
@@ -151,7 +150,7 @@ TEST(RedisFailures, AWrongPasswordIsSaidWithoutIt) {
     settings.url.password = "wrong-donkey";
     Worker worker(settings, false);
     TestCall call;
-    ASSERT_TRUE(worker.run.until([&] { return !worker.shared->report.problem().empty(); }));
+    ASSERT_TRUE(worker.run.until([&] { return !worker.shared->error_log.problem().empty(); }));
     EXPECT_NE(worker.asked(call, "k").as<StoreFailed>(), nullptr);
     EXPECT_EQ(log.count("refuses the login"), 1u) << log.text();
     EXPECT_EQ(log.count("donkey"), 0u);
@@ -165,10 +164,10 @@ TEST(RedisFailures, APasswordIsNotShownByARedisThatKnowsNoAuth) {
     config::StoreSettings settings = settings_for(server);
     settings.url.password = "wrong-donkey";
     Worker worker(settings, false);
-    ASSERT_TRUE(worker.run.until([&] { return !worker.shared->report.problem().empty(); }));
+    ASSERT_TRUE(worker.run.until([&] { return !worker.shared->error_log.problem().empty(); }));
     EXPECT_EQ(log.count("refuses the login"), 1u) << log.text();
     EXPECT_EQ(log.count("donkey"), 0u) << log.text();
-    EXPECT_EQ(worker.shared->report.problem().find("donkey"), std::string::npos);
+    EXPECT_EQ(worker.shared->error_log.problem().find("donkey"), std::string::npos);
 }
 
 TEST(RedisFailures, TheRightPasswordUserAndDatabaseAreUsed) {
@@ -208,7 +207,7 @@ TEST(RedisFailures, AFullRedisIsAFullStoreUntilThereIsRoom) {
     EXPECT_EQ(log.count("has reached its maxmemory"), 1u) << log.text();
     EXPECT_EQ(server.ask({"CONFIG", "SET", "maxmemory", "0"}), "OK");
     EXPECT_NE(worker.asked(after, "k").as<Forward>(), nullptr);
-    EXPECT_EQ(worker.shared->report.problem(), "");
+    EXPECT_EQ(worker.shared->error_log.problem(), "");
 }
 
 TEST(RedisFailures, EvictionIsWarnedOfOnce) {
@@ -220,7 +219,7 @@ TEST(RedisFailures, EvictionIsWarnedOfOnce) {
     EXPECT_EQ(log.count("may evict keys (maxmemory-policy is allkeys-lru)"), 1u) << log.text();
 }
 
-TEST(RedisFailures, WithoutThePermissionToPublishThoseWhoWaitStillGetTheAnswer) {
+TEST(RedisFailures, WithoutThePermissionToPublishWaitersStillGetTheResponse) {
     const RedisServer server({"--user", "ada", "on", ">pw", "~*", "resetchannels", "+@all"});
     config::StoreSettings settings = settings_for(server);
     settings.url.user = "ada";
@@ -231,13 +230,13 @@ TEST(RedisFailures, WithoutThePermissionToPublishThoseWhoWaitStillGetTheAnswer) 
     worker.asked(first, "k");
     other.arrive(second, "k");
     ASSERT_TRUE(other.run.until([&] { return other.shared->waiting == 1; }));
-    worker.settle(first, "k", answer("polled"));
+    worker.settle(first, "k", completed_with("polled"));
     EXPECT_TRUE(first.durable);
-    ASSERT_TRUE(other.run.until([&] { return second.verdicts == 1; }));
+    ASSERT_TRUE(other.run.until([&] { return second.results == 1; }));
     EXPECT_NE(second.as<Replay>(), nullptr);
 }
 
-TEST(RedisFailures, OperatorsAreToldWhyThereIsNoAnswer) {
+TEST(RedisFailures, AdminQueriesReportWhyRedisFailed) {
     config::StoreSettings settings;
     settings.name = "orders";
     settings.kind = config::StoreKind::kRedis;
@@ -249,7 +248,7 @@ TEST(RedisFailures, OperatorsAreToldWhyThereIsNoAnswer) {
     std::optional<Result<KeyView>> view;
     run.in_event([&] {
         store->status([&](StoreStatus said) { status = std::move(said); });
-        store->look(digest("k"), [&](auto said) { view.emplace(std::move(said)); });
+        store->inspect(digest("k"), [&](auto said) { view.emplace(std::move(said)); });
     });
     ASSERT_TRUE(run.until([&] { return status && view; }));
     EXPECT_FALSE(status->ok);
@@ -259,7 +258,7 @@ TEST(RedisFailures, OperatorsAreToldWhyThereIsNoAnswer) {
 
 // Something else listens there. Whatever it says, the process goes on.
 TEST(RedisFailures, AServerThatIsNoRedisIsLeft) {
-    for (const std::string greeting :
+    for (const std::string first_bytes :
          {"+OK POP3 ready\r\n", ":1\r\n:2\r\n:3\r\n:4\r\n:5\r\n:6\r\n:7\r\n:8\r\n:9\r\n:10\r\n",
           "220 mail\r\n", "*1\r\n*1\r\n*1\r\n*1\r\n*1\r\n*1\r\n*1\r\n*1\r\n*1\r\n*1\r\n:1\r\n", "$-5\r\n",
           "-LOADING Redis is loading the dataset in memory\r\n"}) {
@@ -273,13 +272,13 @@ TEST(RedisFailures, AServerThatIsNoRedisIsLeft) {
         std::vector<std::unique_ptr<http::test::Peer>> peers;
         auto* acceptor = new uv::Acceptor(run.loop(), listening, [&](int fd) {
             peers.push_back(std::make_unique<http::test::Peer>(run.loop(), fd));
-            peers.back()->send(greeting);
+            peers.back()->send(first_bytes);
         });
         RedisShared shared(settings);
         const auto client = std::make_unique<RedisClient>(
-            run.loop(), std::shared_ptr<RedisShared>(std::shared_ptr<void>(), &shared), StoreCells{});
-        ASSERT_TRUE(run.until([&] { return peers.size() > 1 && !shared.report.problem().empty(); }))
-            << greeting;
+            run.loop(), std::shared_ptr<RedisShared>(std::shared_ptr<void>(), &shared), StoreMetrics{});
+        ASSERT_TRUE(run.until([&] { return peers.size() > 1 && !shared.error_log.problem().empty(); }))
+            << first_bytes;
         EXPECT_FALSE(client->ready());
         client->close();
         run.in_event([&] { uv::Acceptor::close(acceptor); });

@@ -1,4 +1,5 @@
-// What a request costs the thread of a worker when its keys are in Redis: one arrive and one answered, with so many requests in flight.
+// What a request costs the thread of a worker when its keys are in Redis: one arrive and one answered, with
+// so many requests in flight.
 //
 //     redis_figures [IN_FLIGHT [REQUESTS]]
 #include <csignal>
@@ -37,15 +38,15 @@ class Request final : public Claimant {
     }
 
   private:
-    void on_verdict(const Verdict& verdict) override {
-        const auto* forward = std::get_if<Forward>(&verdict);
+    void on_claim_result(const ClaimResult& result) override {
+        const auto* forward = std::get_if<Forward>(&result);
         if (forward == nullptr) {
             on_settled({}, false);
             return;
         }
         static const auto kResponse = std::make_shared<const StoredResponse>(
             StoredResponse{"content-type: application/json\r\n", std::string(200, 'x')});
-        run_.client->settle(*this, key_, forward->owner, Answered{{200, kResponse}});
+        run_.client->settle(*this, key_, forward->owner, Completed{{200, kResponse}});
     }
     void on_settled(Settled, bool durable) override {
         run_.failed += durable ? 0 : 1;
@@ -71,7 +72,7 @@ int figures(std::uint64_t in_flight, std::uint64_t requests) {
     run.requests = requests;
     Histogram seconds;
     run.client = std::make_unique<RedisClient>(run.loop, std::make_shared<RedisShared>(settings),
-                                               StoreCells{&seconds, nullptr, nullptr});
+                                               StoreMetrics{&seconds, nullptr, nullptr});
     std::vector<std::unique_ptr<Request>> all;
     double cpu = 0;
     Instant started{};

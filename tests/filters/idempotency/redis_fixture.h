@@ -30,20 +30,20 @@ inline RequestDigests request_of(const std::string& key, const std::string& fing
 }
 
 struct TestCall final : Claimant {
-    void on_verdict(const Verdict& said) override {
-        EXPECT_FALSE(inside) << "answered from within the call";
-        ++verdicts;
-        verdict = said;
+    void on_claim_result(const ClaimResult& said) override {
+        EXPECT_FALSE(inside) << "called back from within the call";
+        ++results;
+        result = said;
     }
     void on_settled(Settled said, bool durably) override {
-        EXPECT_FALSE(inside) << "answered from within the call";
+        EXPECT_FALSE(inside) << "called back from within the call";
         ++settles;
         settled = said;
         durable = durably;
     }
     template <typename T>
     const T* as() const {
-        return verdict ? std::get_if<T>(&*verdict) : nullptr;
+        return result ? std::get_if<T>(&*result) : nullptr;
     }
     Owner owner() const {
         const auto* forward = as<Forward>();
@@ -51,15 +51,15 @@ struct TestCall final : Claimant {
         return forward != nullptr ? forward->owner : Owner{};
     }
 
-    std::optional<Verdict> verdict;
+    std::optional<ClaimResult> result;
     std::optional<Settled> settled;
     bool durable = false;
-    int verdicts = 0;
+    int results = 0;
     int settles = 0;
     bool inside = false;
 };
 
-inline Answered answer(std::string body, std::uint16_t status = 200) {
+inline Completed completed_with(std::string body, std::uint16_t status = 200) {
     return {{status, std::make_shared<const StoredResponse>(StoredResponse{"h", std::move(body)})}};
 }
 
@@ -78,7 +78,7 @@ class Worker {
     explicit Worker(const config::StoreSettings& settings, bool wait = true)
         : Worker(std::make_shared<RedisShared>(settings), wait) {}
     explicit Worker(std::shared_ptr<RedisShared> of, bool wait = true)
-        : shared(std::move(of)), client(std::make_unique<RedisClient>(run.loop(), shared, cells())) {
+        : shared(std::move(of)), client(std::make_unique<RedisClient>(run.loop(), shared, metrics())) {
         std::signal(SIGPIPE, SIG_IGN);
         if (wait) {
             EXPECT_TRUE(run.until([&] { return client->ready(); }));
@@ -101,7 +101,7 @@ class Worker {
     TestCall& asked(TestCall& call, const std::string& key, const IdempotencyPolicy& policy = {},
                     const std::string& fingerprint = "f") {
         arrive(call, key, policy, fingerprint);
-        EXPECT_TRUE(run.until([&] { return call.verdicts == 1; }));
+        EXPECT_TRUE(run.until([&] { return call.results == 1; }));
         return call;
     }
     void settle(TestCall& call, const std::string& key, Report report) {
@@ -122,7 +122,7 @@ class Worker {
         });
     }
 
-    StoreCells cells() { return {&seconds, nullptr, &errors}; }
+    StoreMetrics metrics() { return {&seconds, nullptr, &errors}; }
 
     Histogram seconds;
     Counter errors;

@@ -1,5 +1,5 @@
-// The scripts against filters/idempotency/rules/table.cc: random sequences on few keys, in a time that the test
-// sets, must give the same verdicts and leave the same state.
+// Compares the scripts with rules/table.cc. Random sequences on a few keys, under a test clock, must give the
+// same results and leave the same state.
 #include <hiredis/hiredis.h>
 
 #include "base/random.h"
@@ -33,9 +33,9 @@ class Scripts {
 constexpr std::size_t kReplies = std::variant_size_v<ArriveReply>;
 using Seen = std::array<std::uint64_t, kReplies + 5>;  // replies to arrivals, then to reports
 
-class Twin {
+class Comparison {
   public:
-    Twin(const RedisServer& server, std::uint64_t seed) : random_(seed), redis_(server) {}
+    Comparison(const RedisServer& server, std::uint64_t seed) : random_(seed), redis_(server) {}
 
     void step() {
         now_ += std::chrono::milliseconds(random_.below(3) == 0 ? random_.below(30'000) : random_.below(200));
@@ -85,33 +85,33 @@ class Twin {
             ScriptBy::kText);
         const ArriveReply got = read_arrive(*redis_.ask(command_));
         ++seen[got.index()];
-        if (const auto* forward = std::get_if<Forward>(&expected.verdict)) {
+        if (const auto* forward = std::get_if<Forward>(&expected.result)) {
             const auto* claim = std::get_if<Claimed>(&got);
             ASSERT_NE(claim, nullptr) << got.index();
             ASSERT_EQ(claim->generation, forward->owner.generation);
             ASSERT_EQ(claim->reexecution, forward->reexecution);
             owners_[number].push_back(forward->owner);
-        } else if (std::holds_alternative<Wait>(expected.verdict)) {
+        } else if (std::holds_alternative<Wait>(expected.result)) {
             const auto* found = std::get_if<InFlight>(&got);
             ASSERT_NE(found, nullptr) << got.index();
             ASSERT_EQ(found->key, expected.awaited);
             ASSERT_EQ(found->lease_left, table_.find(expected.awaited)->lease_end - now_);
-        } else if (std::holds_alternative<Mismatch>(expected.verdict)) {
+        } else if (std::holds_alternative<Mismatch>(expected.result)) {
             ASSERT_TRUE(std::holds_alternative<Mismatch>(got)) << got.index();
         } else {
-            const auto verdict = common_verdict(got, now_);
-            ASSERT_TRUE(verdict.has_value()) << got.index();
-            ASSERT_EQ(verdict->index(), expected.verdict.index());
-            if (const auto* replay = std::get_if<Replay>(&expected.verdict)) {
-                ASSERT_EQ(*std::get_if<Replay>(&*verdict)->response, *replay->response);
-                ASSERT_EQ(std::get_if<Replay>(&*verdict)->status, replay->status);
-            } else if (const auto* unknown = std::get_if<OutcomeUnknown>(&expected.verdict)) {
-                ASSERT_EQ(std::get_if<OutcomeUnknown>(&*verdict)->why, unknown->why);
-                ASSERT_EQ(std::get_if<OutcomeUnknown>(&*verdict)->until, unknown->until);
-                ASSERT_EQ(std::get_if<OutcomeUnknown>(&*verdict)->former_key, unknown->former_key);
-            } else if (std::holds_alternative<Conflict>(expected.verdict)) {
-                ASSERT_EQ(std::get_if<Conflict>(&*verdict)->status,
-                          std::get_if<Conflict>(&expected.verdict)->status);
+            const auto result = shared_result(got, now_);
+            ASSERT_TRUE(result.has_value()) << got.index();
+            ASSERT_EQ(result->index(), expected.result.index());
+            if (const auto* replay = std::get_if<Replay>(&expected.result)) {
+                ASSERT_EQ(*std::get_if<Replay>(&*result)->response, *replay->response);
+                ASSERT_EQ(std::get_if<Replay>(&*result)->status, replay->status);
+            } else if (const auto* unknown = std::get_if<OutcomeUnknown>(&expected.result)) {
+                ASSERT_EQ(std::get_if<OutcomeUnknown>(&*result)->why, unknown->why);
+                ASSERT_EQ(std::get_if<OutcomeUnknown>(&*result)->until, unknown->until);
+                ASSERT_EQ(std::get_if<OutcomeUnknown>(&*result)->former_key, unknown->former_key);
+            } else if (std::holds_alternative<Conflict>(expected.result)) {
+                ASSERT_EQ(std::get_if<Conflict>(&*result)->status,
+                          std::get_if<Conflict>(&expected.result)->status);
             }
         }
     }
@@ -125,19 +125,19 @@ class Twin {
         OwnerEffects expected;
         const std::uint64_t choice = random_.below(6);
         if (choice < 3) {
-            Answered said = answer(
+            Completed said = completed_with(
                 std::string(random_.below(3) == 0 ? 100 : 0, '\xfe') + "\0" + std::to_string(random_.next()),
                 random_.below(3) == 0 ? 503 : 200);
-            if (random_.below(3) == 0) said.answer.response = nullptr;
-            said.answer.rejected = random_.below(3) == 0;
-            expected = table_.answered(digest_of(number), owner, said.answer, now_);
+            if (random_.below(3) == 0) said.completion.response = nullptr;
+            said.completion.rejected = random_.below(3) == 0;
+            expected = table_.completed(digest_of(number), owner, said.completion, now_);
             report = std::move(said);
         } else if (choice < 4) {
             expected = table_.released(digest_of(number), owner, now_);
             report = Released{};
         } else {
-            expected = table_.cut(digest_of(number), owner, now_);
-            report = Cut{};
+            expected = table_.aborted(digest_of(number), owner, now_);
+            report = Aborted{};
         }
         if (std::holds_alternative<Released>(report) && random_.below(2) == 0) owner.generation = {};
         redis_.scripts.settle(command_, {digest_of(number), owner, report, false}, ScriptBy::kText);
@@ -165,8 +165,8 @@ class Twin {
         KeyState state = found != nullptr ? *found : KeyState{};
         lapse(state, now_);
         if (state.phase != KeyPhase::kAbsent && state.expired(now_)) state = KeyState{};
-        redis_.scripts.look(command_, digest_of(number), ScriptBy::kText);
-        const auto got = read_look(*redis_.ask(command_));
+        redis_.scripts.inspect(command_, digest_of(number), ScriptBy::kText);
+        const auto got = read_inspect(*redis_.ask(command_));
         ASSERT_TRUE(std::holds_alternative<KeyView>(got)) << std::get_if<RedisFailure>(&got)->error;
         const KeyView& view = *std::get_if<KeyView>(&got);
         ASSERT_EQ(view.phase, state.phase);
@@ -197,13 +197,13 @@ TEST(RedisModel, TheScriptsDoWhatThePolicyDoes) {
     Seen seen{};
     for (std::uint64_t seed = 1; seed <= 20; ++seed) {
         server.ask({"FLUSHALL"});
-        Twin twin(server, seed);
+        Comparison comparison(server, seed);
         for (int step = 0; step < 1000; ++step) {
-            twin.step();
+            comparison.step();
             ASSERT_FALSE(::testing::Test::HasFailure()) << "seed " << seed << ", step " << step;
         }
         for (std::size_t i = 0; i < seen.size(); ++i)
-            seen[i] += twin.seen[i];
+            seen[i] += comparison.seen[i];
     }
     for (std::size_t i = 1; i < seen.size(); ++i)
         EXPECT_GT(seen[i], 20u) << "outcome " << i << " hardly occurred";

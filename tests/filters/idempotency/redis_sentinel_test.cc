@@ -43,7 +43,7 @@ struct Follower : Worker {
     }
     void book(const std::string& key) {
         TestCall call;
-        settle(asked(call, key), key, answer("booked"));
+        settle(asked(call, key), key, completed_with("booked"));
         EXPECT_TRUE(call.durable);
     }
 
@@ -72,10 +72,11 @@ TEST(RedisSentinel, APlannedFailoverIsFollowedByItsAnnouncementsAndLosesNoKey) {
     replica.pause();
     ASSERT_EQ(sentinel.ask({"SENTINEL", "FAILOVER", "payments"}), "OK");
     ASSERT_TRUE(worker.run.until(
-        [&] { return worker.shared->report.problem().find("promoting a replica") != std::string::npos; }));
+        [&] { return worker.shared->error_log.problem().find("promoting a replica") != std::string::npos; }));
     EXPECT_NE(worker.asked(refused, "during").as<StoreFailed>(), nullptr);
-    worker.run.in_event(
-        [&] { worker.client->settle(in_flight, digest("in flight"), in_flight.owner(), answer("late")); });
+    worker.run.in_event([&] {
+        worker.client->settle(in_flight, digest("in flight"), in_flight.owner(), completed_with("late"));
+    });
     replica.resume();
 
     ASSERT_TRUE(worker.becomes_ready());
@@ -118,7 +119,7 @@ TEST(RedisSentinel, TheStoreFollowsTheMasterThroughAFailover) {
     Follower worker(settings_of({{"127.0.0.1", free_port()}, sentinel.address()}, "payments"));
     ASSERT_TRUE(worker.becomes_ready());
     TestCall first, duplicate, fresh;
-    worker.settle(worker.asked(first, "k"), "k", answer("before"));
+    worker.settle(worker.asked(first, "k"), "k", completed_with("before"));
     EXPECT_TRUE(first.durable);
     const std::string key = "outrider:" + digest("k").hex();
     ASSERT_TRUE(worker.eventually([&] { return server_has(replica, key); }));
@@ -134,15 +135,15 @@ TEST(RedisSentinel, TheStoreFollowsTheMasterThroughAFailover) {
     EXPECT_EQ(replay->response->body, "before");
     worker.asked(fresh, "new");
     EXPECT_GT(fresh.owner().generation, first.owner().generation);
-    EXPECT_NE(log.count("answers again"), 0u) << log.text();
+    EXPECT_NE(log.count("responds again"), 0u) << log.text();
 }
 
-TEST(RedisSentinel, AMasterThatNobodyKnowsIsSaid) {
+TEST(RedisSentinel, AnUnknownMasterIsReported) {
     const RedisServer master;
     const RedisServer sentinel = sentinel_of(master);
     const LogText log;
     Follower worker(settings_of({sentinel.address()}, "paymets"));
-    ASSERT_TRUE(worker.run.until([&] { return !worker.shared->report.problem().empty(); }));
+    ASSERT_TRUE(worker.run.until([&] { return !worker.shared->error_log.problem().empty(); }));
     EXPECT_EQ(log.count("no Sentinel names a master for \"paymets\""), 1u) << log.text();
     EXPECT_EQ(log.count("the Sentinel knows no master of that name"), 1u) << log.text();
 }

@@ -139,7 +139,7 @@ bool RedisServer::launch() {
         if (size <= 0) return false;
         said.append(buffer, static_cast<std::size_t>(size));
     }
-    return true;  // what it prints later is little, and nobody reads it: a pipe holds 64 KiB
+    return true;  // later output fits the pipe
 }
 
 void RedisServer::kill() {

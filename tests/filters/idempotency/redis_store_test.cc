@@ -1,4 +1,4 @@
-// The Redis store against a real Redis: verdicts, waiting, and what it costs in writes.
+// The Redis store against a real Redis: claim results, waiting, and the number of writes.
 #include <thread>
 
 #include "tests/filters/idempotency/redis_fixture.h"
@@ -6,7 +6,8 @@
 namespace outrider::idempotency::test::redis_store_test {
 namespace {
 
-// An owner whose lease will soon pass. One that a slow machine lets pass before its owner hears of it makes none. Its key.
+// Makes an owner whose lease expires soon, and returns its key. On a slow machine a lease may expire before
+// the reply arrives; that claim makes no owner.
 std::string own_briefly(Worker& worker, TestCall& call, IdempotencyPolicy brief) {
     std::string key = "k";
     while (worker.asked(call, key, brief).as<Forward>() == nullptr) {
@@ -17,14 +18,14 @@ std::string own_briefly(Worker& worker, TestCall& call, IdempotencyPolicy brief)
     return key;
 }
 
-TEST(RedisStore, ForwardsTheFirstAndReplaysItsAnswer) {
+TEST(RedisStore, ForwardsTheFirstAndReplaysItsResponse) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall first, second;
     worker.asked(first, "k");
     EXPECT_GT(first.owner().generation.value, 0u);
     const std::string binary("\0\r\n\xff body", 9);
-    worker.settle(first, "k", answer(binary, 201));
+    worker.settle(first, "k", completed_with(binary, 201));
     EXPECT_EQ(first.settled, Settled::kRecorded);
     EXPECT_TRUE(first.durable);
     const auto* replay = worker.asked(second, "k").as<Replay>();
@@ -34,17 +35,17 @@ TEST(RedisStore, ForwardsTheFirstAndReplaysItsAnswer) {
     EXPECT_EQ(worker.errors.value(), 0u);
 }
 
-TEST(RedisStore, AnAnswerThatIsEmptyIsReplayedAndOneThatIsNotKeptConflicts) {
+TEST(RedisStore, AResponseThatIsEmptyIsReplayedAndOneThatIsNotKeptConflicts) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall a, b, c, d;
-    worker.settle(worker.asked(a, "empty"), "empty", answer("", 204));
+    worker.settle(worker.asked(a, "empty"), "empty", completed_with("", 204));
     EXPECT_NE(worker.asked(b, "empty").as<Replay>(), nullptr);
-    worker.settle(worker.asked(c, "large"), "large", Answered{{200, nullptr}});
-    EXPECT_EQ(c.settled, Settled::kRecordedWithoutAnswer);
+    worker.settle(worker.asked(c, "large"), "large", Completed{{200, nullptr}});
+    EXPECT_EQ(c.settled, Settled::kRecordedWithoutResponse);
     const auto* conflict = worker.asked(d, "large").as<Conflict>();
     ASSERT_NE(conflict, nullptr);
-    EXPECT_EQ(conflict->why, ConflictWhy::kDoneNotReplayable);
+    EXPECT_EQ(conflict->why, ConflictReason::kDoneNotReplayable);
     EXPECT_EQ(conflict->status, 200);
 }
 
@@ -64,7 +65,7 @@ TEST(RedisStore, WhatWasReleasedRunsAgainAndWhatWasCutIsUnknown) {
     EXPECT_EQ(a.settled, Settled::kReleased);
     worker.asked(b, "k");
     EXPECT_GT(b.owner().generation, a.owner().generation);
-    worker.settle(b, "k", Cut{});
+    worker.settle(b, "k", Aborted{});
     EXPECT_EQ(b.settled, Settled::kUnknown);
     EXPECT_NE(worker.asked(c, "k").as<OutcomeUnknown>(), nullptr);
     const auto* again = worker.asked(d, "k", {.on_unknown = OnUnknown::kReexecute}).as<Forward>();
@@ -85,13 +86,13 @@ TEST(RedisStore, AFormerOwnerChangesNothing) {
         conflict.lease = 30s;
         worker.asked(b, key, conflict);
     }
-    worker.settle(a, key, answer("late"));
+    worker.settle(a, key, completed_with("late"));
     EXPECT_EQ(a.settled, Settled::kTooLate);
-    worker.settle(b, key, answer("good"));
+    worker.settle(b, key, completed_with("good"));
     EXPECT_EQ(worker.asked(c, key).as<Replay>()->response->body, "good");
 }
 
-TEST(RedisStore, DuplicatesWaitAndGetTheAnswerOneQuestionForAll) {
+TEST(RedisStore, DuplicatesWaitAndGetTheResponseFromOnePoll) {
     const RedisServer server;
     Worker worker(settings_for(server));
     Worker other(worker.shared);
@@ -101,13 +102,13 @@ TEST(RedisStore, DuplicatesWaitAndGetTheAnswerOneQuestionForAll) {
     for (TestCall& call : waiting)
         other.arrive(call, "k");
     ASSERT_TRUE(other.run.until([&] { return other.shared->waiting == waiting.size(); }));
-    // The channel is heard, and the question after that is answered.
+    // The subscription is active, and the poll that follows it has its reply.
     ASSERT_TRUE(
         other.eventually([&] { return server.ask({"PUBSUB", "CHANNELS", "outrider:done:*"}).size() > 64; }));
     other.run.settle(50);
     EXPECT_EQ(server.ask({"CONFIG", "RESETSTAT"}), "OK");
-    worker.settle(first, "k", answer("once"));
-    ASSERT_TRUE(other.run.until([&] { return waiting.back().verdicts == 1; }));
+    worker.settle(first, "k", completed_with("once"));
+    ASSERT_TRUE(other.run.until([&] { return waiting.back().results == 1; }));
     for (TestCall& call : waiting) {
         ASSERT_NE(call.as<Replay>(), nullptr);
         EXPECT_EQ(call.as<Replay>()->response->body, "once");
@@ -134,7 +135,7 @@ TEST(RedisStore, ADuplicateOnAnotherThreadIsWoken) {
         if (const auto* replay = second.as<Replay>()) got = replay->response->body;
     });
     ASSERT_TRUE(worker.eventually([&] { return shared->waiting == 1; }));
-    worker.settle(first, "k", answer("woken"));
+    worker.settle(first, "k", completed_with("woken"));
     thread.join();
     EXPECT_EQ(got, "woken");
 }
@@ -150,13 +151,13 @@ TEST(RedisStore, CopiesWithOtherCredentialsWaitForWhicheverKeyHoldsTheirOperatio
         worker.arrive(waiting[i], keys[i]);
     ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 4; }));
     worker.settle(first, "k/alice", Released{});
-    ASSERT_TRUE(worker.run.until([&] { return waiting[0].verdicts == 1; }));
+    ASSERT_TRUE(worker.run.until([&] { return waiting[0].results == 1; }));
     EXPECT_EQ(worker.shared->waiting, 3u);
     ASSERT_TRUE(worker.eventually([&] {
         return server.ask({"PUBSUB", "CHANNELS", "outrider:done:*"}).find(digest("k/bob").hex()) !=
                std::string::npos;
     }));
-    worker.settle(waiting[0], "k/bob", answer("for bob"));
+    worker.settle(waiting[0], "k/bob", completed_with("for bob"));
     ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 0; }));
     EXPECT_NE(waiting[1].as<OtherCredentials>(), nullptr);
     EXPECT_NE(waiting[2].as<Replay>(), nullptr);
@@ -179,7 +180,7 @@ TEST(RedisStore, AnOperationWhoseKeyIsGoneIsFree) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall first, second;
-    worker.settle(worker.asked(first, "k/alice"), "k/alice", Cut{});
+    worker.settle(worker.asked(first, "k/alice"), "k/alice", Aborted{});
     server.ask({"DEL", "outrider:" + digest("k/alice").hex()});
     EXPECT_NE(worker.asked(second, "k/bob").as<Forward>(), nullptr);
 }
@@ -194,11 +195,11 @@ TEST(RedisStore, AfterAReleaseTheFirstInLineRunsAndTheOthersWaitForIt) {
         worker.arrive(call, "k");
     ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 3; }));
     worker.settle(first, "k", Released{});
-    ASSERT_TRUE(worker.run.until([&] { return waiting[0].verdicts == 1; }));
+    ASSERT_TRUE(worker.run.until([&] { return waiting[0].results == 1; }));
     EXPECT_NE(waiting[0].as<Forward>(), nullptr);
     EXPECT_EQ(worker.shared->waiting, 2u);
-    worker.settle(waiting[0], "k", answer("second try"));
-    ASSERT_TRUE(worker.run.until([&] { return waiting[2].verdicts == 1; }));
+    worker.settle(waiting[0], "k", completed_with("second try"));
+    ASSERT_TRUE(worker.run.until([&] { return waiting[2].results == 1; }));
     EXPECT_NE(waiting[1].as<Replay>(), nullptr);
     EXPECT_NE(waiting[2].as<Replay>(), nullptr);
 }
@@ -211,7 +212,7 @@ TEST(RedisStore, WhenTheLeasePassesThoseWhoWaitLearnThatItIsUnknown) {
     worker.asked(second, key);
     const auto* unknown = second.as<OutcomeUnknown>();
     ASSERT_NE(unknown, nullptr);
-    EXPECT_EQ(unknown->why, UnknownWhy::kLeasePassed);
+    EXPECT_EQ(unknown->why, UnknownReason::kLeasePassed);
 }
 
 TEST(RedisStore, WaitingEndsAtItsTimeoutAtTheBoundAndWhenTheClientLeaves) {
@@ -224,15 +225,15 @@ TEST(RedisStore, WaitingEndsAtItsTimeoutAtTheBoundAndWhenTheClientLeaves) {
     worker.arrive(leaver, "k");
     worker.arrive(slow, "k", {.wait_timeout = 1500ms});
     ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 2; }));
-    EXPECT_EQ(worker.asked(third, "k").as<Conflict>()->why, ConflictWhy::kInFlight);
-    ASSERT_TRUE(worker.run.until([&] { return slow.verdicts == 1; }));
-    EXPECT_EQ(slow.as<Conflict>()->why, ConflictWhy::kWaitedTooLong);
+    EXPECT_EQ(worker.asked(third, "k").as<Conflict>()->why, ConflictReason::kInFlight);
+    ASSERT_TRUE(worker.run.until([&] { return slow.results == 1; }));
+    EXPECT_EQ(slow.as<Conflict>()->why, ConflictReason::kWaitedTooLong);
     worker.run.in_event([&] {
         leaver.inside = true;
         worker.client->leave(leaver);
         leaver.inside = false;
     });
-    ASSERT_TRUE(worker.run.until([&] { return leaver.verdicts == 1; }));
+    ASSERT_TRUE(worker.run.until([&] { return leaver.results == 1; }));
     EXPECT_NE(leaver.as<Conflict>(), nullptr);
     EXPECT_EQ(worker.shared->waiting, 0u);
 }
@@ -247,15 +248,15 @@ TEST(RedisStore, WhoLeavesWhileItAsksForItsLineDoesNotHoldTheLineUp) {
     ASSERT_TRUE(other.eventually([&] { return other.shared->waiting == 1; }));
     other.arrive(second, "k");
     ASSERT_TRUE(other.eventually([&] { return other.shared->waiting == 2; }));
-    // The line asks by itself meanwhile, and whoever stands first has a question out.
+    // The queue polls meanwhile, so its first waiter has a call in flight.
     server.pause();
     const std::uint64_t writes = other.client->writes();
     ASSERT_TRUE(other.run.until([&] { return other.client->writes() > writes; }));
     other.run.in_event([&] { other.client->leave(leaver); });
-    ASSERT_TRUE(other.run.until([&] { return leaver.verdicts == 1; }));
+    ASSERT_TRUE(other.run.until([&] { return leaver.results == 1; }));
     server.resume();
-    worker.settle(first, "k", answer("x"));
-    ASSERT_TRUE(other.run.until([&] { return second.verdicts == 1; }));
+    worker.settle(first, "k", completed_with("x"));
+    ASSERT_TRUE(other.run.until([&] { return second.results == 1; }));
     EXPECT_NE(second.as<Replay>(), nullptr);
 }
 
@@ -268,7 +269,7 @@ TEST(RedisStore, CommandsOfOneTurnShareOneWrite) {
         for (std::size_t i = 0; i < calls.size(); ++i)
             worker.client->arrive(calls[i], request_of(std::to_string(i)), {}, worker.run.loop().now());
     });
-    ASSERT_TRUE(worker.run.until([&] { return calls.back().verdicts == 1; }));
+    ASSERT_TRUE(worker.run.until([&] { return calls.back().results == 1; }));
     EXPECT_EQ(worker.client->writes() - before, 1u);
 }
 
@@ -278,7 +279,7 @@ TEST(RedisStore, ScriptsThatRedisForgotAreSentAgain) {
     EXPECT_EQ(server.ask({"SCRIPT", "FLUSH"}), "OK");
     TestCall a, b;
     worker.asked(a, "k");
-    worker.settle(a, "k", answer("x"));
+    worker.settle(a, "k", completed_with("x"));
     EXPECT_EQ(a.settled, Settled::kRecorded);
     EXPECT_NE(worker.asked(b, "k").as<Replay>(), nullptr);
     EXPECT_EQ(worker.errors.value(), 0u);
@@ -287,19 +288,20 @@ TEST(RedisStore, ScriptsThatRedisForgotAreSentAgain) {
 TEST(RedisStore, OperatorsLookAtAKeyAndForgetIt) {
     const RedisServer server;
     Worker worker(settings_for(server));
-    const auto store = make_redis_store(settings_for(server), worker.run.loop(), worker.cells());
+    const auto store = make_redis_store(settings_for(server), worker.run.loop(), worker.metrics());
     TestCall first;
-    worker.settle(worker.asked(first, "k"), "k", answer("12345", 202));
+    worker.settle(worker.asked(first, "k"), "k", completed_with("12345", 202));
     std::optional<Result<KeyView>> seen;
     std::optional<Result<Forgotten>> forgotten, again;
     std::optional<StoreStatus> status;
-    worker.run.in_event([&] { store->look(digest("k"), [&](auto view) { seen.emplace(std::move(view)); }); });
+    worker.run.in_event(
+        [&] { store->inspect(digest("k"), [&](auto view) { seen.emplace(std::move(view)); }); });
     ASSERT_TRUE(worker.run.until([&] { return seen.has_value(); }));
     ASSERT_TRUE(seen->ok()) << seen->error();
     EXPECT_EQ(seen->value().phase, KeyPhase::kDone);
     EXPECT_EQ(seen->value().status, 202);
     EXPECT_TRUE(seen->value().replayable);
-    EXPECT_EQ(seen->value().answer_bytes, 6u);
+    EXPECT_EQ(seen->value().response_bytes, 6u);
     EXPECT_EQ(seen->value().expires.unix_micros - seen->value().claimed.unix_micros, 24 * 3'600'000'000LL);
     worker.run.in_event([&] {
         store->forget(digest("k"), [&](auto said) { forgotten.emplace(std::move(said)); });

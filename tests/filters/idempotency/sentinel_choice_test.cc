@@ -8,10 +8,10 @@ namespace outrider::idempotency::test::sentinel_choice_test {
 namespace {
 
 SentinelState names(const std::string& host, std::uint64_t epoch) {
-    return {.answer = SentinelAnswer{{host, 6379}, epoch, false}};
+    return {.info = MasterInfo{{host, 6379}, epoch, false}};
 }
 SentinelState promotes(const std::string& host, std::uint64_t epoch) {
-    return {.answer = SentinelAnswer{{host, 6379}, epoch, true}};
+    return {.info = MasterInfo{{host, 6379}, epoch, true}};
 }
 SentinelState down() {
     return {.failure = "down"};
@@ -49,7 +49,7 @@ TEST_F(SentinelChoice, ASentinelThatIsCutOffDoesNotLeadBackToTheOldMaster) {
     EXPECT_EQ(choose({promotes("old", 1), down(), down()}), "new");
 }
 
-TEST_F(SentinelChoice, SentinelsThatAreSetUpAnewAreFollowed) {
+TEST_F(SentinelChoice, ReinstalledSentinelsAreFollowed) {
     EXPECT_EQ(choose({names("a", 7), names("a", 7), names("a", 7)}), "a");
     EXPECT_EQ(choose({names("b", 0), names("b", 0), down()}), "b");
 }

@@ -14,7 +14,7 @@ namespace {
 using testing::ElementsAre;
 using testing::HasSubstr;
 using testing::Pair;
-using Verdict = BatchAdmission::Verdict;
+using BatchFit = BatchAdmission::BatchFit;
 
 constexpr BatchFormat kArray = BatchFormat::kJsonArray;
 constexpr BatchFormat kLines = BatchFormat::kNdjson;
@@ -25,7 +25,7 @@ struct Call {
         BatchAdmission admission({});
         for (const std::string& body : bodies) {
             auto decision = admission.decide(f, body);
-            EXPECT_EQ(decision.verdict, Verdict::kMember) << body << ": " << decision.reason;
+            EXPECT_EQ(decision.fit, BatchFit::kMember) << body << ": " << decision.reason;
             items.push_back(std::move(decision.item));
         }
         for (const BatchItem& item : items) {
@@ -33,12 +33,12 @@ struct Call {
         }
     }
     std::string body() const { return batch_body(format, pointers); }
-    Result<BatchSplitter::Parts> split(std::string_view answer, bool envelope = false) {
-        return splitter.split(format, envelope, pointers, answer);
+    Result<BatchSplitter::Parts> split(std::string_view response, bool envelope = false) {
+        return splitter.split(format, envelope, pointers, response);
     }
     // "status body" of each part, or "error: …".
-    std::vector<std::string> parts(std::string_view answer, bool envelope = false) {
-        const auto result = split(answer, envelope);
+    std::vector<std::string> parts(std::string_view response, bool envelope = false) {
+        const auto result = split(response, envelope);
         if (!result) return {"whole: " + result.error()};
         std::vector<std::string> out;
         for (const auto& part : result->parts) {
@@ -106,7 +106,7 @@ TEST(BatchAdmission, AMemberIsExactlyOneJsonValue) {
         for (const auto& row : rows) {
             SCOPED_TRACE(row.body);
             const auto decision = admission.decide(format, row.body);
-            EXPECT_EQ(decision.verdict, row.reason.empty() ? Verdict::kMember : Verdict::kRefused);
+            EXPECT_EQ(decision.fit, row.reason.empty() ? BatchFit::kMember : BatchFit::kRefused);
             EXPECT_THAT(decision.reason, HasSubstr(row.reason));
             if (row.reason.empty()) {
                 EXPECT_EQ(decision.item.text, trim_json(row.body));
@@ -117,43 +117,43 @@ TEST(BatchAdmission, AMemberIsExactlyOneJsonValue) {
 
 TEST(BatchAdmission, AMemberIsBounded) {
     BatchAdmission admission({.member_bytes_max = {100}});
-    EXPECT_EQ(admission.decide(kArray, '"' + std::string(98, 'x') + '"').verdict, Verdict::kMember);
-    EXPECT_EQ(admission.decide(kArray, '"' + std::string(99, 'x') + '"').verdict, Verdict::kRefused);
+    EXPECT_EQ(admission.decide(kArray, '"' + std::string(98, 'x') + '"').fit, BatchFit::kMember);
+    EXPECT_EQ(admission.decide(kArray, '"' + std::string(99, 'x') + '"').fit, BatchFit::kRefused);
 }
 
 TEST(BatchAdmission, AJsonRpcMemberIsARequest) {
     const struct {
         const char* body;
-        Verdict verdict;
+        BatchFit fit;
         const char* reason;
     } rows[] = {
-        {R"({"jsonrpc":"2.0","method":"m","id":1})", Verdict::kMember, ""},
-        {R"({"jsonrpc":"2.0","method":"m","params":[1],"id":"a"})", Verdict::kMember, ""},
-        {R"({"jsonrpc":"2.0","method":"m","id":null})", Verdict::kMember, ""},
-        {R"({"jsonrpc":"2.0","method":"m","id":1.5})", Verdict::kMember, ""},
-        {R"({"jsonrpc":"2.0","method":"m"})", Verdict::kMember, ""},
-        {R"([{"jsonrpc":"2.0","method":"m","id":1}])", Verdict::kApart, ""},
-        {"[]", Verdict::kApart, ""},
-        {R"({"jsonrpc":"2.0","method":"m","id":9,"ID":1})", Verdict::kApart, ""},
-        {R"({"jsonrpc":"2.0","method":"m","\u0049d":1})", Verdict::kApart, ""},
-        {R"({"jsonrpc":"2.0","method":"m","Method":"n","id":1})", Verdict::kApart, ""},
-        {R"({"jsonrpc":"2.0","method":"m","id":1e400})", Verdict::kMember, ""},
-        {"7", Verdict::kRefused, "an object"},
-        {R"({"method":"m","id":1})", Verdict::kRefused, "\"2.0\""},
-        {R"({"jsonrpc":"1.0","method":"m","id":1})", Verdict::kRefused, "\"2.0\""},
-        {R"({"jsonrpc":"2.0","id":1})", Verdict::kRefused, "one method"},
-        {R"({"jsonrpc":"2.0","method":7,"id":1})", Verdict::kRefused, "one method"},
-        {R"({"jsonrpc":"2.0","method":"m","method":"n","id":1})", Verdict::kRefused, "one method"},
-        {R"({"jsonrpc":"2.0","method":"m","id":{}})", Verdict::kRefused, "the id"},
-        {R"({"jsonrpc":"2.0","method":"m","id":true})", Verdict::kRefused, "the id"},
-        {R"({"jsonrpc":"2.0","method":"m","id":1,"id":2})", Verdict::kRefused, "one id"},
-        {R"({"jsonrpc":"2.0","method":"m","id":1,"\u0069d":2})", Verdict::kRefused, "one id"},
+        {R"({"jsonrpc":"2.0","method":"m","id":1})", BatchFit::kMember, ""},
+        {R"({"jsonrpc":"2.0","method":"m","params":[1],"id":"a"})", BatchFit::kMember, ""},
+        {R"({"jsonrpc":"2.0","method":"m","id":null})", BatchFit::kMember, ""},
+        {R"({"jsonrpc":"2.0","method":"m","id":1.5})", BatchFit::kMember, ""},
+        {R"({"jsonrpc":"2.0","method":"m"})", BatchFit::kMember, ""},
+        {R"([{"jsonrpc":"2.0","method":"m","id":1}])", BatchFit::kBypass, ""},
+        {"[]", BatchFit::kBypass, ""},
+        {R"({"jsonrpc":"2.0","method":"m","id":9,"ID":1})", BatchFit::kBypass, ""},
+        {R"({"jsonrpc":"2.0","method":"m","\u0049d":1})", BatchFit::kBypass, ""},
+        {R"({"jsonrpc":"2.0","method":"m","Method":"n","id":1})", BatchFit::kBypass, ""},
+        {R"({"jsonrpc":"2.0","method":"m","id":1e400})", BatchFit::kMember, ""},
+        {"7", BatchFit::kRefused, "an object"},
+        {R"({"method":"m","id":1})", BatchFit::kRefused, "\"2.0\""},
+        {R"({"jsonrpc":"1.0","method":"m","id":1})", BatchFit::kRefused, "\"2.0\""},
+        {R"({"jsonrpc":"2.0","id":1})", BatchFit::kRefused, "one method"},
+        {R"({"jsonrpc":"2.0","method":7,"id":1})", BatchFit::kRefused, "one method"},
+        {R"({"jsonrpc":"2.0","method":"m","method":"n","id":1})", BatchFit::kRefused, "one method"},
+        {R"({"jsonrpc":"2.0","method":"m","id":{}})", BatchFit::kRefused, "the id"},
+        {R"({"jsonrpc":"2.0","method":"m","id":true})", BatchFit::kRefused, "the id"},
+        {R"({"jsonrpc":"2.0","method":"m","id":1,"id":2})", BatchFit::kRefused, "one id"},
+        {R"({"jsonrpc":"2.0","method":"m","id":1,"\u0069d":2})", BatchFit::kRefused, "one id"},
     };
     BatchAdmission admission({});
     for (const auto& row : rows) {
         SCOPED_TRACE(row.body);
         const auto decision = admission.decide(kRpc, row.body);
-        EXPECT_EQ(decision.verdict, row.verdict);
+        EXPECT_EQ(decision.fit, row.fit);
         EXPECT_THAT(decision.reason, HasSubstr(row.reason));
     }
 }
@@ -186,9 +186,9 @@ TEST(BatchBody, ACallIsNoLargerThanItsItemsSay) {
     EXPECT_LE(call.body().size(), bytes);
 }
 
-// --- the answer -------------------------------------------------------------------------------------------
+// --- the response -----------------------------------------------------------------------------------------
 
-TEST(BatchSplitter, ElementIAnswersRequestI) {
+TEST(BatchSplitter, ElementIBelongsToRequestI) {
     Call call(kArray, {"1", "2", "3"});
     EXPECT_THAT(call.parts(R"( [ {"a": [1, "]"]} , 2.50, "x,\"]" ] )"),
                 ElementsAre(R"(200 {"a": [1, "]"]})", "200 2.50", R"(200 "x,\"]")"));
@@ -213,7 +213,7 @@ TEST(BatchSplitter, ValuesThatNoParserHoldsArePassedOnAsTheyCame) {
 
 TEST(BatchSplitter, AnArrayThatDoesNotFitFailsTheCall) {
     Call call(kArray, {"1", "2"});
-    EXPECT_THAT(call.parts("[1]"), ElementsAre(HasSubstr("whole: the batch's answer has 1 elements for 2")));
+    EXPECT_THAT(call.parts("[1]"), ElementsAre(HasSubstr("whole: the batch response has 1 elements for 2")));
     EXPECT_THAT(call.parts("[1,2,3]"), ElementsAre(HasSubstr("3 elements for 2")));
     EXPECT_THAT(call.parts("[]"), ElementsAre(HasSubstr("0 elements")));
     EXPECT_THAT(call.parts("{}"), ElementsAre(HasSubstr("not an array")));
@@ -222,19 +222,19 @@ TEST(BatchSplitter, AnArrayThatDoesNotFitFailsTheCall) {
     EXPECT_THAT(call.parts(""), ElementsAre(HasSubstr("empty")));
     EXPECT_THAT(call.parts("<html>"), ElementsAre(HasSubstr("whole: ")));
     EXPECT_THAT(call.parts("[1,\"\xff\"]"), ElementsAre(HasSubstr("UTF-8")));
-    BatchSplitter small({.answer_bytes_max = {8}});
+    BatchSplitter small({.response_bytes_max = {8}});
     EXPECT_TRUE(small.split(kArray, false, call.pointers, "[100,20]").ok());
     EXPECT_THAT(small.split(kArray, false, call.pointers, "[100,200]").error(), HasSubstr("too large"));
 }
 
-TEST(BatchSplitter, LineIAnswersRequestIAndABadLineIsItsOwn) {
+TEST(BatchSplitter, LineIBelongsToRequestIAndABadLineIsItsOwn) {
     Call call(kLines, {"1", "2", "3"});
     EXPECT_THAT(call.parts("{\"a\": 1}\r\n2\n 3 \n"), ElementsAre("200 {\"a\": 1}", "200 2", "200 3"));
     EXPECT_THAT(call.parts("1\n2\n3"), ElementsAre("200 1", "200 2", "200 3"));
     EXPECT_THAT(call.parts("1\noops\n3\n"), ElementsAre("200 1", HasSubstr("error: its line"), "200 3"));
     EXPECT_THAT(call.parts("\n2\n3\n"), ElementsAre(HasSubstr("it is empty"), "200 2", "200 3"));
     EXPECT_THAT(call.parts("1 2\n2\n3\n"), ElementsAre(HasSubstr("error: "), "200 2", "200 3"));
-    EXPECT_THAT(call.parts("1\n2\n"), ElementsAre(HasSubstr("whole: the batch's answer has 2 lines for 3")));
+    EXPECT_THAT(call.parts("1\n2\n"), ElementsAre(HasSubstr("whole: the batch response has 2 lines for 3")));
     EXPECT_THAT(call.parts("1\n2\n3\n\n"), ElementsAre(HasSubstr("4 lines")));
     EXPECT_THAT(call.parts(""), ElementsAre(HasSubstr("0 lines")));
 }
@@ -264,7 +264,7 @@ TEST(BatchSplitter, ABadEnvelopeIsItsMembersOwn) {
         SCOPED_TRACE(bad);
         Call call(kArray, {"1", "2"});
         EXPECT_THAT(call.parts("[" + std::string(bad) + R"(,{"status":200}])", true),
-                    ElementsAre(HasSubstr("error: its part of the batch's answer"), "200 "));
+                    ElementsAre(HasSubstr("error: its part of the batch response"), "200 "));
         Call lines(kLines, {"1"});
         EXPECT_THAT(lines.parts(bad, true), ElementsAre(HasSubstr("error: ")));
     }
@@ -281,10 +281,10 @@ TEST(BatchSplitter, JsonRpcResponsesAreMatchedByIdInAnyOrderAndIdsPutBack) {
                     "204 ", R"(200 {"jsonrpc":"2.0","id":null,"result":{"id":1}})"));
 }
 
-TEST(BatchSplitter, JsonRpcResponsesThatCannotBeMatchedAreNobodys) {
+TEST(BatchSplitter, JsonRpcResponsesThatCannotBeMatchedAreStrays) {
     Call call(kRpc, {R"({"jsonrpc":"2.0","method":"m","id":7})", R"({"jsonrpc":"2.0","method":"m","id":8})",
                      R"({"jsonrpc":"2.0","method":"note"})"});
-    const char* const missing = "error: the batch's answer holds no response with its id";
+    const char* const missing = "error: the batch response has no entry with its id";
     EXPECT_THAT(call.parts(R"([{"id":1,"result":1}])"),
                 ElementsAre(R"(200 {"id":7,"result":1})", missing, "204 "));
     EXPECT_THAT(call.parts(R"([{"id":1,"result":1},{"id":1,"result":2},{"id":2,"result":3}])"),
@@ -304,7 +304,7 @@ TEST(BatchSplitter, JsonRpcResponsesThatCannotBeMatchedAreNobodys) {
     EXPECT_THAT(call.parts(""), ElementsAre(HasSubstr("whole: ")));
 }
 
-TEST(BatchSplitter, NotificationsAloneNeedNoAnswer) {
+TEST(BatchSplitter, NotificationsAloneNeedNoResponse) {
     Call call(kRpc, {R"({"jsonrpc":"2.0","method":"a"})", R"({"jsonrpc":"2.0","method":"b"})"});
     EXPECT_THAT(call.parts(""), ElementsAre("204 ", "204 "));
     EXPECT_THAT(call.parts("[]"), ElementsAre("204 ", "204 "));

@@ -103,7 +103,7 @@ TEST(BatchQueue, AtItsBoundItSaysNo) {
     EXPECT_EQ(queue.arrive(member(3), t0), Arrival::kQueued);
 }
 
-TEST(BatchQueue, WhoLeavesIsRemovedBeforeAndItsAnswerDroppedAfterItIsSent) {
+TEST(BatchQueue, ALeavingMemberIsRemovedIfQueuedAndItsResponseDroppedIfSent) {
     BatchQueue queue({});
     arrive(queue, 1, 2);
     EXPECT_EQ(queue.leave(MemberId{1}), Left::kRemoved);
@@ -111,11 +111,11 @@ TEST(BatchQueue, WhoLeavesIsRemovedBeforeAndItsAnswerDroppedAfterItIsSent) {
     arrive(queue, 3, 3);
     const auto call = queue.next(t0);
     EXPECT_THAT(call->members, ElementsAre(MemberId{2}, MemberId{3}));
-    EXPECT_EQ(queue.leave(MemberId{2}), Left::kDropAnswer);
+    EXPECT_EQ(queue.leave(MemberId{2}), Left::kDropResponse);
     EXPECT_EQ(queue.leave(MemberId{2}), Left::kUnknown);
-    EXPECT_FALSE(queue.wants_answer(call->id, MemberId{2}));
-    EXPECT_TRUE(queue.wants_answer(call->id, MemberId{3}));
-    EXPECT_FALSE(queue.wants_answer(call->id, MemberId{1}));
+    EXPECT_FALSE(queue.wants_response(call->id, MemberId{2}));
+    EXPECT_TRUE(queue.wants_response(call->id, MemberId{3}));
+    EXPECT_FALSE(queue.wants_response(call->id, MemberId{1}));
 }
 
 TEST(BatchQueue, AFailedCallIsSplitIntoWhatMayBeRepeated) {
@@ -199,14 +199,14 @@ TEST(BatchQueue, EachLeavesOnceInOrderWithinTheBounds) {
             ASSERT_LE(calls.size(), limits.in_flight_max);
             const auto deadline = queue.next_deadline();
             ASSERT_TRUE(!deadline || *deadline > now) << "what is due has left";
-            ASSERT_TRUE(waiting.empty() || deadline || !calls.empty()) << "nobody waits for ever";
+            ASSERT_TRUE(waiting.empty() || deadline || !calls.empty()) << "no member waits forever";
         }
     }
 }
 
 // Clients in a closed loop against an application that works on one call after the other.
 struct Rate {
-    double answers_per_second = 0;
+    double responses_per_second = 0;
     double p50_ms = 0;
 };
 Rate closed_loop(std::size_t clients, BatchLimits limits, Duration fixed, Duration each) {
@@ -243,7 +243,8 @@ Rate closed_loop(std::size_t clients, BatchLimits limits, Duration fixed, Durati
     }
     const auto middle = latencies.begin() + static_cast<std::ptrdiff_t>(latencies.size() / 2);
     std::nth_element(latencies.begin(), middle, latencies.end());
-    return {.answers_per_second = static_cast<double>(latencies.size()) / seconds_of(now), .p50_ms = *middle};
+    return {.responses_per_second = static_cast<double>(latencies.size()) / seconds_of(now),
+            .p50_ms = *middle};
 }
 
 TEST(BatchSimulation, ACallThatCostsAMillisecondIsSharedByMany) {
@@ -252,12 +253,12 @@ TEST(BatchSimulation, ACallThatCostsAMillisecondIsSharedByMany) {
         const Rate one = closed_loop(clients, unbatched, 1ms, 2us);
         const Rate many = closed_loop(clients, {}, 1ms, 2us);
         std::printf("%3zu clients: unbatched %7.0f/s p50 %6.2f ms   batched %7.0f/s p50 %6.2f ms\n", clients,
-                    one.answers_per_second, one.p50_ms, many.answers_per_second, many.p50_ms);
+                    one.responses_per_second, one.p50_ms, many.responses_per_second, many.p50_ms);
         if (clients == 1) {
             EXPECT_LE(many.p50_ms, 1.05 * one.p50_ms);
         }
         if (clients == 256) {
-            EXPECT_GE(many.answers_per_second, 10 * one.answers_per_second);
+            EXPECT_GE(many.responses_per_second, 10 * one.responses_per_second);
         }
     }
 }

@@ -1,4 +1,5 @@
-// ChannelDepth where outrider itself is what requests wait for: one loop with many clients, in front of a quick upstream.
+// ChannelDepth where outrider itself is what requests wait for: one loop with many clients, in front of a
+// quick upstream.
 #include <algorithm>
 #include <cstdio>
 #include <deque>

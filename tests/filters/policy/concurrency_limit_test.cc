@@ -26,8 +26,8 @@ enum class Service {
     kMixed,  // one in 50 takes 20 times as long as is usual
 };
 
-// A server with some slots and one queue, in front of it limits (one a worker), before them arrivals that wait for
-// nobody (Poisson). Exactly repeatable from the seed.
+// Simulates open-loop Poisson arrivals, one limit per worker, and a server with some slots and one queue. The
+// seed reproduces a run exactly.
 struct Load {
     unsigned slots = 16;
     unsigned workers = 1;
@@ -50,8 +50,8 @@ class Simulation {
     struct Report {
         std::size_t offered = 0;
         std::size_t refused = 0;
-        std::vector<Duration> latencies;  // of those that were answered in this time
-        double capacity = 0;              // answers at most
+        std::vector<Duration> latencies;  // of completed requests
+        double capacity = 0;              // maximum responses
         double limit_mean = 0;
 
         Duration percentile(double p) {
@@ -174,7 +174,7 @@ std::vector<Load> loads() {
     return all;
 }
 
-// One request after the other, `width` at a time, each with this latency, for so long. Returns the time at the end.
+// Runs requests of this latency back to back, `width` at a time, for the given time. Returns the end time.
 Instant feed(ConcurrencyLimit& limit, Instant now, Duration length, std::uint32_t width, Duration latency,
              ConcurrencyLimit::Outcome outcome = ConcurrencyLimit::Outcome::kSample) {
     const Instant end = now + length;

@@ -9,7 +9,7 @@ using namespace std::chrono_literals;
 const Instant t0{1000s};
 const std::vector<BalancerEndpoint> kTwo = {{"10.0.0.1:80", 1}, {"10.0.0.2:80", 1}};
 
-TEST(DnsRefresh, AnAnswerIsAskedAgainAfterItsClampedTtl) {
+TEST(DnsRefresh, AResultIsRefreshedAfterItsClampedTtl) {
     const struct {
         Duration ttl;
         Duration delay;
@@ -17,7 +17,7 @@ TEST(DnsRefresh, AnAnswerIsAskedAgainAfterItsClampedTtl) {
     Random random(1);
     for (const auto& row : rows) {
         DnsRefresh refresh;
-        EXPECT_EQ(refresh.on_answer(t0, kTwo, row.ttl, random).next, t0 + row.delay);
+        EXPECT_EQ(refresh.on_resolved(t0, kTwo, row.ttl, random).next, t0 + row.delay);
     }
 }
 
@@ -42,7 +42,7 @@ TEST(DnsRefresh, FailuresKeepTheLastGoodEndpoints) {
     DnsRefresh refresh;
     EXPECT_TRUE(refresh.endpoints().empty());
     EXPECT_FALSE(refresh.on_failure(t0, random).changed);
-    EXPECT_TRUE(refresh.on_answer(t0, kTwo, 5s, random).changed);
+    EXPECT_TRUE(refresh.on_resolved(t0, kTwo, 5s, random).changed);
     for (int i = 0; i < 100; ++i) {
         EXPECT_FALSE(refresh.on_failure(t0, random).changed);
     }
@@ -50,13 +50,13 @@ TEST(DnsRefresh, FailuresKeepTheLastGoodEndpoints) {
     EXPECT_EQ(refresh.failures(), 100u);
 }
 
-TEST(DnsRefresh, AnAnswerEndsTheBackoff) {
+TEST(DnsRefresh, AResultEndsTheBackoff) {
     Random random(1);
     DnsRefresh refresh;
     for (int i = 0; i < 10; ++i) {
         refresh.on_failure(t0, random);
     }
-    refresh.on_answer(t0, kTwo, 5s, random);
+    refresh.on_resolved(t0, kTwo, 5s, random);
     EXPECT_EQ(refresh.failures(), 0u);
     EXPECT_LE(refresh.on_failure(t0, random).next, t0 + 2s);
 }
@@ -64,17 +64,17 @@ TEST(DnsRefresh, AnAnswerEndsTheBackoff) {
 TEST(DnsRefresh, RotationAndRepetitionChangeNothing) {
     Random random(1);
     DnsRefresh refresh;
-    refresh.on_answer(t0, kTwo, 5s, random);
-    EXPECT_FALSE(refresh.on_answer(t0, {kTwo[1], kTwo[0], kTwo[1]}, 5s, random).changed);
-    EXPECT_TRUE(refresh.on_answer(t0, {kTwo[1]}, 5s, random).changed);
-    EXPECT_TRUE(refresh.on_answer(t0, {{kTwo[1].id, 7}}, 5s, random).changed) << "weights count";
+    refresh.on_resolved(t0, kTwo, 5s, random);
+    EXPECT_FALSE(refresh.on_resolved(t0, {kTwo[1], kTwo[0], kTwo[1]}, 5s, random).changed);
+    EXPECT_TRUE(refresh.on_resolved(t0, {kTwo[1]}, 5s, random).changed);
+    EXPECT_TRUE(refresh.on_resolved(t0, {{kTwo[1].id, 7}}, 5s, random).changed) << "weights count";
 }
 
-TEST(DnsRefresh, AnEmptyAnswerIsAFailure) {
+TEST(DnsRefresh, AnEmptyResultIsAFailure) {
     Random random(1);
     DnsRefresh refresh;
-    refresh.on_answer(t0, kTwo, 5s, random);
-    EXPECT_FALSE(refresh.on_answer(t0, {}, 5min, random).changed);
+    refresh.on_resolved(t0, kTwo, 5s, random);
+    EXPECT_FALSE(refresh.on_resolved(t0, {}, 5min, random).changed);
     EXPECT_EQ(refresh.endpoints(), kTwo);
     EXPECT_EQ(refresh.failures(), 1u);
 }

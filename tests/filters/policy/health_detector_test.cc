@@ -14,7 +14,7 @@ const HealthLimits kCount{.interval = 1s};
 const HealthLimits kPhi{.phi = true, .interval = 1s};
 
 // Feeds "+" and "-", one a second, and writes what healthy() is after each: "H" or "u".
-std::string verdicts(HealthDetector& detector, const std::string& results) {
+std::string health_after(HealthDetector& detector, const std::string& results) {
     std::string out;
     Instant now = t0;
     for (const char result : results) {
@@ -60,7 +60,7 @@ TEST(HealthDetector, CountsResultsInARow) {
     };
     for (const auto& row : rows) {
         HealthDetector detector({.unhealthy_after = row.unhealthy_after, .healthy_after = row.healthy_after});
-        EXPECT_EQ(verdicts(detector, row.results), row.healthy) << row.results;
+        EXPECT_EQ(health_after(detector, row.results), row.healthy) << row.results;
     }
 }
 
@@ -68,13 +68,13 @@ TEST(HealthDetector, TheFirstSuccessOfAProcessCountsAlone) {
     HealthDetector detector({.unhealthy_after = 3, .healthy_after = 5});
     detector.on_failure(t0);  // a sidecar that starts before its application
     detector.on_failure(t0 + 1s, true);
-    EXPECT_FALSE(detector.was_well());
+    EXPECT_FALSE(detector.has_passed());
     EXPECT_TRUE(detector.on_success(t0 + 2s).changed);
-    EXPECT_TRUE(detector.healthy() && detector.was_well());
+    EXPECT_TRUE(detector.healthy() && detector.has_passed());
 
-    EXPECT_TRUE(detector.on_refused(t0 + 3s).changed);  // a request found nobody listening: out at once
+    EXPECT_TRUE(detector.on_refused(t0 + 3s).changed);  // refused: unhealthy at once
     EXPECT_FALSE(detector.on_refused(t0 + 3s).changed);
-    EXPECT_FALSE(detector.healthy() || detector.was_well());
+    EXPECT_FALSE(detector.healthy() || detector.has_passed());
     EXPECT_TRUE(detector.on_success(t0 + 4s).changed);
 
     for (int i = 5; i < 8; ++i)  // it hangs, and comes back: the same process, which has to prove itself
@@ -92,7 +92,7 @@ TEST(HealthDetector, AnEndpointThatIsOutIsAskedAfterATenthOfThatTime) {
     EXPECT_EQ(return_wait(0s, 10ms), 10ms);
 }
 
-TEST(HealthDetector, SinceIsTheLastChangeOfTheVerdict) {
+TEST(HealthDetector, SinceIsTheLastChangeOfHealth) {
     HealthDetector detector(kCount);
     detector.on_success(t0);
     detector.on_success(t0 + 1s);
@@ -121,7 +121,7 @@ TEST(HealthDetector, PhiOfTheNormalTailIsRightAndSafeFarOut) {
     EXPECT_TRUE(std::isfinite(phi_of_normal(1e100)));
 }
 
-// With waits of 0.9 intervals, how many probes are lost before the verdict.
+// With waits of 0.9 intervals, how many probes are lost before the endpoint is unhealthy.
 TEST(HealthDetector, PhiThresholdsReadAsLostProbesInARow) {
     const struct {
         double threshold;
@@ -238,7 +238,7 @@ TEST(HealthDetector, AnOutageOrASleepDoesNotBlindPhi) {
     EXPECT_LT(*detector.next_change() - now, 3s) << "a sleep";
 }
 
-TEST(HealthDetector, NewLimitsKeepTheVerdictAndJudgeTheNextResult) {
+TEST(HealthDetector, NewLimitsKeepTheHealthAndApplyToTheNextResult) {
     HealthDetector detector({.unhealthy_after = 10, .interval = 1s});
     detector.on_success(t0);
     for (int i = 1; i <= 5; ++i) {

@@ -49,9 +49,9 @@ TEST(Hedge, ThePercentileIsOfAHundred) {
     }
 }
 
-// A first attempt that lost to its hedge is recorded with the time until it was given up: the wait that was
+// A first attempt that lost to its hedge is recorded with the time until it was canceled: the wait that was
 // used, or more. The percentile, and with it the share that is hedged, then stays where it is.
-TEST(Hedge, RecordingLosersUntilTheyAreGivenUpKeepsTheWaitSteady) {
+TEST(Hedge, RecordingLosersUntilTheyAreCanceledKeepsTheWaitSteady) {
     LatencyWindow latency;
     const HedgeLimits limits{.after = 0s, .percentile = 95, .fallback = 1s};
     int hedged = 0;

@@ -123,7 +123,7 @@ TEST(LatencyWindow, AQuantileIsKeptForATenthOfASecond) {
     const std::optional<Duration> first = window.quantile(t0 + 1s, 0.95);
     record(window, t0 + 1s, 1s, 1000);
     EXPECT_EQ(window.quantile(t0 + 1099ms, 0.95), first);
-    EXPECT_GE(window.quantile(t0 + 1099ms, 0.96).value(), 1s) << "another quantile is another question";
+    EXPECT_GE(window.quantile(t0 + 1099ms, 0.96).value(), 1s) << "another quantile bypasses the cache";
     EXPECT_GE(window.quantile(t0 + 1100ms, 0.95).value(), 1s);
 }
 

@@ -75,7 +75,7 @@ TEST(Outlier, AnEndpointThatReturnsIsOnProbationUntilASuccess) {
     const auto e = add(policy, 2);
     EXPECT_EQ(policy.threshold(e[0]), 5u);
     policy.on_failure_streak(e[0], t0);
-    policy.on_success(e[0]);  // sent before the ejection, answered after it
+    policy.on_success(e[0]);  // a response after the ejection
     EXPECT_TRUE(policy.ejected(e[0]));
     policy.return_due(t0 + 30s);
     EXPECT_EQ(policy.threshold(e[0]), 1u);
@@ -145,7 +145,7 @@ TEST(Outlier, AShrinkingClusterCallsBackWhatTheCapNoLongerAllows) {
     policy.on_failure_streak(e[0], t0 + 1s);
     policy.on_failure_streak(e[1], t0);
     policy.remove(e[2]);
-    EXPECT_EQ(policy.max_out(), 1u);
+    EXPECT_EQ(policy.max_ejected(), 1u);
     EXPECT_EQ(policy.ejected_until(e[1]), Instant::min());
     EXPECT_EQ(policy.ejected_until(e[0]), t0 + 31s);
     EXPECT_EQ(policy.return_due(t0 + 2s), std::vector{e[1]});
@@ -172,7 +172,7 @@ TEST(Outlier, NewLimitsHoldAtOnceButEndsStay) {
     EXPECT_EQ(policy.return_due(t0 + 4s).size(), 2u);
 }
 
-TEST(Outlier, AHandleThatIsUsedAgainStartsAnew) {
+TEST(Outlier, AHandleThatIsReusedStartsFresh) {
     OutlierPolicy policy({.ejection = 30s});
     auto e = add(policy, 3);
     policy.on_failure_streak(e[0], t0);
@@ -206,7 +206,7 @@ TEST(Outlier, TheCapHoldsThroughAnyHistory) {
                 policy.on_failure_streak(handles[random.below(handles.size())], now);
             if (policy.next_return() && *policy.next_return() <= now) policy.return_due(now);
             ASSERT_EQ(policy.size(), handles.size());
-            ASSERT_LE(policy.ejected_count(), policy.max_out()) << "seed " << seed;
+            ASSERT_LE(policy.ejected_count(), policy.max_ejected()) << "seed " << seed;
         }
     }
 }

@@ -12,8 +12,8 @@ using namespace std::chrono_literals;
 
 constexpr Instant t0 = Instant(1s);
 
-// Two workers let their waiting requests go to one server, which answers `threads` requests at a time, each after `service`, and
-// has room for `backlog` more. Time passes in steps of 1 ms, the loop's turns.
+// Two workers release their queued requests to one server. It serves `threads` requests at a time, each in
+// `service`, and queues `backlog` more. Time passes in loop turns of 1 ms.
 struct Outage {
     std::size_t threads;
     std::size_t backlog;
@@ -44,12 +44,12 @@ struct Outage {
                 if (request.done > now) return false;
                 Worker& worker = workers[request.worker];
                 --worker.in_flight;
-                worker.recovery.on_answer(now - request.sent, now);
+                worker.recovery.on_response(now - request.sent, now);
                 return true;
             });
             for (std::size_t w = 0; w < workers.size(); ++w) {
                 Worker& worker = workers[w];
-                for (std::size_t n = 0; n < Recovery::kAtOnce && worker.waiting != 0 &&
+                for (std::size_t n = 0; n < Recovery::kPerTurnMax && worker.waiting != 0 &&
                                         worker.in_flight < worker.recovery.limit(now);
                      ++n) {
                     --worker.waiting;
@@ -85,7 +85,7 @@ TEST(Recovery, DoublesWhereNothingQueues) {
     EXPECT_LE(outage.took, 1500ms);
 }
 
-TEST(Recovery, OneSlowAnswerDoesNotHoldBackTheOthers) {
+TEST(Recovery, OneSlowResponseDoesNotHoldBackTheOthers) {
     Recovery recovery;
     recovery.begin(t0);
     EXPECT_EQ(recovery.limit(t0 + 99ms), 1u);
@@ -102,22 +102,22 @@ TEST(Recovery, EndsInAnyCase) {
     EXPECT_EQ(recovery.limit(t0), 2u);
     recovery.begin(t0);
     EXPECT_EQ(recovery.limit(t0), 1u);
-    recovery.on_answer(1ms, t0 + 1ms);
-    for (Instant now = t0 + 50ms; now < t0 + Recovery::kLongest; now += 50ms) {
-        recovery.on_answer(50ms, now);
+    recovery.on_response(1ms, t0 + 1ms);
+    for (Instant now = t0 + 50ms; now < t0 + Recovery::kDurationMax; now += 50ms) {
+        recovery.on_response(50ms, now);
         EXPECT_EQ(recovery.limit(now), 2u);
     }
-    EXPECT_GT(recovery.limit(t0 + Recovery::kLongest), 1'000'000u);
+    EXPECT_GT(recovery.limit(t0 + Recovery::kDurationMax), 1'000'000u);
 }
 
-TEST(Recovery, GrowsWithQuickAnswersAlone) {
+TEST(Recovery, GrowsWithQuickResponsesAlone) {
     Recovery recovery;
     recovery.begin(t0);
-    recovery.on_answer(10ms, t0 + 10ms);
+    recovery.on_response(10ms, t0 + 10ms);
     EXPECT_EQ(recovery.limit(t0 + 10ms), 2u);
-    recovery.on_answer(21ms, t0 + 31ms);  // it queued behind the other one
+    recovery.on_response(21ms, t0 + 31ms);  // it queued behind the other one
     EXPECT_EQ(recovery.limit(t0 + 31ms), 2u);
-    recovery.on_answer(5ms, t0 + 40ms);
+    recovery.on_response(5ms, t0 + 40ms);
     EXPECT_EQ(recovery.limit(t0 + 40ms), 3u);
     recovery.end();
     EXPECT_FALSE(recovery.active());

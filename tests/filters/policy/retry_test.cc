@@ -23,7 +23,7 @@ struct RetryCase : testing::Test {
                        .statuses = {429, 503},
                        .backoff_base = 25ms,
                        .backoff_max = 250ms};
-    RetrySituation situation{.attempts_made = 1, .safe_to_repeat = true, .body_kept = true, .time_left = {}};
+    RetrySituation situation{.attempts_made = 1, .retryable = true, .body_replayable = true, .time_left = {}};
     AttemptResult result{.end = End::kReset, .status = 0, .request_sent = true, .retry_after = {}};
     RetryBudget budget{1, 1000};
     Random random{1};
@@ -77,7 +77,7 @@ TEST_F(RetryCase, AnUnsafeRequestIsRepeatedOnlyWhenNothingOfItLeft) {
         {End::kTimeout, false, false, true},
     };
     for (const auto& row : rows) {
-        situation.safe_to_repeat = row.safe;
+        situation.retryable = row.safe;
         result = {.end = row.end, .status = 0, .request_sent = row.left, .retry_after = {}};
         const RetryDecision decision = decide();
         EXPECT_EQ(decision.again, row.again) << int(row.end) << row.left << row.safe;
@@ -106,11 +106,11 @@ TEST_F(RetryCase, AttemptsCountTheFirstOne) {
 }
 
 TEST_F(RetryCase, ABodyThatIsGoneIsNotRepeatedEvenWhenNothingLeft) {
-    situation.body_kept = false;
+    situation.body_replayable = false;
     for (const bool left : {true, false}) {
         result.request_sent = left;
         EXPECT_FALSE(decide().again);
-        EXPECT_EQ(decide().why, Why::kBodyGone);
+        EXPECT_EQ(decide().why, Why::kBodyNotReplayable);
     }
 }
 
@@ -213,18 +213,18 @@ TEST_F(RetryCase, AWaitThatMeetsTheDeadlineIsRefused) {
 TEST_F(RetryCase, TheFirstRuleThatSaysNoIsTheReasonAndOnlyAYesIsCharged) {
     limits.attempts = 1;
     limits.reset = false;
-    situation = {.attempts_made = 1, .safe_to_repeat = false, .body_kept = false, .time_left = 0s};
+    situation = {.attempts_made = 1, .retryable = false, .body_replayable = false, .time_left = 0s};
     result.retry_after = 1h;
     budget.configure(0, 0);
 
     EXPECT_EQ(decide().why, Why::kNotListed);
     limits.reset = true;
     EXPECT_EQ(decide().why, Why::kNotSafe);
-    situation.safe_to_repeat = true;
+    situation.retryable = true;
     EXPECT_EQ(decide().why, Why::kAttemptsSpent);
     limits.attempts = 2;
-    EXPECT_EQ(decide().why, Why::kBodyGone);
-    situation.body_kept = true;
+    EXPECT_EQ(decide().why, Why::kBodyNotReplayable);
+    situation.body_replayable = true;
     EXPECT_EQ(decide().why, Why::kRetryAfter);
     result.retry_after.reset();
     EXPECT_EQ(decide().why, Why::kDeadline);

@@ -149,7 +149,7 @@ TEST(IdempotencyKey, OfNoneOneAndSeveralLines) {
     EXPECT_TRUE(std::holds_alternative<NoKey>(read({}, false)));
     EXPECT_TRUE(std::holds_alternative<MissingKey>(read({}, true)));
     for (const bool require_key : {false, true}) {
-        EXPECT_EQ(std::get<SoundKey>(read(one, require_key)).key, "abc");
+        EXPECT_EQ(std::get<ValidKey>(read(one, require_key)).key, "abc");
         EXPECT_EQ(std::get<MalformedKey>(read(broken, require_key)).reason.substr(0, 35),
                   "the idempotency key is not a comple");
         EXPECT_EQ(std::get<MalformedKey>(read(two, require_key)).reason,

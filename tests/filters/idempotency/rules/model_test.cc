@@ -1,8 +1,8 @@
-// The promise as a whole: a table, a log and a waiting list in a small world that crashes, loses writes, forgets owners
-// and lets time pass, with every choice drawn from a seed. Held at each step:
+// Simulates a table, a log and a waiting list under crashes, lost writes, lost owners and passing time, with
+// every choice drawn from a seed. These invariants hold at each step:
 //   * a request is executed at most once in its key's window, unless the policy or an operator says otherwise
-//   * each replay is the recorded answer of its generation, and never of one before an answer that a client has seen
-//   * every request is answered, unless its process or its client is gone
+//   * each replay is the recorded response of its generation, never older than one that a client has seen
+//   * every request gets a response, unless its process or its client is gone
 // It also is the smallest shell there can be, and shows what one has to do.
 #include <deque>
 #include <map>
@@ -66,7 +66,7 @@ class World {
         }
     }
 
-    // Lets everything that is under way come to its end.
+    // Lets everything in flight finish.
     void finish() {
         for (int round = 0; round < 100; ++round) {
             time_ += 1s;
@@ -76,7 +76,7 @@ class World {
                 end_exchange();
             }
         }
-        EXPECT_TRUE(clients_.empty()) << clients_.size() << " requests without an answer";
+        EXPECT_TRUE(clients_.empty()) << clients_.size() << " requests without a response";
         EXPECT_EQ(list_.waiting(), 0u);
     }
 
@@ -86,7 +86,7 @@ class World {
         IdempotencyPolicy policy;
         Instant window_end{};                           // no other execution before
         std::map<std::uint64_t, std::string> recorded;  // by generation
-        std::uint64_t told = 0;  // the highest generation whose answer a client has seen, durably
+        std::uint64_t told = 0;  // the highest generation whose response a client has seen, durably
     };
     struct Client {
         Digest key;
@@ -102,10 +102,10 @@ class World {
     // What follows from one step; it waits until its record is durable.
     struct Pending {
         std::optional<Record> persist;
-        std::optional<std::uint64_t> client;  // who is answered
+        std::optional<std::uint64_t> client;  // gets the response
         std::optional<Forward> forward;
         Digest key;
-        std::uint64_t generation = 0;  // whose answer the client sees; 0: none
+        std::uint64_t generation = 0;  // whose response the client sees; 0: none
     };
     struct Logged {
         std::uint64_t position = 0;
@@ -139,7 +139,7 @@ class World {
 
     void crash() {
         ++seen_.crashes;
-        // Some records reached the disk, but nobody came to act on it.
+        // Some records reached the disk, but their effects were never carried out.
         for (std::uint64_t more = random_.below(4); more > 0 && !pending_.empty(); --more) {
             if (pending_.front().persist) append(*pending_.front().persist);
             pending_.pop_front();
@@ -172,15 +172,15 @@ class World {
                               now()};
         ArrivalEffects effects = table_->arrive(arrival, key.policy);
         Pending pending{std::move(effects.persist), id, std::nullopt, client.key, 0};
-        if (const Forward* forward = std::get_if<Forward>(&effects.verdict)) {
+        if (const Forward* forward = std::get_if<Forward>(&effects.result)) {
             EXPECT_TRUE(pending.persist.has_value());
             EXPECT_TRUE(!forward->reexecution || key.policy.on_unknown == OnUnknown::kReexecute);
             pending.forward = *forward;
             claimed_[forward->owner.generation.value] = Instant{time_};
-        } else if (const Wait* wait = std::get_if<Wait>(&effects.verdict)) {
+        } else if (const Wait* wait = std::get_if<Wait>(&effects.result)) {
             park(id, client.key, *wait);
             return;
-        } else if (const Replay* replay = std::get_if<Replay>(&effects.verdict)) {
+        } else if (const Replay* replay = std::get_if<Replay>(&effects.result)) {
             const std::uint64_t generation = table_->find(client.key)->owner.generation.value;
             EXPECT_EQ(replay->response->body, key.recorded.at(generation));
             EXPECT_EQ(table_->find(client.key)->fingerprint, client.fingerprint);
@@ -188,10 +188,10 @@ class World {
             pending.generation = generation;
             ++seen_.replayed;
         }
-        seen_.conflicts += std::holds_alternative<Conflict>(effects.verdict);
-        seen_.mismatches += std::holds_alternative<Mismatch>(effects.verdict);
-        seen_.unknown += std::holds_alternative<OutcomeUnknown>(effects.verdict);
-        seen_.full += std::holds_alternative<StoreFull>(effects.verdict);
+        seen_.conflicts += std::holds_alternative<Conflict>(effects.result);
+        seen_.mismatches += std::holds_alternative<Mismatch>(effects.result);
+        seen_.unknown += std::holds_alternative<OutcomeUnknown>(effects.result);
+        seen_.full += std::holds_alternative<StoreFull>(effects.result);
         pending_.push_back(std::move(pending));
     }
 
@@ -244,16 +244,16 @@ class World {
     void persist(const Record& record, bool durable) {
         if (!durable) {
             ++seen_.lost_writes;
-            if (random_.below(2) == 0) append(record);  // it is there, but nobody was told
+            if (random_.below(2) == 0) append(record);  // written, but reported as failed
             return;
         }
         const std::uint64_t position = append(record);
         const KeyState* const state = table_->find(key_of(record));
-        const KeptKey* kept = nullptr;
-        if (const auto* in_flight = std::get_if<InFlightRecord>(&record)) kept = &in_flight->kept;
-        if (const auto* done = std::get_if<DoneRecord>(&record)) kept = &done->kept;
-        if (const auto* unknown = std::get_if<UnknownRecord>(&record)) kept = &unknown->kept;
-        if (state != nullptr && kept != nullptr) table_->located(kept->key, kept->generation, position);
+        const StoredKey* stored = nullptr;
+        if (const auto* in_flight = std::get_if<InFlightRecord>(&record)) stored = &in_flight->stored;
+        if (const auto* done = std::get_if<DoneRecord>(&record)) stored = &done->stored;
+        if (const auto* unknown = std::get_if<UnknownRecord>(&record)) stored = &unknown->stored;
+        if (state != nullptr && stored != nullptr) table_->located(stored->key, stored->generation, position);
     }
 
     void carry_out(const Pending& pending, bool durable) {
@@ -288,7 +288,7 @@ class World {
     void forward(const Pending& pending) {
         Exchange exchange{pending.key, pending.forward->owner, random_.below(8) > 0, ""};
         if (exchange.left) execute(exchange, *pending.forward);
-        // Its client is answered when the exchange ends, whether or not it still is there.
+        // The response is sent when the exchange ends, even if its client has gone.
         exchange_clients_[exchange.owner.generation.value] = *pending.client;
         exchanges_.push_back(std::move(exchange));
     }
@@ -317,9 +317,9 @@ class World {
         if (!exchange.left) {
             effects = table_->released(exchange.key, exchange.owner, now());
         } else if (random_.below(6) == 0) {
-            effects = table_->cut(exchange.key, exchange.owner, now());
+            effects = table_->aborted(exchange.key, exchange.owner, now());
         } else {
-            effects = answer(exchange, key);
+            effects = complete(exchange, key);
         }
         seen_.late += effects.settled == Settled::kTooLate;
         const bool recorded = effects.settled == Settled::kRecorded;
@@ -329,7 +329,7 @@ class World {
         if (effects.wake) ask_again(list_.wake(exchange.key));
     }
 
-    OwnerEffects answer(const Exchange& exchange, Key& key) {
+    OwnerEffects complete(const Exchange& exchange, Key& key) {
         const std::uint16_t status = random_.below(5) == 0 ? 500 : 200;
         std::shared_ptr<const StoredResponse> response;
         if (random_.below(10) > 0) {
@@ -337,7 +337,7 @@ class World {
         }
         // Half of the keys have a route whose not_executed lists 500.
         if (status != 500 || (key.number & 4) == 0)
-            return table_->answered(exchange.key, exchange.owner, {status, response}, now());
+            return table_->completed(exchange.key, exchange.owner, {status, response}, now());
         OwnerEffects effects = table_->released(exchange.key, exchange.owner, now());
         if (effects.settled == Settled::kReleased) key.window_end = {};  // by the policy, it took no effect
         return effects;
@@ -372,7 +372,7 @@ class World {
     WaitingList list_;
     std::map<WaiterId, std::uint64_t> waiting_;
     std::map<Digest, Key> keys_;
-    std::map<std::uint64_t, Client> clients_;  // who waits for an answer
+    std::map<std::uint64_t, Client> clients_;  // awaiting a response
     std::deque<Pending> pending_;
     std::vector<Exchange> exchanges_;
     std::map<std::uint64_t, std::uint64_t> exchange_clients_;  // by generation
@@ -383,7 +383,7 @@ class World {
     std::uint64_t last_token_ = 0;
 };
 
-TEST(IdempotencyModel, AKeyTakesEffectAtMostOnceAndEachReplayIsTheRecordedAnswer) {
+TEST(IdempotencyModel, AKeyTakesEffectAtMostOnceAndEachReplayIsTheRecordedResponse) {
     Seen seen;
     for (std::uint64_t seed = 1; seed <= 200 && !testing::Test::HasFailure(); ++seed) {
         SCOPED_TRACE("seed " + std::to_string(seed));

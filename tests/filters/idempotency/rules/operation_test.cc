@@ -30,12 +30,12 @@ class Operations : public testing::Test {
     bool gets(const RequestDigests& request) {
         last_ = table_->arrive({request, {++tokens_}, now_, now_}, policy_);
         write(last_.persist);
-        if (const auto* forward = std::get_if<Forward>(&last_.verdict)) owner_ = forward->owner;
-        return std::holds_alternative<V>(last_.verdict);
+        if (const auto* forward = std::get_if<Forward>(&last_.result)) owner_ = forward->owner;
+        return std::holds_alternative<V>(last_.result);
     }
     void respond(const std::string& sender, std::uint16_t status) {
-        const Answer answer{status, std::make_shared<const StoredResponse>(), is_rejection(status)};
-        write(table_->answered(digest_of(sender), owner_, answer, now_).persist);
+        const Completion completion{status, std::make_shared<const StoredResponse>(), is_rejection(status)};
+        write(table_->completed(digest_of(sender), owner_, completion, now_).persist);
     }
     void write(const std::optional<Record>& record) {
         if (record) append_record(log_.emplace_back(), *record);
@@ -124,12 +124,12 @@ TEST_F(Operations, AReleaseThatIsMissingInTheLogDoesNotHideTheNextHolder) {
 TEST_F(Operations, AKeyOfAnEarlierVersionIsFoundUnderItsFormerName) {
     const WallTime expires{kAnchor.wall.unix_micros + 1'000'000};
     write(UnknownRecord{{digest_of("alice:80"), digest_of("pay"), {1}, kAnchor.wall, expires},
-                        UnknownWhy::kCut});
+                        UnknownReason::kAborted});
     restart();
     RequestDigests request = from("alice");
     request.former_key = digest_of("alice:80");
     ASSERT_TRUE(gets<OutcomeUnknown>(request));
-    EXPECT_TRUE(std::get<OutcomeUnknown>(last_.verdict).former_key);
+    EXPECT_TRUE(std::get<OutcomeUnknown>(last_.result).former_key);
     now_ += 1s;
     EXPECT_TRUE(gets<Forward>(request));
 }

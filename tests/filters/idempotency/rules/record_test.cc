@@ -17,30 +17,30 @@ Digest digest_of(std::uint8_t byte) {
     return digest;
 }
 
-const KeptKey kKept{digest_of(1), digest_of(2), {3}, {1'700'000'000'000'000}, {1'700'086'400'000'000}};
+const StoredKey kStored{digest_of(1), digest_of(2), {3}, {1'700'000'000'000'000}, {1'700'086'400'000'000}};
 
 std::shared_ptr<const StoredResponse> response(std::string headers, std::string body) {
     return std::make_shared<const StoredResponse>(StoredResponse{std::move(headers), std::move(body)});
 }
 
 std::vector<Record> one_of_each() {
-    KeptKey holding = kKept;
+    StoredKey holding = kStored;
     holding.operation = digest_of(7);
-    KeptKey rejected = holding;
+    StoredKey rejected = holding;
     rejected.rejected = true;
-    return {InFlightRecord{kKept, {0x1122334455667788}},
-            DoneRecord{kKept, 201, response("a: b\r\n", "body")},
-            DoneRecord{kKept, 204, response("", "")},
-            DoneRecord{kKept, 200, response("h", std::string(300'000, 'x'))},
-            DoneRecord{kKept, 502, nullptr},
-            UnknownRecord{kKept, UnknownWhy::kCut},
-            UnknownRecord{kKept, UnknownWhy::kRestart},
+    return {InFlightRecord{kStored, {0x1122334455667788}},
+            DoneRecord{kStored, 201, response("a: b\r\n", "body")},
+            DoneRecord{kStored, 204, response("", "")},
+            DoneRecord{kStored, 200, response("h", std::string(300'000, 'x'))},
+            DoneRecord{kStored, 502, nullptr},
+            UnknownRecord{kStored, UnknownReason::kAborted},
+            UnknownRecord{kStored, UnknownReason::kRestart},
             ReleasedRecord{digest_of(4), {5}},
             ForgottenRecord{digest_of(6)},
             InFlightRecord{holding, {1}},
             DoneRecord{rejected, 400, response("h", "b")},
             DoneRecord{holding, 201, nullptr},
-            UnknownRecord{holding, UnknownWhy::kCut}};
+            UnknownRecord{holding, UnknownReason::kAborted}};
 }
 
 std::string encoded(const Record& record) {
@@ -63,28 +63,28 @@ TEST(IdempotencyRecord, IsReadAsItWasWritten) {
     const auto& value = std::get<DoneRecord>(done.value());
     EXPECT_EQ(value.status, 201);
     EXPECT_EQ(*value.response, (StoredResponse{"a: b\r\n", "body"}));
-    EXPECT_EQ(value.kept.fingerprint, digest_of(2));
-    EXPECT_EQ(value.kept.generation, Generation{3});
-    EXPECT_EQ(value.kept.claimed.unix_micros, kKept.claimed.unix_micros);
-    EXPECT_EQ(value.kept.expires.unix_micros, kKept.expires.unix_micros);
+    EXPECT_EQ(value.stored.fingerprint, digest_of(2));
+    EXPECT_EQ(value.stored.generation, Generation{3});
+    EXPECT_EQ(value.stored.claimed.unix_micros, kStored.claimed.unix_micros);
+    EXPECT_EQ(value.stored.expires.unix_micros, kStored.expires.unix_micros);
     const Result<Record> none = decode_record(encoded(one_of_each()[4]));
     EXPECT_EQ(std::get<DoneRecord>(none.value()).response, nullptr);
 }
 
 TEST(IdempotencyRecord, HasTheLayoutOfTheHeader) {
-    const KeptKey kept{digest_of(0xa1), digest_of(0xb2), {0x0807060504030201}, {0x10}, {0x20}};
+    const StoredKey stored{digest_of(0xa1), digest_of(0xb2), {0x0807060504030201}, {0x10}, {0x20}};
     const std::string head = std::string(32, '\xa1') + std::string(32, '\xb2') +
                              std::string("\x01\x02\x03\x04\x05\x06\x07\x08", 8) +
                              std::string("\x10\0\0\0\0\0\0\0", 8) + std::string("\x20\0\0\0\0\0\0\0", 8);
-    EXPECT_EQ(encoded(InFlightRecord{kept, {0xff}}), "\x01" + head + std::string("\xff\0\0\0\0\0\0\0", 8));
-    EXPECT_EQ(encoded(DoneRecord{kept, 0x0101, response("hh", "b")}),
+    EXPECT_EQ(encoded(InFlightRecord{stored, {0xff}}), "\x01" + head + std::string("\xff\0\0\0\0\0\0\0", 8));
+    EXPECT_EQ(encoded(DoneRecord{stored, 0x0101, response("hh", "b")}),
               "\x02" + head + std::string("\x01\x01\x02\0\0\0hh\x01\0\0\0b", 13));
-    EXPECT_EQ(encoded(DoneRecord{kept, 0x0101, nullptr}), "\x03" + head + "\x01\x01");
-    EXPECT_EQ(encoded(UnknownRecord{kept, UnknownWhy::kLeasePassed}), "\x04" + head + "\x01");
-    EXPECT_EQ(encoded(ReleasedRecord{kept.key, {2}}),
+    EXPECT_EQ(encoded(DoneRecord{stored, 0x0101, nullptr}), "\x03" + head + "\x01\x01");
+    EXPECT_EQ(encoded(UnknownRecord{stored, UnknownReason::kLeasePassed}), "\x04" + head + "\x01");
+    EXPECT_EQ(encoded(ReleasedRecord{stored.key, {2}}),
               "\x05" + std::string(32, '\xa1') + std::string("\x02\0\0\0\0\0\0\0", 8));
-    EXPECT_EQ(encoded(ForgottenRecord{kept.key}), "\x06" + std::string(32, '\xa1'));
-    KeptKey rejected = kept;
+    EXPECT_EQ(encoded(ForgottenRecord{stored.key}), "\x06" + std::string(32, '\xa1'));
+    StoredKey rejected = stored;
     rejected.operation = digest_of(0xc3);
     rejected.rejected = true;
     EXPECT_EQ(encoded(DoneRecord{rejected, 0x0101, nullptr}),
@@ -105,7 +105,7 @@ TEST(IdempotencyRecord, EveryCutAndEveryAdditionIsRefused) {
     EXPECT_EQ(decode_record(encoded(one_of_each()[7]).substr(0, 40)).error(),
               "an idempotency record of type 5 and 40 bytes is cut short");
     EXPECT_EQ(decode_record(encoded(one_of_each()[8]) + "x").error(),
-              "an idempotency record of type 6 and 34 bytes goes on after its end");
+              "an idempotency record of type 6 and 34 bytes has trailing bytes");
 }
 
 TEST(IdempotencyRecord, WhatCannotBeIsRefused) {
@@ -113,12 +113,12 @@ TEST(IdempotencyRecord, WhatCannotBeIsRefused) {
         const Result<Record> read = decode_record(encoded(record));
         return read.ok() ? std::string() : read.error().substr(read.error().find("bytes"));
     };
-    const std::string times = "bytes has times that cannot be";
+    const std::string times = "bytes has invalid times";
     const auto with_times = [](std::int64_t claimed, std::int64_t expires) {
-        KeptKey kept = kKept;
-        kept.claimed.unix_micros = claimed;
-        kept.expires.unix_micros = expires;
-        return InFlightRecord{kept, {}};
+        StoredKey stored = kStored;
+        stored.claimed.unix_micros = claimed;
+        stored.expires.unix_micros = expires;
+        return InFlightRecord{stored, {}};
     };
     EXPECT_EQ(error(with_times(2, 1)), times);
     EXPECT_EQ(error(with_times(-1, 1)), times);
@@ -126,9 +126,9 @@ TEST(IdempotencyRecord, WhatCannotBeIsRefused) {
     EXPECT_EQ(error(with_times(INT64_MIN, INT64_MAX)), times);
     EXPECT_EQ(error(with_times(0, std::int64_t{1} << 53)), times);
     EXPECT_EQ(error(with_times(7, 7)), "");
-    EXPECT_EQ(error(DoneRecord{kKept, 99, nullptr}), "bytes has a status that cannot be");
-    EXPECT_EQ(error(DoneRecord{kKept, 1000, nullptr}), "bytes has a status that cannot be");
-    EXPECT_EQ(error(UnknownRecord{kKept, static_cast<UnknownWhy>(3)}), "bytes has an unknown reason");
+    EXPECT_EQ(error(DoneRecord{kStored, 99, nullptr}), "bytes has an invalid status");
+    EXPECT_EQ(error(DoneRecord{kStored, 1000, nullptr}), "bytes has an invalid status");
+    EXPECT_EQ(error(UnknownRecord{kStored, static_cast<UnknownReason>(3)}), "bytes has an unknown reason");
     std::string other = encoded(one_of_each()[8]);
     for (const int type : {0, 7, 16, 21, 255}) {
         other[0] = static_cast<char>(type);
@@ -203,17 +203,17 @@ TEST(IdempotencyRestart, InFlightBecomesUnknownAndTheRestStaysWhatItIs) {
 
     KeyState read = after_restart(state, anchor, later);
     EXPECT_EQ(read.phase, KeyPhase::kUnknown);
-    EXPECT_EQ(read.why, UnknownWhy::kRestart);
+    EXPECT_EQ(read.why, UnknownReason::kRestart);
     EXPECT_EQ(read.fingerprint, state.fingerprint);
     EXPECT_EQ(read.owner, (Owner{{}, {12}}));
     EXPECT_EQ(read.expires, expires);
     EXPECT_EQ(read.claimed, expires - 24h);
 
     state.phase = KeyPhase::kUnknown;
-    state.why = UnknownWhy::kCut;
+    state.why = UnknownReason::kAborted;
     read = after_restart(state, anchor, later);
     EXPECT_EQ(read.phase, KeyPhase::kUnknown);
-    EXPECT_EQ(read.why, UnknownWhy::kCut);
+    EXPECT_EQ(read.why, UnknownReason::kAborted);
 
     state.phase = KeyPhase::kDone;
     state.status = 418;

@@ -38,31 +38,31 @@ struct IdempotencyTableCase : testing::Test {
     }
     Owner claim(IdempotencyTable& table, std::uint64_t key, Instant now) {
         const ArrivalEffects effects = arrive(table, key, now);
-        const Forward* const forward = std::get_if<Forward>(&effects.verdict);
+        const Forward* const forward = std::get_if<Forward>(&effects.result);
         EXPECT_NE(forward, nullptr) << key;
         return forward != nullptr ? forward->owner : Owner{};
     }
     Settled finish(IdempotencyTable& table, std::uint64_t key, const Owner& owner, std::size_t size,
                    Instant now) {
-        return table.answered(digest_of(key), owner, {200, body_of(size)}, now).settled;
+        return table.completed(digest_of(key), owner, {200, body_of(size)}, now).settled;
     }
 };
 
 TEST_F(IdempotencyTableCase, AClaimIsToBePersistedAndNothingElseOfAnArrival) {
     IdempotencyTable table({}, kAnchor, 1);
     const ArrivalEffects first = arrive(table, 1, t0 + 5s);
-    ASSERT_TRUE(std::holds_alternative<Forward>(first.verdict));
+    ASSERT_TRUE(std::holds_alternative<Forward>(first.result));
     ASSERT_TRUE(first.persist.has_value());
     const auto& record = std::get<InFlightRecord>(*first.persist);
-    EXPECT_EQ(record.kept.key, digest_of(1));
-    EXPECT_EQ(record.kept.fingerprint, digest_of(0));
-    EXPECT_EQ(record.kept.generation, Generation{1});
+    EXPECT_EQ(record.stored.key, digest_of(1));
+    EXPECT_EQ(record.stored.fingerprint, digest_of(0));
+    EXPECT_EQ(record.stored.generation, Generation{1});
     EXPECT_EQ(record.token, OwnerToken{1});
-    EXPECT_EQ(record.kept.claimed.unix_micros, kAnchor.wall.unix_micros + 5'000'000);
-    EXPECT_EQ(record.kept.expires.unix_micros, kAnchor.wall.unix_micros + 3'605'000'000);
+    EXPECT_EQ(record.stored.claimed.unix_micros, kAnchor.wall.unix_micros + 5'000'000);
+    EXPECT_EQ(record.stored.expires.unix_micros, kAnchor.wall.unix_micros + 3'605'000'000);
 
     const ArrivalEffects second = arrive(table, 1, t0 + 6s);
-    EXPECT_TRUE(std::holds_alternative<Wait>(second.verdict));
+    EXPECT_TRUE(std::holds_alternative<Wait>(second.result));
     EXPECT_FALSE(second.persist.has_value());
 }
 
@@ -70,21 +70,21 @@ TEST_F(IdempotencyTableCase, EachOutcomeNamesItsRecord) {
     IdempotencyTable table({}, kAnchor, 1);
     const Owner done = claim(table, 1, t0);
     const Owner released = claim(table, 2, t0);
-    const Owner cut = claim(table, 3, t0);
+    const Owner aborted = claim(table, 3, t0);
 
-    const OwnerEffects recorded = table.answered(digest_of(1), done, {201, body_of(3)}, t0 + 1s);
+    const OwnerEffects recorded = table.completed(digest_of(1), done, {201, body_of(3)}, t0 + 1s);
     EXPECT_EQ(std::get<DoneRecord>(*recorded.persist).response->body, "xxx");
     EXPECT_TRUE(recorded.wake);
     const OwnerEffects void_claim = table.released(digest_of(2), released, t0 + 1s);
     EXPECT_EQ(std::get<ReleasedRecord>(*void_claim.persist).generation, released.generation);
-    const OwnerEffects unknown = table.cut(digest_of(3), cut, t0 + 1s);
-    EXPECT_EQ(std::get<UnknownRecord>(*unknown.persist).why, UnknownWhy::kCut);
+    const OwnerEffects unknown = table.aborted(digest_of(3), aborted, t0 + 1s);
+    EXPECT_EQ(std::get<UnknownRecord>(*unknown.persist).why, UnknownReason::kAborted);
     const ForgetEffects forgotten = table.forget(digest_of(3), t0 + 2s);
     EXPECT_EQ(std::get<ForgottenRecord>(*forgotten.persist).key, digest_of(3));
 
     for (const OwnerEffects& late :
-         {table.answered(digest_of(3), cut, {200, body_of(1)}, t0),
-          table.released(digest_of(2), released, t0), table.cut(digest_of(1), done, t0)}) {
+         {table.completed(digest_of(3), aborted, {200, body_of(1)}, t0),
+          table.released(digest_of(2), released, t0), table.aborted(digest_of(1), done, t0)}) {
         EXPECT_EQ(late.settled, Settled::kTooLate);
         EXPECT_FALSE(late.persist.has_value());
         EXPECT_FALSE(late.wake);
@@ -99,7 +99,7 @@ TEST_F(IdempotencyTableCase, GenerationsAreNotUsedAgainAfterAKeyIsGone) {
     table.released(digest_of(1), first, t0);
     const Owner second = claim(table, 1, t0);
     EXPECT_GT(second.generation, first.generation);
-    table.cut(digest_of(1), second, t0);
+    table.aborted(digest_of(1), second, t0);
     table.forget(digest_of(1), t0);
     const Owner third = claim(table, 1, t0);
     EXPECT_GT(third.generation, second.generation);
@@ -112,7 +112,7 @@ TEST_F(IdempotencyTableCase, CountsByState) {
     claim(table, 1, t0);
     finish(table, 2, claim(table, 2, t0), 1, t0);
     finish(table, 3, claim(table, 3, t0), 1, t0);
-    table.cut(digest_of(4), claim(table, 4, t0), t0);
+    table.aborted(digest_of(4), claim(table, 4, t0), t0);
     table.released(digest_of(5), claim(table, 5, t0), t0);
     EXPECT_EQ(table.counts().in_flight, 1u);
     EXPECT_EQ(table.counts().done, 2u);
@@ -185,13 +185,13 @@ TEST_F(IdempotencyTableCase, AtItsBoundNewKeysAreRefusedAndKnownOnesAreServed) {
     const Owner first = claim(table, 1, t0);
     claim(table, 2, t0 + 1s);
     const ArrivalEffects refused = arrive(table, 3, t0 + 2s);
-    EXPECT_EQ(std::get<StoreFull>(refused.verdict).room_at, t0 + 30s);
+    EXPECT_EQ(std::get<StoreFull>(refused.result).room_at, t0 + 30s);
     EXPECT_FALSE(refused.persist.has_value());
     EXPECT_EQ(table.find(digest_of(3)), nullptr);
-    EXPECT_TRUE(std::holds_alternative<Wait>(arrive(table, 1, t0 + 2s).verdict));
+    EXPECT_TRUE(std::holds_alternative<Wait>(arrive(table, 1, t0 + 2s).result));
     EXPECT_EQ(finish(table, 1, first, 600, t0 + 3s), Settled::kRecorded);
-    EXPECT_TRUE(std::holds_alternative<Replay>(arrive(table, 1, t0 + 4s).verdict));
-    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 3, t0 + 5s).verdict));
+    EXPECT_TRUE(std::holds_alternative<Replay>(arrive(table, 1, t0 + 4s).result));
+    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 3, t0 + 5s).result));
 }
 
 TEST_F(IdempotencyTableCase, AtItsBoundWhatIsExpiredGoesFirstAndNothingElse) {
@@ -199,8 +199,8 @@ TEST_F(IdempotencyTableCase, AtItsBoundWhatIsExpiredGoesFirstAndNothingElse) {
     finish(table, 1, claim(table, 1, t0), 800, t0);
     finish(table, 2, claim(table, 2, t0 + 1s), 800, t0 + 1s);
     const Owner live = claim(table, 3, t0 + 1h - 10s);
-    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 4, t0 + 1h - 1ns).verdict));
-    EXPECT_TRUE(std::holds_alternative<Forward>(arrive(table, 4, t0 + 1h).verdict));
+    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 4, t0 + 1h - 1ns).result));
+    EXPECT_TRUE(std::holds_alternative<Forward>(arrive(table, 4, t0 + 1h).result));
     EXPECT_EQ(table.find(digest_of(1)), nullptr);
     EXPECT_NE(table.find(digest_of(2)), nullptr);
     EXPECT_NE(table.find(digest_of(3)), nullptr);
@@ -211,34 +211,34 @@ TEST_F(IdempotencyTableCase, MakingRoomForgetsNoPassedLease) {
     IdempotencyTable table(limits_for(1, 1000), kAnchor, 1);
     claim(table, 1, t0);
     // The reserve of 1 goes with its lease, but its key stays: there is no room for 2.
-    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 2, t0 + 30s).verdict));
+    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 2, t0 + 30s).result));
     EXPECT_EQ(table.counts().unknown, 1u);
     EXPECT_LE(*table.next_due(), t0 + 30s);
     EXPECT_THAT(table.advance(t0 + 30s, 100).lapsed, ElementsAre(digest_of(1)));
     EXPECT_EQ(*table.next_due(), t0 + 1h);
 }
 
-TEST_F(IdempotencyTableCase, AnAnswerWithoutRoomIsNotKeptButItsKeyIs) {
+TEST_F(IdempotencyTableCase, AResponseWithoutRoomIsNotKeptButItsKeyIs) {
     IdempotencyTable table(limits_for(2, 1000), kAnchor, 1);
     const Owner first = claim(table, 1, t0);
     const Owner second = claim(table, 2, t0);
-    const OwnerEffects effects = table.answered(digest_of(1), first, {200, body_of(2000)}, t0);
-    EXPECT_EQ(effects.settled, Settled::kRecordedWithoutAnswer);
+    const OwnerEffects effects = table.completed(digest_of(1), first, {200, body_of(2000)}, t0);
+    EXPECT_EQ(effects.settled, Settled::kRecordedWithoutResponse);
     EXPECT_EQ(std::get<DoneRecord>(*effects.persist).response, nullptr);
-    EXPECT_EQ(std::get<Conflict>(arrive(table, 1, t0).verdict).why, ConflictWhy::kDoneNotReplayable);
+    EXPECT_EQ(std::get<Conflict>(arrive(table, 1, t0).result).why, ConflictReason::kDoneNotReplayable);
     // What the first did not need is there for the second.
     EXPECT_EQ(finish(table, 2, second, 1500, t0), Settled::kRecorded);
 }
 
-TEST_F(IdempotencyTableCase, AReexecutionNeedsRoomForItsAnswerToo) {
+TEST_F(IdempotencyTableCase, AReexecutionNeedsRoomForItsResponseToo) {
     policy.on_unknown = OnUnknown::kReexecute;
     IdempotencyTable table(limits_for(2, 1000), kAnchor, 1);
-    table.cut(digest_of(1), claim(table, 1, t0), t0);
+    table.aborted(digest_of(1), claim(table, 1, t0), t0);
     finish(table, 2, claim(table, 2, t0), 1500, t0);
-    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 1, t0 + 1s).verdict));
+    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 1, t0 + 1s).result));
     EXPECT_EQ(table.find(digest_of(1))->phase, KeyPhase::kUnknown);
     table.forget(digest_of(2), t0 + 2s);
-    EXPECT_TRUE(std::get<Forward>(arrive(table, 1, t0 + 3s).verdict).reexecution);
+    EXPECT_TRUE(std::get<Forward>(arrive(table, 1, t0 + 3s).result).reexecution);
 }
 
 TEST_F(IdempotencyTableCase, BytesStayWithinTheBoundWhateverComes) {
@@ -253,10 +253,10 @@ TEST_F(IdempotencyTableCase, BytesStayWithinTheBoundWhateverComes) {
         now += std::chrono::milliseconds(random.below(200));
         const std::uint64_t key = random.below(200);
         const ArrivalEffects effects = arrive(table, key, now);
-        if (const Forward* forward = std::get_if<Forward>(&effects.verdict)) {
+        if (const Forward* forward = std::get_if<Forward>(&effects.result)) {
             owners.emplace_back(key, forward->owner);
         }
-        full += std::holds_alternative<StoreFull>(effects.verdict);
+        full += std::holds_alternative<StoreFull>(effects.result);
         if (!owners.empty() && random.below(3) > 0) {
             const std::size_t pick = random.below(owners.size());
             const auto [owned, owner] = owners[pick];
@@ -289,7 +289,7 @@ TEST_F(IdempotencyTableCase, TheOldestPositionIsOfTheOldestKeyThatIsStillNeeded)
     table.located(digest_of(2), b.generation, 20);
     EXPECT_EQ(oldest(), 10u);
     EXPECT_EQ(table.oldest()->key, digest_of(1));
-    // The claim is needed until the answer is durable too.
+    // The claim is needed until the response is durable too.
     finish(table, 1, a, 1, t0);
     EXPECT_EQ(oldest(), 10u);
     table.located(digest_of(1), a.generation, 30);
@@ -328,7 +328,7 @@ TEST_F(IdempotencyTableCase, OfAReexecutedKeyTheOldRecordIsNeededUntilTheNewClai
     IdempotencyTable table({}, kAnchor, 1);
     const Owner first = claim(table, 1, t0);
     table.located(digest_of(1), first.generation, 10);
-    table.cut(digest_of(1), first, t0);
+    table.aborted(digest_of(1), first, t0);
     const Owner second = claim(table, 1, t0);
     table.located(digest_of(1), first.generation, 20);  // the cut, late
     EXPECT_EQ(table.oldest()->position, 10u);
@@ -346,14 +346,14 @@ TEST_F(IdempotencyTableCase, ARestartRebuildsTheTableFromTheLog) {
     std::map<std::uint64_t, Owner> owners;
     for (std::uint64_t key = 1; key <= 6; ++key) {
         const ArrivalEffects effects = arrive(before, key, t0);
-        owners[key] = std::get<Forward>(effects.verdict).owner;
+        owners[key] = std::get<Forward>(effects.result).owner;
         keep(effects);
     }
-    keep(before.answered(digest_of(1), owners[1], {201, body_of(5)}, t0));
-    keep(before.answered(digest_of(2), owners[2], {202, nullptr}, t0));
+    keep(before.completed(digest_of(1), owners[1], {201, body_of(5)}, t0));
+    keep(before.completed(digest_of(2), owners[2], {202, nullptr}, t0));
     keep(before.released(digest_of(3), owners[3], t0));
-    keep(before.cut(digest_of(4), owners[4], t0));
-    keep(before.cut(digest_of(5), owners[5], t0));
+    keep(before.aborted(digest_of(4), owners[4], t0));
+    keep(before.aborted(digest_of(5), owners[5], t0));
     keep(before.forget(digest_of(5), t0));
     keep(arrive(before, 4, t0 + 1s));  // re-executed; 6 stays in flight
 
@@ -367,14 +367,14 @@ TEST_F(IdempotencyTableCase, ARestartRebuildsTheTableFromTheLog) {
     EXPECT_EQ(after.counts().unknown, 2u);
     EXPECT_EQ(after.counts().in_flight, 0u);
     EXPECT_EQ(after.oldest()->position, 105u);  // the claim of 6
-    EXPECT_EQ(std::get<Replay>(arrive(after, 1, later).verdict).response->body, "xxxxx");
-    EXPECT_EQ(std::get<Conflict>(arrive(after, 2, later).verdict).status, 202);
+    EXPECT_EQ(std::get<Replay>(arrive(after, 1, later).result).response->body, "xxxxx");
+    EXPECT_EQ(std::get<Conflict>(arrive(after, 2, later).result).status, 202);
     policy.on_unknown = OnUnknown::kReject;
-    EXPECT_EQ(std::get<OutcomeUnknown>(arrive(after, 4, later).verdict).why, UnknownWhy::kRestart);
-    EXPECT_EQ(std::get<OutcomeUnknown>(arrive(after, 6, later).verdict).why, UnknownWhy::kRestart);
-    const Forward fresh = std::get<Forward>(arrive(after, 3, later).verdict);
+    EXPECT_EQ(std::get<OutcomeUnknown>(arrive(after, 4, later).result).why, UnknownReason::kRestart);
+    EXPECT_EQ(std::get<OutcomeUnknown>(arrive(after, 6, later).result).why, UnknownReason::kRestart);
+    const Forward fresh = std::get<Forward>(arrive(after, 3, later).result);
     EXPECT_EQ(fresh.owner.generation, Generation{8});
-    EXPECT_TRUE(std::holds_alternative<Forward>(arrive(after, 5, later).verdict));
+    EXPECT_TRUE(std::holds_alternative<Forward>(arrive(after, 5, later).result));
 }
 
 TEST_F(IdempotencyTableCase, RecoveryDropsWhatIsExpiredAndTakesMoreThanTheBound) {
@@ -383,7 +383,7 @@ TEST_F(IdempotencyTableCase, RecoveryDropsWhatIsExpiredAndTakesMoreThanTheBound)
     for (std::uint64_t key = 0; key < 20; ++key) {
         const Instant now = t0 + std::chrono::minutes(key);
         log.push_back(
-            *before.answered(digest_of(key), claim(before, key, now), {200, body_of(1)}, now).persist);
+            *before.completed(digest_of(key), claim(before, key, now), {200, body_of(1)}, now).persist);
     }
     const TableLimits small = limits_for(5, 0);
     const Instant now = t0 + 1h + 9min;  // ten windows are over
@@ -394,16 +394,16 @@ TEST_F(IdempotencyTableCase, RecoveryDropsWhatIsExpiredAndTakesMoreThanTheBound)
     EXPECT_EQ(after.counts().done, 10u);
     EXPECT_EQ(after.oldest()->position, 10u);
     EXPECT_GT(after.bytes(), small.bytes_max.value);
-    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(after, 99, now).verdict));
-    EXPECT_TRUE(std::holds_alternative<Replay>(arrive(after, 15, now).verdict));
-    EXPECT_TRUE(std::holds_alternative<Forward>(arrive(after, 99, now + 9min).verdict));
+    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(after, 99, now).result));
+    EXPECT_TRUE(std::holds_alternative<Replay>(arrive(after, 15, now).result));
+    EXPECT_TRUE(std::holds_alternative<Forward>(arrive(after, 99, now + 9min).result));
 }
 
 TEST_F(IdempotencyTableCase, AnExpiredRecordVoidsWhatTheLogSaidBefore) {
     IdempotencyTable before({}, kAnchor, 1);
     policy.window = 2h;
     const ArrivalEffects long_claim = arrive(before, 1, t0);
-    const Owner owner = std::get<Forward>(long_claim.verdict).owner;
+    const Owner owner = std::get<Forward>(long_claim.result).owner;
     before.released(digest_of(1), owner, t0);
     policy.window = 1min;
     const ArrivalEffects short_claim = arrive(before, 1, t0);

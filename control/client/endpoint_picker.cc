@@ -1,0 +1,47 @@
+#include "control/client/endpoint_picker.h"
+
+#include <optional>
+
+#include "base/check.h"
+
+namespace outrider::client {
+
+EndpointPicker::EndpointPicker(std::size_t count, const BackoffOptions& backoff, std::uint64_t seed)
+    : random_(seed), endpoints_(count, Endpoint{Backoff(backoff), {}}) {
+    require(count >= 1 && count <= kEndpointsMax, "the number of endpoints must be 1 to kEndpointsMax");
+    current_ = random_.below(count);
+}
+
+EndpointPicker::Pick EndpointPicker::pick(Instant now, const EndpointSet& tried) {
+    std::optional<std::size_t> soonest;
+    const auto consider = [&](bool all) {
+        for (std::size_t step = 0; step < endpoints_.size(); ++step) {
+            const std::size_t i = (current_ + step) % endpoints_.size();
+            if (!all && tried[i]) continue;
+            if (!soonest || endpoints_[i].not_before < endpoints_[*soonest].not_before) soonest = i;
+            if (!in_backoff(i, now)) return std::optional(i);
+        }
+        return std::optional<std::size_t>();
+    };
+    std::optional<std::size_t> ready = consider(false);
+    if (!ready && !soonest) ready = consider(true);  // all tried: start over
+    const std::size_t chosen = ready ? *ready : *soonest;
+    // The current endpoint changes only when it is in backoff, not when a single request fails over.
+    if (ready && in_backoff(current_, now)) current_ = chosen;
+    return {chosen, endpoints_[chosen].not_before};
+}
+
+void EndpointPicker::succeeded(std::size_t index) {
+    endpoints_[index].backoff.reset();
+    endpoints_[index].not_before = {};
+}
+
+void EndpointPicker::failed(std::size_t index, Instant now) {
+    Endpoint& endpoint = endpoints_[index];
+    if (endpoint.not_before > now) return;
+    endpoint.not_before = now + endpoint.backoff.next(random_);
+    // Move on now, or a call after the back-off would try this endpoint first.
+    if (index == current_) current_ = (current_ + 1) % endpoints_.size();
+}
+
+}  // namespace outrider::client

@@ -1,0 +1,55 @@
+#include "control/client/pipeline.h"
+
+#include <utility>
+
+namespace outrider::client {
+
+http::PipelinedConnection::Id Pipeline::join(http::ClientHandler& handler) {
+    const Id id = next_++;
+    in_flight_.push_back(id);
+    push(id, handler, false);
+    return id;
+}
+
+void Pipeline::detach_owner() {
+    owner_ = nullptr;
+    cancel();
+}
+
+// The connection closes once no call is in flight, or with the first response after the expiry.
+void Pipeline::on_peer_expiring() {
+    expiring_ = true;
+    if (in_flight_.empty()) cancel();
+}
+
+void Pipeline::on_opened() {
+    if (owner_ != nullptr) owner_->on_pipeline_open(*this);
+}
+
+bool Pipeline::accept_response(std::uint8_t version_minor, bool keep_alive) {
+    keep_alive_ = keep_alive && version_minor != 0;
+    return true;
+}
+
+bool Pipeline::on_response_complete(bool) {
+    if (!in_flight_.empty()) in_flight_.pop_front();
+    return keep_alive_ && !(expiring_ && (in_flight_.empty() || peer_expired()));
+}
+
+void Pipeline::on_pipeline_end(EndReason why) {
+    at_fault_ = !connected() || (keep_alive_ && !in_flight_.empty()) || why == EndReason::kUnexpectedData;
+    // The peer announced that it closes, so it ignores later requests (RFC 9112 section 9.6).
+    for (const Id id : std::exchange(in_flight_, {})) {
+        if (keep_alive_) {
+            fail_request(id);
+        } else {
+            return_request(id);
+        }
+    }
+}
+
+void Pipeline::on_gone() {
+    if (owner_ != nullptr) owner_->on_pipeline_gone(*this, at_fault_);
+}
+
+}  // namespace outrider::client

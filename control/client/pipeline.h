@@ -1,0 +1,68 @@
+// Pipelines any number of calls on one connection to an endpoint. Responses arrive in request order.
+//
+// A Pipeline tracks the calls in flight, and whether the endpoint is to blame for a close.
+// PipelinedConnection reports each call's result to the call's handler (client.h).
+//
+// Invariants
+//   * on_pipeline_open() or on_pipeline_gone() follows open(); on_pipeline_gone() comes once
+//   * the owner is never called after detach_owner()
+#pragma once
+
+#include <deque>
+
+#include "base/http1/pipelined_connection.h"
+
+namespace outrider::client {
+
+class Pipeline;
+
+class PipelineOwner {
+  public:
+    virtual void on_pipeline_open(Pipeline& pipeline) = 0;
+    // The owner must drop its pointer. `at_fault` means that connecting failed or responses were outstanding.
+    virtual void on_pipeline_gone(Pipeline& pipeline, bool at_fault) = 0;
+
+  protected:
+    ~PipelineOwner() = default;
+};
+
+class Pipeline final : public http::PipelinedConnection {
+  public:
+    Pipeline(uv::Loop& loop, PipelineOwner& owner, const http::ParserLimits& limits,
+             http::ParserScratch& scratch)
+        : PipelinedConnection(loop, limits, scratch), owner_(&owner) {}
+
+    // Registers a request, which the caller appends to outgoing() next. Calls no handler.
+    Id join(http::ClientHandler& handler);
+    std::size_t in_flight() const { return in_flight_.size(); }
+    // Closes the connection without notifying the owner, which is being destroyed.
+    void detach_owner();
+
+    // The owner sets and reads these two.
+    std::size_t endpoint = 0;
+    std::size_t lane = 0;
+
+  private:
+    ~Pipeline() override = default;
+
+    void on_peer_expiring() override;
+    void on_opened() override;
+    void on_request_sending(Id) override {}
+    void on_request_sent(Id) override {}
+    void on_request_abandoned(Id) override {}
+    bool accept_response(std::uint8_t version_minor, bool keep_alive) override;
+    bool on_response_complete(bool paused) override;
+    void on_pipeline_stalled() override {}
+    void on_pipeline_end(EndReason why) override;
+    void on_gone() override;
+    void on_closed() override { delete this; }
+
+    PipelineOwner* owner_;
+    std::deque<Id> in_flight_;
+    Id next_ = 1;
+    bool keep_alive_ = true;
+    bool expiring_ = false;
+    bool at_fault_ = false;
+};
+
+}  // namespace outrider::client

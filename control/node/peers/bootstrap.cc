@@ -1,0 +1,29 @@
+#include "control/node/peers/bootstrap.h"
+
+namespace outrider::node {
+
+bool needs_bootstrap(const Identity& identity, const LogReplay::State& state) {
+    const raft::Configuration& founders = *identity.founders;
+    // A cluster restored from a backup starts with that snapshot, in the snapshot's term.
+    const raft::HardState begin{state.snapshot.term, raft::kNoNode};
+    return founders.voter(identity.node) && founders.voters() > 1 && state.entries.empty() &&
+           state.hard_state == begin && *state.snapshot.configuration == founders;
+}
+
+Bootstrap::Bootstrap(const raft::Configuration& founders, raft::NodeId self)
+    : needed_(founders.voters() / 2) {
+    for (const raft::Member& member : founders.members) {
+        if (member.id != self) unasked_.insert(member.id);
+    }
+}
+
+void Bootstrap::accepted_by(raft::NodeId peer) {
+    unasked_.erase(peer);
+    accepted_by_.insert(peer);
+}
+
+void Bootstrap::not_reached(raft::NodeId peer) {
+    unasked_.erase(peer);
+}
+
+}  // namespace outrider::node

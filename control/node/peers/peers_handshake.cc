@@ -1,0 +1,248 @@
+// Implements the handshake between nodes, which decides whether a peer is admitted.
+#include <algorithm>
+#include <utility>
+
+#include <fmt/format.h>
+
+#include "base/bytes.h"
+#include "base/log.h"
+#include "control/node/peers/peer_link.h"
+#include "control/node/peers/peers.h"
+
+namespace outrider::node {
+namespace {
+
+// Escapes text from another process, so that it cannot forge log lines.
+std::string escaped(std::string_view text) {
+    std::string out;
+    append_json_escaped(out, text);
+    return out;
+}
+
+}  // namespace
+
+proto::Hello Peers::hello(raft::NodeId to) const {
+    proto::Hello out;
+    out.set_protocol(kPeerProtocol);
+    out.set_cluster_id(self_.cluster_id);
+    out.set_node_id(self_.id.value);
+    out.set_name(self_.name);
+    out.set_api_address(self_.api_address);
+    out.set_to(to.value);
+    out.set_log_id(self_.log_id);
+    out.set_knows(kOwnFeatures);
+    return out;
+}
+
+void Peers::send_hello(Link& link) {
+    proto::Frame frame;
+    *frame.mutable_hello() = hello(link.peer());
+    link.queue(frame);
+    link.send_queued();
+}
+
+bool Peers::on_first_frame(Link& link, proto::Frame& frame) {
+    if (frame.has_reject()) {
+        on_reject(link, frame.reject());
+        return false;
+    }
+    if (frame.has_hello()) return on_hello(link, frame.hello());
+    if (frame.has_join_ask() && !link.dialled()) {
+        proto::Frame reply;
+        handler_->on_join_ask(frame.join_ask(), *reply.mutable_join_tell());
+        link.queue(reply);
+        link.send_queued();
+        return true;
+    }
+    link.end("the first message was not a handshake");
+    return false;
+}
+
+bool Peers::on_hello(Link& link, const proto::Hello& hello) {
+    std::string why;
+    auto cause = proto::Reject::OTHER;
+    const raft::NodeId from{hello.node_id()};
+    const Peer* known = find(from);
+    const bool listed = known != nullptr && known->listed;
+    if (hello.name().size() > kNameBytesMax || hello.api_address().size() > kNameBytesMax ||
+        escaped(hello.name()) != hello.name()) {
+        why = fmt::format(
+            "the node's name or address is longer than {} bytes or has characters that are not allowed",
+            kNameBytesMax);
+    } else if (hello.protocol() != kPeerProtocol) {
+        why = fmt::format(
+            "this node speaks peer protocol {}, the other speaks {}: upgrade one version at a time",
+            kPeerProtocol, hello.protocol());
+    } else if (hello.cluster_id() != self_.cluster_id) {
+        why = fmt::format(
+            "node {} belongs to another cluster than {} ({:016x}, not {:016x}): make control.peers and "
+            "control.cluster the same on both nodes, and check that control.data is the right directory",
+            hello.name(), self_.name, hello.cluster_id(), self_.cluster_id);
+        if (participating_) cause = proto::Reject::OTHER_CLUSTER;
+    } else if (from == self_.id || from == raft::kNoNode) {
+        why =
+            fmt::format("node {} has the same id as {}: two processes must not run with the data of one node",
+                        hello.name(), self_.name);
+    } else if (link.dialled() ? from != link.peer()
+                              : hello.to() != 0 && raft::NodeId{hello.to()} != self_.id) {
+        why = fmt::format("the address belongs to another node: {} reached {}", hello.name(), self_.name);
+    }
+    if (why.empty() && !listed && unlisted_open() >= kStrangersMax)
+        why = fmt::format("{} nodes that are not members are already connected", kStrangersMax);
+    // A non-member may connect too. It may need to learn of its removal, or this node may not know yet that
+    // it was added.
+    if (!why.empty()) {
+        reject(link, why, cause);
+        return false;
+    }
+    link.hold(hello);
+    admit(link);
+    if (link.closing()) return false;
+    if (link.dialled()) handler_->on_peer_accepted(from);  // it accepted this node's Hello
+    return true;
+}
+
+// ---- checking a member's log id (known_logs.h) ----
+
+// Releases a held link once its node's log id is durably remembered, or need not be.
+void Peers::admit(Link& link) {
+    const raft::NodeId id{link.peer_hello().node_id()};
+    const std::uint64_t log = link.peer_hello().log_id();
+    const Peer* known = find(id);
+    if (known != nullptr && known->listed) {
+        switch (logs_.match(id, log)) {
+            case KnownLogs::LogMatch::kMismatch:
+                reject(link,
+                       fmt::format("node {} has a new log ({:016x}), but {} remembers another one ({:016x}): "
+                                   "the node lost its data, with its votes and acknowledged writes. Restore "
+                                   "the data, or remove the member and add it again with an empty directory "
+                                   "(outrider ctl member remove, member add)",
+                                   link.peer_hello().name(), log, self_.name, logs_.of(id)),
+                       proto::Reject::LOST_LOG);
+                return;
+            case KnownLogs::LogMatch::kNew:
+                logs_.remember(id, log);
+                logs_.set_features(id, link.peer_hello().knows());
+                save_logs();
+                return;
+            case KnownLogs::LogMatch::kKnown:
+                if (durable_logs_.match(id, log) != KnownLogs::LogMatch::kKnown) return;  // not yet durable
+                break;
+            case KnownLogs::LogMatch::kNotSent:
+                break;
+        }
+        // The features apply immediately, even before they are durable.
+        if (logs_.set_features(id, link.peer_hello().knows())) save_logs();
+    }
+    if (!link.open()) opened(link, link.peer_hello());
+    link.release_held();
+}
+
+void Peers::admit_held() {
+    for (Link* link : std::vector<Link*>(links_)) {
+        if (link->held() && !link->closing()) admit(*link);
+    }
+}
+
+void Peers::save_logs() {
+    handler_->save_known_logs(logs_, [this, logs = logs_] {
+        if (closing_) return;
+        durable_logs_ = logs;
+        admit_held();
+    });
+}
+
+void Peers::forget_others(const raft::Configuration& members) {
+    if (logs_.forget_others(members)) save_logs();
+}
+
+// Checks the log id of a connected non-member that has just become a member.
+void Peers::hold_new_member(Peer& peer) {
+    Link* link = peer.link;
+    if (link == nullptr || link->held()) return;
+    const auto log_match = durable_logs_.match(peer.id, link->peer_hello().log_id());
+    if (log_match == KnownLogs::LogMatch::kKnown || log_match == KnownLogs::LogMatch::kNotSent) return;
+    link->hold(proto::Hello(link->peer_hello()));
+    loop_.post([this] {
+        if (!closing_) admit_held();
+    });
+}
+
+// A peer is trusted if this node dialled its member address, or if it has the remembered log. A mere claim of
+// membership is ignored; if the rejection is real, this node gets it when it dials. A joining node knows no
+// members and cannot dial, so it trusts any peer.
+bool Peers::may_stop_this_node(const Link& link) const {
+    const bool joins =
+        std::none_of(peers_.begin(), peers_.end(), [](const auto& p) { return p.second.listed; });
+    const Peer* peer = find(link.peer());
+    const bool member = peer != nullptr && peer->listed;
+    return joins || (member && (link.dialled() || logs_.match(link.peer(), link.peer_hello().log_id()) ==
+                                                      KnownLogs::LogMatch::kKnown));
+}
+
+void Peers::on_reject(Link& link, const proto::Reject& reject) {
+    const std::string reason = escaped(reject.reason().substr(0, 500));
+    const Peer* known = find(link.peer());  // null before any Hello
+    if (reject.cause() == proto::Reject::LOST_LOG && known != nullptr && may_stop_this_node(link) &&
+        !closing_)
+        handler_->on_log_lost(fmt::format("{} refuses this node: {}", known->name, reason));
+    if (reject.cause() == proto::Reject::OTHER_CLUSTER && link.dialled() && known != nullptr &&
+        known->listed && !closing_)
+        handler_->on_other_cluster(known->id, reason);
+    link.end("the peer refuses this node: " + reason);
+}
+
+std::size_t Peers::unlisted_open() const {
+    return static_cast<std::size_t>(std::count_if(peers_.begin(), peers_.end(), [](const auto& entry) {
+        return !entry.second.listed && entry.second.link != nullptr;
+    }));
+}
+
+void Peers::reject(Link& link, const std::string& why, proto::Reject::Cause cause) {
+    proto::Frame frame;
+    frame.mutable_reject()->set_reason(why);
+    frame.mutable_reject()->set_cause(cause);
+    link.queue(frame);
+    link.send_queued();
+    bool say = false;
+    if (cause == proto::Reject::LOST_LOG) {
+        Peer& member = peer({link.peer_hello().node_id()});
+        say = member.lost_log.due("", loop_.now());  // the log id may vary
+        member.last_problem = why;                   // avoids a second log line
+    } else {
+        say = !link.dialled() && refusals_.due(why, loop_.now());
+    }
+    if (say) log_warning("refused a peer: {}", why);
+    link.end(why);
+}
+
+void Peers::opened(Link& link, const proto::Hello& peer_hello) {
+    const raft::NodeId id{peer_hello.node_id()};
+    Peer& known = peer(id);
+    if (known.dialling == &link) known.dialling = nullptr;
+    if (known.link != nullptr) {
+        Link* const old = std::exchange(known.link, nullptr);
+        old->end("replaced by a newer connection");
+        handler_->on_peer_lost(id, true);
+    }
+    known.link = &link;
+    known.name = peer_hello.name();
+    known.api_address = peer_hello.api_address();
+    known.failures = 0;
+    known.last_problem.clear();
+    known.problems.clear();
+    loop_.cancel(*known.redial);
+    link.become_open(id);
+    proto::Frame frame;
+    if (link.dialled()) {
+        frame.mutable_ping();  // acknowledges the peer's Hello immediately
+    } else {
+        *frame.mutable_hello() = hello({});
+    }
+    link.queue(frame);
+    link.send_queued();
+    log_info("peer {} is connected", known.name);
+    handler_->on_peer_connected(id);
+}
+
+}  // namespace outrider::node

@@ -1,0 +1,205 @@
+// Tracks one pipelined HTTP/1.1 connection to an upstream: the requests in flight, the owner of the next
+// response, and what happens to the rest when the connection ends. Pure: the caller owns the socket and the
+// requests, and arms one timer for stalls_at(). A pipeline belongs to one worker. The caller chooses the
+// depth; this class only enforces the bound.
+//
+// A request is in flight from push() until its response or the connection ends. The rules follow RFC 9112
+// sections 9.3 to 9.6:
+//   * Only retryable requests are pipelined: a safe or idempotent method, or a key (9.3.2: a client should
+//     not pipeline after a non-idempotent method). The caller must bound the body and keep a copy.
+//   * Responses match requests in order (9.3.2). A final response with nothing in flight, or to a request
+//     that is wholly unsent, is a protocol error: the connection ends and the bytes are discarded.
+//     Informational responses (1xx) belong to the front request and are not reported to this class. A 101
+//     cannot occur, since upgrades are not pipelined.
+//   * A response that begins before its request is fully sent (a 413 to a body) is delivered, and is the
+//     last. The upstream might either read the rest of the body or parse that rest as a request.
+//   * A response that closes the connection ("Connection: close", HTTP/1.0) is the last. The upstream
+//     processes no later request (9.6), so later requests are handed back at its head, without waiting for
+//     its body.
+//   * When the connection breaks, a request whose response has begun fails, since its client has seen a part.
+//     The others are handed back to be resent. A request that was already retried fails: a failed retry is
+//     not retried (9.3.1).
+//   * The connection that replaces a broken one starts kAlone: it carries one request until a response is
+//     complete, since the first request may have caused the break ("a client MUST NOT pipeline immediately
+//     after connection establishment", 9.3.2). kAlone also probes an unknown upstream.
+//   * A response that is due for longer than stall_timeout (slow upstream or slow client) diverts new
+//     requests. Later responses cannot overtake it. To free their requests the caller cancels the connection,
+//     or leaves the connection to the slow client (release_behind()).
+//
+// Invariants
+//   * Each pushed request exits exactly once: delivered, dropped (its client had left), handed back, or
+//     failed.
+//   * in_flight() is at most depth, and at most 1 before the first response of a kAlone connection.
+//   * Nothing changes after ended().
+// Each step is at most O(in flight).
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <optional>
+#include <string_view>
+#include <vector>
+
+#include "base/time.h"
+
+namespace outrider::policy {
+
+// The caller's id for a request in flight. An id is never reused on one pipeline.
+enum class PipelineRequestId : std::uint64_t {};
+
+// Why a pipeline ended.
+enum class PipelineEnd : std::uint8_t {
+    kBroke,          // unexpected reset or EOF
+    kClosed,         // its last response announced it
+    kIdle,           // normal: RFC 9112 section 9.5
+    kHttp10,         // its last response was HTTP/1.0
+    kUnsolicited,    // unrequested response, or extra bytes
+    kEarlyResponse,  // response preceded the request's end
+    kCanceled,       // drain, stall or timeout
+};
+std::string_view to_text(PipelineEnd end);
+
+struct Resend {
+    PipelineRequestId id{};
+    // The upstream may have executed the request, so resending it is a retry. Pass this flag to push().
+    bool repeated = false;
+    friend bool operator==(const Resend&, const Resend&) = default;
+};
+
+// The requests that an ending pipeline leaves without a response, in order.
+struct Unfinished {
+    std::vector<Resend> resend;
+    std::vector<PipelineRequestId> failed;
+    // The replacement connection must start kAlone.
+    bool start_alone = false;
+};
+
+struct PipelineLimits {
+    std::size_t depth = 64;
+    Duration stall_timeout = std::chrono::seconds(1);
+};
+
+class Pipeline {
+  public:
+    enum class Start : std::uint8_t { kTogether, kAlone };
+    Pipeline(PipelineLimits limits, Start start) : limits_(limits), alone_(start == Start::kAlone) {}
+
+    enum class Refusal : std::uint8_t { kNone, kEnded, kNotRetryable, kAlone, kFull, kStalled };
+    Refusal refusal(bool retryable, Instant now) const;
+
+    // Appends a request that is or will be written. refusal() must be kNone. `repeated` comes from a Resend.
+    void push(PipelineRequestId id, bool repeated, Instant now);
+    // These report that the request's first and last byte reached the kernel. Call each once, in order.
+    void sending(PipelineRequestId id);
+    void sent(PipelineRequestId id);
+    // Reports that the client has gone. Returns true if the request was still unsent and is now removed: do
+    // not write it. Otherwise its response will be dropped.
+    bool leave(PipelineRequestId id);
+
+    struct ResponseHead {
+        std::uint8_t version_minor = 1;
+        bool keep_alive = true;  // false for close-delimited bodies too
+    };
+    struct Delivery {
+        // Nullopt means that the response is dropped: its client has left, or the pipeline has ended.
+        std::optional<PipelineRequestId> to;
+        Unfinished unfinished;  // requests after a closing response
+    };
+    // A final response to the front request begins. If ended() afterwards, the response has no owner.
+    Delivery response_head(ResponseHead head);
+    // The response is complete according to its framing. `to` has the same meaning as at its head.
+    Delivery response_end(Instant now);
+
+    // These end the pipeline: bytes follow the last response, the connection broke, or the caller cancels.
+    Unfinished extra_bytes() { return finish(PipelineEnd::kUnsolicited); }
+    Unfinished broke();
+    Unfinished cancel() { return finish(PipelineEnd::kCanceled); }
+    // Makes the current response the last, because its client reads too slowly. The response continues, and
+    // later requests are handed back. Without a current response this does nothing.
+    Unfinished release_behind();
+
+    std::optional<PipelineRequestId> front() const;
+    std::size_t in_flight() const { return queue_.size(); }
+    std::optional<PipelineEnd> ended() const { return end_; }
+    // These count all complete responses, and those that had other requests in flight behind them.
+    std::uint64_t completed() const { return completed_; }
+    std::uint64_t completed_pipelined() const { return completed_pipelined_; }
+    // Counts the requests that exited without a response.
+    std::uint64_t unfinished() const { return unfinished_; }
+    // Returns the highest number of requests in flight at once.
+    std::size_t in_flight_peak() const { return in_flight_peak_; }
+    // From this time on no new request is accepted, until the front request changes.
+    std::optional<Instant> stalls_at() const;
+
+  private:
+    enum class Stage : std::uint8_t { kWritten, kSending, kSent };
+    struct Entry {
+        PipelineRequestId id{};
+        Stage stage = Stage::kWritten;
+        bool repeated = false;
+        bool abandoned = false;
+        Instant pushed{};
+    };
+    Entry* find(PipelineRequestId id);
+    std::optional<PipelineRequestId> front_client() const;
+    Unfinished finish(PipelineEnd end);
+    // Hands back the requests from `first` on. `unprocessed` means that the upstream promised to ignore them.
+    void hand_back(std::size_t first, bool unprocessed, Unfinished& out);
+
+    PipelineLimits limits_;
+    std::deque<Entry> queue_;  // the front's response is next
+    std::optional<PipelineEnd> end_;
+    std::optional<PipelineEnd> last_response_;  // set during the final response
+    bool alone_;
+    bool responding_ = false;
+    Instant front_since_{};  // when the front last changed
+    std::uint64_t completed_ = 0;
+    std::uint64_t completed_pipelined_ = 0;
+    std::uint64_t unfinished_ = 0;
+    std::size_t in_flight_peak_ = 0;
+};
+
+// Learns from how its pipelines end whether an upstream supports pipelining. Each worker has one per
+// endpoint.
+//
+//   * HTTP/1.0 or an unsolicited response makes the upstream unfit at once.
+//   * So do kEndsMax consecutive pipelines with fewer than kResponsesMin responses, each closed by a response
+//     or broken with at least two requests in flight. (A break with one request says nothing about
+//     pipelining.) Ends within kSameEvent of a counted end are ignored, since one restart may cause them all.
+//   * A pipeline that completes kResponsesMin responses with requests behind them proves the upstream fit.
+// An unfit upstream gets pooled connections. After kRetryAfter one kAlone pipeline may try again; the delay
+// doubles with each failure, up to kRetryAfterMax.
+class PipelineSupport {
+  public:
+    static constexpr std::uint32_t kEndsMax = 3;
+    static constexpr std::uint64_t kResponsesMin = 8;
+    static constexpr Duration kSameEvent = std::chrono::milliseconds(100);
+    static constexpr Duration kRetryAfter = std::chrono::minutes(5);
+    static constexpr Duration kRetryAfterMax = std::chrono::hours(1);
+
+    enum class Unfit : std::uint8_t { kHttp10, kUnsolicited, kCloses, kBreaks };
+
+    // If this is false, use a pooled connection.
+    bool can_pipeline(Instant now) const { return !unfit_ || now >= retry_at_; }
+    // Returns the start mode of a new pipeline. `after_break` is Unfinished::start_alone.
+    Pipeline::Start start(bool after_break) const;
+
+    // Call this once per pipeline, when completed_pipelined() reaches kResponsesMin.
+    void proved();
+    // Reports the end of a pipeline. A value means that the upstream is now unfit: log and count it.
+    std::optional<Unfit> ended(const Pipeline& pipeline, Instant now);
+    std::optional<Unfit> unfit() const { return unfit_; }
+
+  private:
+    bool proved_ = false;
+    std::uint32_t ends_ = 0;
+    Instant last_end_{};
+    std::optional<Unfit> unfit_;
+    Instant retry_at_{};
+    Duration retry_after_ = kRetryAfter;
+};
+// Returns the end of a log sentence: "… takes pooled connections: it responds in HTTP/1.0".
+std::string_view to_text(PipelineSupport::Unfit unfit);
+
+}  // namespace outrider::policy

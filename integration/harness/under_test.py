@@ -1,0 +1,71 @@
+"""The proxy that the protocol tests run against, together with its scripted upstream."""
+import os
+import random
+
+from harness import Haproxy, Nginx
+from harness.sidecar import Sidecar, cluster, route
+from harness.upstream import ScriptedUpstream
+
+
+def plain_sidecar(upstream_port, **tables):
+    """Returns a sidecar with one route to the upstream. The tables `listener` and `cluster` add keys."""
+    assert tables.keys() <= {"listener", "cluster"}, tables
+    body = route(cluster="app") + cluster("app", upstream_port, **tables.get("cluster", {}))
+    return Sidecar(body, inbound=tables.get("listener"), log={"level": "debug"}, drain={"timeout": "2s"})
+
+
+def subject(upstream_port, **options):
+    """Returns the proxy under test, which OUTRIDER_AS selects."""
+    kind = os.environ.get("OUTRIDER_AS", "outrider")
+    return {"outrider": plain_sidecar, "haproxy": Haproxy, "nginx": Nginx}[kind](upstream_port, **options)
+
+
+class Bench:
+    """The proxy under test and its upstream. A module's tests share both, and a dead proxy is restarted."""
+
+    def __init__(self, **options):
+        self.options = options
+        self.upstream = ScriptedUpstream()
+        self.proxy = subject(self.upstream.port, **options)
+        try:
+            self.proxy.start()
+        except BaseException:
+            self.upstream.stop()
+            raise
+
+    def fresh(self):
+        """Prepares the next test."""
+        self.upstream.clear()
+        if not self.proxy.alive():
+            self.proxy._forget()
+            self.proxy = subject(self.upstream.port, **self.options).start()
+        return self
+
+    def check(self):
+        """Asserts that the proxy survived the test."""
+        assert self.proxy.alive(), \
+               f"{self.proxy.name} ended with {self.proxy.child.returncode}:\n{self.proxy.log()}"
+
+    def fence(self):
+        """Sends one request on a new connection, waits for it at the upstream, and returns its target.
+
+        The proxy has one worker, so all earlier forwarded requests have arrived by then.
+        """
+        target = b"/fence-%d" % random.SystemRandom().randrange(1 << 40)
+        with self.proxy.client() as client:
+            response = client.request(b"GET %s HTTP/1.1\r\nHost: fence.example\r\nConnection: close\r\n\r\n"
+                                      % target)
+        assert response.status == 200, f"the fence got {response.status}: {response.body!r}"
+        assert response.body == target, f"the fence got another request's response: {response.body[:200]!r}"
+        assert self.upstream.wait_for(self.upstream.settled, 5), "the scripted upstream is behind"
+        return target
+
+    def reached(self, fence):
+        """Returns the complete requests at the upstream, except the fence."""
+        return [request for request in self.upstream.requests if request.target != fence]
+
+    def stop(self):
+        try:
+            self.proxy.stop()
+        finally:
+            self.upstream.stop()

@@ -1,0 +1,21 @@
+"""What takes longer than the default of body_idle_timeout."""
+from harness import frames as f
+from harness.grpc_peers import GrpcServer, echo
+from harness.sidecar import Sidecar, cluster, route
+
+
+def test_a_grpc_call_may_keep_its_window_closed():
+    message = b"\0" + f.number(1000) + bytes(1000)
+    with GrpcServer(echo) as app:
+        body = route("own", match={"path": "/own"},
+                     respond={"body": "too long"}) + route(cluster="app") + cluster("app", app.port)
+        with Sidecar(body) as sidecar, f.FrameClient(sidecar.port, stream_window=1) as client:
+            client.sock.settimeout(60)
+            call = client.request("/test.Service/Echo", "POST", [("content-type", "application/grpc")],
+                                  end=False)
+            client.upload(call, message)
+            client.until(lambda: client.streams[call].body)
+            assert client.get("/own").reset == f.CANCEL
+            client.send(f.window(call, 2000))
+            response = client.response(call)
+            assert (response.body, response.heads[-1].get(b"grpc-status")) == (message, b"0")

@@ -1,0 +1,61 @@
+// Defines how the sidecars of a group elect a leader: by votes among themselves, or by keys in the quorum.
+// Each backend drives a leadership::Candidacy and carries its messages. Runs on the main thread.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "base/result.h"
+#include "base/uv/loop.h"
+#include "config/settings.h"
+#include "control/client/client.h"
+#include "control/leadership/candidacy.h"
+#include "proxy/leadership/token_files.h"
+
+namespace outrider::proxy {
+
+class ElectionBackend {
+  public:
+    virtual ~ElectionBackend() = default;
+    virtual Result<void> open() = 0;
+    // The loop must run one more iteration after this call.
+    virtual void close() = 0;
+
+    virtual leadership::Candidacy& candidacy() = 0;
+    // Sends the candidacy's pending messages. Call it after each input.
+    virtual void carry_out() = 0;
+    // Returns the address at which the leader's sidecar accepts requests from other members.
+    virtual std::optional<config::HostPort> address_of(const leadership::Leader& leader) const = 0;
+    // True if the leader has this sidecar's name, but another address.
+    virtual bool has_same_name(const leadership::Leader&) const { return false; }
+    // Says in a few words why this sidecar has not joined the election yet. Empty once it has joined.
+    virtual std::string waits_for() const = 0;
+    // Describes a problem of the group for the log. Empty if there is none.
+    virtual std::string problem() const { return {}; }
+
+    // Only partitions use these two; see partitions.h.
+    virtual void on_leader_event(const client::v3::Event&) {}
+    virtual void set_takeover_delay(Duration) {}
+};
+
+// Holds what both backends need. A backend calls `changed` after each external input.
+struct ElectionContext {
+    uv::Loop& loop;
+    const config::LeadershipSettings& group;
+    std::string partition;  // "ledger", or "ledger/7"
+    const config::NodeSettings& node;
+    config::HostPort listener;  // serves the guarded routes
+    std::function<void()> changed;
+};
+std::unique_ptr<ElectionBackend> make_vote_backend(ElectionContext context, TokenFiles& files,
+                                                   std::uint64_t known_token);
+// `keys` is the key prefix of this election: PREFIXleadership/ledger/ or PREFIXleadership/ledger/7/. A
+// partition campaigns only after its takeover delay has been set.
+// The partitions of a group share `campaigns`, which counts their in-flight requests for partitions that they
+// do not lead.
+std::unique_ptr<ElectionBackend> make_quorum_backend(ElectionContext context, client::Client& quorum,
+                                                     std::string keys, std::shared_ptr<unsigned> campaigns);
+
+}  // namespace outrider::proxy

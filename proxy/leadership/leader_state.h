@@ -1,0 +1,131 @@
+// Tells workers whether this process leads a group of [leadership], and so may pass requests to its
+// application.
+//
+// The main thread writes, and workers read without a lock. An admitted request holds a LeaseGuard until it
+// ends, so the main thread knows when a term has no request in flight.
+//
+// Invariants:
+//   * a guard keeps the term, and so the token, with which it began
+//   * each check compares `until` with a fresh CLOCK_BOOTTIME, so a paused process wakes to an expired lease
+//   * after close(), a request either holds a guard that in_flight() counts, or gets none
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <deque>
+#include <string>
+#include <utility>
+
+#include "base/log_throttle.h"
+#include "base/time.h"
+#include "base/uv/loop.h"
+#include "proxy/leadership/reads.h"
+
+namespace outrider::proxy {
+
+// Selects the requests of a group that a change of leader aborts.
+enum class AbortScope : std::uint8_t {
+    // Requests that have sent nothing yet. They go to the next leader.
+    kUnsent,
+    // kUnsent, plus forwarded requests that wait for a response from a former leader's sidecar.
+    kForwarded,
+    // kUnsent, plus requests that this process admitted in a term that is ending.
+    kAdmitted,
+};
+
+// Describes one uninterrupted period in which this process leads.
+struct LeaderTerm {
+    LeaderTerm(std::uint64_t its_token, Instant its_until) : token(its_token), until(its_until) {}
+    const std::uint64_t token;
+    std::atomic<Instant> until;
+    std::atomic<bool> open{true};  // false: no new request
+    std::atomic<std::int64_t> in_flight{0};
+    // True once the application has reported its position to a request with this token. Until then the
+    // application may lack a dead leader's writes.
+    std::atomic<bool> reported{false};
+
+    bool expired() const { return uv::read_boot_clock() >= until.load(std::memory_order_relaxed); }
+};
+
+class LeaderState {
+  public:
+    LeaderState(std::string group, std::string password)
+        : group_(std::move(group)), password_(std::move(password)) {}
+
+    // --- any thread
+    LeaderTerm* term() const { return term_.load(std::memory_order_acquire); }
+    const std::string& group() const { return group_; }
+    // Members authenticate each other with this value, in the field Outrider-Member.
+    const std::string& password() const { return password_; }
+    // Records that the application knows a higher token than the one that it was sent.
+    void on_newer_token(std::uint64_t token) {
+        std::uint64_t known = known_.load(std::memory_order_relaxed);
+        while (known < token && !known_.compare_exchange_weak(known, token)) {
+        }
+    }
+
+    Reads reads;              // any thread
+    LogThrottle refusal_log;  // any thread
+
+    // --- main thread
+    void open(std::uint64_t token, Instant until) {
+        if (LeaderTerm* const current = term(); current != nullptr && current->token == token) {
+            current->until.store(until, std::memory_order_relaxed);
+            return;
+        }
+        terms_.emplace_back(token, until);
+        term_.store(&terms_.back(), std::memory_order_release);
+    }
+    void close() {
+        if (LeaderTerm* const current = term()) current->open.store(false);
+    }
+    std::int64_t in_flight() const { return term() != nullptr ? term()->in_flight.load() : 0; }
+    std::uint64_t known_token() const { return known_.load(std::memory_order_relaxed); }
+
+  private:
+    const std::string group_;
+    const std::string password_;
+    std::atomic<LeaderTerm*> term_{nullptr};
+    std::atomic<std::uint64_t> known_{0};
+    // Keeps every term since the start, because a request may still hold an old one.
+    std::deque<LeaderTerm> terms_;
+};
+
+// Permits a request to reach the application. Each copy counts as one more request in flight.
+class LeaseGuard {
+  public:
+    LeaseGuard() = default;
+    // The guard is empty when this process does not lead.
+    explicit LeaseGuard(const LeaderState& leader_state) : term_(leader_state.term()) {
+        if (term_ == nullptr) return;
+        // Count first, then check: the main thread calls close() and then reads in_flight().
+        term_->in_flight.fetch_add(1);
+        if (closed()) reset();
+    }
+    LeaseGuard(const LeaseGuard& other) : term_(other.term_) {
+        if (term_ != nullptr) term_->in_flight.fetch_add(1);
+    }
+    LeaseGuard& operator=(LeaseGuard other) {
+        std::swap(term_, other.term_);
+        return *this;
+    }
+    ~LeaseGuard() { reset(); }
+
+    explicit operator bool() const { return term_ != nullptr; }
+    std::uint64_t token() const { return term_->token; }
+    bool reported() const { return term_->reported.load(); }
+    void on_reported() const { term_->reported.store(true); }
+    // True once the lease has expired: nothing more may be sent to the application.
+    bool expired() const { return term_ != nullptr && term_->expired(); }
+    // True once a request that has sent nothing yet must not start.
+    bool closed() const { return term_ != nullptr && (!term_->open.load() || term_->expired()); }
+    void reset() {
+        if (term_ != nullptr) term_->in_flight.fetch_sub(1);
+        term_ = nullptr;
+    }
+
+  private:
+    LeaderTerm* term_ = nullptr;
+};
+
+}  // namespace outrider::proxy

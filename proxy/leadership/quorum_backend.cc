@@ -1,0 +1,309 @@
+// Elects through the quorum: runs leadership::KeyElection over the client of [control]. There are two keys
+// under PREFIXleadership/GROUP/, or under PREFIXleadership/GROUP/PARTITION/:
+//   leader   {"node":"ledger-0","address":"10.0.0.7:8080","token":"1766019600123"}, with the leader's lease
+//   token    the highest token so far, without a lease
+#include <algorithm>
+#include <charconv>
+#include <utility>
+
+#include <nlohmann/json.hpp>
+
+#include "base/http/grpc.h"
+#include "base/log.h"
+#include "base/uv/acceptor.h"
+#include "config/syntax.h"
+#include "control/client/watch.h"
+#include "control/leadership/key_election.h"
+#include "proxy/leadership/election_backend.h"
+
+namespace outrider::proxy {
+namespace {
+
+using namespace std::chrono_literals;
+using Json = nlohmann::ordered_json;
+using Kind = leadership::Request::Kind;
+namespace v3 = client::v3;
+
+constexpr Duration kRequestTimeoutMin = 500ms;
+constexpr Duration kNever = 24h * 365;
+// Bounds the in-flight requests of campaigns. If all members campaigned for all free partitions at once,
+// renewals would time out behind those requests and free more partitions. The group would never recover.
+constexpr unsigned kCampaignsMax = 8;
+
+leadership::KeyElection::Settings key_election_settings(const ElectionContext& context) {
+    leadership::KeyElection::Settings out;
+    out.self = context.node.name;
+    out.host = context.node.address;
+    out.port = context.listener.port;
+    out.lease = out.poll = context.group.lease;
+    if (context.group.partitions != 0) {
+        out.takeover_delay = kNever;
+        // A group has many partitions, and the watch seldom fails.
+        out.poll *= 12;
+    }
+    return out;
+}
+
+std::uint64_t token_of(std::string_view text) {
+    std::uint64_t token = 0;
+    const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), token);
+    const bool whole = error == std::errc() && end == text.data() + text.size();
+    // A token near the maximum counts as garbage, because later tokens could not rise above it.
+    return whole && token < leadership::kTokenMax / 4 * 3 ? token : 0;
+}
+
+std::string leader_text(const leadership::Leader& leader) {
+    return Json{{"node", leader.name},
+                {"address", config::to_string(config::HostPort{leader.host, leader.port})},
+                {"token", std::to_string(leader.token)}}
+        .dump();
+}
+
+// A value that outrider did not write still blocks the election: it counts as a leader without a name.
+leadership::Leader leader_from(const std::string& text) {
+    leadership::Leader out;
+    const Json value = Json::parse(text, nullptr, false);
+    const auto field = [&](const char* name) {
+        const bool there = value.is_object() && value.contains(name) && value[name].is_string();
+        return there ? value[name].get<std::string>() : std::string();
+    };
+    const Result<config::HostPort> address = config::parse_host_port(field("address"));
+    if (!address) return out;
+    out.name = field("node");
+    out.host = address->host;
+    out.port = address->port;
+    out.token = token_of(field("token"));
+    return out;
+}
+
+class QuorumBackend final : public ElectionBackend {
+  public:
+    QuorumBackend(ElectionContext context, client::Client& quorum, std::string keys,
+                  std::shared_ptr<unsigned> campaigns)
+        : loop_(context.loop),
+          group_(context.partition),
+          name_(context.node.name),
+          address_{context.node.address, context.listener.port},
+          lease_(context.group.lease),
+          watches_(context.group.partitions == 0),
+          keys_(std::move(keys)),
+          quorum_(quorum),
+          campaigns_(std::move(campaigns)),
+          election_(key_election_settings(context), uv::random_seed(), uv::read_boot_clock()),
+          changed_(std::move(context.changed)) {}
+
+    Result<void> open() override {
+        if (!watches_) return {};
+        client::WatchOptions options;
+        options.cursor.range = {keys_, client::prefix_end(keys_)};
+        options.cursor.first = client::WatchCursor::First::kNow;
+        watch_.emplace(quorum_, std::move(options), [this](const client::WatchUpdate& update) {
+            for (const v3::Event& event : update.events) {
+                if (event.kv().key() == keys_ + "leader") on_leader_event(event);
+            }
+        });
+        return {};
+    }
+    void close() override {
+        closed_ = true;
+        watch_.reset();
+    }
+    leadership::Candidacy& candidacy() override { return election_; }
+    void carry_out() override {
+        if (!refusal_.empty() && election_.leader(uv::read_boot_clock())) refusal_.clear();
+        for (const leadership::Request& request : election_.take_requests())
+            send(request);
+    }
+    std::optional<config::HostPort> address_of(const leadership::Leader& leader) const override {
+        if (leader.host.empty()) return std::nullopt;
+        return config::HostPort{leader.host, leader.port};
+    }
+    bool has_same_name(const leadership::Leader& leader) const override {
+        return leader.name == name_ && address_of(leader) != address_;
+    }
+    std::string problem() const override {
+        const Instant now = uv::read_boot_clock();
+        const std::optional<leadership::Leader> leader = election_.leader(now);
+        if (!leader && !refusal_.empty())
+            return fmt::format("the quorum refuses to write {}leader, so this sidecar cannot lead: {}", keys_,
+                               refusal_);
+        if (leader && leader->host.empty())
+            return "no sidecar wrote the quorum's key " + keys_ +
+                   "leader: delete that key, or no member can lead";
+        // A pod that restarts at a new address finds its former lease, which expires without help.
+        if (!leader || !has_same_name(*leader) || now - leader->since < 2 * lease_) return {};
+        return fmt::format(
+            "the process at {}:{} leads under the name {}, which this sidecar at {} has too: give each its "
+            "own node.name",
+            leader->host, leader->port, name_, config::to_string(address_));
+    }
+    std::string waits_for() const override {
+        if (election_.informed()) return {};
+        return "waiting for the quorum of control.endpoints" + (failure_.empty() ? "" : ": " + failure_);
+    }
+
+    void on_leader_event(const v3::Event& event) override {
+        std::optional<leadership::Leader> leader;
+        if (event.type() == v3::Event::PUT) leader = leader_from(event.kv().value());
+        election_.on_watch_event(leader, event.kv().lease(), uv::read_boot_clock());
+        changed_();
+    }
+    void set_takeover_delay(Duration delay) override {
+        preferred_ = delay == Duration(0);
+        election_.set_takeover_delay(delay, uv::read_boot_clock());
+        changed_();
+    }
+
+  private:
+    void send(const leadership::Request& request) {
+        switch (request.kind) {
+            case Kind::kRead:
+                // A round without a lease has not begun yet. The election retries after its back-off.
+                if (request.lease == 0 && *campaigns_ >= (preferred_ ? kCampaignsMax : 1))
+                    return election_.on_failed(request.round, uv::read_boot_clock());
+                return read(request);
+            case Kind::kGrant: {
+                v3::LeaseGrantRequest grant;
+                grant.set_id(request.lease);
+                grant.set_ttl(std::chrono::ceil<std::chrono::seconds>(lease_).count());
+                return call(request, grant, [](const auto&) { return true; });
+            }
+            case Kind::kRenew: {
+                v3::LeaseKeepAliveRequest renewal;
+                renewal.set_id(request.lease);
+                return call(request, renewal, [](const auto& response) { return response.ttl() > 0; });
+            }
+            case Kind::kTake:
+                return take(request);
+            case Kind::kRevoke: {
+                v3::LeaseRevokeRequest revoke;
+                revoke.set_id(request.lease);
+                quorum_.call(revoke, options(), [](const auto&) {});
+            }
+        }
+    }
+
+    client::CallOptions options() const {
+        client::CallOptions out;
+        out.timeout = std::max(lease_ / 3, kRequestTimeoutMin);
+        out.lane = client::Lane::kLeases;
+        return out;
+    }
+    // Returns the amount that the request added to `campaigns_`.
+    unsigned count_campaign() {
+        const unsigned count = election_.lead(uv::read_boot_clock()) ? 0 : 1;
+        *campaigns_ += count;
+        return count;
+    }
+    // `good` tells from the response whether the request took effect.
+    template <typename Call, typename Good>
+    void call(const leadership::Request& request, const Call& body, Good good) {
+        quorum_.call(body, options(),
+                     [this, round = request.round, kind = request.kind, good,
+                      counted = count_campaign()](const auto& reply) {
+                         *campaigns_ -= counted;
+                         if (closed_) return;
+                         const Instant now = uv::read_boot_clock();
+                         if (reply.outcome == client::Outcome::kRefused) {
+                             // An expired lease needs no operator.
+                             if (reply.code != static_cast<int>(grpc::Code::kNotFound))
+                                 refusal_ = reply.reason;
+                             election_.on_refused(round, now);
+                         } else if (!reply.ok()) {
+                             fail(round, reply.reason);
+                         } else if (kind == Kind::kTake) {
+                             election_.on_taken(round, good(reply.body), now);
+                         } else {
+                             election_.on_leased(round, good(reply.body), now);
+                         }
+                         changed_();
+                     });
+    }
+    void fail(std::uint64_t round, const std::string& reason) {
+        if (failure_.empty()) log_warning("{}: the quorum does not respond: {}", group_, reason);
+        failure_ = reason;
+        election_.on_failed(round, uv::read_boot_clock());
+    }
+
+    void read(const leadership::Request& request) {
+        v3::RangeRequest range;
+        range.set_key(keys_);
+        range.set_range_end(client::prefix_end(keys_));
+        quorum_.call(range, options(),
+                     [this, round = request.round,
+                      counted = count_campaign()](const client::Reply<v3::RangeResponse>& reply) {
+                         *campaigns_ -= counted;
+                         if (closed_) return;
+                         if (!reply.ok()) {
+                             fail(round, reply.reason);
+                         } else {
+                             if (!failure_.empty()) log_info("{}: the quorum responds again", group_);
+                             failure_.clear();
+                             election_.on_keys(round, keys_from(reply.body), uv::read_boot_clock(),
+                                               loop_.wall());
+                         }
+                         changed_();
+                     });
+    }
+    leadership::Keys keys_from(const v3::RangeResponse& response) const {
+        leadership::Keys out;
+        for (const v3::KeyValue& entry : response.kvs()) {
+            if (entry.key() == keys_ + "leader") {
+                out.leader = leader_from(entry.value());
+                out.lease = entry.lease();
+            } else if (entry.key() == keys_ + "token") {
+                out.token = token_of(entry.value());
+                out.token_revision = entry.mod_revision();
+            }
+        }
+        return out;
+    }
+
+    void take(const leadership::Request& request) {
+        v3::TxnRequest txn;
+        v3::Compare& absent = *txn.add_compare();
+        absent.set_key(keys_ + "leader");
+        absent.set_target(v3::Compare::CREATE);
+        absent.set_create_revision(0);
+        v3::Compare& unchanged = *txn.add_compare();
+        unchanged.set_key(keys_ + "token");
+        unchanged.set_target(v3::Compare::MOD);
+        unchanged.set_mod_revision(request.token_revision);
+        v3::PutRequest& leader = *txn.add_success()->mutable_request_put();
+        leader.set_key(keys_ + "leader");
+        leader.set_value(leader_text(request.leader));
+        leader.set_lease(request.lease);
+        v3::PutRequest& token = *txn.add_success()->mutable_request_put();
+        token.set_key(keys_ + "token");
+        token.set_value(std::to_string(request.leader.token));
+        call(request, txn, [](const v3::TxnResponse& response) { return response.succeeded(); });
+    }
+
+    uv::Loop& loop_;
+    const std::string group_;
+    const std::string name_;
+    const config::HostPort address_;
+    const Duration lease_;
+    // If false, Partitions watches the keys and calls on_leader_event().
+    const bool watches_;
+    const std::string keys_;  // prefix of `leader` and `token`
+    client::Client& quorum_;
+    const std::shared_ptr<unsigned> campaigns_;
+    leadership::KeyElection election_;
+    const std::function<void()> changed_;
+    std::optional<client::Watch> watch_;
+    std::string failure_;
+    // Says why the quorum refused the latest write. Cleared as soon as there is a leader.
+    std::string refusal_;
+    bool preferred_ = true;  // placement prefers this member
+    bool closed_ = false;
+};
+
+}  // namespace
+
+std::unique_ptr<ElectionBackend> make_quorum_backend(ElectionContext context, client::Client& quorum,
+                                                     std::string keys, std::shared_ptr<unsigned> campaigns) {
+    return std::make_unique<QuorumBackend>(std::move(context), quorum, std::move(keys), std::move(campaigns));
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,130 @@
+// Elects among the members, without a quorum: runs leadership::Election over encrypted datagrams. An outgoing
+// message waits until the token that it depends on is durable in [node] state.
+#include <map>
+#include <utility>
+
+#include "base/uv/acceptor.h"
+#include "control/leadership/election.h"
+#include "control/leadership/wire.h"
+#include "control/mesh/mesh.h"
+#include "proxy/leadership/election_backend.h"
+
+namespace outrider::proxy {
+namespace {
+
+leadership::Settings election_settings(const ElectionContext& context) {
+    leadership::Settings out;
+    out.group = context.group.name;
+    out.self = context.node.name;
+    for (const auto& member : context.group.members) {
+        out.members.push_back(member.name);
+        out.members_text +=
+            (out.members_text.empty() ? "" : " ") + member.name + "=" + config::to_string(member.address);
+    }
+    out.lease = context.group.lease;
+    out.port = context.listener.port;
+    return out;
+}
+
+mesh::Mesh::Settings mesh_settings(const ElectionContext& context) {
+    mesh::Mesh::Settings out;
+    out.name = context.node.name;
+    out.secret = context.group.secret;
+    for (const auto& member : context.group.members)
+        out.members[member.name] = {member.address.host, member.address.port};
+    return out;
+}
+
+class VoteBackend final : public ElectionBackend {
+  public:
+    VoteBackend(ElectionContext context, TokenFiles& files, std::uint64_t known)
+        : loop_(context.loop),
+          group_(context.group.name),
+          self_(context.node.name),
+          files_(files),
+          written_(known),
+          election_(election_settings(context), uv::random_seed(), known, uv::random_seed(),
+                    uv::read_boot_clock()),
+          mesh_(context.loop, mesh_settings(context),
+                [this](std::string_view from, std::string_view host, std::string_view payload) {
+                    on_payload(from, host, payload);
+                }),
+          changed_(std::move(context.changed)) {
+        hosts_[self_] = context.listener.host;
+    }
+
+    Result<void> open() override { return mesh_.open(); }
+    void close() override {
+        closed_ = true;
+        mesh_.close();
+    }
+    leadership::Candidacy& candidacy() override { return election_; }
+    void carry_out() override {
+        for (leadership::Effects::Outgoing& out : election_.take_effects().send)
+            send(std::move(out));
+    }
+    std::optional<config::HostPort> address_of(const leadership::Leader& leader) const override {
+        const auto host = hosts_.find(leader.name);
+        if (host == hosts_.end()) return std::nullopt;
+        return config::HostPort{host->second, leader.port};
+    }
+    std::string waits_for() const override {
+        if (hosts_.size() == 1 && mesh_.saw_secret_mismatch())
+            return "cannot decrypt what the other members send: another secret?";
+        if (election_.votes(uv::read_boot_clock())) return {};
+        return !election_.disagreement().empty()
+                   ? election_.disagreement()
+                   : "listening to the other members for one lease before it votes";
+    }
+    std::string problem() const override { return election_.disagreement(); }
+
+  private:
+    void on_payload(std::string_view from, std::string_view host, std::string_view payload) {
+        const std::optional<leadership::Message> message = leadership::decode(payload);
+        if (!message || message->from != from || closed_) return;
+        hosts_[message->from] = host;
+        deliver(*message);
+    }
+    void deliver(const leadership::Message& message) {
+        if (closed_) return;
+        election_.on_message(message, uv::read_boot_clock(), loop_.wall());
+        changed_();
+    }
+    void send(leadership::Effects::Outgoing out) {
+        if (out.durable && *out.durable > written_) {
+            const std::uint64_t token = *out.durable;
+            out.durable.reset();
+            files_.write(group_, token, [this, token, out = std::move(out)](bool written) mutable {
+                if (!written || closed_) return;
+                written_ = std::max(written_, token);
+                send(std::move(out));
+            });
+            return;
+        }
+        if (out.to == self_) {  // avoids re-entering the election
+            loop_.post([this, message = std::move(out.message)] { deliver(message); });
+        } else {
+            mesh_.send(out.to, leadership::encode(out.message));
+        }
+    }
+
+    uv::Loop& loop_;
+    const std::string group_;
+    const std::string self_;
+    TokenFiles& files_;
+    std::uint64_t written_;  // highest durable token
+    leadership::Election election_;
+    mesh::Mesh mesh_;
+    const std::function<void()> changed_;
+    std::map<std::string, std::string, std::less<>> hosts_;  // each member's last source address
+    bool closed_ = false;
+};
+
+}  // namespace
+
+std::unique_ptr<ElectionBackend> make_vote_backend(ElectionContext context, TokenFiles& files,
+                                                   std::uint64_t known_token) {
+    return std::make_unique<VoteBackend>(std::move(context), files, known_token);
+}
+
+}  // namespace outrider::proxy

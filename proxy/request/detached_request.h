@@ -1,0 +1,32 @@
+// The base of a source that continues after its client has gone, because a store waits for its report. It
+// ends after that report, or when its worker stops.
+#pragma once
+
+#include <optional>
+
+#include "base/list.h"
+#include "base/timer_wheel.h"
+
+namespace outrider::proxy {
+
+class Worker;
+
+class DetachedRequest : public Linked, private Timer {
+  public:
+    explicit DetachedRequest(Worker& worker) : worker_(worker) {}
+    // The worker stops, and no store will call back. The object must release itself.
+    virtual void on_worker_stop() = 0;
+
+  protected:
+    // Called when the client has gone. `left` is the request's remaining time, and has no value when the
+    // store's own timeout is the bound.
+    void detach(std::optional<Duration> left);
+
+  private:
+    virtual void on_detached_timeout() = 0;
+    void on_timeout(Instant now) final;
+
+    Worker& worker_;
+};
+
+}  // namespace outrider::proxy

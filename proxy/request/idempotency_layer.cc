@@ -1,0 +1,428 @@
+#include "proxy/request/idempotency_layer.h"
+
+#include <algorithm>
+
+#include "base/bytes.h"
+#include "base/check.h"
+#include "base/overloaded.h"
+#include "base/units.h"
+#include "filters/idempotency/rules/not_executed.h"
+#include "proxy/request/stored_response.h"
+#include "proxy/request/whole_body.h"
+#include "proxy/worker.h"
+
+namespace outrider::proxy {
+
+using filters::KeyOutcome;
+
+namespace {
+
+constexpr Duration kConflictRetryAfter = std::chrono::seconds(1);
+// A full store gets room when its oldest key expires, which may take a day. An operator can make room sooner.
+constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
+
+idempotency::Fingerprint fingerprint_of(const filters::Context& context) {
+    const http::RequestHead& head = *context.request;
+    std::optional<std::string_view> content_type;
+    // A field that a filter has removed counts too: the fingerprint covers what the client sent.
+    for (const http::FieldRef& f : head.all()) {
+        if (f.id == http::FieldId::kContentType && !content_type) content_type = head.value(f);
+    }
+    std::string_view target = head.path_and_query();
+    // No target has a line break.
+    if (!context.ranges_field.empty()) target = context.arena->join({target, "\n", context.ranges_field});
+    return {head.method_text(), target, content_type};
+}
+
+}  // namespace
+
+// Represents one request with a key. The sink and the store each keep it alive as long as they need it.
+class IdempotencyLayer::IdempotentRequest final : public RefCounted,
+                                                  public ResponseSource,
+                                                  private ResponseSink,
+                                                  private WholeBody::Owner,
+                                                  private idempotency::Claimant,
+                                                  private DetachedRequest {
+  public:
+    IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>& request, ResponseSink& sink)
+        : DetachedRequest(layer.worker_),
+          layer_(&layer),
+          request_(request),
+          sink_(&sink),
+          held_by_sink_(this),
+          body_in_(*this, request, sink, settings().max_request.value) {}
+
+    void start() override { body_in_.start(); }
+    void pause() override {
+        if (inner_) inner_->pause();
+    }
+    void resume() override {
+        if (inner_) inner_->resume();
+    }
+    void expire() override;
+
+  private:
+    enum class Stage : std::uint8_t {
+        kBody,      // receiving the request body
+        kClaiming,  // awaiting the claim result
+        kOwner,     // forwarding; must report the outcome
+        kReport,    // the store records the report
+        kDone,      // finished with the store
+    };
+    const config::IdempotencySettings& settings() const { return *request_->route->settings->idempotency; }
+
+    void leave() override;
+    void on_whole_body() override;
+    void on_body_refused(bool too_large) override;
+    void on_claim_result(const idempotency::ClaimResult& result) override;
+    void on_settled(idempotency::Settled settled, bool durable) override;
+    void on_detached_timeout() override { expire(); }
+    void on_worker_stop() override { held_by_store_.reset(); }
+
+    void forward(const idempotency::Forward& forward);
+    void replay_response(const idempotency::Replay& replay);
+    void on_conflict(const idempotency::Conflict& conflict);
+    void without_store(Failure failure, Duration retry_after);
+    void fail_sink(const Failed& failed);
+    void refuse(KeyOutcome outcome, Failure failure, std::string detail = {}, Duration retry_after = {});
+    idempotency::Report outcome() const;
+    void report(idempotency::Report report);
+
+    void on_informational(http::ResponseHead& head) override {
+        if (sink_ != nullptr) sink_->on_informational(head);
+    }
+    void on_head(http::ResponseHead& head) override;
+    void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;
+    void on_end(std::span<const http::Field> trailers) override;
+    void on_failed(const Failed& failed) override;
+    bool blocked() const override { return streaming_ && sink_ != nullptr && sink_->blocked(); }
+    std::size_t response_limit() const override { return uv::TcpStream::kRead; }
+    void stream();
+    void stream_body(std::span<const std::string_view> slices);
+
+    const Ref<IdempotencyLayer> layer_;
+    const Ref<Request> request_;
+    ResponseSink* sink_;  // null once released or finished
+    Ref<IdempotentRequest> held_by_sink_;
+    // Set from a claim or a report until the store's last callback.
+    Ref<IdempotentRequest> held_by_store_;
+    WholeBody body_in_;
+    Stage stage_ = Stage::kBody;
+    idempotency::Owner owner_;
+    ResponseHandle inner_;  // set after the claim result
+
+    // These hold the response until it is recorded.
+    int status_ = 0;
+    bool retry_after_ = false;         // the response has Retry-After
+    bool in_flight_upstream_ = false;  // the next sidecar's 409
+    std::optional<grpc::Code> code_;   // of a gRPC call
+    std::string head_;                 // http::serialize_head()
+    std::string body_;
+    std::shared_ptr<const idempotency::StoredResponse> record_;  // head and body, once complete
+    std::optional<std::uint64_t> length_;                        // Content-Length, if known
+    // A response above max_response streams to the client, except for its last byte.
+    bool streaming_ = false;
+    std::optional<char> last_;  // the withheld byte
+    // The trailers of a streamed response live in the request's arena.
+    std::vector<http::Field> trailers_;
+    // True if the head or the trailers exceed max_response, so that the response is not recorded.
+    bool head_too_large_ = false;
+    std::optional<Failed> failed_;  // replaces the response
+};
+
+ResponseHandle IdempotencyLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
+    if (!request->context.key) return next_->handle(request, sink);
+    return ResponseHandle(new IdempotentRequest(*this, request, sink));
+}
+
+// ---- before it is forwarded -------------------------------------------------------------------------------
+
+void IdempotencyLayer::IdempotentRequest::on_whole_body() {
+    idempotency::Fingerprint fingerprint = fingerprint_of(request_->context);
+    fingerprint.body(request_->body.text());
+    stage_ = Stage::kClaiming;
+    held_by_store_ = Ref<IdempotentRequest>(this);
+    const filters::IdempotencyKey& key = *request_->context.key;
+    const idempotency::Digest print = fingerprint.finish();
+    const idempotency::Digest operation =
+        idempotency::operation_digest(key.shared, print, request_->context.partition_field);
+    layer_->store_.arrive(*this, {key.names.key, print, operation, key.names.former_key},
+                          request_->route->idempotency->policy, layer_->worker_.loop().now());
+}
+
+void IdempotencyLayer::IdempotentRequest::on_body_refused(bool too_large) {
+    if (!too_large) {
+        refuse(KeyOutcome::kStoreError, Failure::kKeyBodiesHeld);
+        return;
+    }
+    refuse(KeyOutcome::kTooLarge, Failure::kKeyBodyTooLarge,
+           "The body is larger than " + outrider::to_string(settings().max_request) +
+               ", this route's limit for a request with an idempotency key.");
+}
+
+void IdempotencyLayer::IdempotentRequest::refuse(KeyOutcome outcome, Failure failure, std::string detail,
+                                                 Duration retry_after) {
+    stage_ = Stage::kDone;
+    request_->context.key_outcome = outcome;
+    fail_sink({failure, std::move(detail), retry_after, false});
+}
+
+void IdempotencyLayer::IdempotentRequest::fail_sink(const Failed& failed) {
+    std::exchange(sink_, nullptr)->on_failed(failed);
+}
+
+void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::ClaimResult& result) {
+    const Ref<IdempotentRequest> self = std::move(held_by_store_);
+    stage_ = Stage::kDone;
+    if (sink_ == nullptr) {
+        if (const auto* forward = std::get_if<idempotency::Forward>(&result)) {
+            owner_ = forward->owner;
+            report(idempotency::Released{});
+        }
+        return;
+    }
+    std::visit(
+        Overloaded{
+            [&](const idempotency::Forward& allowed) { forward(allowed); },
+            [&](const idempotency::Replay& replay) { replay_response(replay); },
+            [&](const idempotency::Conflict& conflict) { on_conflict(conflict); },
+            [&](const idempotency::Mismatch&) { refuse(KeyOutcome::kMismatch, Failure::kKeyReused); },
+            [&](const idempotency::OtherCredentials&) {
+                refuse(KeyOutcome::kOtherCredentials, Failure::kKeyOtherCredentials);
+            },
+            [&](const idempotency::OutcomeUnknown& unknown) {
+                // The refusal names the digest under which an operator finds the key.
+                idempotency::KeyNames& names = request_->context.key->names;
+                if (unknown.former_key) names.key = *names.former_key;
+                refuse(KeyOutcome::kUnknown, unknown.why == idempotency::UnknownReason::kAborted
+                                                 ? Failure::kKeyUnknownAborted
+                                                 : Failure::kKeyUnknownLost);
+            },
+            [&](const idempotency::StoreFull& full) {
+                without_store(Failure::kKeyStoreFull,
+                              std::min(full.room_at - layer_->worker_.loop().now(), kFullRetryAfterMax));
+            },
+            [&](const idempotency::StoreFailed&) {
+                without_store(Failure::kKeyStoreFailed, kConflictRetryAfter);
+            },
+            [&](const idempotency::Unprotected&) { without_store(Failure::kKeyStoreFailed, Duration(0)); },
+            [&](const idempotency::Wait&) {
+                require(false, "the store must queue duplicates and never return Wait");
+            },
+        },
+        result);
+}
+
+void IdempotencyLayer::IdempotentRequest::forward(const idempotency::Forward& allowed) {
+    stage_ = Stage::kOwner;
+    held_by_store_ = Ref<IdempotentRequest>(this);
+    owner_ = allowed.owner;
+    request_->context.key_outcome = KeyOutcome::kFirst;
+    request_->no_implicit_retry = true;
+    request_->lease_end = allowed.lease_end;
+    inner_ = layer_->next_->handle(request_, *this);
+    inner_->start();
+}
+
+// on_store_error decides whether the request is refused, or is forwarded without protection.
+void IdempotencyLayer::IdempotentRequest::without_store(Failure failure, Duration retry_after) {
+    if (settings().on_store_error == config::OnStoreError::kReject) {
+        refuse(KeyOutcome::kStoreError, failure, {}, retry_after);
+        return;
+    }
+    request_->context.key_outcome = KeyOutcome::kUnprotected;
+    request_->context.flags.set(filters::Flag::kIS);
+    inner_ = layer_->next_->handle(request_, *sink_);
+    inner_->start();
+}
+
+void IdempotencyLayer::IdempotentRequest::on_conflict(const idempotency::Conflict& conflict) {
+    Failure failure = Failure::kKeyInFlight;
+    if (conflict.why == idempotency::ConflictReason::kWaitedTooLong) failure = Failure::kKeyWaitedTooLong;
+    if (conflict.why == idempotency::ConflictReason::kDoneNotReplayable) failure = Failure::kKeyDone;
+    std::string detail;
+    if (failure == Failure::kKeyDone) {
+        detail = "The first request with this key completed with status " + std::to_string(conflict.status) +
+                 "; its response was not stored: it was too large, or the store had no room for it. Look the "
+                 "operation up; do not use a new key.";
+    }
+    refuse(KeyOutcome::kConflict, failure, std::move(detail), kConflictRetryAfter);
+}
+
+void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Replay& replay) {
+    http::StoredHead kept;
+    if (!kept.parse(replay.response->headers, replay.status)) {
+        on_conflict({idempotency::ConflictReason::kDoneNotReplayable, replay.status});
+        return;
+    }
+    request_->context.key_outcome = waited ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
+    request_->context.flags.set(filters::Flag::kIR);
+    request_->context.response_fields.add("Idempotent-Replayed", "true");
+    for (http::FieldRef& f : kept.head().all())
+        f.dropped |= iequals(kept.head().name(f), "Idempotent-Replayed");
+    const std::shared_ptr<const idempotency::StoredResponse> response = replay.response;
+    deliver_stored(*std::exchange(sink_, nullptr), kept, response->body,
+                   has_no_body(*request_, replay.status));
+}
+
+// ---- the response of the first ----------------------------------------------------------------------------
+
+void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
+    for (http::FieldRef& f : head.all())
+        f.dropped |= f.id == http::FieldId::kTrailer;  // only gRPC trailers are recorded
+    status_ = head.status;
+    retry_after_ = head.find("Retry-After") != nullptr;
+    in_flight_upstream_ = head.status == 409 && proxy_asks_for_retry(head);
+    if (request_->context.grpc) code_ = grpc::code_of(head);
+    if (head.framing == http::Framing::kLength) {
+        length_ = head.content_length;
+        if (head.content_length <= settings().max_response.value) body_.reserve(head.content_length);
+    }
+    head_ = http::serialize_head(head);
+    if (head_.size() <= settings().max_response.value) return;
+    // A response without a body is only its head, so the head waits for the record as a last byte would.
+    head_too_large_ = code_ || has_no_body(*request_, head.status);
+    if (!head_too_large_) stream();
+}
+
+void IdempotencyLayer::IdempotentRequest::on_body(std::span<const std::string_view> slices, SliceLifetime) {
+    if (!streaming_) {
+        std::size_t more = 0;
+        for (const std::string_view s : slices)
+            more += s.size();
+        if (head_.size() + body_.size() + more <= settings().max_response.value &&
+            request_->reserve_bytes(more)) {
+            for (const std::string_view s : slices)
+                body_.append(s);
+            return;
+        }
+        stream();
+    }
+    stream_body(slices);
+}
+
+// Switches to streaming, because the response is too large to store. The buffered bytes are sent now.
+void IdempotencyLayer::IdempotentRequest::stream() {
+    streaming_ = true;
+    const std::string body = std::exchange(body_, {});
+    request_->release_bytes(body.size());
+    if (sink_ == nullptr) return;
+    http::StoredHead kept;
+    require(kept.parse(head_, status_), "a head that was just stored must parse");
+    kept.head().framing = length_ ? http::Framing::kLength : http::Framing::kUntilClose;
+    kept.head().content_length = length_.value_or(0);
+    sink_->on_head(kept.head());
+    const std::string_view piece = body;
+    stream_body({&piece, 1});
+}
+
+// Sends all but the last byte.
+void IdempotencyLayer::IdempotentRequest::stream_body(std::span<const std::string_view> slices) {
+    for (const std::string_view s : slices) {
+        if (s.empty()) continue;
+        const char before = last_.value_or('\0');
+        const std::string_view pieces[] = {{&before, last_ ? 1U : 0U}, s.substr(0, s.size() - 1)};
+        last_ = s.back();
+        if (sink_ != nullptr) sink_->on_body(pieces, SliceLifetime::kReturn);
+    }
+}
+
+void IdempotencyLayer::IdempotentRequest::on_end(std::span<const http::Field> trailers) {
+    if (request_->context.grpc && !code_) {
+        code_ = grpc::code_of(trailers);
+        http::append_trailers(head_, trailers);
+        head_too_large_ = head_.size() + body_.size() > settings().max_response.value;
+    }
+    if (streaming_) {
+        for (const http::Field& f : trailers)
+            trailers_.push_back({request_->arena.copy(f.name), request_->arena.copy(f.value)});
+    } else {
+        if (!length_) body_.shrink_to_fit();  // stored for the key's window
+        record_ = std::make_shared<const idempotency::StoredResponse>(
+            idempotency::StoredResponse{std::move(head_), std::move(body_)});
+    }
+    report(outcome());
+}
+
+// Maps a complete response to the report for the store.
+idempotency::Report IdempotencyLayer::IdempotentRequest::outcome() const {
+    // The next sidecar guards this key, and only a retry can fetch the response from there.
+    if (in_flight_upstream_ && request_->route->settings->upstream_deduplicates)
+        return idempotency::Released{};
+    const bool only_attempt = !request_->other_attempt_sent;
+    if (request_->not_executed(status_, retry_after_, code_)) {
+        // The refusal says nothing about another attempt, and a replay of it would hide that attempt.
+        return only_attempt ? idempotency::Report(idempotency::Released{}) : idempotency::Aborted{};
+    }
+    // A server's library sends these two codes while its handler may still be at work.
+    if (code_ == grpc::Code::kDeadlineExceeded || code_ == grpc::Code::kCanceled)
+        return idempotency::Aborted{};
+    const int counted = code_ ? grpc::status_for(*code_) : status_;
+    idempotency::Completion completion;
+    if (!head_too_large_) completion.response = record_;
+    // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
+    completion.status = static_cast<std::uint16_t>(completion.response ? status_ : counted);
+    completion.rejected = only_attempt && idempotency::is_rejection(counted);
+    return idempotency::Completed{std::move(completion)};
+}
+
+// The store learns of the failure first. Only a client that already has a part of the response is aborted at
+// once.
+void IdempotencyLayer::IdempotentRequest::on_failed(const Failed& failed) {
+    failed_ = failed;
+    failed.may_have_executed ? report(idempotency::Aborted{}) : report(idempotency::Released{});
+    if (streaming_ && sink_ != nullptr) fail_sink(*failed_);
+}
+
+void IdempotencyLayer::IdempotentRequest::report(idempotency::Report report) {
+    stage_ = Stage::kReport;
+    held_by_store_ = Ref<IdempotentRequest>(this);
+    layer_->store_.settle(*this, request_->context.key->names.key, owner_, std::move(report));
+}
+
+void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled, bool durable) {
+    const Ref<IdempotentRequest> self = std::move(held_by_store_);
+    stage_ = Stage::kDone;
+    if (!durable) request_->context.flags.set(filters::Flag::kIS);
+    if (sink_ == nullptr) return;
+    if (failed_) {
+        fail_sink(*failed_);
+    } else if (streaming_) {
+        if (last_) {
+            const std::string_view last(&*last_, 1);
+            sink_->on_body({&last, 1}, SliceLifetime::kReturn);
+        }
+        std::exchange(sink_, nullptr)->on_end(trailers_);
+    } else {
+        http::StoredHead kept;
+        require(kept.parse(record_->headers, status_), "a head that was just stored must parse");
+        deliver_stored(*std::exchange(sink_, nullptr), kept, record_->body, has_no_body(*request_, status_));
+    }
+}
+
+// ---- ends -------------------------------------------------------------------------------------------------
+
+void IdempotencyLayer::IdempotentRequest::expire() {
+    if (inner_) {
+        if (stage_ != Stage::kReport) inner_->expire();
+    } else if (sink_ != nullptr) {
+        if (stage_ == Stage::kClaiming) layer_->store_.leave(*this);
+        fail_sink({Failure::kRouteTimeout, {}, {}, false});
+    }
+}
+
+void IdempotencyLayer::IdempotentRequest::leave() {
+    const Ref<IdempotentRequest> self = std::move(held_by_sink_);
+    const bool was_finished = std::exchange(sink_, nullptr) == nullptr;
+    body_in_.stop();
+    if (!held_by_store_) {
+        inner_.reset();
+        return;
+    }
+    // The operation continues without its client.
+    detach(stage_ == Stage::kOwner ? request_->time_left(layer_->worker_.loop().now()) : std::nullopt);
+    if (stage_ == Stage::kOwner) inner_->resume();
+    if (stage_ == Stage::kClaiming && !was_finished) layer_->store_.leave(*this);
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,32 @@
+// Executes a request at most once for each idempotency key (docs/idempotency.md). The layer claims the key in
+// the route's store, records the first request's response, and replays it to duplicates.
+//
+//     body -> claim --Forward--> owner --response, failure--> report --recorded--> the client's response
+//                   \--anything else--> the client's response
+//
+// The last byte of a response is sent when its record is durable. Until then the layer buffers a response of
+// up to max_response, or the last byte of a larger one. If the first request's client disconnects, the
+// request continues, and the layer still reports its outcome to the store.
+#pragma once
+
+#include "filters/idempotency/store.h"
+#include "proxy/request/response.h"
+
+namespace outrider::proxy {
+
+class Worker;
+
+class IdempotencyLayer final : public Layer {
+  public:
+    IdempotencyLayer(Worker& worker, idempotency::StoreClient& store, Ref<Layer> next)
+        : worker_(worker), store_(store), next_(std::move(next)) {}
+    ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
+
+  private:
+    class IdempotentRequest;
+    Worker& worker_;
+    idempotency::StoreClient& store_;
+    const Ref<Layer> next_;
+};
+
+}  // namespace outrider::proxy

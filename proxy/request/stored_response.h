@@ -1,0 +1,21 @@
+// Delivers a response from memory to a sink, as if it came from an upstream. It serves stored responses and
+// the parts of a batch response.
+#pragma once
+
+#include <string_view>
+
+#include "base/http/stored_head.h"
+#include "proxy/request/request.h"
+#include "proxy/request/response.h"
+
+namespace outrider::proxy {
+
+// True when the response has no body, though its head may say a length.
+inline bool has_no_body(const Request& request, int status) {
+    return request.head().method == http::Method::kHead || status == 204 || status == 304;
+}
+
+// `head` and `body` must stay valid until this returns, even if the sink releases its source.
+void deliver_stored(ResponseSink& sink, http::StoredHead& head, std::string_view body, bool bodiless);
+
+}  // namespace outrider::proxy

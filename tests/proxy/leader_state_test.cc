@@ -1,0 +1,67 @@
+#include "proxy/leadership/leader_state.h"
+
+#include <gtest/gtest.h>
+
+namespace outrider::proxy::leader_state_test {
+namespace {
+
+using namespace std::chrono_literals;
+
+Instant in(Duration time) {
+    return uv::read_boot_clock() + time;
+}
+
+TEST(LeaderState, AdmitsNoRequestBeforeThisProcessLeads) {
+    const LeaderState leader_state("ledger", "password");
+    EXPECT_FALSE(LeaseGuard(leader_state));
+    EXPECT_EQ(leader_state.in_flight(), 0);
+}
+
+TEST(LeaderState, CountsEachGuardAndEachCopyUntilItEnds) {
+    LeaderState leader_state("ledger", "password");
+    leader_state.open(7, in(1h));
+    {
+        const LeaseGuard lease_guard(leader_state);
+        ASSERT_TRUE(lease_guard);
+        EXPECT_EQ(lease_guard.token(), 7u);
+        LeaseGuard copy = lease_guard;
+        EXPECT_EQ(leader_state.in_flight(), 2);
+        copy = LeaseGuard();
+        EXPECT_EQ(leader_state.in_flight(), 1);
+    }
+    EXPECT_EQ(leader_state.in_flight(), 0);
+}
+
+TEST(LeaderState, AClosedOneAdmitsNoNewRequestAndThoseInsideFinish) {
+    LeaderState leader_state("ledger", "password");
+    leader_state.open(7, in(1h));
+    const LeaseGuard before(leader_state);
+    leader_state.close();
+    EXPECT_FALSE(LeaseGuard(leader_state));
+    EXPECT_EQ(leader_state.in_flight(), 1);
+    EXPECT_TRUE(before.closed());
+    EXPECT_FALSE(before.expired());
+}
+
+TEST(LeaderState, SendsNothingAfterTheLeaseExpires) {
+    LeaderState leader_state("ledger", "password");
+    leader_state.open(7, in(1h));
+    const LeaseGuard lease_guard(leader_state);
+    leader_state.open(7, in(-1ns));
+    EXPECT_TRUE(lease_guard.expired());
+    EXPECT_FALSE(LeaseGuard(leader_state));
+}
+
+TEST(LeaderState, AGuardKeepsTheTokenWithWhichItBegan) {
+    LeaderState leader_state("ledger", "password");
+    leader_state.open(7, in(1h));
+    const LeaseGuard old(leader_state);
+    leader_state.close();
+    leader_state.open(9, in(1h));
+    EXPECT_EQ(old.token(), 7u);
+    EXPECT_TRUE(old.closed());
+    EXPECT_EQ(LeaseGuard(leader_state).token(), 9u);
+}
+
+}  // namespace
+}  // namespace outrider::proxy::leader_state_test
