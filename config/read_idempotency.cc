@@ -139,7 +139,7 @@ bool may_follow_an_effect(const std::string& status) {
     return std::find(std::begin(kRisky), std::end(kRisky), status) != std::end(kRisky);
 }
 
-// Which part of "at most one execution for each key" a setting times out: who deploys it should know.
+// Warns when a setting weakens the promise of at most one execution for each key.
 void warn_about_guarantees(TableReader& table, const IdempotencySettings& s) {
     if (s.on_store_error == OnStoreError::kForward) {
         table.warning(

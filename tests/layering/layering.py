@@ -154,9 +154,11 @@ def included_path(root: str, file: str, name: str) -> str:
 
 
 def check_style(file: str, text: str) -> Iterator[Violation]:
-    without_literals = TOKEN.sub(
-        lambda m: m.group() if m.lastgroup in ("comment", "separator") else "\n" * m.group().count("\n"), text)
-    for number, line in enumerate(without_literals.split("\n"), 1):
+    def drop_literal(match: "re.Match[str]") -> str:
+        kept = match.lastgroup in ("comment", "separator")
+        return match.group() if kept else "\n" * match.group().count("\n")
+
+    for number, line in enumerate(TOKEN.sub(drop_literal, text).split("\n"), 1):
         if len(line) > COLUMNS_MAX:
             yield Violation(file, number, "columns", f"the line has {len(line)} columns")
         words = re.sub(r"_|(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", " ", line).lower()
