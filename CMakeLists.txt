@@ -9,7 +9,8 @@ set(CMAKE_CXX_EXTENSIONS OFF)
 set(CMAKE_CXX_FLAGS_RELWITHDEBINFO "-O2 -g1 -DNDEBUG")
 set(CMAKE_CXX_FLAGS_DEBUG "-Og -g1 -D_GLIBCXX_ASSERTIONS")
 
-option(OUTRIDER_WERROR "Warnings are errors" ON)
+# A newer compiler may have new warnings, and they must not stop a user's build.
+option(OUTRIDER_WERROR "Warnings are errors; on by default in CI" $ENV{CI})
 option(OUTRIDER_TESTS "Build the tests" ON)
 option(OUTRIDER_BENCH "Build the load generator and backend of bench/" ON)
 option(OUTRIDER_FUZZ "Build the libFuzzer targets (needs clang)" OFF)
@@ -26,6 +27,8 @@ add_compile_options(-ffile-prefix-map=${CMAKE_SOURCE_DIR}/=)
 
 add_compile_options(-Wall -Wextra -Wpedantic -Wshadow -Wnon-virtual-dtor -Wold-style-cast
                     -fno-omit-frame-pointer -fstack-protector-strong)
+# All symbols are bound at the start, so that their table can be read-only.
+add_link_options(-Wl,-z,relro,-z,now)
 if(OUTRIDER_WERROR)
   add_compile_options(-Werror)
 endif()

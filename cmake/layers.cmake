@@ -27,6 +27,8 @@ function(outrider_layer name)
   if(sources)
     add_library(${name} STATIC ${sources})
     target_link_libraries(${name} PUBLIC ${ARGN})
+    # The C library checks buffer sizes. This needs optimisation, and would hide faults from the sanitizers.
+    target_compile_options(${name} PRIVATE "$<$<CONFIG:RelWithDebInfo>:-U_FORTIFY_SOURCE;-D_FORTIFY_SOURCE=2>")
     # A unity build makes one object of each folder, so a change compiles only its own folder again.
     set_target_properties(${name} PROPERTIES UNITY_BUILD_MODE GROUP)
     foreach(source ${sources})

@@ -21,7 +21,7 @@ import tempfile
 import textwrap
 from typing import Dict, Iterator, List, NamedTuple, Set, Tuple
 
-NAMED_FILES = ("README.md", "ARCHITECTURE.md")
+NAMED_FILES = ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md")
 ADMIN_REFERENCE = "docs/operations.md"
 # Its blocks are fragments and deliberate mistakes; tests/config/docs_test.cc runs them.
 NOT_WHOLE = {"docs/configuration.md"}

@@ -7,7 +7,7 @@ trap 'rm -rf "$dir"' EXIT
 failed=0
 
 sources() { # FILE, content from standard input: the only source of the next expectation
-    rm -rf "$dir/etc"
+    rm -rf "${dir:?}/etc"
     mkdir -p "$dir/etc/sources.list.d"
     cat >"$dir/etc/$1"
 }
@@ -123,7 +123,7 @@ END
 also sources.list </dev/null
 expect "another release is none of ours" none ""
 
-rm -rf "$dir/etc"
+rm -rf "${dir:?}/etc"
 mkdir "$dir/etc"
 expect "no sources at all" none ""
 

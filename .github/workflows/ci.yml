@@ -1,0 +1,43 @@
+# This file only calls .ci/run, so the same checks run on a developer's machine.
+name: ci
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    name: ${{ matrix.stages }} on Debian ${{ matrix.debian }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        debian: [12, 13]
+        stages: [release, asan tidy fuzz, tsan]
+    container:
+      image: debian:${{ matrix.debian }}
+      # Some tests make network namespaces, and the sanitizers need to turn address randomisation off.
+      options: --privileged --init
+    env:
+      CCACHE_DIR: /var/cache/ccache
+      OUTRIDER_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
+    steps:
+      - name: Install git, so that the checkout is a repository
+        run: |
+          apt-get update && apt-get install -y --no-install-recommends ca-certificates git
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/cache@v4
+        with:
+          path: /var/cache/ccache
+          key: ccache-${{ matrix.debian }}-${{ matrix.stages }}-${{ github.sha }}
+          restore-keys: ccache-${{ matrix.debian }}-${{ matrix.stages }}-
+      - run: .ci/run lint ${{ matrix.stages }}
