@@ -3,7 +3,6 @@
 #include <CLI/CLI.hpp>
 
 #include "base/bytes.h"
-#include "cli/http_call.h"
 #include "config/load.h"
 #include "config/syntax.h"
 
@@ -50,29 +49,14 @@ Result<config::HostPort> admin_address(const AdminTarget& target) {
     return loaded.settings->admin.listen;
 }
 
-Result<AdminResponse> admin_call(const config::HostPort& address, const std::string& method,
-                                 const std::string& path, Duration timeout) {
+Result<HttpResponse> admin_call(const config::HostPort& address, const std::string& method,
+                                const std::string& path, Duration timeout) {
     config::HostPort to = address;
     // A sidecar that listens on every address is reached on loopback.
     if (to.host == "0.0.0.0") to.host = "127.0.0.1";
     if (to.host == "::") to.host = "::1";
-    AdminResponse response;
-    const auto status = http_call(to,
-                                  {.method = method,
-                                   .path = path,
-                                   .body = {},
-                                   .connect = timeout,
-                                   .silence = timeout,
-                                   .timeout = timeout,
-                                   .server = "outrider"},
-                                  [&response](int, std::string_view piece) {
-                                      if (response.body.size() + piece.size() <= kBodyMax)
-                                          response.body.append(piece);
-                                      return true;
-                                  });
-    if (!status) return Error{status.error()};
-    response.status = *status;
-    return response;
+    return http_call(to, {.method = method, .path = path, .timeout = timeout, .body_bytes_max = kBodyMax},
+                     {.server = "outrider"});
 }
 
 }  // namespace outrider::cli

@@ -6,6 +6,7 @@
 #include "base/result.h"
 #include "base/time.h"
 #include "cli/commands.h"
+#include "cli/http_call.h"
 #include "config/settings.h"
 
 namespace CLI {
@@ -14,16 +15,11 @@ class App;
 
 namespace outrider::cli {
 
-struct AdminResponse {
-    int status = 0;
-    std::string body;
-};
-
 // Adds --admin and --config.
 void add_admin_options(CLI::App& command, AdminTarget& target);
 Result<config::HostPort> admin_address(const AdminTarget& target);
-Result<AdminResponse> admin_call(const config::HostPort& address, const std::string& method,
-                                 const std::string& path, Duration timeout);
+Result<HttpResponse> admin_call(const config::HostPort& address, const std::string& method,
+                                const std::string& path, Duration timeout);
 
 // Blocks between two polls; a command has nothing else to do meanwhile.
 void pause_for(Duration d);

@@ -33,23 +33,19 @@ class BackupReceiver {
   public:
     BackupReceiver(wal::File& file, std::string name) : file_(file), name_(std::move(name)) {}
 
-    bool take(int status, std::string_view piece) {
+    http::FetchStep take(std::string_view piece) {
         text_.append(piece);
-        if (status != 200) return text_.size() <= kRefusalMax;
         for (std::size_t end = 0; (end = text_.find('\n')) != std::string::npos;) {
-            if (!take_line(std::string_view(text_).substr(0, end))) return false;
+            if (!take_line(std::string_view(text_).substr(0, end))) return http::FetchStep::kStop;
             text_.erase(0, end + 1);
         }
-        return true;
+        return http::FetchStep::kContinue;
     }
     bool complete() const { return any_ && remaining_ == 0; }
-    const std::string& text() const { return text_; }
     const std::string& parse_error() const { return parse_error_; }
     const std::string& write_error() const { return write_error_; }
 
   private:
-    static constexpr std::size_t kRefusalMax = 64 * 1024;
-
     bool take_line(std::string_view line) {
         auto piece = node::parse_backup_line(line);
         if (!piece) {
@@ -95,21 +91,20 @@ Download download(const std::string& endpoint, const std::string& name, Duration
     auto opened = wal::posix_files().open(name, wal::FileSystem::OpenMode::kCreate);
     if (opened.error) return {{}, fmt::format("cannot create {}: {}", name, opened.error.text())};
     BackupReceiver receiver(*opened.file, name);
-    const auto status =
+    const auto response =
         http_call(*where,
                   {.method = "POST",
                    .path = "/v3/maintenance/snapshot",
                    .body = "{}",
-                   .connect = std::chrono::seconds(5),
-                   .silence = std::chrono::seconds(60),
                    .timeout = timeout,
-                   .tls = secure},
-                  [&](int code, std::string_view piece) { return receiver.take(code, piece); });
+                   .connect_timeout = std::chrono::seconds(5),
+                   .read_timeout = std::chrono::seconds(60)},
+                  {.tls = secure, .on_body = [&](std::string_view piece) { return receiver.take(piece); }});
     if (!receiver.write_error().empty()) return {{}, receiver.write_error()};
     if (!receiver.parse_error().empty()) return {receiver.parse_error(), {}};
-    if (!status) return {status.error(), {}};
-    if (*status != 200)
-        return {fmt::format("responded with {}: {}", *status, first_line(receiver.text())), {}};
+    if (!response) return {response.error(), {}};
+    if (response->status != 200)
+        return {fmt::format("responded with {}: {}", response->status, first_line(response->body)), {}};
     if (!receiver.complete()) return {"the backup ended too early", {}};
     if (const wal::IoError error = opened.file->sync_data())
         return {{}, fmt::format("cannot sync {}: {}", name, error.text())};

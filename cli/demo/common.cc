@@ -9,7 +9,6 @@
 #include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
 #include "cli/admin_client.h"
-#include "cli/http_call.h"
 
 namespace outrider::cli {
 
@@ -29,17 +28,14 @@ void catch_signals() {
         std::signal(signum, [](int) { interrupted = 1; });
 }
 
-DemoResponse send_request(std::uint16_t port, std::string method, std::string path, std::string body,
+HttpResponse send_request(std::uint16_t port, std::string method, std::string path, std::string body,
                           std::string fields) {
-    DemoResponse response;
-    const HttpCall call{
-        std::move(method), std::move(path), std::move(body), std::move(fields), 10s, 10s, 10s};
-    const auto status = http_call({"127.0.0.1", port}, call, [&](int, std::string_view piece) {
-        response.body.append(piece);
-        return response.body.size() < 64 * 1024;
-    });
-    response.status = status ? *status : 0;
-    return response;
+    const auto response = http_call({"127.0.0.1", port}, {.method = std::move(method),
+                                                          .path = std::move(path),
+                                                          .fields = std::move(fields),
+                                                          .body = std::move(body),
+                                                          .timeout = 10s});
+    return response ? *response : HttpResponse{};
 }
 
 std::uint16_t free_port(std::uint16_t wanted) {

@@ -9,6 +9,7 @@
 
 #include "base/time.h"
 #include "cli/child_process.h"
+#include "cli/http_call.h"
 
 namespace outrider::cli {
 
@@ -18,13 +19,9 @@ constexpr const char* kSelf = "/proc/self/exe";
 extern volatile std::sig_atomic_t interrupted;
 void catch_signals();
 
-struct DemoResponse {
-    int status = 0;  // 0: no response
-    std::string body;
-};
-
 // Sends one request to loopback, and waits at most 10 s. `fields` has extra header lines, each with its CRLF.
-DemoResponse send_request(std::uint16_t port, std::string method, std::string path, std::string body = {},
+// The status is 0 if no response came.
+HttpResponse send_request(std::uint16_t port, std::string method, std::string path, std::string body = {},
                           std::string fields = {});
 
 // Returns the wanted port, or another free one.

@@ -60,7 +60,7 @@ void restart_under_load(std::uint16_t port, Child& ledger, Child& sidecar, const
             if (auto again = start({kSelf, "ledger", "--quiet", "--listen", address}, true)) ledger = *again;
         }
         clients.emplace_back([port, i, &succeeded] {
-            const DemoResponse response = i % 2 == 0
+            const HttpResponse response = i % 2 == 0
                                               ? send_request(port, "GET", "/accounts/1")
                                               : send_request(port, "POST", "/transfers", kPayment,
                                                              payment_fields("load-" + std::to_string(i)));
@@ -90,7 +90,7 @@ void pay_three_times(std::uint16_t port, const std::string& ledger) {
     std::printf("2. A payment, sent three times with one Idempotency-Key.\n");
     const int before = transfers();
     for (int i = 1; i <= 3; ++i) {
-        const DemoResponse response =
+        const HttpResponse response =
             send_request(port, "POST", "/transfers", kPayment, payment_fields("demo"));
         std::printf("   response %d: %d %s\n", i, response.status,
                     response.body.substr(0, response.body.find('\n')).c_str());

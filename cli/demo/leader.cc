@@ -96,7 +96,7 @@ class Writers {
     void write(std::size_t writer, std::uint16_t port) {
         for (int i = 0; !stopping_; ++i) {
             const std::string reference = std::to_string(writer) + "-" + std::to_string(i);
-            const DemoResponse response =
+            const HttpResponse response =
                 send_request(port, "POST", "/transfers",
                              R"({"from":1,"to":2,"amount":1,"reference":")" + reference + "\"}",
                              "Content-Type: application/json\r\n");

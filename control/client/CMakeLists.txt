@@ -1,2 +1,2 @@
-outrider_layer(outrider_client outrider_rollout outrider_http1 outrider_api)
+outrider_layer(outrider_client outrider_rollout outrider_http2 outrider_api)
 outrider_optimised(outrider_client)

@@ -1,91 +1,13 @@
 #include "control/client/watch.h"
 
-#include "base/http1/client_connection.h"
 #include "control/api/errors.h"
 
 namespace outrider::client {
 namespace {
 
-constexpr std::size_t kRefusalBytesMax = 64 * 1024;
 constexpr Duration kCreateTimeout = std::chrono::seconds(2);  // includes TCP and TLS handshakes
 
 }  // namespace
-
-// Runs one stream on its own connection. The connection owns the Stream, and outlives the watch by one loop
-// turn.
-class Watch::Stream final : public http::ClientOwner, public http::ClientHandler {
-  public:
-    explicit Stream(Watch& watch) : watch_(&watch), reader_(watch.options_.message_bytes_max) {}
-
-    void open(const uv::SocketAddress& to, Duration connect_timeout, std::string request) {
-        request_ = std::move(request);
-        connection_ = new http::ClientConnection(watch_->client_.loop(), *this, limits_, scratch_);
-        connection_->bind(*this, {});
-        connection_->open(to, connect_timeout, watch_->client_.tls_for(watch_->endpoint_));
-    }
-    // Detaches the stream from the watch.
-    void abandon() {
-        watch_ = nullptr;
-        if (!gone_) connection_->abandon();
-    }
-
-  private:
-    void on_connected() override {
-        connection_->write_copy(request_);
-        connection_->request_finished();
-        connection_->keep_alive();
-    }
-    void on_response_head(http::ResponseHead& head) override {
-        if (head.status >= 200) status_ = head.status;
-    }
-    void on_response_body(std::span<const std::string_view> slices) override {
-        for (const std::string_view s : slices) {
-            if (watch_ == nullptr) return;
-            if (status_ == 200) {
-                take(s);
-            } else if (refusal_.size() + s.size() <= kRefusalBytesMax) {
-                refusal_.append(s);
-            }
-        }
-    }
-    void take(std::string_view bytes) {
-        reader_.add(bytes);
-        while (watch_ != nullptr) {
-            const auto line = reader_.next();
-            if (!line) {
-                fail(line.error());
-                return;
-            }
-            if (!*line) return;
-            watch_->on_stream_line(**line);  // may reset watch_
-        }
-    }
-    void on_response_end(std::span<const http::Field>) override {
-        if (watch_ == nullptr) return;
-        fail(status_ == 200 ? "the server ended the stream" : refusal_from(status_, refusal_).message());
-    }
-    void on_failed(const http::ClientFailure& failure) override {
-        if (watch_ != nullptr) fail(failure.reason);
-    }
-    void fail(const std::string& reason) { watch_->on_stream_closed(reason); }
-
-    void on_connection_idle(http::ClientConnection& connection) override { connection.abandon(); }
-    void on_connection_gone(http::ClientConnection&) override { gone_ = true; }
-    void on_connection_closed(http::ClientConnection& connection) override {
-        delete &connection;
-        delete this;
-    }
-
-    Watch* watch_;
-    StreamReader reader_;
-    http::ParserLimits limits_;
-    http::ParserScratch scratch_;
-    http::ClientConnection* connection_ = nullptr;
-    std::string request_;
-    std::string refusal_;
-    int status_ = 0;
-    bool gone_ = false;
-};
 
 Watch::Watch(Client& client, WatchOptions options, OnUpdate on_update, OnError on_error)
     : client_(client),
@@ -203,19 +125,42 @@ void Watch::connect(const Result<uv::SocketAddress>& address) {
     }
     phase_ = Phase::kStreaming;
     ++streams_;
-    const std::string body = to_json(cursor_.watch_request());
-    std::string request =
-        std::string("POST ") + kWatchPath + " HTTP/1.1\r\nHost: " + client_.options().endpoints[endpoint_] +
-        "\r\nContent-Type: application/json\r\nContent-Length: " + std::to_string(body.size()) + "\r\n\r\n" +
-        body;
-    stream_ = new Stream(*this);
-    stream_->open(*address, client_.options().connect_timeout, std::move(request));
+    // The fetch owns the reader, because a line must outlive a watch that on_update() destroys.
+    auto on_body = [this, reader = StreamReader(options_.message_bytes_max)](std::string_view bytes) mutable {
+        return on_stream_bytes(reader, bytes);
+    };
+    stream_ = http::fetch(client_.loop(), {*address, client_.tls_for(endpoint_)},
+                          {.method = "POST",
+                           .path = kWatchPath,
+                           .authority = client_.options().endpoints[endpoint_],
+                           .fields = "Content-Type: application/json\r\n",
+                           .body = to_json(cursor_.watch_request()),
+                           .connect_timeout = client_.options().connect_timeout},
+                          {.on_body = std::move(on_body),
+                           .on_done = [this](const http::FetchResult& result) { on_stream_end(result); }});
     client_.loop().schedule(*this, kCreateTimeout);
+}
+
+http::FetchStep Watch::on_stream_bytes(StreamReader& reader, std::string_view bytes) {
+    reader.add(bytes);
+    // Each line may drop the stream, or destroy the watch.
+    for (const std::weak_ptr<bool> alive = alive_; !alive.expired() && stream_.in_flight();) {
+        const auto line = reader.next();
+        if (line && !*line) return http::FetchStep::kContinue;
+        line ? on_stream_line(**line) : on_stream_closed(line.error());
+    }
+    return http::FetchStep::kStop;
+}
+
+void Watch::on_stream_end(const http::FetchResult& result) {
+    if (result.failure) return on_stream_closed(result.failure->reason);
+    if (result.head.status == 200) return on_stream_closed("the server ended the stream");
+    on_stream_closed(refusal_from(result.head.status, result.body).message());
 }
 
 void Watch::drop_stream() {
     created_ = false;
-    if (Stream* stream = std::exchange(stream_, nullptr)) stream->abandon();
+    stream_.cancel();
     if (call_ != 0) client_.cancel(std::exchange(call_, 0));
     client_.loop().cancel(*this);
 }

@@ -15,6 +15,7 @@
 #include <memory>
 #include <string>
 
+#include "base/http2/fetch.h"
 #include "control/client/client.h"
 #include "control/client/stream_reader.h"
 #include "control/client/watch_cursor.h"
@@ -46,8 +47,6 @@ class Watch final : private Timer {
     std::uint64_t streams() const { return streams_; }
 
   private:
-    class Stream;
-    friend class Stream;
     enum class Phase : std::uint8_t { kBackoff, kReading, kResolving, kStreaming };
 
     void step();
@@ -55,6 +54,8 @@ class Watch final : private Timer {
     void on_read(const Reply<v3::RangeResponse>& reply);
     void open_stream();
     void connect(const Result<uv::SocketAddress>& address);
+    http::FetchStep on_stream_bytes(StreamReader& reader, std::string_view bytes);
+    void on_stream_end(const http::FetchResult& result);
     void on_stream_line(std::string_view line);
     void on_stream_closed(const std::string& reason);
     void check();
@@ -75,7 +76,7 @@ class Watch final : private Timer {
     std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
     Phase phase_ = Phase::kBackoff;
     std::size_t endpoint_ = 0;
-    Stream* stream_ = nullptr;
+    http::Fetch stream_;
     CallId call_ = 0;
     bool created_ = false;
     bool ever_created_ = false;

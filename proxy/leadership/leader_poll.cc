@@ -4,8 +4,8 @@
 #include <set>
 #include <utility>
 
+#include "base/http2/fetch.h"
 #include "config/forwarding.h"
-#include "proxy/upstream/probe.h"
 
 namespace outrider::proxy {
 
@@ -13,7 +13,6 @@ class LeaderPoll::Group final : private Timer {
   public:
     Group(LeaderPoll& owner, std::shared_ptr<LeaderState> leader_state)
         : owner_(owner), leader_state_(std::move(leader_state)) {}
-    ~Group() override { stop_polling(); }
 
     // `clusters` are the clusters of the group's application.
     void configure(const config::LeadershipSettings& settings, std::set<std::string> clusters) {
@@ -62,29 +61,31 @@ class LeaderPoll::Group final : private Timer {
 
     void on_timeout(Instant) override {
         owner_.loop_.schedule(*this, interval_);
-        if (probe_ != nullptr || !leader_ || leader_->empty() || LeaseGuard(*leader_state_)) return;
+        if (poll_.in_flight() || !leader_ || leader_->empty() || LeaseGuard(*leader_state_)) return;
         poll_position(leader_->front(), [this, sent_at = uv::read_boot_clock()](
                                             bool leads, const std::optional<leadership::Position>& last) {
             if (leads && last) leader_state_->reads.on_leader(*last, sent_at);
         });
     }
-    void poll_position(EndpointAddress sidecar, PollCallback done, bool plain = false) {
-        sidecar.tls = plain ? tls::Options{} : tls_;
-        config::HealthSettings request;
-        request.path = "/leader/" + leader_state_->group();
-        request.timeout = 2 * interval_;  // leaves time for another poll
-        probe_ = new Probe(owner_.loop_, owner_.scratch_, request, sidecar, leader_state_->password(),
-                           [this, sidecar, done = std::move(done)](Probe::Result result, const std::string&,
-                                                                   const std::string& applied) {
-                               probe_ = nullptr;
-                               if (result == Probe::Result::kNoTls && may_fall_back_)
-                                   return poll_position(sidecar, done, true);
-                               done(result == Probe::Result::kPassed, leadership::parse_position(applied));
-                           });
+    void poll_position(const EndpointAddress& sidecar, const PollCallback& done, bool plain = false) {
+        http::FetchRequest request{.path = "/leader/" + leader_state_->group(),
+                                   .authority = sidecar.id,
+                                   .fields = "User-Agent: outrider-health\r\nConnection: close\r\n",
+                                   .timeout = 2 * interval_};  // leaves time for another poll
+        if (const std::string& password = leader_state_->password(); !password.empty())
+            request.fields += "Outrider-Member: " + password + "\r\n";
+        const auto on_done = [this, sidecar, done](const http::FetchResult& result) {
+            if (result.failure && result.failure->connection.is_tls_error() && may_fall_back_)
+                return poll_position(sidecar, done, true);
+            done(!result.failure && result.head.status < 300,
+                 leadership::parse_position(result.head.value_of("Outrider-Applied")));
+        };
+        poll_ = http::fetch(owner_.loop_, {sidecar.address, plain ? tls::Options{} : tls_},
+                            std::move(request), {.on_done = on_done});
     }
     void stop_polling() {
         owner_.loop_.cancel(*this);
-        if (probe_ != nullptr) std::exchange(probe_, nullptr)->cancel();
+        poll_.cancel();
     }
 
     LeaderPoll& owner_;
@@ -96,7 +97,7 @@ class LeaderPoll::Group final : private Timer {
     EndpointSet leader_;
     EndpointSet former_;                       // latest leader; null if none
     FetchState fetch_ = FetchState::kUnknown;  // of `former_`'s last position
-    Probe* probe_ = nullptr;
+    http::Fetch poll_;
 };
 
 LeaderPoll::LeaderPoll(uv::Loop& loop, std::shared_ptr<const tls::Identity> identity)

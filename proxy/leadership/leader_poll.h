@@ -10,7 +10,6 @@
 #include <memory>
 #include <string>
 
-#include "base/http1/parser.h"
 #include "base/uv/loop.h"
 #include "config/settings.h"
 #include "proxy/leadership/leader_state.h"
@@ -40,7 +39,6 @@ class LeaderPoll {
     class Group;
     uv::Loop& loop_;
     const std::shared_ptr<const tls::Identity> identity_;
-    http::ParserScratch scratch_;
     std::map<std::string, std::unique_ptr<Group>> groups_;  // by leader_cluster()
 };
 

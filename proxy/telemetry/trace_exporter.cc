@@ -2,8 +2,8 @@
 
 #include <algorithm>
 #include <iterator>
+#include <utility>
 
-#include "base/http1/client_connection.h"
 #include "base/log.h"
 #include "proxy/telemetry/trace_spans.h"
 
@@ -15,61 +15,6 @@ constexpr std::size_t kBufferedSpansMax = 2048;  // by each worker
 constexpr Duration kExportInterval = std::chrono::seconds(1);
 constexpr Duration kCollectorTimeout = std::chrono::seconds(5);
 }  // namespace
-
-// Sends one batch on its own connection. Has no owner: deletes itself when the connection's handle is closed.
-class TraceExporter::Call final : private http::ClientOwner, private http::ClientHandler, private Timer {
-  public:
-    Call(TraceExporter& exporter, const uv::SocketAddress& to, std::size_t spans, std::string request)
-        : exporter_(exporter), spans_(spans), request_(std::move(request)) {
-        connection_ = new http::ClientConnection(exporter.loop_, *this, limits_, exporter.scratch_);
-        connection_->open(to, kCollectorTimeout);
-        connection_->bind(*this, {});
-        exporter.loop_.schedule(*this, kCollectorTimeout);
-    }
-    // Closes the connection, whatever its state.
-    void disconnect() {
-        exporter_.loop_.cancel(*this);
-        if (!std::exchange(finished_, true)) connection_->abandon();
-    }
-
-  private:
-    ~Call() = default;
-
-    void on_connected() override {
-        connection_->request_begun();
-        connection_->write_copy(request_);
-        connection_->request_finished();
-    }
-    // Only the status matters; the response body is not read.
-    void on_response_head(http::ResponseHead& head) override {
-        if (head.status >= 200) finish(head.status < 300 ? "" : "status " + std::to_string(head.status));
-    }
-    void on_response_body(std::span<const std::string_view>) override {}
-    void on_response_end(std::span<const http::Field>) override {}
-    void on_failed(const http::ClientFailure& failure) override { finish(failure.reason); }
-    void on_timeout(Instant) override {
-        const uv::Loop::Event event(exporter_.loop_);
-        finish("no response in time");
-    }
-    void on_connection_idle(http::ClientConnection& connection) override { connection.abandon(); }
-    void on_connection_gone(http::ClientConnection&) override {}
-    void on_connection_closed(http::ClientConnection& connection) override {
-        delete &connection;
-        delete this;
-    }
-    void finish(const std::string& failure) {
-        if (finished_) return;
-        disconnect();
-        exporter_.on_result(spans_, failure);
-    }
-
-    TraceExporter& exporter_;
-    const http::ParserLimits limits_{};
-    const std::size_t spans_;
-    const std::string request_;
-    http::ClientConnection* connection_ = nullptr;
-    bool finished_ = false;
-};
 
 void TraceExporter::Buffer::add(std::string span) {
     const std::lock_guard lock(mutex_);
@@ -90,7 +35,10 @@ TraceExporter::~TraceExporter() = default;
 
 void TraceExporter::configure(const config::Settings& settings) {
     node_ = settings.node;
-    if (settings_ != settings.trace) resolved_until_ = {};
+    if (settings.trace && settings_ != settings.trace) {
+        const config::HostPort& endpoint = settings.trace->endpoint;
+        collector_ = std::make_shared<http::NamedHost>(loop_, endpoint.host, endpoint.port);
+    }
     settings_ = settings.trace;
     if (settings_) {
         loop_.schedule(*this, kExportInterval);
@@ -98,6 +46,7 @@ void TraceExporter::configure(const config::Settings& settings) {
     }
     loop_.cancel(*this);
     failure_.clear();
+    if (!call_.in_flight()) dropped_ += std::exchange(batch_, {}).size();
     for (collect(); !waiting_.empty(); collect()) {
         dropped_ += waiting_.size();
         waiting_.clear();
@@ -132,67 +81,36 @@ void TraceExporter::collect() {
 }
 
 void TraceExporter::send() {
-    if (call_ != nullptr || resolving_ || !settings_) return;
+    if (call_.in_flight() || !settings_) return;
     collect();
-    if (waiting_.empty()) {
-        end();
-        return;
-    }
-    if (loop_.now() >= resolved_until_) {
-        resolve();
-        return;
-    }
-    const auto count = static_cast<std::ptrdiff_t>(std::min(waiting_.size(), kBatchSpansMax));
-    const auto last = waiting_.begin() + count;
-    const std::string body =
-        export_request(node_, {std::make_move_iterator(waiting_.begin()), std::make_move_iterator(last)});
-    waiting_.erase(waiting_.begin(), last);
-    call_ = new Call(*this, addresses_[address_ % addresses_.size()], static_cast<std::size_t>(count),
-                     "POST /v1/traces HTTP/1.1\r\nHost: " + config::to_string(settings_->endpoint) +
-                         "\r\nUser-Agent: outrider/" OUTRIDER_VERSION
-                         "\r\nContent-Type: application/x-protobuf\r\nConnection: close\r\nContent-Length: " +
-                         std::to_string(body.size()) + "\r\n\r\n" + body);
+    const auto count = static_cast<std::ptrdiff_t>(std::min(waiting_.size(), kBatchSpansMax - batch_.size()));
+    std::move(waiting_.begin(), waiting_.begin() + count, std::back_inserter(batch_));
+    waiting_.erase(waiting_.begin(), waiting_.begin() + count);
+    if (batch_.empty()) return end();
+    call_ = http::fetch(loop_, {collector_},
+                        {.method = "POST",
+                         .path = "/v1/traces",
+                         .authority = config::to_string(settings_->endpoint),
+                         .fields = "User-Agent: outrider/" OUTRIDER_VERSION
+                                   "\r\nContent-Type: application/x-protobuf\r\nConnection: close\r\n",
+                         .body = export_request(node_, batch_),
+                         .timeout = kCollectorTimeout},
+                        // Only the status matters.
+                        {.on_head = [](const http::ResponseHead&) { return http::FetchStep::kStop; },
+                         .on_done = [this](const http::FetchResult& result) { on_result(result); }});
 }
 
-// Resolves like a cluster's endpoints: literal addresses, 127.0.0.1 for localhost, and names cached for their
-// TTL.
-void TraceExporter::resolve() {
-    const config::HostPort endpoint = settings_->endpoint;
-    const std::string host = endpoint.host == "localhost" ? "127.0.0.1" : endpoint.host;
-    if (const auto address = uv::SocketAddress::parse(host, endpoint.port)) {
-        addresses_ = {*address};
-        resolved_until_ = Instant::max();
-        send();
-        return;
-    }
-    if (!resolver_) resolver_ = std::make_unique<uv::Resolver>(loop_.raw());
-    resolving_ = true;
-    resolver_->resolve_addresses(host, [this, endpoint](const uv::Resolution<uv::ResolvedAddresses>& result) {
-        resolving_ = false;
-        if (!settings_ || settings_->endpoint != endpoint) return;  // next tick resolves again
-        if (const auto* error = std::get_if<uv::ResolveError>(&result)) {
-            on_result(0, error->message);
-            return;
-        }
-        const auto& found = std::get<uv::ResolvedAddresses>(result);
-        addresses_.clear();
-        for (const std::string& ip : found.ips) {
-            if (const auto address = uv::SocketAddress::parse(ip, endpoint.port))
-                addresses_.push_back(*address);
-        }
-        resolved_until_ = loop_.now() + std::max(found.ttl, kExportInterval);
-        send();
-    });
-}
-
-// Runs when a batch was sent or has failed, or when the collector's name did not resolve.
-void TraceExporter::on_result(std::size_t spans, const std::string& failure) {
-    call_ = nullptr;
-    (failure.empty() ? sent_ : dropped_) += spans;
+void TraceExporter::on_result(const http::FetchResult& result) {
+    const std::string failure = result.failure             ? result.failure->reason
+                                : result.head.status < 300 ? ""
+                                                           : "status " + std::to_string(result.head.status);
+    // A batch whose collector has no address yet was not sent, so it waits for the next interval.
+    const bool waits = settings_ && result.failure && result.failure->kind == http::FetchFailure::Kind::kDns;
+    if (!waits) (failure.empty() ? sent_ : dropped_) += std::exchange(batch_, {}).size();
     if (failure.empty() != failure_.empty()) log_transition(failure);
     failure_ = failure;
     if (!failure.empty()) {
-        ++address_;
+        collector_->rotate();
         end();
         return;
     }
@@ -222,8 +140,8 @@ void TraceExporter::close(Duration time, std::function<void()> done) {
 void TraceExporter::end() {
     if (!on_closed_) return;
     loop_.cancel(*this);
-    if (call_ != nullptr) std::exchange(call_, nullptr)->disconnect();
-    if (resolver_) resolver_->close();
+    call_.cancel();
+    collector_.reset();
     settings_.reset();
     std::exchange(on_closed_, nullptr)();
 }

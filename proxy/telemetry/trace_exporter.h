@@ -13,11 +13,9 @@
 #include <string>
 #include <vector>
 
-#include "base/http1/parser.h"
+#include "base/http2/fetch.h"
 #include "base/timer_wheel.h"
 #include "base/uv/loop.h"
-#include "base/uv/resolver.h"
-#include "base/uv/tcp_stream.h"
 #include "config/settings.h"
 
 namespace outrider::proxy {
@@ -52,27 +50,21 @@ class TraceExporter final : private Timer {
     std::uint64_t dropped();
 
   private:
-    class Call;
     void on_timeout(Instant now) override;
     void collect();
     void send();
-    void resolve();
-    void on_result(std::size_t spans, const std::string& failure);
+    void on_result(const http::FetchResult& result);
     void log_transition(const std::string& failure);
     void end();
 
     uv::Loop& loop_;
-    http::ParserScratch scratch_;
     std::deque<Buffer> buffers_;
     config::NodeSettings node_;
     std::optional<config::TraceSettings> settings_;
     std::vector<std::string> waiting_;  // taken from the buffers
-    std::unique_ptr<uv::Resolver> resolver_;
-    std::vector<uv::SocketAddress> addresses_;
-    std::size_t address_ = 0;  // advances after a failure
-    Instant resolved_until_{};
-    Call* call_ = nullptr;
-    bool resolving_ = false;
+    std::vector<std::string> batch_;    // in flight, or awaiting DNS
+    std::shared_ptr<http::NamedHost> collector_;
+    http::Fetch call_;
     std::string failure_;  // the last batch's error
     std::uint64_t sent_ = 0;
     std::uint64_t dropped_ = 0;

@@ -39,9 +39,6 @@ class HealthChecker::Check final : private Timer {
   public:
     Check(HealthChecker& checker, Cluster& cluster, const EndpointAddress& endpoint,
           std::shared_ptr<EndpointHealth> health);
-    ~Check() override {
-        if (probe_ != nullptr) probe_->cancel();
-    }
     bool known() const { return detector_.known(); }
     void configure();
     // Notices that a request could not connect to the endpoint.
@@ -55,7 +52,7 @@ class HealthChecker::Check final : private Timer {
     bool shared() const;
     void update_subject();
     bool prober_says(bool healthy) const;
-    void on_result(Probe::Result result, const std::string& reason);
+    void on_result(ProbeResult result, const std::string& reason);
     Duration wait() const;
     void report(const std::string& reason);
     void arm();
@@ -65,7 +62,7 @@ class HealthChecker::Check final : private Timer {
     EndpointAddress endpoint_;
     std::shared_ptr<EndpointHealth> health_;
     policy::HealthDetector detector_;
-    Probe* probe_ = nullptr;
+    http::Fetch probe_;
     Instant next_probe_{};
     Instant out_since_{};
     std::string last_reason_;
@@ -243,7 +240,7 @@ Duration HealthChecker::Check::wait() const {
 
 // Arms the timer for the next probe, or for the moment when the phi detector suspects the endpoint.
 void HealthChecker::Check::arm() {
-    Instant next = probe_ != nullptr ? Instant::max() : next_probe_;
+    Instant next = probe_.in_flight() ? Instant::max() : next_probe_;
     if (const auto change = detector_.next_change(); change && detector_.healthy())
         next = std::min(next, *change);
     if (next == Instant::max()) {
@@ -255,7 +252,7 @@ void HealthChecker::Check::arm() {
 
 void HealthChecker::Check::on_timeout(Instant now) {
     if (detector_.on_time(now).changed) report(last_reason_.empty() ? "no heartbeat" : last_reason_);
-    if (probe_ == nullptr && now >= next_probe_) send_probe();
+    if (!probe_.in_flight() && now >= next_probe_) send_probe();
     arm();
 }
 
@@ -268,18 +265,15 @@ void HealthChecker::Check::send_probe() {
         if (!prober_healthy_ && now < probed_at_ + kDoubtIntervals * cluster_.settings().interval) return;
     }
     probed_at_ = now;
-    probe_ = new Probe(
-        checker_.loop_, checker_.scratch_, cluster_.settings(), endpoint_, {},
-        [this](Probe::Result result, const std::string& reason, const std::string& applied) {
-            if (!applied.empty()) checker_.on_applied_(cluster_.name(), applied);
-            on_result(result, reason);
-        },
-        cluster_.protocol);
+    probe_ = start_probe(checker_.loop_, cluster_.settings(), endpoint_, cluster_.protocol,
+                         [this](ProbeResult result, const std::string& reason, const std::string& applied) {
+                             if (!applied.empty()) checker_.on_applied_(cluster_.name(), applied);
+                             on_result(result, reason);
+                         });
 }
 
-void HealthChecker::Check::on_result(Probe::Result result, const std::string& reason) {
-    probe_ = nullptr;
-    if (result == Probe::Result::kUnknown) {
+void HealthChecker::Check::on_result(ProbeResult result, const std::string& reason) {
+    if (result == ProbeResult::kUnknown) {
         arm();
         return;
     }
@@ -288,7 +282,7 @@ void HealthChecker::Check::on_result(Probe::Result result, const std::string& re
     ++(reason.empty() ? cluster_.count.passed : cluster_.count.failed);
     const bool was_healthy = detector_.healthy();
     (void)(reason.empty() ? detector_.on_success(now)
-                          : detector_.on_failure(now, result == Probe::Result::kRefused));
+                          : detector_.on_failure(now, result == ProbeResult::kRefused));
     // The prober has counted the failures already, so one more is enough.
     if (!reason.empty() && prober_says(false)) (void)detector_.on_refused(now);
     if (was_healthy && !detector_.healthy()) out_since_ = now;

@@ -23,7 +23,6 @@
 #include <unordered_map>
 #include <vector>
 
-#include "base/http1/parser.h"
 #include "base/random.h"
 #include "base/uv/loop.h"
 #include "config/settings.h"
@@ -86,7 +85,6 @@ class HealthChecker {
     Sharing sharing_;  // empty without gossip
     std::vector<std::string> marked_;
     Random random_;
-    http::ParserScratch scratch_;
     std::unordered_map<std::string, std::unique_ptr<Cluster>> clusters_;
     std::shared_ptr<bool> alive_;
 };

@@ -1,0 +1,219 @@
+#include "base/http2/fetch.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/check.h"
+#include "base/http1/client_connection.h"
+#include "base/http2/client_connection.h"
+#include "base/units.h"
+
+namespace outrider::http {
+
+namespace {
+
+// A name with a TTL of 0 must not cost a look-up for each fetch.
+constexpr Duration kNameTtlMin = std::chrono::seconds(1);
+constexpr ParserLimits kFetchLimits{.head_bytes_max = 64 * 1024, .fields_max = 200};
+
+// Both kinds of connection outlive their fetch, and delete themselves once libuv has closed the socket.
+class OneShotHttp1 final : private ClientOwner {
+  public:
+    explicit OneShotHttp1(uv::Loop& loop) : connection_(loop, *this, kFetchLimits, scratch_) {}
+    ClientConnection& connection() { return connection_; }
+
+  private:
+    void on_connection_idle(ClientConnection&) override { connection_.abandon(); }
+    void on_connection_gone(ClientConnection&) override {}
+    void on_connection_closed(ClientConnection&) override { delete this; }
+
+    ParserScratch scratch_;
+    ClientConnection connection_;
+};
+
+class OneShotHttp2 final : private http2::ClientScratch, public http2::ClientConnection {
+  public:
+    explicit OneShotHttp2(uv::Loop& on) : ClientConnection(on, *this) {}
+};
+
+}  // namespace
+
+NamedHost::NamedHost(uv::Loop& loop, std::string host, std::uint16_t port)
+    : loop_(loop), host_(std::move(host)), port_(port) {
+    if (const auto literal = uv::SocketAddress::to_listen(host_, port_)) {
+        addresses_ = {*literal};
+        valid_until_ = Instant::max();
+    }
+}
+
+void NamedHost::find(std::function<void(const Result<uv::SocketAddress>&)> found) {
+    if (loop_.now() < valid_until_) return found(addresses_[next_ % addresses_.size()]);
+    if (!resolver_) resolver_.emplace(loop_.raw());
+    resolver_->resolve_addresses(
+        host_, [this, done = std::move(found)](const uv::Resolution<uv::ResolvedAddresses>& result) {
+            const uv::Loop::Event event(loop_);
+            if (const auto* error = std::get_if<uv::ResolveError>(&result))
+                return done(Error{error->message});
+            const auto& resolved = std::get<uv::ResolvedAddresses>(result);
+            addresses_.clear();
+            for (const std::string& ip : resolved.ips) {
+                if (const auto address = uv::SocketAddress::parse(ip, port_)) addresses_.push_back(*address);
+            }
+            if (addresses_.empty()) return done(Error{host_ + ": no usable address"});
+            valid_until_ = loop_.now() + std::max(resolved.ttl, kNameTtlMin);
+            done(addresses_[next_ % addresses_.size()]);
+        });
+}
+
+// The handle owns the call. Each event that reaches the sink holds one more reference, because the sink may
+// destroy the handle.
+class Fetch::Call final : public std::enable_shared_from_this<Call>, private ClientHandler, private Timer {
+  public:
+    Call(uv::Loop& loop, FetchTarget target, FetchRequest request, FetchSink sink)
+        : loop_(loop), target_(std::move(target)), request_(std::move(request)), sink_(std::move(sink)) {}
+
+    void start() {
+        if (request_.timeout) loop_.schedule(*this, *request_.timeout);
+        if (const auto* address = std::get_if<uv::SocketAddress>(&target_.server)) return connect(*address);
+        std::get<std::shared_ptr<NamedHost>>(target_.server)
+            ->find([weak = weak_from_this()](const Result<uv::SocketAddress>& found) {
+                const std::shared_ptr<Call> self = weak.lock();
+                if (!self || self->ended_) return;
+                found ? self->connect(*found) : self->fail(FetchFailure::Kind::kDns, found.error());
+            });
+    }
+    void cancel() {
+        ended_ = true;
+        loop_.cancel(*this);
+        if (stream_ != nullptr) std::exchange(stream_, nullptr)->abandon();
+    }
+    bool ended() const { return ended_; }
+
+  private:
+    void connect(const uv::SocketAddress& address) {
+        // A connection always has a timeout. Without one in the request, the deadline must come first.
+        const Duration timeout = request_.connect_timeout ? *request_.connect_timeout
+                                                          : *request_.timeout + std::chrono::seconds(1);
+        if (target_.http2) {
+            auto& connection = *new OneShotHttp2(loop_);
+            connection.open(address, target_.tls, timeout, timeout);
+            stream_ = &connection.begin_request(*this, request_.read_timeout);
+            connection.retire();
+        } else {
+            ClientConnection& connection = (new OneShotHttp1(loop_))->connection();
+            connection.open(address, timeout, target_.tls);
+            connection.bind(*this,
+                            {.head = request_.method == "HEAD", .read_timeout = request_.read_timeout});
+            if (!request_.timeout) connection.keep_alive();
+            stream_ = &connection;
+        }
+    }
+
+    void on_connected() override {
+        if (request_.connect_only) return finish();
+        RequestHead head;
+        head.bytes = request_.method.data();
+        head.bytes_size = head.method_size = static_cast<std::uint16_t>(request_.method.size());
+        head.method = request_.method == "GET"    ? Method::kGet
+                      : request_.method == "HEAD" ? Method::kHead
+                                                  : Method::kOther;
+        if (!is_safe(head.method) || !request_.body.empty()) {
+            // HTTP/2's frames delimit the body, and gRPC's requests carry no Content-Length.
+            head.framing = target_.http2 ? Framing::kChunked : Framing::kLength;
+            head.content_length = request_.body.size();
+        }
+        stream_->start_request(head, request_.path, request_.authority, request_.fields.size(),
+                               [this](HeadWriter& out) { out.text(request_.fields); });
+        if (const std::string_view body = request_.body; !body.empty())
+            stream_->write_body({&body, 1}, false);
+        stream_->finish({});
+    }
+
+    void on_response_head(ResponseHead& head) override {
+        if (head.status < 200) return;
+        const auto self = shared_from_this();
+        result_.head = head;
+        head_storage_.keep(result_.head);
+        if (sink_.on_head && sink_.on_head(result_.head) == FetchStep::kStop) finish();
+    }
+
+    void on_response_body(std::span<const std::string_view> slices) override {
+        const auto self = shared_from_this();
+        for (const std::string_view slice : slices) {
+            if (sink_.on_body && result_.head.status == 200) {
+                if (sink_.on_body(slice) == FetchStep::kStop) finish();
+            } else if (slice.size() <= request_.body_bytes_max - result_.body.size()) {
+                result_.body += slice;
+            } else {
+                fail(FetchFailure::Kind::kBodyTooLarge,
+                     "the response body is larger than " + to_string(Bytes{request_.body_bytes_max}));
+            }
+            if (ended_) return;
+        }
+    }
+
+    void on_response_end(std::span<const Field> trailers) override {
+        stream_ = nullptr;
+        result_.trailers = trailers;
+        finish();
+    }
+
+    void on_failed(const ClientFailure& failure) override {
+        stream_ = nullptr;
+        result_.failure = {FetchFailure::Kind::kConnection, failure.reason, failure};
+        finish();
+    }
+
+    void on_timeout(Instant) override {
+        if (stream_ == nullptr) return fail(FetchFailure::Kind::kDns, "no DNS response in time");
+        fail(FetchFailure::Kind::kDeadline, result_.head.status != 0 ? "the response body did not end in time"
+                                            : stream_->connected()   ? "no response in time"
+                                                                     : "no connection in time");
+    }
+
+    void fail(FetchFailure::Kind kind, std::string reason) {
+        result_.failure = {kind, std::move(reason)};
+        finish();
+    }
+
+    void finish() {
+        if (ended_) return;
+        const auto self = shared_from_this();
+        cancel();
+        sink_.on_done(result_);
+    }
+
+    uv::Loop& loop_;
+    const FetchTarget target_;
+    const FetchRequest request_;
+    const FetchSink sink_;
+    ClientStream* stream_ = nullptr;  // null during DNS
+    HeadStorage head_storage_;
+    FetchResult result_;
+    bool ended_ = false;
+};
+
+Fetch& Fetch::operator=(Fetch&& other) noexcept {
+    cancel();
+    call_ = std::move(other.call_);
+    return *this;
+}
+
+bool Fetch::in_flight() const {
+    return call_ && !call_->ended();
+}
+
+void Fetch::cancel() {
+    if (call_) std::exchange(call_, nullptr)->cancel();
+}
+
+Fetch fetch(uv::Loop& loop, FetchTarget target, FetchRequest request, FetchSink sink) {
+    require(request.timeout || request.connect_timeout, "a fetch has a deadline or a connect timeout");
+    Fetch handle;
+    handle.call_ =
+        std::make_shared<Fetch::Call>(loop, std::move(target), std::move(request), std::move(sink));
+    handle.call_->start();
+    return handle;
+}
+
+}  // namespace outrider::http

@@ -1,0 +1,123 @@
+// The HTTP client for outrider's own requests: health checks, polls, spans, watches and the commands. A fetch
+// sends one request on a connection of its own, by HTTP/1.1 or HTTP/2, and never retries.
+//
+// Invariants:
+//   * all calls and callbacks happen on the loop's thread, and no callback runs before fetch() has returned
+//   * on_done() runs exactly once, unless the fetch is canceled first; no callback follows either
+//   * every callback may cancel, destroy or replace the Fetch
+//   * a fetch holds at most body_bytes_max bytes of a response body
+//   * after the end of a fetch the loop must turn once more, so that libuv can close the connection
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <variant>
+#include <vector>
+
+#include "base/http/client_stream.h"
+#include "base/result.h"
+#include "base/uv/resolver.h"
+
+namespace outrider::http {
+
+// A server as a user names it: a DNS name, a literal address, "localhost" or "unix:/path". Fetches that share
+// one NamedHost share its addresses for their TTL.
+class NamedHost {
+  public:
+    NamedHost(uv::Loop& loop, std::string host, std::uint16_t port);
+
+    // Calls `found` at once if an address is known.
+    void find(std::function<void(const Result<uv::SocketAddress>&)> found);
+    // Makes later fetches use the name's next address.
+    void rotate() { ++next_; }
+
+  private:
+    uv::Loop& loop_;
+    const std::string host_;
+    const std::uint16_t port_;
+    std::optional<uv::Resolver> resolver_;  // only for a DNS name
+    std::vector<uv::SocketAddress> addresses_;
+    Instant valid_until_{};
+    std::size_t next_ = 0;
+};
+
+struct FetchTarget {
+    std::variant<uv::SocketAddress, std::shared_ptr<NamedHost>> server;
+    tls::Options tls{};
+    bool http2 = false;
+};
+
+struct FetchRequest {
+    std::string method = "GET";
+    std::string path{};
+    std::string authority{};
+    std::string fields{};  // lines that end in CRLF
+    std::string body{};
+    // The deadline of the whole fetch, with DNS. A fetch without one needs a connect_timeout, and TCP's
+    // keepalive finds a server that has vanished.
+    std::optional<Duration> timeout{};
+    std::optional<Duration> connect_timeout{};  // includes the TLS handshake
+    Duration read_timeout{};                    // longest stall; 0 = none
+    std::size_t body_bytes_max = 64 * 1024;
+    // The fetch sends nothing, and succeeds as soon as it is connected.
+    bool connect_only = false;
+};
+
+struct FetchFailure {
+    enum class Kind : std::uint8_t {
+        kDns,  // nothing was sent
+        kConnection,
+        kDeadline,
+        kBodyTooLarge,
+    };
+    Kind kind = Kind::kConnection;
+    std::string reason;
+    ClientFailure connection{};  // with kConnection
+};
+
+// The head and the trailers are valid until on_done() returns.
+struct FetchResult {
+    ResponseHead head;  // status 0: none arrived
+    std::string body;
+    std::span<const Field> trailers;
+    std::optional<FetchFailure> failure;  // independent of the status
+};
+
+// kStop ends the fetch without a failure, and without reading the rest of the response.
+enum class FetchStep : std::uint8_t { kContinue, kStop };
+
+struct FetchSink {
+    // Optional. Sees the final head, before the body.
+    std::function<FetchStep(const ResponseHead&)> on_head{};
+    // Optional. Takes the body of a 200 response as it arrives, without a bound. Every other body is
+    // collected in the result.
+    std::function<FetchStep(std::string_view)> on_body{};
+    std::function<void(FetchResult&)> on_done;
+};
+
+// Owns a fetch. Destroying or replacing the handle cancels the fetch.
+class [[nodiscard]] Fetch {
+  public:
+    Fetch() = default;
+    Fetch(Fetch&&) noexcept = default;
+    Fetch& operator=(Fetch&& other) noexcept;
+    ~Fetch() { cancel(); }
+
+    // Returns false from the start of on_done().
+    bool in_flight() const;
+    void cancel();
+
+  private:
+    class Call;
+    friend Fetch fetch(uv::Loop& loop, FetchTarget target, FetchRequest request, FetchSink sink);
+    std::shared_ptr<Call> call_;
+};
+
+Fetch fetch(uv::Loop& loop, FetchTarget target, FetchRequest request, FetchSink sink);
+
+}  // namespace outrider::http
