@@ -1,6 +1,9 @@
 #include "proxy/admin/admin.h"
 
 #include <algorithm>
+#include <optional>
+#include <utility>
+#include <variant>
 
 #include "base/bytes.h"
 #include "base/log.h"
@@ -213,156 +216,140 @@ bool Admin::is_own_name(std::string_view authority) const {
 
 // ---- pages ----
 
+namespace {
+enum RouteOption : unsigned {
+    kAsIs = 0,
+    kHtml = 1,    // browsers get tables
+    kStatus = 2,  // also on status_listen
+};
+}  // namespace
+
 struct Admin::Route {
+    using Handler = AdminReply (Admin::*)(const AdminRequest&);
+    using AsyncHandler = void (Admin::*)(const AdminRequest&, const Done&);
+
     const char* path;
     const char* method;
     const char* what;
-    bool status;  // also on status_listen
+    std::variant<Handler, AsyncHandler> handler;
+    unsigned options;
 };
 
+// tests/docs/docs.py compares the paths and methods with docs/operations.md. The first match wins.
 const std::vector<Admin::Route>& Admin::routes() {
     static const std::vector<Route> all = {
         {"/", "GET",
          "what is wrong now, the last hour, routes and clusters: a page for a browser, else as /overview",
-         false},
+         &Admin::overview, kAsIs},
         {"/overview", "GET",
-         "the same as JSON; ?after=POINT leaves out the points of the hour up to that one", false},
-        {"/help", "GET", "this list", false},
-        {"/ready", "GET", "200 when this sidecar should receive traffic, else 503 with the reason", true},
-        {"/live", "GET", "200 while the process works", true},
-        {"/metrics", "GET", "Prometheus text, OpenMetrics when asked for", true},
-        {"/config", "GET", "the configuration in use, defaults spelled out; ?format=toml as TOML", false},
-        {"/clusters", "GET", "clusters and endpoints with their load", false},
-        {"/listeners", "GET", "listeners and the addresses they are bound to", false},
-        {"/rollout", "GET", "the version of the service that this sidecar serves, and why", false},
-        {"/routes", "GET", "routes in the order in which they match", false},
-        {"/leader", "GET", "the groups of leadership: who leads, with which token, and for how long", false},
-        {"/leader/{group}", "GET", "200 if this sidecar leads the group, else 503", true},
-        {"/leader/{group}/transfer", "POST", "hand the lead over to another member", false},
-        {"/leader/{group}/{partition}", "GET", "200 if this sidecar leads the partition, else 503", true},
-        {"/leader/{group}/{partition}/transfer", "POST", "hand the partition over to another member", false},
-        {"/members", "GET", "the members of gossip, and the endpoints that operators have marked", false},
-        {"/members/avoid", "POST", "?endpoint=IP:PORT&for=1h makes all members avoid an endpoint", false},
-        {"/members/allow", "POST", "?endpoint=IP:PORT lets all members use an endpoint again", false},
-        {"/idempotency", "GET", "stores of idempotency keys: how many keys, how full, how old", false},
+         "the same as JSON; ?after=POINT leaves out the points of the hour up to that one", &Admin::overview,
+         kAsIs},
+        {"/help", "GET", "this list", &Admin::help, kHtml},
+        {"/ready", "GET", "200 when this sidecar should receive traffic, else 503 with the reason",
+         &Admin::ready, kStatus},
+        {"/live", "GET", "200 while the process works", &Admin::live, kStatus},
+        {"/metrics", "GET", "Prometheus text, OpenMetrics when asked for", &Admin::metrics, kStatus},
+        {"/config", "GET", "the configuration in use, defaults spelled out; ?format=toml as TOML",
+         &Admin::config, kAsIs},
+        {"/clusters", "GET", "clusters and endpoints with their load", &Admin::clusters, kHtml},
+        {"/listeners", "GET", "listeners and the addresses they are bound to", &Admin::listeners, kHtml},
+        {"/rollout", "GET", "the version of the service that this sidecar serves, and why",
+         &Admin::rollout_page, kHtml},
+        {"/routes", "GET", "routes in the order in which they match", &Admin::route_list, kHtml},
+        {"/leader", "GET", "the groups of leadership: who leads, with which token, and for how long",
+         &Admin::leaders, kHtml},
+        {"/leader/{group}", "GET", "200 if this sidecar leads the group, else 503", &Admin::leader,
+         kHtml | kStatus},
+        {"/leader/{group}/transfer", "POST", "hand the lead over to another member", &Admin::transfer_lead,
+         kHtml},
+        {"/leader/{group}/{partition}", "GET", "200 if this sidecar leads the partition, else 503",
+         &Admin::leader, kHtml | kStatus},
+        {"/leader/{group}/{partition}/transfer", "POST", "hand the partition over to another member",
+         &Admin::transfer_lead, kHtml},
+        {"/members", "GET", "the members of gossip, and the endpoints that operators have marked",
+         &Admin::members, kHtml},
+        {"/members/avoid", "POST", "?endpoint=IP:PORT&for=1h makes all members avoid an endpoint",
+         &Admin::avoid_endpoint, kHtml},
+        {"/members/allow", "POST", "?endpoint=IP:PORT lets all members use an endpoint again",
+         &Admin::allow_endpoint, kHtml},
+        {"/idempotency", "GET", "stores of idempotency keys: how many keys, how full, how old",
+         &Admin::stores, kHtml},
         {"/idempotency/{store}/{key}", "GET",
          "one key: its digest (in the problems of idempotency keys), or the client's key with ?route=NAME "
-         "and "
-         "&scope=VALUE for each entry of the route's scope",
-         false},
+         "and &scope=VALUE for each entry of the route's scope",
+         &Admin::show_key, kHtml},
         {"/idempotency/{store}/{key}/forget", "POST",
-         "forget a key whose request did not take effect: the next retry is executed", false},
-        {"/certificates", "GET", "the certificates in use, and why newer files are not", false},
-        {"/server_info", "GET", "version, node, uptime, generation", false},
-        {"/reload", "POST", "read the configuration again; ?dry_run only checks it", false},
-        {"/drain", "POST", "become unready, stop accepting, end when idle", false},
-        {"/logging", "POST", "?level=debug changes the log level", false},
-        {"/health/fail", "POST", "make /ready return 503", false},
-        {"/health/ok", "POST", "undo /health/fail", false},
-        {"/shutdown", "POST", "end at once", false},
+         "forget a key whose request did not take effect: the next retry is executed", &Admin::forget_key,
+         kHtml},
+        {"/certificates", "GET", "the certificates in use, and why newer files are not", &Admin::certificates,
+         kHtml},
+        {"/server_info", "GET", "version, node, uptime, generation", &Admin::server_info, kHtml},
+        {"/reload", "POST", "read the configuration again; ?dry_run only checks it", &Admin::reload, kAsIs},
+        {"/drain", "POST", "become unready, stop accepting, end when idle", &Admin::drain, kAsIs},
+        {"/logging", "POST", "?level=debug changes the log level", &Admin::logging, kAsIs},
+        {"/health/fail", "POST", "make /ready return 503", &Admin::fail_health, kAsIs},
+        {"/health/ok", "POST", "undo /health/fail", &Admin::restore_health, kAsIs},
+        {"/shutdown", "POST", "end at once", &Admin::shutdown, kAsIs},
     };
     return all;
 }
 
 namespace {
 
-// In "/idempotency/{store}/{key}", a segment in braces matches any one non-empty segment.
-bool path_matches(std::string_view pattern, std::string_view path) {
+// In "/idempotency/{store}/{key}", a segment in braces matches any one non-empty segment. Returns those
+// segments of a path that matches.
+std::optional<std::vector<std::string>> match_path(std::string_view pattern, std::string_view path) {
+    std::vector<std::string> parameters;
     while (!pattern.empty() && !path.empty()) {
         const std::string_view want = pattern.substr(0, std::min(pattern.find('/', 1), pattern.size()));
         const std::string_view have = path.substr(0, std::min(path.find('/', 1), path.size()));
         const bool any = want.size() > 1 && want[1] == '{';
-        if (any ? have.size() < 2 : have != want) return false;
+        if (any ? have.size() < 2 : have != want) return std::nullopt;
+        if (any) parameters.emplace_back(have.substr(1));
         pattern.remove_prefix(want.size());
         path.remove_prefix(have.size());
     }
-    return pattern.empty() && path.empty();
+    if (!pattern.empty() || !path.empty()) return std::nullopt;
+    return parameters;
 }
 
 }  // namespace
 
-AdminReply Admin::help() const {
+AdminReply Admin::help(const AdminRequest&) {
     Json out = Json::array();
     for (const Route& r : routes())
         out.push_back({{"method", r.method}, {"path", r.path}, {"what", r.what}});
     return json_reply({{"paths", out}});
 }
 
-void Admin::handle(const AdminRequest& request, bool status_only, bool may_change, const Done& done) {
+void Admin::handle(AdminRequest request, bool status_only, bool may_change, const Done& done) {
     const auto& all = routes();
-    const auto route = std::find_if(all.begin(), all.end(),
-                                    [&](const Route& r) { return path_matches(r.path, request.path); });
-    if (route == all.end() || (status_only && !route->status)) {
-        AdminReply reply = help();
-        if (status_only)
-            reply = text_reply(404, "only /ready, /live, /metrics and /leader/GROUP are served here\n");
+    const auto route = std::find_if(
+        all.begin(), all.end(), [&](const Route& r) { return match_path(r.path, request.path).has_value(); });
+    if (status_only && (route == all.end() || (route->options & kStatus) == 0))
+        return done(text_reply(404, "only /ready, /live, /metrics and /leader/GROUP are served here\n"));
+    if (route == all.end()) {
+        AdminReply reply = help(request);
         reply.status = 404;
-        done(std::move(reply));
-        return;
+        return done(std::move(reply));
     }
     const std::string_view wanted = route->method;
-    const bool matches = request.method == wanted || (wanted == "GET" && request.method == "HEAD");
-    if (!matches) {
+    if (request.method != wanted && !(wanted == "GET" && request.method == "HEAD")) {
         AdminReply reply = admin_problem(405, "this path takes " + std::string(wanted));
         reply.allow = wanted == "GET" ? "GET, HEAD" : "POST";
-        done(std::move(reply));
-        return;
+        return done(std::move(reply));
     }
     if (wanted == "POST" && !may_change) {
-        done(admin_problem(
+        return done(admin_problem(
             403, "changes are taken from loopback only, and neither from web pages nor through a proxy"));
-        return;
     }
-    reply_page(request, done);
-}
-
-void Admin::reply_page(const AdminRequest& request, const Done& done) {
-    const std::string& path = request.path;
-    if (path == "/" || path == "/overview") return overview(request, done);
-    if (path == "/help") return done(as_html(request, help()));
-    if (path == "/ready") return done(ready());
-    if (path == "/live") return done(text_reply(200, "live\n"));
-    if (path == "/metrics") return done(metrics(request));
-    if (path == "/config") return done(config(request));
-    if (path == "/listeners") return done(as_html(request, listeners()));
-    if (path == "/rollout") return done(as_html(request, rollout_page()));
-    if (path == "/routes")
-        return done(as_html(request, json_reply({{"routes", routes_json(server_.snapshot())}})));
-    if (path == "/certificates")
-        return done(as_html(request, json_reply(Json::parse(server_.certificates().json(), nullptr, false))));
-    if (path == "/server_info") return done(as_html(request, json_reply(server_json(server_))));
-    if (path == "/clusters") {
-        return server_.collect_reports([this, request, done](const WorkerReport& report) {
-            done(as_html(request, json_reply({{"clusters", clusters_json(server_, report.clusters)}})));
-        });
-    }
-    if (path == "/idempotency") {
-        return collect_stores(server_, [request, done](const Json& stores) {
-            done(as_html(request, json_reply({{"stores", stores}})));
-        });
-    }
-    if (path.starts_with("/idempotency/")) {
-        return idempotency_key(
-            request, [request, done](AdminReply reply) { done(as_html(request, std::move(reply))); });
-    }
-    if (path == "/leader" || path.starts_with("/leader/")) return done(as_html(request, leader(request)));
-    if (path.starts_with("/members")) return done(as_html(request, members(request)));
-    if (path == "/reload") {
-        // A worker handles its messages in order, so its report proves that it uses the new configuration.
-        return server_.collect_reports([reply = reload(request), done](const WorkerReport&) { done(reply); });
-    }
-    if (path == "/logging") return done(logging(request));
-    if (path == "/drain") {
-        server_.begin_drain();
-        return done(json_reply({{"draining", true}}));
-    }
-    if (path == "/health/fail" || path == "/health/ok") {
-        server_.set_health_override(path == "/health/fail");
-        return done(json_reply({{"ready", server_.not_ready_reason().empty()}}));
-    }
-    // This is /shutdown. The delay lets the response leave first.
-    done(json_reply({{"shutdown", true}}));
-    server_.loop().after(20ms, [this] { server_.shutdown_now(); });
+    request.parameters = *match_path(route->path, request.path);
+    const Done respond = [request, done, html = (route->options & kHtml) != 0](AdminReply reply) {
+        done(html ? as_html(request, std::move(reply)) : std::move(reply));
+    };
+    if (const auto* handler = std::get_if<Route::Handler>(&route->handler))
+        return respond((this->**handler)(request));
+    (this->*std::get<Route::AsyncHandler>(route->handler))(request, respond);
 }
 
 }  // namespace outrider::proxy

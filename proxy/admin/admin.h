@@ -39,6 +39,8 @@ struct AdminRequest {
     std::string path;
     std::string query;
     std::string accept;
+    // Holds the segments of the path that stand for the {names} of its row in Admin::routes().
+    std::vector<std::string> parameters{};
 };
 
 class Admin {
@@ -54,7 +56,7 @@ class Admin {
 
     // Responds through `done`, at once or later.
     using Done = std::function<void(AdminReply)>;
-    void handle(const AdminRequest& request, bool status_only, bool may_change, const Done& done);
+    void handle(AdminRequest request, bool status_only, bool may_change, const Done& done);
 
   private:
     class Port;
@@ -62,19 +64,35 @@ class Admin {
     struct Route;
     static const std::vector<Route>& routes();
 
-    void reply_page(const AdminRequest& request, const Done& done);
-    AdminReply ready() const;
-    AdminReply metrics(const AdminRequest& request) const;
-    AdminReply config(const AdminRequest& request) const;
-    AdminReply listeners() const;
-    AdminReply rollout_page() const;
-    AdminReply help() const;
-    void overview(const AdminRequest& request, const Done& done) const;
-    void idempotency_key(const AdminRequest& request, const Done& done) const;
-    AdminReply reload(const AdminRequest& request);
+    // These handlers return their reply.
+    AdminReply help(const AdminRequest& request);
+    AdminReply ready(const AdminRequest& request);
+    AdminReply live(const AdminRequest& request);
+    AdminReply metrics(const AdminRequest& request);
+    AdminReply config(const AdminRequest& request);
+    AdminReply listeners(const AdminRequest& request);
+    AdminReply rollout_page(const AdminRequest& request);
+    AdminReply route_list(const AdminRequest& request);
+    AdminReply certificates(const AdminRequest& request);
+    AdminReply server_info(const AdminRequest& request);
+    AdminReply leaders(const AdminRequest& request);
     AdminReply leader(const AdminRequest& request);
+    AdminReply transfer_lead(const AdminRequest& request);
     AdminReply members(const AdminRequest& request);
+    AdminReply avoid_endpoint(const AdminRequest& request);
+    AdminReply allow_endpoint(const AdminRequest& request);
+    AdminReply drain(const AdminRequest& request);
     AdminReply logging(const AdminRequest& request);
+    AdminReply fail_health(const AdminRequest& request);
+    AdminReply restore_health(const AdminRequest& request);
+    AdminReply shutdown(const AdminRequest& request);
+    // These handlers may wait for a worker or a store.
+    void overview(const AdminRequest& request, const Done& done);
+    void clusters(const AdminRequest& request, const Done& done);
+    void stores(const AdminRequest& request, const Done& done);
+    void show_key(const AdminRequest& request, const Done& done);
+    void forget_key(const AdminRequest& request, const Done& done);
+    void reload(const AdminRequest& request, const Done& done);
 
     Server& server_;
     std::unique_ptr<Overview> overview_;

@@ -153,29 +153,40 @@ AdminReply forgotten_reply(const idempotency::Digest& key, idempotency::Forgotte
 using Reply = std::function<void(AdminReply)>;
 
 // Both functions try the key's former name if the store lacks the present one.
-void forget_key(const std::shared_ptr<idempotency::Store>& store, const std::string& name,
-                const idempotency::KeyNames& names, const Reply& done) {
+void forget_in_store(const std::shared_ptr<idempotency::Store>& store, const std::string& name,
+                     const idempotency::KeyNames& names, const Reply& done) {
     store->forget(names.key,
                   [=, weak = std::weak_ptr(store)](const Result<idempotency::Forgotten>& forgotten) {
                       if (!forgotten) return done(admin_problem(503, forgotten.error()));
                       if (const auto again = weak.lock();
                           again && names.former_key && *forgotten == idempotency::Forgotten::kAbsent)
-                          return forget_key(again, name, {*names.former_key}, done);
+                          return forget_in_store(again, name, {*names.former_key}, done);
                       if (*forgotten == idempotency::Forgotten::kForgotten)
                           log_info("store {}: an operator forgot key {}", name, names.key.hex());
                       done(forgotten_reply(names.key, *forgotten));
                   });
 }
 
-void show_key(const std::shared_ptr<idempotency::Store>& store, const idempotency::KeyNames& names,
-              const Reply& done) {
+void show_from_store(const std::shared_ptr<idempotency::Store>& store, const idempotency::KeyNames& names,
+                     const Reply& done) {
     store->inspect(names.key, [=, weak = std::weak_ptr(store)](const Result<idempotency::KeyView>& view) {
         if (!view) return done(admin_problem(503, view.error()));
         const bool absent = view.value().phase == idempotency::KeyPhase::kAbsent;
         if (const auto again = weak.lock(); again && names.former_key && absent)
-            return show_key(again, {*names.former_key}, done);
+            return show_from_store(again, {*names.former_key}, done);
         done(json_reply(key_json(names.key, view.value()), absent ? 404 : 200));
     });
+}
+
+// Calls `action(store, names)` for the store and the key of the path, or responds with the mistake.
+template <typename Action>
+void with_key(Server& server, const AdminRequest& request, const Reply& done, Action action) {
+    const std::string& name = request.parameters[0];
+    const std::shared_ptr<idempotency::Store> store = server.stores().find(name);
+    if (!store) return done(admin_problem(404, "no store \"" + name + "\"; /idempotency lists them"));
+    const auto names = names_from(server.snapshot(), name, request.parameters[1], request.query);
+    if (!names) return done(admin_problem(400, names.error()));
+    action(store, *names);
 }
 
 }  // namespace
@@ -199,19 +210,19 @@ void collect_stores(Server& server, std::function<void(Json)> done) {
     }
 }
 
-// Serves /idempotency/{store}/{key} and …/forget.
-void Admin::idempotency_key(const AdminRequest& request, const Done& done) const {
-    std::string_view rest = request.path;
-    rest.remove_prefix(std::string_view("/idempotency/").size());
-    const std::string name(rest.substr(0, rest.find('/')));
-    rest.remove_prefix(name.size() + 1);
-    const std::string_view segment = rest.substr(0, rest.find('/'));
-    const bool forget = request.method == "POST";
-    const std::shared_ptr<idempotency::Store> store = server_.stores().find(name);
-    if (!store) return done(admin_problem(404, "no store \"" + name + "\"; /idempotency lists them"));
-    const auto names = names_from(server_.snapshot(), name, segment, request.query);
-    if (!names) return done(admin_problem(400, names.error()));
-    forget ? forget_key(store, name, *names, done) : show_key(store, *names, done);
+void Admin::stores(const AdminRequest&, const Done& done) {
+    collect_stores(server_, [done](const Json& all) { done(json_reply({{"stores", all}})); });
+}
+
+void Admin::show_key(const AdminRequest& request, const Done& done) {
+    with_key(server_, request, done,
+             [&](const auto& store, const auto& names) { show_from_store(store, names, done); });
+}
+
+void Admin::forget_key(const AdminRequest& request, const Done& done) {
+    with_key(server_, request, done, [&](const auto& store, const auto& names) {
+        forget_in_store(store, request.parameters[0], names, done);
+    });
 }
 
 }  // namespace outrider::proxy

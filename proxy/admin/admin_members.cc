@@ -1,5 +1,6 @@
 // /members shows the members of gossip, and the endpoints that operators have marked.
 #include <algorithm>
+#include <optional>
 #include <tuple>
 
 #include "base/bytes.h"
@@ -64,35 +65,39 @@ Json clusters_avoiding(const Snapshot& snapshot, const std::string& endpoint) {
     return out;
 }
 
-AdminReply set_mark(Gossip& gossip, const Snapshot& snapshot, const AdminRequest& request) {
+// Without `avoid_for`, the mark allows the endpoint.
+AdminReply set_mark(Server& server, const AdminRequest& request, std::optional<Duration> avoid_for) {
+    Gossip* const gossip = server.gossip();
+    if (gossip == nullptr) return admin_problem(409, "this sidecar has no [gossip]");
     const auto given =
         config::parse_host_port(percent_decoded(query_parameter(request.query, "endpoint")).value_or(""));
     const auto address = uv::SocketAddress::parse(given ? given->host : "", given ? given->port : 0);
     if (!address)
         return admin_problem(400, "the endpoint must be an IP address with a port, as /clusters shows it");
-    std::optional<Duration> avoid_for;
-    if (request.path == "/members/avoid") {
-        const std::string text = query_parameter(request.query, "for");
-        const Result<Duration> time = parse_duration(text.empty() ? "1h" : text);
-        if (!time || *time <= Duration(0) || *time > swim::kAvoidMax)
-            return admin_problem(400, "`for` must be a duration above 0 and up to 30d, for example 1h");
-        avoid_for = *time;
-    }
-    if (!gossip.mark(address->text(), avoid_for))
+    if (!gossip->mark(address->text(), avoid_for))
         return admin_problem(507, "there are too many marks; each is kept for an hour after its end");
     log_info("gossip: an operator {} {}", avoid_for ? "avoids" : "allows", address->text());
     return json_reply({{"endpoint", address->text()},
                        {"mark", avoid_for ? "avoid" : "allow"},
-                       {"avoided_in", clusters_avoiding(snapshot, address->text())}});
+                       {"avoided_in", clusters_avoiding(server.snapshot(), address->text())}});
 }
 
 }  // namespace
 
-AdminReply Admin::members(const AdminRequest& request) {
-    Gossip* const gossip = server_.gossip();
-    if (request.method == "POST")
-        return gossip != nullptr ? set_mark(*gossip, server_.snapshot(), request)
-                                 : admin_problem(409, "this sidecar has no [gossip]");
+AdminReply Admin::avoid_endpoint(const AdminRequest& request) {
+    const std::string text = query_parameter(request.query, "for");
+    const Result<Duration> time = parse_duration(text.empty() ? "1h" : text);
+    if (!time || *time <= Duration(0) || *time > swim::kAvoidMax)
+        return admin_problem(400, "`for` must be a duration above 0 and up to 30d, for example 1h");
+    return set_mark(server_, request, *time);
+}
+
+AdminReply Admin::allow_endpoint(const AdminRequest& request) {
+    return set_mark(server_, request, std::nullopt);
+}
+
+AdminReply Admin::members(const AdminRequest&) {
+    const Gossip* const gossip = server_.gossip();
     if (gossip == nullptr) return json_reply({{"members", Json::array()}, {"marks", Json::array()}});
     const swim::Swim& core = gossip->core();
     return json_reply({{"self", core.self().name},

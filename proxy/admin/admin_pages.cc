@@ -24,12 +24,16 @@ namespace outrider::proxy {
 
 using namespace std::chrono_literals;
 
-AdminReply Admin::ready() const {
+AdminReply Admin::ready(const AdminRequest&) {
     const std::string reason = server_.not_ready_reason();
     return reason.empty() ? text_reply(200, "ready\n") : text_reply(503, "not ready: " + reason + "\n");
 }
 
-AdminReply Admin::metrics(const AdminRequest& request) const {
+AdminReply Admin::live(const AdminRequest&) {
+    return text_reply(200, "live\n");
+}
+
+AdminReply Admin::metrics(const AdminRequest& request) {
     const Exposition wanted = negotiate(request.accept);
     return {200, std::string(wanted.content_type), server_.metrics().render(wanted.format), {}};
 }
@@ -66,7 +70,7 @@ Json to_json(const config::Value& value) {
 
 }  // namespace
 
-AdminReply Admin::config(const AdminRequest& request) const {
+AdminReply Admin::config(const AdminRequest& request) {
     std::string toml = config::to_toml(server_.snapshot().settings);
     if (query_parameter(request.query, "format") == "toml")
         return {200, "application/toml", std::move(toml), {}};
@@ -75,7 +79,7 @@ AdminReply Admin::config(const AdminRequest& request) const {
     return json_reply(to_json(config::parse_document(toml, none)));
 }
 
-AdminReply Admin::listeners() const {
+AdminReply Admin::listeners(const AdminRequest&) {
     Json out = Json::array();
     for (const ListenerEntry& entry : server_.snapshot().listeners) {
         Json addresses = Json::array();
@@ -332,7 +336,7 @@ Json clusters_json(const Server& server, const std::vector<ClusterReport>& repor
     return out;
 }
 
-void Admin::overview(const AdminRequest& request, const Done& done) const {
+void Admin::overview(const AdminRequest& request, const Done& done) {
     const bool page = request.path == "/" && wants_html(request);
     // The HTML page fetches the hour's points itself.
     std::int64_t after = page ? std::numeric_limits<std::int64_t>::max() : 0;
@@ -348,14 +352,57 @@ void Admin::overview(const AdminRequest& request, const Done& done) const {
     });
 }
 
-AdminReply Admin::reload(const AdminRequest& request) {
+void Admin::clusters(const AdminRequest&, const Done& done) {
+    server_.collect_reports([this, done](const WorkerReport& report) {
+        done(json_reply({{"clusters", clusters_json(server_, report.clusters)}}));
+    });
+}
+
+AdminReply Admin::route_list(const AdminRequest&) {
+    return json_reply({{"routes", routes_json(server_.snapshot())}});
+}
+
+AdminReply Admin::certificates(const AdminRequest&) {
+    return json_reply(Json::parse(server_.certificates().json(), nullptr, false));
+}
+
+AdminReply Admin::server_info(const AdminRequest&) {
+    return json_reply(server_json(server_));
+}
+
+// ---- changes ----
+
+void Admin::reload(const AdminRequest& request, const Done& done) {
     const bool dry_run = !query_parameter(request.query, "dry_run").empty();
     const ReloadResult result = server_.reload(dry_run);
-    return json_reply({{"ok", result.ok},
-                       {"dry_run", dry_run},
-                       {"generation", result.generation},
-                       {"messages", result.messages}},
-                      result.ok ? 200 : 422);
+    const AdminReply reply = json_reply({{"ok", result.ok},
+                                         {"dry_run", dry_run},
+                                         {"generation", result.generation},
+                                         {"messages", result.messages}},
+                                        result.ok ? 200 : 422);
+    // A worker handles its messages in order, so its report proves that it uses the new configuration.
+    server_.collect_reports([reply, done](const WorkerReport&) { done(reply); });
+}
+
+AdminReply Admin::drain(const AdminRequest&) {
+    server_.begin_drain();
+    return json_reply({{"draining", true}});
+}
+
+AdminReply Admin::shutdown(const AdminRequest&) {
+    // The delay lets the response leave first.
+    server_.loop().after(20ms, [this] { server_.shutdown_now(); });
+    return json_reply({{"shutdown", true}});
+}
+
+AdminReply Admin::fail_health(const AdminRequest&) {
+    server_.set_health_override(true);
+    return json_reply({{"ready", false}});
+}
+
+AdminReply Admin::restore_health(const AdminRequest&) {
+    server_.set_health_override(false);
+    return json_reply({{"ready", server_.not_ready_reason().empty()}});
 }
 
 AdminReply Admin::logging(const AdminRequest& request) {

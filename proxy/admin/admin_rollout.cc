@@ -6,7 +6,7 @@
 
 namespace outrider::proxy {
 
-AdminReply Admin::rollout_page() const {
+AdminReply Admin::rollout_page(const AdminRequest&) {
     const Rollouts* const rollouts = server_.rollouts();
     if (rollouts == nullptr) return admin_problem(404, "rollouts need [control] and node.service");
     const rollout::Participant& participant = rollouts->participant();
