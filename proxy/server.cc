@@ -5,9 +5,7 @@
 #include <map>
 #include <unordered_set>
 
-#include <fcntl.h>
 #include <malloc.h>
-#include <unistd.h>
 
 #include "base/log.h"
 #include "base/process_limits.h"
@@ -22,23 +20,10 @@ namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
-// Members forward requests until they learn of the hand-over. A listener that closes meanwhile may reset
-// their new connections.
-constexpr Duration kLeaderDelayMin = std::chrono::milliseconds(500);
-constexpr Duration kDrainPoll = 50ms;
 constexpr Duration kMemoryTrimInterval = 10s;
 // The trace collector gets this long for the last spans at shutdown.
 constexpr Duration kSpanFlushTimeout = 2s;
 constexpr std::int64_t kBurst = 100;  // connections closed since the peak
-// These open files are reserved, so that /live responds whatever clients do.
-constexpr std::uint64_t kDescriptorsReserved = 64;
-
-// The kernel assigns the lowest free descriptor, so its number tells how many are open.
-std::uint64_t open_descriptors() {
-    const int fd = ::open("/dev/null", O_RDONLY | O_CLOEXEC);
-    if (fd >= 0) ::close(fd);
-    return fd < 0 ? 0 : static_cast<std::uint64_t>(fd);
-}
 
 client::ClientOptions quorum_options(const config::Settings& settings,
                                      std::shared_ptr<const tls::Identity> identity) {
@@ -55,7 +40,11 @@ client::ClientOptions quorum_options(const config::Settings& settings,
 
 }  // namespace
 
-Server::Server(std::string config_path) : config_path_(std::move(config_path)) {}
+Server::Server(std::string config_path)
+    : config_path_(std::move(config_path)),
+      drain_(loop_, {.close_listeners = [this] { close_listeners(); },
+                     .load = [this] { return Drain::Load{connections(), in_flight()}; },
+                     .on_done = [this] { finish(kSpanFlushTimeout); }}) {}
 Server::~Server() = default;
 
 // ---- start ------------------------------------------------------------------------------------------------
@@ -76,7 +65,6 @@ std::vector<std::string> Server::start() {
     if (auto level = set_log_level(settings.log.level); !level) return {level.error()};
     started_at_ = loop_.now();
     certificates_.follow(settings.tls);
-    open_files_ = uv::raise_open_files(kDescriptorsReserved);
     const unsigned workers = config::worker_count(settings.runtime, processor_count());
     if (auto opened = open_access_log(settings.log, workers); !opened) return {opened.error()};
     metrics_ = std::make_unique<Registry>(workers + 1);
@@ -90,8 +78,9 @@ std::vector<std::string> Server::start() {
     }
     for (auto& worker : workers_)
         worker->set_peers(peers);
-    OpenSockets opened;
-    if (auto ok = open_listeners(settings, opened); !ok) return {ok.error()};
+    auto opened = listeners_.open(settings.listeners);
+    if (!opened) return {opened.error()};
+    listeners_.apply(settings.listeners, std::move(*opened));
     health_ = std::make_unique<HealthChecker>(
         loop_,
         [this](const std::string& cluster) {
@@ -121,17 +110,16 @@ std::vector<std::string> Server::start() {
     trim_memory();
     started_with_ = settings;
     // Each socket gets an acceptor, which keeps one more descriptor.
-    descriptors_own_ = open_descriptors() + workers * opened.size();
+    descriptors_.set_aside(workers * settings.listeners.size());
     for (auto& worker : workers_)
         worker->start();
     activate(make_snapshot(loaded));
     // Until the service's version is known, connections wait in the kernel: the routes of the own file may be
     // stale.
-    if (rollouts_) unserved_.swap(opened);
-    listen(std::move(opened));
+    if (!rollouts_) listeners_.accept();
     signals_ = std::make_unique<uv::Signals>(
         loop_, std::initializer_list<int>{SIGTERM, SIGINT, SIGHUP, SIGUSR1}, [this](int s) { on_signal(s); });
-    for (const auto& [name, address] : bound_)
+    for (const auto& [name, address] : listeners_.bound())
         log_info("listener {} on {}", name, address.text());
     log_info("outrider {} serves with {} worker{}, admin on {}", OUTRIDER_VERSION, workers,
              workers == 1 ? "" : "s", admin_->address_text());
@@ -197,9 +185,11 @@ std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded
 
 void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     snapshot_ = std::move(snapshot);
-    const std::int64_t clients_max = connections_max(snapshot_->settings.runtime.max_connections);
+    const std::int64_t clients_max =
+        descriptors_.connections_max(snapshot_->settings.runtime.max_connections);
     placement_->max.store(clients_max, std::memory_order_relaxed);
-    placement_->reserved_idle_max.store(reserved_idle_max(clients_max), std::memory_order_relaxed);
+    placement_->reserved_idle_max.store(descriptors_.reserved_idle_max(clients_max, worker_count()),
+                                        std::memory_order_relaxed);
     certificates_.follow(snapshot_->settings.tls);
     traces_->configure(snapshot_->settings);
     leadership_->configure(snapshot_->settings);
@@ -219,7 +209,7 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
 Result<void> Server::open_gossip(const config::Settings& settings) {
     if (!settings.gossip) return {};
     Gossip::Hooks hooks{
-        [this] { return advertised_address(snapshot_->settings, bound_); },
+        [this] { return advertised_address(snapshot_->settings, listeners_.bound()); },
         [this] { return not_ready_reason().empty(); },
         [this](const std::string& sha256) { return rollouts_ ? rollouts_->text_of(sha256) : std::nullopt; }};
     gossip_ = std::make_unique<Gossip>(loop_, settings, *discovery_, *health_, std::move(hooks));
@@ -244,7 +234,7 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
     std::map<std::string, config::HostPort> listeners;
     for (const config::RouteSettings& route : settings.routes) {
         if (route.leader_guard.empty()) continue;
-        for (const auto& [name, address] : bound_) {
+        for (const auto& [name, address] : listeners_.bound()) {
             // A connection to 0.0.0.0 reaches this machine.
             if (name == route.listener) listeners[route.leader_guard] = {address.ip(), address.port()};
         }
@@ -275,37 +265,6 @@ void Server::check_leaders_health() {
         leadership_->set_healthy(group, is_healthy);
 }
 
-// Returns how many connections the open files allow. Most connections are idle and need one file each; a
-// quarter has an upstream connection as well. The admin interface keeps its reserve. A refusal with 503 beats
-// a connection that is closed unserved.
-std::int64_t Server::connections_max(std::uint32_t wanted) {
-    const std::uint64_t others = descriptors_own_ + (open_files_.all - open_files_.shared);
-    const std::uint64_t needed = others + std::uint64_t{wanted} * 5 / 4;
-    if (needed <= open_files_.all || open_files_.all == 0) return wanted;
-    const std::uint64_t fits =
-        open_files_.all <= others ? 1 : std::max<std::uint64_t>(1, (open_files_.all - others) * 4 / 5);
-    if (std::exchange(warned_max_, wanted) == wanted) return static_cast<std::int64_t>(fits);
-    // The default adapts to the limit: only a number that the user chose deserves a warning.
-    if (wanted == config::RuntimeSettings{}.max_connections) {
-        log_info("the limit of {} open files allows {} client connections", open_files_.all, fits);
-    } else {
-        log_warning(
-            "runtime.max_connections = {} needs {} open files and the limit is {}: only {} client "
-            "connections are accepted. Raise the hard limit (ulimit -Hn, LimitNOFILE=) or lower "
-            "runtime.max_connections",
-            wanted, needed, open_files_.all, fits);
-    }
-    return static_cast<std::int64_t>(fits);
-}
-
-// Idle upstream connections of single clients may take half of the open files that the clients leave over.
-std::size_t Server::reserved_idle_max(std::int64_t clients_max) const {
-    if (open_files_.all == 0) return SIZE_MAX;
-    const std::uint64_t taken = descriptors_own_ + static_cast<std::uint64_t>(clients_max);
-    const std::uint64_t spare = open_files_.shared - std::min<std::uint64_t>(open_files_.shared, taken);
-    return std::max<std::size_t>(1, spare / 2 / placement_->open.size());
-}
-
 // The allocator keeps the memory from a burst of connections, because its arenas return only the free space
 // at their ends. malloc_trim() returns the rest once most connections are gone. It locks each arena in turn,
 // so small bursts do not trigger it.
@@ -332,7 +291,7 @@ int Server::run() {
     snapshot_.reset();
     leadership_.reset();
     stores_.reset();  // flushes pending writes
-    return exit_code_;
+    return 0;
 }
 
 // ---- end --------------------------------------------------------------------------------------------------
@@ -370,7 +329,7 @@ bool Server::stores_settled() const {
 }
 
 std::string Server::not_ready_reason() const {
-    if (draining_) return "draining";
+    if (draining()) return "draining";
     if (health_failing_) return "failed by an operator (POST /health/ok reverts this)";
     if (certificates_.missing()) return "waiting for usable certificates: " + certificates_.problem();
     if (std::string why = rollouts_ ? rollouts_->participant().not_ready() : ""; !why.empty()) return why;
@@ -390,46 +349,21 @@ void Server::set_health_override(bool failing) {
 }
 
 void Server::begin_drain() {
-    if (draining_) return;
-    draining_ = true;
+    if (draining()) return;
+    drain_.start(snapshot_->settings.drain, *leadership_);
     if (gossip_) gossip_->refresh();
     if (rollouts_) rollouts_->refresh();
-    const std::vector<Leadership::View> groups = leadership_->view();
-    const bool led = std::any_of(groups.begin(), groups.end(), [](const auto& group) { return group.leads; });
-    leadership_->drain([this, led] {
-        const Duration delay = std::max(snapshot_->settings.drain.delay, led ? kLeaderDelayMin : Duration(0));
-        log_info("draining: not ready any more, listeners close in {}", to_string(delay));
-        loop_.after(delay, [this] { close_listeners(); });
-    });
 }
 
 void Server::close_listeners() {
-    if (listeners_closed_ || finishing_) return;
-    listeners_closed_ = true;
-    unserved_.clear();
-    drain_until_ = loop_.now() + snapshot_->settings.drain.timeout;
+    listeners_.close_unaccepted();
     for (auto& worker : workers_)
         worker->drain();
-    loop_.after(kDrainPoll, [this] { check_drained(); });
-}
-
-void Server::check_drained() {
-    if (finishing_) return;
-    if (connections() == 0 && in_flight() == 0) {  // includes detached requests
-        log_info("drained");
-        finish(kSpanFlushTimeout);
-    } else if (loop_.now() >= drain_until_) {
-        log_warning("drain.timeout is over with {} connections open, {} exchanges in flight", connections(),
-                    in_flight());
-        finish(kSpanFlushTimeout);
-    } else {
-        loop_.after(kDrainPoll, [this] { check_drained(); });
-    }
 }
 
 void Server::shutdown_now() {
     log_info("shutting down immediately");
-    draining_ = true;
+    drain_.abort();
     finish(Duration(0));
 }
 

@@ -15,8 +15,11 @@
 #include "base/uv/identity_files.h"
 #include "base/uv/loop.h"
 #include "config/load.h"
+#include "proxy/descriptor_budget.h"
+#include "proxy/drain.h"
 #include "proxy/leadership/leader_poll.h"
 #include "proxy/leadership/leadership.h"
+#include "proxy/listener_set.h"
 #include "proxy/snapshot.h"
 #include "proxy/stores.h"
 #include "proxy/telemetry/access_log_writer.h"
@@ -30,22 +33,6 @@ namespace outrider::proxy {
 class Admin;
 class Gossip;
 class Rollouts;
-
-// A listening socket that closes unless a worker takes it.
-class OpenSocket {
-  public:
-    explicit OpenSocket(int fd) : fd_(fd) {}
-    OpenSocket(OpenSocket&& other) noexcept : fd_(std::exchange(other.fd_, -1)) {}
-    OpenSocket& operator=(OpenSocket&&) = delete;
-    ~OpenSocket();
-    int fd() const { return fd_; }
-    int release() { return std::exchange(fd_, -1); }
-
-  private:
-    int fd_;
-};
-// Lists the sockets by listener, with one socket for each worker.
-using OpenSockets = std::vector<std::pair<std::string, std::vector<OpenSocket>>>;
 
 struct ReloadResult {
     bool ok = false;
@@ -65,13 +52,12 @@ class Server {
 
     // --- for admin and signals
     ReloadResult reload(bool dry_run);
-    // Hands over each leadership first (docs/leadership.md), then waits drain.delay.
     void begin_drain();
     void shutdown_now();
     void set_health_override(bool failing);
     // Empty when ready, else the reason why not.
     std::string not_ready_reason() const;
-    bool draining() const { return draining_; }
+    bool draining() const { return drain_.started(); }
 
     uv::Loop& loop() { return loop_; }
     const Snapshot& snapshot() const { return *snapshot_; }
@@ -98,22 +84,22 @@ class Server {
     const std::optional<Rejection>& rejection() const { return rejection_; }
     // Sums the workers' reports by endpoint. `done` runs later, on the main thread.
     void collect_reports(std::function<void(WorkerReport)> done);
-    // Listener name and the address it is bound to.
-    const std::vector<std::pair<std::string, uv::SocketAddress>>& bound() const { return bound_; }
-    const uv::OpenFiles& open_files() const { return open_files_; }
+    const ListenerSet& listeners() const { return listeners_; }
+    const uv::OpenFiles& open_files() const { return descriptors_.open_files(); }
 
   private:
     Result<void> open_access_log(const config::LogSettings& settings, unsigned workers);
-    Result<std::vector<OpenSocket>> open_sockets(const config::ListenerSettings& listener,
-                                                 bool check_free) const;
-    Result<void> open_listeners(const config::Settings& next, OpenSockets& opened);
     std::vector<config::ClusterSettings> clusters_in_use(
         const std::vector<config::ClusterSettings>& newest) const;
     void release_unused_clusters();
-    void listen(OpenSockets opened);
     // Reads the file into `text`, and joins it with the version that is served.
     config::LoadResult load_own_file(std::string& text) const;
-    ReloadResult use(config::LoadResult& loaded, bool dry_run);
+    // Runs every check of a configuration, and changes nothing. A dry run and a rollout's check are just
+    // this.
+    ReloadResult check(const config::LoadResult& loaded) const;
+    Result<void> check_parts(const config::Settings& next) const;
+    // Switches to a configuration, unless check() refuses it or a new socket or store cannot be opened.
+    ReloadResult use(config::LoadResult& loaded);
     Result<void> open_rollouts(const config::Settings& settings);
     std::shared_ptr<const Snapshot> make_snapshot(config::LoadResult& loaded);
     void activate(std::shared_ptr<const Snapshot> snapshot);
@@ -122,13 +108,10 @@ class Server {
     void check_leaders_health();
     bool stores_settled() const;
     void collect_health(Samples& samples) const;
-    std::int64_t connections_max(std::uint32_t wanted);
-    std::size_t reserved_idle_max(std::int64_t clients_max) const;
     void register_metrics();
     void trim_memory();
     void on_signal(int signum);
     void close_listeners();
-    void check_drained();
     void finish(Duration span_flush_timeout);
     void close_parts(Duration span_flush_timeout);
 
@@ -143,6 +126,8 @@ class Server {
     std::unique_ptr<TraceExporter> traces_;
     std::unique_ptr<Placement> placement_;
     std::vector<std::unique_ptr<Worker>> workers_;
+    ListenerSet listeners_{loop_, workers_};
+    DescriptorBudget descriptors_;
     std::unique_ptr<HealthChecker> health_;
     std::unique_ptr<Stores> stores_;
     std::unique_ptr<client::Client> quorum_;  // null without [control]
@@ -152,30 +137,19 @@ class Server {
     std::unique_ptr<Gossip> gossip_;
     std::unique_ptr<Admin> admin_;
     std::unique_ptr<Rollouts> rollouts_;
-    OpenSockets unserved_;  // until the version is known
     std::unique_ptr<uv::Signals> signals_;
+    Drain drain_;
     std::shared_ptr<const Snapshot> snapshot_;
     std::vector<std::weak_ptr<const Snapshot>> old_snapshots_;  // alive while their requests are
-    std::vector<std::pair<std::string, uv::SocketAddress>> bound_;
-    // Lists the addresses of removed listeners and the times of removal. Workers finish the last handshakes
-    // on them.
-    std::vector<std::pair<uv::SocketAddress, Instant>> leaving_;
-    uv::OpenFiles open_files_;
-    std::uint64_t descriptors_own_ = 0;  // needed before the first connection
-    std::uint32_t warned_max_ = 0;       // the runtime.max_connections already logged
     Instant started_at_{};
-    Instant drain_until_{};
     // A reload compares the settings that need a restart with these.
     config::Settings started_with_;
     std::uint64_t generation_ = 0;
     const std::uint64_t seed_ = uv::random_seed();
     std::uint64_t rejected_ = 0;
     std::optional<Rejection> rejection_;
-    int exit_code_ = 0;
-    bool draining_ = false;
     bool sigterm_seen_ = false;
     mutable bool settled_ = false;  // startup readiness was reached
-    bool listeners_closed_ = false;
     bool finishing_ = false;
     bool health_failing_ = false;
 };

@@ -47,11 +47,11 @@ rollout::Totals totals_of(const std::vector<std::unique_ptr<Worker>>& workers) {
 Result<void> Server::open_rollouts(const config::Settings& settings) {
     if (!settings.control || settings.node.service.empty()) return {};
     Rollouts::Hooks hooks;
-    hooks.check = [this](const rollout::Participant::Check& check) {
-        config::LoadResult loaded = load_version({config_path_, own_text_}, check.version, check.file,
-                                                 check.trial ? &snapshot_->settings : nullptr);
+    hooks.check = [this](const rollout::Participant::Check& asked) {
+        config::LoadResult loaded = load_version({config_path_, own_text_}, asked.version, asked.file,
+                                                 asked.trial ? &snapshot_->settings : nullptr);
         Rollouts::Findings found{{}, take_warnings(loaded), {}};
-        if (ReloadResult result = use(loaded, true); result.ok) {
+        if (ReloadResult result = check(loaded); result.ok) {
             found.clusters = std::move(loaded.settings->clusters);
         } else {
             found.why = std::move(result.messages);
@@ -62,14 +62,14 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         if (version.text || rollouts_->participant().serving().text) {
             config::LoadResult loaded = load_version({config_path_, own_text_}, version);
             take_warnings(loaded);
-            if (ReloadResult result = use(loaded, false); !result.ok) return result.messages;
+            if (ReloadResult result = use(loaded); !result.ok) return result.messages;
         }
-        listen(std::exchange(unserved_, {}));
+        listeners_.accept();
         return rollout::Lines{};
     };
     hooks.condition = [this] {
-        return rollout::Participant::Condition{advertised_address(snapshot_->settings, bound_),
-                                               not_ready_reason().empty(), draining_, totals_of(workers_)};
+        return rollout::Participant::Condition{advertised_address(snapshot_->settings, listeners_.bound()),
+                                               not_ready_reason().empty(), draining(), totals_of(workers_)};
     };
     rollouts_ = std::make_unique<Rollouts>(*quorum_, *discovery_, settings, std::move(hooks));
     return rollouts_->open(settings.node.state);

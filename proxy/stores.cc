@@ -4,21 +4,26 @@
 
 namespace outrider::proxy {
 
+Result<void> Stores::check(const std::vector<config::StoreSettings>& wanted) const {
+    for (const config::StoreSettings& settings : wanted) {
+        const auto it = stores_.find(settings.name);
+        if (it == stores_.end() || it->second.settings == settings) continue;
+        // Another store changes this one's default, if both share a memory limit.
+        const Bytes before = it->second.settings.max_memory;
+        const std::string which = before == settings.max_memory
+                                      ? ""
+                                      : " (max_memory would go from " + to_string(before) + " to " +
+                                            to_string(settings.max_memory) + ")";
+        return Error{"store." + settings.name +
+                     ": a store that is open cannot be changed by a reload; restart outrider" + which};
+    }
+    return {};
+}
+
 Result<void> Stores::open(const std::vector<config::StoreSettings>& wanted) {
     std::map<std::string, Entry> opened;
     for (const config::StoreSettings& settings : wanted) {
-        const std::string key = "store." + settings.name;
-        if (const auto it = stores_.find(settings.name); it != stores_.end()) {
-            if (it->second.settings == settings) continue;
-            // Another store changes this one's default, if both share a memory limit.
-            const Bytes before = it->second.settings.max_memory;
-            const std::string which = before == settings.max_memory
-                                          ? ""
-                                          : " (max_memory would go from " + to_string(before) + " to " +
-                                                to_string(settings.max_memory) + ")";
-            return Error{key + ": a store that is open cannot be changed by a reload; restart outrider" +
-                         which};
-        }
+        if (stores_.contains(settings.name)) continue;
         const unsigned shard = metrics_.shards() - 1;
         idempotency::StoreMetrics metrics = idempotency::store_metrics(metrics_, settings.name, shard);
         if (settings.kind == config::StoreKind::kLog)

@@ -21,7 +21,9 @@ class Stores {
     // Both arguments must outlive this object.
     Stores(uv::Loop& main_loop, Registry& metrics) : loop_(main_loop), metrics_(metrics) {}
 
-    // Opens all new stores, or none. An error is a sentence that begins with the store's key.
+    // Refuses a change to an open store. An error is a sentence that begins with the store's key.
+    Result<void> check(const std::vector<config::StoreSettings>& wanted) const;
+    // Opens all new stores, or none.
     Result<void> open(const std::vector<config::StoreSettings>& wanted);
     // Looks among the open stores only.
     std::shared_ptr<idempotency::Store> find(const std::string& name) const;

@@ -83,7 +83,33 @@ bool is_stale(const SocketAddress& address, bool ours) {
     ::close(probe);
     return refused;
 }
+
+// Returns 0, or the errno with which bind() would fail.
+int unix_bind_error(const SocketAddress& address) {
+    const std::string path = address.path();
+    struct stat file{};
+    if (::lstat(path.c_str(), &file) == 0 && !is_stale(address, false)) return EADDRINUSE;
+    const std::string directory = path.substr(0, path.rfind('/') + 1) + ".";
+    return ::access(directory.c_str(), W_OK | X_OK) == 0 ? 0 : errno;
+}
+
+// A socket without SO_REUSEPORT cannot bind to a port on which any other socket listens.
+int tcp_bind_error(const SocketAddress& address) {
+    const int fd = ::socket(address.storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    if (fd < 0) return errno;
+    const int on = 1;
+    ::setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
+    const int error = ::bind(fd, address.raw(), address.size()) == 0 ? 0 : errno;
+    ::close(fd);
+    return error;
+}
 }  // namespace
+
+Result<void> check_can_listen(const SocketAddress& address) {
+    const int error = address.is_unix() ? unix_bind_error(address) : tcp_bind_error(address);
+    if (error == 0) return {};
+    return Error{"cannot listen on " + address.text() + ": " + error_text(-error)};
+}
 
 Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port, bool check_in_use) {
     const auto failed = [&](const char* what, int fd) {
@@ -91,6 +117,10 @@ Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port,
         if (fd >= 0) ::close(fd);
         return Error{std::string("cannot ") + what + " " + address.text() + ": " + error_text(-error)};
     };
+    // SO_REUSEPORT would silently share the port with another process of the same user.
+    if (reuse_port && check_in_use && !address.is_unix() && address.port() != 0) {
+        if (auto ok = check_can_listen(address); !ok) return Error{ok.error()};
+    }
     const int fd = ::socket(address.storage.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd < 0) return failed("open a socket for", fd);
     if (address.is_unix()) {
@@ -101,18 +131,6 @@ Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port,
     }
     const int on = 1;
     ::setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
-    if (reuse_port && check_in_use && address.port() != 0) {
-        // SO_REUSEPORT would silently share the port with another process of the same user. So a plain bind
-        // first checks that the port is free.
-        const int probe = ::socket(address.storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
-        ::setsockopt(probe, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
-        if (::bind(probe, address.raw(), address.size()) != 0) {
-            const auto error = failed("listen on", fd);
-            ::close(probe);
-            return error;
-        }
-        ::close(probe);
-    }
     if (reuse_port) ::setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &on, sizeof on);
     if (address.storage.ss_family == AF_INET6) ::setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on);
     // Accepted sockets inherit this limit. Otherwise the kernel buffers up to tcp_wmem's maximum (4 MiB) for

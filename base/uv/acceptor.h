@@ -17,6 +17,9 @@ namespace outrider::uv {
 // A Unix socket's file is created, and replaces a stale one. With `reuse_port`, other sockets of this process
 // share the address. With `check_in_use`, an existing listener on the address is an error.
 Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port, bool check_in_use = true);
+// Predicts whether open_listening_socket() would fail for the address. It does not listen, so no client can
+// connect, and it neither creates nor removes a Unix socket's file.
+Result<void> check_can_listen(const SocketAddress& address);
 // Another descriptor of the same listening socket.
 Result<int> share_socket(int fd);
 SocketAddress local_address(int fd);

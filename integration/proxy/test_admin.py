@@ -8,10 +8,10 @@ import tomllib
 
 import pytest
 
-from harness import free_port
+from harness import accepts, free_port, toml_table
 from harness.exposition import scrape
-from harness.sidecar import (Load, Sidecar, app, ask, cluster, namespace_or_skip, request_bytes, route, run,
-                             wait_until)
+from harness.sidecar import (Load, Sidecar, app, ask, cluster, listener, namespace_or_skip, request_bytes,
+                             route, run, wait_until)
 from harness.wire import RawClient
 
 GETS = ["/", "/overview", "/help",
@@ -393,6 +393,47 @@ def test_reload_and_dry_run(own):
     response = own.json("/reload", "POST")
     assert response["ok"] and any("runtime.workers" in m and "next start" in m for m in response["messages"])
     assert own.json("/server_info")["workers"] == 2
+
+
+def refusal_of_dry_run_and_reload(sidecar):
+    """Returns the last message of the refusal, which must be the same for both."""
+    dry, real = (sidecar.admin(path, "POST") for path in ("/reload?dry_run", "/reload"))
+    assert (dry.status, real.status) == (422, 422)
+    assert json.loads(dry.body)["messages"] == json.loads(real.body)["messages"]
+    return json.loads(dry.body)["messages"][-1]
+
+
+def unix_listener(path):
+    return toml_table("[[listener]]", {"name": "second", "listen": f"unix:{path}"})
+
+
+def test_a_dry_run_finds_a_port_in_use(own):
+    with socket.create_server(("127.0.0.1", 0)) as stranger:
+        port = stranger.getsockname()[1]
+        own.write(own.text() + listener(port, "second"))
+        assert refusal_of_dry_run_and_reload(own) == (
+            f"listener second: cannot listen on 127.0.0.1:{port}: address already in use")
+    assert own.json("/reload?dry_run", "POST")["ok"] and not accepts(port)
+    assert own.json("/reload", "POST")["ok"] and accepts(port)
+
+
+def test_a_dry_run_finds_an_unusable_socket_path_and_creates_no_file(own):
+    path = own.directory / "missing" / "s"
+    own.write(own.text() + unix_listener(path))
+    assert "no such file" in refusal_of_dry_run_and_reload(own)
+    path.parent.mkdir()
+    assert own.json("/reload?dry_run", "POST")["ok"] and not path.exists()
+    path.write_text("not a socket")
+    assert "already in use" in refusal_of_dry_run_and_reload(own)
+    assert path.read_text() == "not a socket"
+
+
+def test_a_dry_run_finds_a_change_to_an_open_store(own):
+    store = own.text() + '[store.keys]\nkind = "memory"\n'
+    own.write(store)
+    assert own.json("/reload", "POST")["ok"]
+    own.write(store + "max_waiting = 7\n")
+    assert refusal_of_dry_run_and_reload(own).startswith("store.keys: a store that is open cannot be changed")
 
 
 def test_config_makes_the_round_trip(sidecar, tmp_path):

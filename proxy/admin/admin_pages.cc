@@ -83,7 +83,7 @@ AdminReply Admin::listeners(const AdminRequest&) {
     Json out = Json::array();
     for (const ListenerEntry& entry : server_.snapshot().listeners) {
         Json addresses = Json::array();
-        for (const auto& [name, address] : server_.bound()) {
+        for (const auto& [name, address] : server_.listeners().bound()) {
             if (name == entry.settings->name) addresses.push_back(address.text());
         }
         std::int64_t open = 0;

@@ -1,0 +1,30 @@
+// Divides the process's limit of open files between the admin interface, clients and upstreams.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+
+#include "base/uv/acceptor.h"
+
+namespace outrider::proxy {
+
+class DescriptorBudget {
+  public:
+    // Raises the process's soft limit.
+    DescriptorBudget();
+
+    // Sets aside the descriptors that are open now, and `more`. Call this before the first connection.
+    void set_aside(std::uint64_t more);
+    // Returns how many of `wanted` client connections the limit allows, and logs a shortfall once.
+    std::int64_t connections_max(std::uint32_t wanted);
+    // Returns how many idle upstream connections of single clients each worker may keep.
+    std::size_t reserved_idle_max(std::int64_t clients_max, unsigned workers) const;
+    const uv::OpenFiles& open_files() const { return open_files_; }
+
+  private:
+    const uv::OpenFiles open_files_;
+    std::uint64_t set_aside_ = 0;
+    std::uint32_t warned_max_ = 0;  // the runtime.max_connections already logged
+};
+
+}  // namespace outrider::proxy

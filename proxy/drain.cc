@@ -1,0 +1,57 @@
+#include "proxy/drain.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "base/log.h"
+#include "base/units.h"
+#include "proxy/leadership/leadership.h"
+
+namespace outrider::proxy {
+
+namespace {
+// Members forward requests until they learn of the hand-over. A listener that closes meanwhile may reset
+// their new connections.
+constexpr Duration kLeaderDelayMin = std::chrono::milliseconds(500);
+constexpr Duration kLoadPollInterval = std::chrono::milliseconds(50);
+}  // namespace
+
+void Drain::start(const config::DrainSettings& settings, Leadership& leadership) {
+    require(!started(), "a sidecar drains once");
+    phase_ = Phase::kHandOver;
+    timeout_ = settings.timeout;
+    const bool leads = std::ranges::any_of(leadership.view(), &Leadership::View::leads);
+    leadership.drain([this, delay = std::max(settings.delay, leads ? kLeaderDelayMin : Duration(0))] {
+        if (phase_ != Phase::kHandOver) return;
+        phase_ = Phase::kDelay;
+        log_info("draining: not ready any more, listeners close in {}", to_string(delay));
+        loop_.schedule(*this, delay);
+    });
+}
+
+void Drain::abort() {
+    phase_ = Phase::kDone;
+    loop_.cancel(*this);
+}
+
+void Drain::on_timeout(Instant now) {
+    if (phase_ == Phase::kDelay) {
+        phase_ = Phase::kClosing;
+        closed_at_ = now;
+        hooks_.close_listeners();
+        return loop_.schedule(*this, kLoadPollInterval);
+    }
+    const Load load = hooks_.load();
+    if (load.connections == 0 && load.exchanges == 0) {
+        log_info("drained");
+    } else if (now - closed_at_ >= timeout_) {
+        log_warning("drain.timeout is over with {} connections open, {} exchanges in flight",
+                    load.connections, load.exchanges);
+    } else {
+        return loop_.schedule(*this, kLoadPollInterval);
+    }
+    phase_ = Phase::kDone;
+    hooks_.on_done();
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,52 @@
+// Times the graceful end of a sidecar. Main thread only.
+//
+//   1. Each leadership is handed over (docs/leadership.md).
+//   2. The sidecar serves for drain.delay more, so that its callers notice that it is not ready.
+//   3. The listeners close, and the requests in flight get drain.timeout to end.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <utility>
+
+#include "base/timer_wheel.h"
+#include "base/uv/loop.h"
+#include "config/settings.h"
+
+namespace outrider::proxy {
+
+class Leadership;
+
+class Drain final : private Timer {
+  public:
+    struct Load {
+        std::int64_t connections = 0;
+        std::int64_t exchanges = 0;  // with detached requests
+    };
+    struct Hooks {
+        std::function<void()> close_listeners;
+        std::function<Load()> load;
+        // Runs when no load is left, or when drain.timeout is over.
+        std::function<void()> on_done;
+    };
+
+    Drain(uv::Loop& loop, Hooks hooks) : loop_(loop), hooks_(std::move(hooks)) {}
+
+    // Requires !started().
+    void start(const config::DrainSettings& settings, Leadership& leadership);
+    // Skips the remaining steps: no hook runs any more. The drain counts as started afterwards.
+    void abort();
+    bool started() const { return phase_ != Phase::kServing; }
+
+  private:
+    enum class Phase : std::uint8_t { kServing, kHandOver, kDelay, kClosing, kDone };
+    void on_timeout(Instant now) override;
+
+    uv::Loop& loop_;
+    const Hooks hooks_;
+    Phase phase_ = Phase::kServing;
+    Duration timeout_{};
+    Instant closed_at_{};
+};
+
+}  // namespace outrider::proxy

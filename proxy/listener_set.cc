@@ -1,0 +1,118 @@
+#include "proxy/listener_set.h"
+
+#include <algorithm>
+#include <iterator>
+
+#include <unistd.h>
+
+#include "base/uv/acceptor.h"
+#include "proxy/worker.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+// The port of a removed listener counts as ours for this long.
+constexpr Duration kPortLinger = std::chrono::seconds(1);
+
+bool is_same_listener(const ListenerSet::Listener& listener, const config::ListenerSettings& settings) {
+    return listener.name == settings.name && listener.configured == settings.listen;
+}
+
+Error listener_error(const config::ListenerSettings& settings, const std::string& reason) {
+    return {"listener " + settings.name + ": " + reason};
+}
+
+}  // namespace
+
+OpenSocket::~OpenSocket() {
+    if (fd_ >= 0) ::close(fd_);
+}
+
+bool ListenerSet::has(const config::ListenerSettings& settings) const {
+    return std::ranges::any_of(listeners_, [&](const Listener& l) { return is_same_listener(l, settings); });
+}
+
+// An address that this process uses under another name is not in use by a stranger.
+bool ListenerSet::owns(const uv::SocketAddress& address) const {
+    const std::string text = address.text();
+    return std::ranges::any_of(listeners_, [&](const Listener& l) { return l.address.text() == text; }) ||
+           std::ranges::any_of(removed_, [&](const Removed& r) {
+               return r.address.text() == text && loop_.now() <= r.owned_until;
+           });
+}
+
+Result<void> ListenerSet::check(const Wanted& wanted) const {
+    for (const config::ListenerSettings& settings : wanted) {
+        if (has(settings)) continue;
+        const auto address = uv::SocketAddress::to_listen(settings.listen.host, settings.listen.port);
+        if (!address) return listener_error(settings, address.error());
+        if (owns(*address)) continue;
+        if (auto ok = uv::check_can_listen(*address); !ok) return listener_error(settings, ok.error());
+    }
+    return {};
+}
+
+Result<ListenerSet::Listener> ListenerSet::open_one(const config::ListenerSettings& settings) const {
+    const auto address = uv::SocketAddress::to_listen(settings.listen.host, settings.listen.port);
+    if (!address) return Error{address.error()};
+    Listener listener{settings.name, settings.listen, *address, {}};
+    for (std::size_t i = 0; i < workers_.size(); ++i) {
+        // The first socket checks that the port is free, and resolves port 0 for all the others.
+        // A Unix socket is one for all workers.
+        const auto fd = address->is_unix() && i != 0
+                            ? uv::share_socket(listener.sockets.front().fd())
+                            : uv::open_listening_socket(listener.address, true, i == 0 && !owns(*address));
+        if (!fd) return Error{fd.error()};
+        listener.sockets.emplace_back(*fd);
+        if (i == 0) listener.address = uv::local_address(*fd);
+    }
+    return listener;
+}
+
+Result<std::vector<ListenerSet::Listener>> ListenerSet::open(const Wanted& wanted) const {
+    std::vector<Listener> opened;
+    for (const config::ListenerSettings& settings : wanted) {
+        if (has(settings)) continue;
+        Result<Listener> listener = open_one(settings);
+        if (!listener) return listener_error(settings, listener.error());
+        opened.push_back(std::move(*listener));
+    }
+    return opened;
+}
+
+void ListenerSet::apply(const Wanted& wanted, std::vector<Listener> opened) {
+    std::erase_if(removed_, [this](const Removed& r) { return loop_.now() > r.owned_until; });
+    for (Listener& listener : std::exchange(listeners_, {})) {
+        if (std::ranges::any_of(wanted, [&](const auto& s) { return is_same_listener(listener, s); })) {
+            listeners_.push_back(std::move(listener));
+            continue;
+        }
+        removed_.push_back({listener.address, loop_.now() + kPortLinger});
+        for (const auto& worker : workers_)
+            worker->unlisten(listener.name);
+    }
+    std::ranges::move(opened, std::back_inserter(listeners_));
+}
+
+void ListenerSet::accept() {
+    for (Listener& listener : listeners_) {
+        for (std::size_t i = 0; i < listener.sockets.size(); ++i)
+            workers_[i]->listen(listener.name, listener.sockets[i].release());
+        listener.sockets.clear();
+    }
+}
+
+void ListenerSet::close_unaccepted() {
+    for (Listener& listener : listeners_)
+        listener.sockets.clear();
+}
+
+std::vector<std::pair<std::string, uv::SocketAddress>> ListenerSet::bound() const {
+    std::vector<std::pair<std::string, uv::SocketAddress>> out;
+    for (const Listener& listener : listeners_)
+        out.emplace_back(listener.name, listener.address);
+    return out;
+}
+
+}  // namespace outrider::proxy
