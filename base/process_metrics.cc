@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "base/bytes.h"
+#include "base/expect.h"
 #include "base/log.h"
 
 namespace outrider {
@@ -94,6 +95,8 @@ namespace {
 void collect(const ProcFiles& files, Samples& samples) {
     samples.counter("log_dropped_total", "Lines of the application log that stderr did not take.",
                     static_cast<double>(dropped_log_lines()));
+    samples.counter("invariant_failures_total", "Requests that failed because of a bug in outrider.",
+                    static_cast<double>(expect_failures()));
     if (const auto stat = parse_proc_stat(read_small_file(files.stat))) {
         const auto ticks = static_cast<double>(::sysconf(_SC_CLK_TCK));
         samples.counter("process_cpu_seconds_total", "User and system CPU time spent in seconds.",

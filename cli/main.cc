@@ -3,6 +3,7 @@
 
 #include <CLI/CLI.hpp>
 
+#include "base/expect.h"
 #include "base/units.h"
 #include "cli/admin_client.h"
 #include "cli/commands.h"
@@ -50,6 +51,7 @@ std::string unknown_command(const CLI::App& app) {
 }  // namespace
 
 int main(int argc, char** argv) {
+    outrider::set_expect_aborts(outrider::is_sanitized_build());
     CLI::App app{"A proxy beside your service: a payment sent twice is booked once."};
     app.set_version_flag("--version", OUTRIDER_VERSION);
     app.require_subcommand(1);

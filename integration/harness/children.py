@@ -24,7 +24,8 @@ import threading
 CRASH_SIGNALS = {signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV, signal.SIGSYS,
                  signal.SIGTRAP}
 ENDING_SIGNALS = {signal.SIGINT, signal.SIGKILL, signal.SIGTERM}
-SANITIZER_REPORT = re.compile(r"(ERROR|WARNING|FATAL): \w+Sanitizer|runtime error:|CHECK failed")
+SANITIZER_REPORT = re.compile(
+    r"(ERROR|WARNING|FATAL): \w+Sanitizer|runtime error:|CHECK failed|invariant broken")
 SANITIZER_OPTIONS = {
     "ASAN_OPTIONS": "detect_leaks=1",
     "UBSAN_OPTIONS": "print_stacktrace=1",

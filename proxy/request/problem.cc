@@ -83,6 +83,11 @@ Problem problem_for(Failure failure) {
         case Failure::kRetryRefused:
             return {502, "connection_terminated",
                     "An attempt may have taken effect, and the next attempt was not executed.", Flag::kUC};
+        case Failure::kInternal:
+            return {500,
+                    "proxy_internal_error",
+                    "The request met a bug in outrider; its log has the details.",
+                    {}};
         case Failure::kMisdirected:
             return {421, "destination_unavailable", "This member of the group does not lead.", Flag::kNL};
         case Failure::kWrongMember:

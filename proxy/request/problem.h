@@ -40,6 +40,7 @@ enum class Failure : std::uint8_t {
     kWriteTimeout,  // the upstream stopped reading
     kHeadTooLarge,  // for the upstream
     kRetryRefused,  // an earlier attempt possibly executed
+    kInternal,      // an expect() failed
     // Guarded routes:
     kNotLeading,   // leadership lost before sending
     kMisdirected,  // forwarded to a non-leader
