@@ -16,6 +16,8 @@
 #include <spdlog/spdlog.h>
 #include <unistd.h>
 
+#include "base/debug_log.h"
+
 namespace outrider {
 
 namespace {
@@ -97,6 +99,7 @@ Result<void> set_log_level(const std::string& level) {
         return Error{"unknown log level '" + level + "' (one of trace, debug, info, warning, error, off)"};
     }
     spdlog::set_level(parsed);
+    debug_log_flag = parsed <= spdlog::level::debug;
     return {};
 }
 

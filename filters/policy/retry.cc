@@ -7,17 +7,9 @@ namespace outrider::policy {
 namespace {
 
 bool listed(const RetryLimits& limits, const AttemptResult& result) {
-    switch (result.end) {
-        case AttemptEnd::kReset:
-            return limits.reset;
-        case AttemptEnd::kTimeout:
-            return limits.timeout;
-        case AttemptEnd::kStatus:
-            return status_listed(limits, result.status);
-        case AttemptEnd::kOther:
-            return false;
-    }
-    return false;
+    if (result.end == AttemptEnd::kReset) return limits.reset;
+    if (result.end == AttemptEnd::kTimeout) return limits.timeout;
+    return result.end == AttemptEnd::kStatus && status_listed(limits, result.status);
 }
 
 // Returns the range of the jitter before the next attempt.
@@ -30,7 +22,7 @@ Duration backoff_cap(const RetryLimits& limits, const RetrySituation& situation)
     return std::max(cap, Duration::zero());
 }
 
-constexpr RetryDecision refuse(RetryRefusal why) {
+constexpr RetryDecision refuse(ResendReason why) {
     return {.again = false, .wait = {}, .why = why};
 }
 
@@ -43,20 +35,23 @@ bool status_listed(const RetryLimits& limits, int status) {
 
 RetryDecision decide_retry(const RetryLimits& limits, const RetrySituation& situation,
                            const AttemptResult& result, RetryBudget& budget, Instant now, Random& random) {
-    if (!listed(limits, result)) return refuse(RetryRefusal::kNotListed);
-    if (result.request_sent && !situation.retryable) return refuse(RetryRefusal::kNotSafe);
-    if (situation.attempts_made >= limits.attempts) return refuse(RetryRefusal::kAttemptsSpent);
-    if (!situation.body_replayable) return refuse(RetryRefusal::kBodyNotReplayable);
+    if (!listed(limits, result)) return refuse(ResendReason::kNotListed);
+    // A response that says "not executed" frees an idempotency key, but is not trusted for a retry.
+    const bool had_no_effect =
+        result.delivery != Delivery::kMaybeExecuted && result.end != AttemptEnd::kStatus;
+    if (!had_no_effect && !situation.retryable) return refuse(ResendReason::kNotSafe);
+    if (situation.attempts_made >= limits.attempts) return refuse(ResendReason::kAttemptsSpent);
+    if (!situation.body_replayable) return refuse(ResendReason::kBodyNotReplayable);
 
     const Duration wait_min = std::max(result.retry_after.value_or(Duration::zero()), Duration::zero());
-    if (wait_min > std::max(limits.backoff_max, Duration::zero())) return refuse(RetryRefusal::kRetryAfter);
+    if (wait_min > std::max(limits.backoff_max, Duration::zero())) return refuse(ResendReason::kRetryAfter);
     const Duration cap = backoff_cap(limits, situation);
     const Duration wait_max =
         cap < limits.backoff_max - wait_min ? wait_min + cap : std::max(limits.backoff_max, wait_min);
     const Duration wait = uniform(wait_min, wait_max, random);
-    if (situation.time_left && wait >= *situation.time_left) return refuse(RetryRefusal::kDeadline);
+    if (situation.time_left && wait >= *situation.time_left) return refuse(ResendReason::kDeadline);
 
-    if (!budget.try_retry(now)) return refuse(RetryRefusal::kBudget);
+    if (!budget.try_retry(now)) return refuse(ResendReason::kBudget);
     return {.again = true, .wait = wait, .why = {}};
 }
 

@@ -1,12 +1,12 @@
-// Decides whether a failed attempt is retried, and after which wait. Pure: the caller says what happened
-// and what it knows of the request, and makes the attempt.
+// Applies [route.retry]: decides whether an attempt is retried, and after which wait. Pure: next_step() says
+// what happened and what it knows of the request.
 //
 // The rules are checked in this order, and the first that fails is the reason:
 //   kNotListed          The limits list the outcome. They never list kOther: after a broken or incomplete
 //                       response the upstream has done its work, and the client may have seen a part.
 //   kNotSafe            A retry has no second effect (RFC 9110 section 9.2.2: an idempotent method, or a key
-//                       that the upstream deduplicates), or no byte of the request was sent. The caller says
-//                       which; this code does not guess.
+//                       that the upstream deduplicates), or the attempt failed and cannot have been executed.
+//                       The caller says which; this code does not guess.
 //   kAttemptsSpent      attempts_made < attempts, which includes the first attempt.
 //   kBodyNotReplayable  The whole request can be sent again.
 //   kRetryAfter         The upstream's Retry-After is at most backoff_max. A longer one is passed to the
@@ -20,8 +20,8 @@
 //   cap = min(backoff_max, backoff_base * 2^(n - 1))    n = attempts made
 // So the wait never exceeds backoff_max, and requests with the same Retry-After do not return in lockstep.
 //
-// Attempts that got no connection are neither evaluated nor counted. No byte was sent, so the caller retries
-// them on its own.
+// Attempts that got no connection are neither evaluated nor counted. No byte was sent, so next_step() resends
+// them by a rule of its own.
 #pragma once
 
 #include <cstdint>
@@ -31,6 +31,7 @@
 
 #include "base/random.h"
 #include "base/time.h"
+#include "filters/policy/attempt_result.h"
 #include "filters/policy/retry_budget.h"
 
 namespace outrider::policy {
@@ -45,30 +46,6 @@ struct RetryLimits {
     Duration backoff_max = std::chrono::milliseconds(250);
 };
 
-enum class AttemptEnd : std::uint8_t {
-    kReset,    // closed before the response's head
-    kTimeout,  // timeout before the response's head
-    kStatus,   // a complete head arrived
-    kOther,    // protocol error, incomplete body
-};
-
-struct AttemptResult {
-    AttemptEnd end = AttemptEnd::kOther;
-    int status = 0;            // kStatus only
-    bool request_sent = true;  // a byte may have arrived
-    std::optional<Duration> retry_after;
-};
-
-enum class RetryRefusal : std::uint8_t {
-    kNotListed,
-    kNotSafe,
-    kAttemptsSpent,
-    kBodyNotReplayable,
-    kRetryAfter,
-    kDeadline,
-    kBudget,
-};
-
 struct RetrySituation {
     std::uint32_t attempts_made = 1;    // includes the one just ended
     bool retryable = false;             // see kNotSafe above
@@ -79,7 +56,7 @@ struct RetrySituation {
 struct RetryDecision {
     bool again = false;
     Duration wait{};     // when again
-    RetryRefusal why{};  // when not
+    ResendReason why{};  // when not
 };
 
 RetryDecision decide_retry(const RetryLimits& limits, const RetrySituation& situation,

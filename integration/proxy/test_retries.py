@@ -736,3 +736,42 @@ def test_a_reload_during_the_backoff(serve, subject):
             assert sidecar.reload(route(cluster="app") + cluster("app", other.port))[0] == 200
             assert sidecar.reload(route("x", cluster="else") + cluster("else", other.port))[0] == 200
             assert client.response().status in (200, 502, 503)
+
+
+# ---- the debug log -----------------------------------------------------------------------------------------
+
+
+def decisions(sidecar, response, last):
+    """Returns the debug lines of the response's request, once the line with `last` is written."""
+    prefix = f" debug request {response.one('x-request-id').decode()}: "
+
+    def lines():
+        return [line.partition(prefix)[2] for line in sidecar.log().splitlines() if prefix in line]
+
+    wait_until(lambda: any(last in line for line in lines()), what=f"a debug line with {last!r}")
+    return lines()
+
+
+def test_the_debug_log_explains_each_resend_and_each_refusal(serve):
+    with endpoints(Turns(status(503), status(503), status(503), resets)) as (a,):
+        sidecar = serve(a.port, retry={"attempts": 2, "backoff": {"base": "1ms", "max": "1ms"}})
+        quiet = sidecar.get(method="POST", body=b"x")
+        sidecar.json("/logging?level=debug", "POST")
+        at = f"endpoint 127.0.0.1:{a.port}"
+        assert decisions(sidecar, sidecar.get(), "not resent") == [
+            f"attempt 1 goes to {at} of cluster app",
+            f"{at}: status 503; resent in 0 ms: [route.retry] lists this outcome",
+            f"attempt 2 goes to {at} of cluster app",
+            f"{at}: status 503; not resent: all attempts of [route.retry] are spent"]
+        assert decisions(sidecar, sidecar.get(method="POST", body=b"x"), "fails")[1] == (
+            f"{at}: connection closed before the response; "
+            "not resent: the request is not idempotent, and may have been executed")
+        assert quiet.one("x-request-id").decode() not in sidecar.log()
+
+
+def test_the_debug_log_shows_the_wait_for_an_endpoint(serve):
+    sidecar = serve(free_port(), cluster_keys={"limits": {"hold": "50ms"}})
+    sidecar.json("/logging?level=debug", "POST")
+    lines = decisions(sidecar, sidecar.get(), "fails")
+    assert lines[1].endswith("connection refused; resent in 0 ms: nothing was sent without a connection")
+    assert lines[2] == "waits for an endpoint of cluster app"

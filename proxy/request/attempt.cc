@@ -9,72 +9,37 @@ namespace outrider::proxy {
 
 namespace {
 
-Counter* outcome_for(const ClusterMetrics& metrics, http::ClientError error) {
-    switch (error) {
-        case http::ClientError::kConnectRefused:
-        case http::ClientError::kLocal:
-        case http::ClientError::kTlsProtocol:
-        case http::ClientError::kTlsCertificate:
-        case http::ClientError::kTlsAlert:
-            return metrics.connect_failed;
-        case http::ClientError::kConnectTimeout:
-            return metrics.connect_timeout;
-        case http::ClientError::kReset:
-            return metrics.reset;
-        case http::ClientError::kIncomplete:
-            return metrics.incomplete;
-        case http::ClientError::kHeadTooLarge:
-            return metrics.refused;
-        case http::ClientError::kProtocol:
-            return metrics.protocol_error;
-        case http::ClientError::kReadTimeout:
-        case http::ClientError::kWriteTimeout:
-            return metrics.timeout;
-    }
-    return metrics.reset;
-}
+struct OutcomeMetric {
+    Counter* counter;
+    std::string_view label;
+};
 
-// Returns the metric's label value.
-std::string_view outcome_name(const ClusterMetrics& metrics, const Counter* outcome) {
-    if (outcome == metrics.success) return "success";
-    if (outcome == metrics.connect_failed) return "connect_failed";
-    if (outcome == metrics.connect_timeout) return "connect_timeout";
-    if (outcome == metrics.reset) return "reset";
-    if (outcome == metrics.incomplete) return "incomplete";
-    if (outcome == metrics.protocol_error) return "protocol_error";
-    if (outcome == metrics.timeout) return "timeout";
-    if (outcome == metrics.canceled) return "canceled";
-    if (outcome == metrics.discarded) return "discarded";
-    if (outcome == metrics.refused) return "refused";
-    return "returned";
-}
-
-std::string_view reason_for(http::ClientError error) {
-    switch (error) {
-        case http::ClientError::kConnectRefused:
-            return "connection refused";
-        case http::ClientError::kLocal:
-            return "no resources for a connection";
-        case http::ClientError::kConnectTimeout:
-            return "no connection in time";
-        case http::ClientError::kTlsProtocol:
-        case http::ClientError::kTlsCertificate:
-        case http::ClientError::kTlsAlert:
-            return "TLS handshake failed";
-        case http::ClientError::kReset:
-            return "connection closed before the response";
-        case http::ClientError::kIncomplete:
-            return "response broke off";
-        case http::ClientError::kHeadTooLarge:
-            return "request head too large";
-        case http::ClientError::kProtocol:
-            return "response is not valid HTTP";
-        case http::ClientError::kReadTimeout:
-            return "no response in time";
-        case http::ClientError::kWriteTimeout:
-            return "request not taken in time";
+OutcomeMetric metric_for(const ClusterMetrics& metrics, AttemptOutcome outcome) {
+    switch (outcome) {
+        case AttemptOutcome::kSuccess:
+            return {metrics.success, "success"};
+        case AttemptOutcome::kConnectFailed:
+            return {metrics.connect_failed, "connect_failed"};
+        case AttemptOutcome::kConnectTimeout:
+            return {metrics.connect_timeout, "connect_timeout"};
+        case AttemptOutcome::kReset:
+            return {metrics.reset, "reset"};
+        case AttemptOutcome::kIncomplete:
+            return {metrics.incomplete, "incomplete"};
+        case AttemptOutcome::kProtocolError:
+            return {metrics.protocol_error, "protocol_error"};
+        case AttemptOutcome::kTimeout:
+            return {metrics.timeout, "timeout"};
+        case AttemptOutcome::kCanceled:
+            return {metrics.canceled, "canceled"};
+        case AttemptOutcome::kDiscarded:
+            return {metrics.discarded, "discarded"};
+        case AttemptOutcome::kRefused:
+            return {metrics.refused, "refused"};
+        case AttemptOutcome::kReturned:
+            return {metrics.pipeline.returned, "returned"};
     }
-    return "failed";
+    return {metrics.canceled, "canceled"};
 }
 
 }  // namespace
@@ -101,18 +66,18 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
 
 // ---- completion -------------------------------------------------------------------------------------------
 
-void Attempt::end(Counter* outcome, bool failed) {
+void Attempt::end(AttemptOutcome outcome, bool failed) {
     stream_ = nullptr;
     uv::Loop& loop = call_.worker().loop();
     loop.cancel(*this);
     loop.response_ended();
-    outcome->add();
+    metric_for(cluster_->metrics(), outcome).counter->add();
     if (call_.request().context.trace != nullptr) trace(outcome, failed);
     if (good_head_ && !failed) cluster_->record_success(*endpoint_);
     cluster_->end(*endpoint_, failed ? Duration(-1) : latency_, loop.now(), failed);
 }
 
-void Attempt::trace(const Counter* outcome, bool failed) const {
+void Attempt::trace(AttemptOutcome outcome, bool failed) const {
     uv::Loop& loop = call_.worker().loop();
     const filters::Context& context = call_.request().context;
     AttemptEntry entry;
@@ -121,7 +86,7 @@ void Attempt::trace(const Counter* outcome, bool failed) const {
     entry.cluster = cluster_->name();
     entry.endpoint = endpoint_->address.id;
     entry.path = context.target;
-    entry.outcome = outcome_name(cluster_->metrics(), outcome);
+    entry.outcome = metric_for(cluster_->metrics(), outcome).label;
     entry.status = status_;
     entry.failed = failed;
     // A request reads the wall clock once. With a second reading an attempt could seem to begin before its
@@ -154,18 +119,17 @@ void Attempt::request_sent() {
 void Attempt::succeeded() {
     if (could_pipeline_ && !was_paused_)
         cluster_->record_unpipelined(*endpoint_, cls_, call_.worker().loop().now() - sent_at_);
-    end(cluster_->metrics().success, false);
+    end(AttemptOutcome::kSuccess, false);
 }
 
 void Attempt::fail_invalid_response(const char* reason) {
     on_failed({.error = http::ClientError::kProtocol, .request_sent = true, .reason = reason});
 }
 
-void Attempt::cancel(Counter* outcome, bool failed) {
+void Attempt::cancel(AttemptOutcome outcome, bool failed) {
     http::ClientStream& stream = *stream_;
-    const bool canceled = outcome == cluster_->metrics().canceled;
     end(outcome, failed);
-    canceled ? stream.cancel() : stream.abandon();
+    outcome == AttemptOutcome::kCanceled ? stream.cancel() : stream.abandon();
 }
 
 void Attempt::record_status(int status) {
@@ -214,22 +178,22 @@ std::size_t Attempt::response_room() {
 void Attempt::on_failed(const http::ClientFailure& failure) {
     // One pipelined connection ended. Its returned requests do not each count against the endpoint.
     if (failure.returned) {
-        // Null after a reload to pooled connections.
-        Counter* const returned = cluster_->metrics().pipeline.returned;
-        end(returned != nullptr ? returned : cluster_->metrics().canceled, false);
+        // A reload to pooled connections removes the counter.
+        const bool counted = cluster_->metrics().pipeline.returned != nullptr;
+        end(counted ? AttemptOutcome::kReturned : AttemptOutcome::kCanceled, false);
         call_.attempt_failed(*this, failure);
         return;
     }
+    const ErrorClass error = classify_error(failure.error);
     const bool local = failure.error == http::ClientError::kLocal;  // no endpoint's fault
     const WallTime wall = call_.worker().loop().wall();
     if (failure.is_connect_error() && !failure.is_tls_error()) {
-        if (!local) cluster_->record_refusal(*endpoint_, reason_for(failure.error), wall);
+        if (!local) cluster_->record_refusal(*endpoint_, error.text, wall);
     } else if (at_fault(failure)) {
-        cluster_->record_failure(*endpoint_, reason_for(failure.error), wall);
+        cluster_->record_failure(*endpoint_, error.text, wall);
     }
     const bool refused = failure.unprocessed && failure.error == http::ClientError::kReset;
-    end(refused ? cluster_->metrics().refused : outcome_for(cluster_->metrics(), failure.error),
-        !local && !refused);
+    end(refused ? AttemptOutcome::kRefused : error.outcome, !local && !refused);
     call_.attempt_failed(*this, failure);
 }
 
@@ -263,7 +227,7 @@ void Attempt::on_timeout(Instant) {
         failure.error = http::ClientError::kConnectTimeout;
         cluster_->record_refusal(*endpoint_, "no connection within per_try_timeout", wall);
     }
-    cancel(cluster_->metrics().timeout, true);
+    cancel(AttemptOutcome::kTimeout, true);
     call_.attempt_failed(*this, failure);
 }
 

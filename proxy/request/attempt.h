@@ -11,6 +11,7 @@
 #include "base/http/client_stream.h"
 #include "base/timer_wheel.h"
 #include "filters/trace_ids.h"
+#include "proxy/request/classify.h"
 #include "proxy/upstream/upstream.h"
 
 namespace outrider::proxy {
@@ -46,7 +47,7 @@ class Attempt final : private http::ClientHandler, private Timer {
     // The response ended, but is invalid.
     void fail_invalid_response(const char* reason);
     // Ends an active attempt and counts it as `outcome`. If `failed`, it counts against the endpoint.
-    void cancel(Counter* outcome, bool failed);
+    void cancel(AttemptOutcome outcome, bool failed);
     // Reports the status to the endpoint's health. Called once, with the response head. A good status counts
     // only when the attempt ends, since the response may still be truncated.
     void record_status(int status);
@@ -65,9 +66,9 @@ class Attempt final : private http::ClientHandler, private Timer {
     std::size_t response_room() override;
     void on_timeout(Instant now) override;
     bool at_fault(const http::ClientFailure& failure) const;
-    void end(Counter* outcome, bool failed);
+    void end(AttemptOutcome outcome, bool failed);
     void report_progress() const;
-    void trace(const Counter* outcome, bool failed) const;
+    void trace(AttemptOutcome outcome, bool failed) const;
 
     Call& call_;
     Ref<WorkerCluster> cluster_;

@@ -2,7 +2,7 @@
 // moves the data between an attempt and the sink.
 #include "proxy/request/call.h"
 
-#include "filters/policy/deadline.h"
+#include "base/expect.h"
 #include "filters/policy/hedge.h"
 #include "filters/request_key.h"
 #include "proxy/request/mirror.h"
@@ -17,14 +17,6 @@ namespace {
 // connection or a new one.
 constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
 
-// Separates connection attempts to the same endpoint. They happen when panic_percent keeps a refusing
-// endpoint in use, or when this process has run out of descriptors.
-constexpr Duration kConnectBackoff = std::chrono::milliseconds(50);
-
-// Delays the retry after a reset. A dying process closes its connections before its listening socket, so an
-// immediate retry could connect and be reset again.
-constexpr Duration kResetBackoff = std::chrono::milliseconds(10);
-
 // A body for the leader's sidecar is kept up to this size until the response, because the leader may have
 // changed.
 constexpr std::size_t kForwardedBodyMax = 64 * 1024;
@@ -32,68 +24,8 @@ constexpr std::size_t kForwardedBodyMax = 64 * 1024;
 // Bounds the body of a pipelined request, so that other requests do not wait behind it.
 constexpr std::size_t kPipelinedBodyMax = 64 * 1024;
 
-// A new HTTP/2 connection may have no stream for the request that waited for it. This bounds the further
-// connections tried.
-constexpr std::uint8_t kUnprocessedMax = 4;
-
 // A mirrored copy may take this long if its route has no timeout.
 constexpr Duration kMirrorTime = std::chrono::minutes(5);
-
-Failure failure_for(http::ClientError error) {
-    switch (error) {
-        case http::ClientError::kConnectRefused:
-            return Failure::kConnectRefused;
-        case http::ClientError::kLocal:
-            return Failure::kNoResources;
-        case http::ClientError::kConnectTimeout:
-            return Failure::kConnectTimeout;
-        case http::ClientError::kTlsProtocol:
-            return Failure::kTlsProtocol;
-        case http::ClientError::kTlsCertificate:
-            return Failure::kTlsCertificate;
-        case http::ClientError::kTlsAlert:
-            return Failure::kTlsAlert;
-        case http::ClientError::kReset:
-            return Failure::kUpstreamReset;
-        case http::ClientError::kIncomplete:
-            return Failure::kUpstreamIncomplete;
-        case http::ClientError::kHeadTooLarge:
-            return Failure::kHeadTooLarge;
-        case http::ClientError::kProtocol:
-            return Failure::kUpstreamProtocol;
-        case http::ClientError::kReadTimeout:
-            return Failure::kUpstreamTimeout;
-        case http::ClientError::kWriteTimeout:
-            return Failure::kWriteTimeout;
-    }
-    return Failure::kUpstreamReset;
-}
-
-policy::AttemptEnd end_for(http::ClientError error) {
-    switch (error) {
-        case http::ClientError::kReset:
-            return policy::AttemptEnd::kReset;
-        case http::ClientError::kReadTimeout:
-        case http::ClientError::kWriteTimeout:
-            return policy::AttemptEnd::kTimeout;
-        case http::ClientError::kConnectRefused:  // retry_connect() has declined
-        case http::ClientError::kTlsProtocol:
-        case http::ClientError::kTlsCertificate:
-        case http::ClientError::kTlsAlert:
-        case http::ClientError::kLocal:
-        case http::ClientError::kConnectTimeout:
-        case http::ClientError::kIncomplete:
-        case http::ClientError::kHeadTooLarge:
-        case http::ClientError::kProtocol:
-            break;
-    }
-    return policy::AttemptEnd::kOther;
-}
-
-// True if another outrider refuses a request that it has not passed on.
-bool is_refusal_of_proxy(const http::ResponseHead& head) {
-    return (head.status == 503 || head.status == 429) && proxy_asks_for_retry(head);
-}
 
 }  // namespace
 
@@ -139,7 +71,7 @@ void Call::start() {
         hash_ = value.empty() ? 0 : policy::key_hash(value);
     }
     protocol_ = request_->protocol(request_->cluster());
-    delivered_ = request_->sent ? 1 : 0;
+    history_.delivered = request_->sent ? 1 : 0;
     if (!acquire_permit()) return;
     if (forwards()) {
         request_->body.keep_up_to(kForwardedBodyMax);
@@ -152,7 +84,7 @@ void Call::start() {
     // A pipelined request starts while the previous response ends. The connection with the login becomes idle
     // only after that, so a tied request waits for the loop's next turn.
     if (context.tie != 0 && !request_->head().http2) return enter(Phase::kBackoff, Duration(0));
-    begin_attempt(false);
+    begin_attempt();
 }
 
 // The body of a batch or of a request with a key is already buffered, under a bound of its own.
@@ -197,17 +129,18 @@ Admission Call::admit(Ref<Endpoint>& endpoint) {
     return cluster_->admit(hash_, request_->endpoint.get(), protocol_, request_->downstream.get(), endpoint);
 }
 
-// `released` is true when the request comes from the waiting list. Other requests do not overtake the
-// waiters.
-void Call::begin_attempt(bool fresh, bool released) {
+// A request that does not come from the waiting list must not overtake the waiters.
+void Call::begin_attempt(AttemptOptions options) {
+    if (!expect(winner_ == nullptr && running() == nullptr, "only a hedge starts beside another attempt"))
+        return fail(Failure::kInternal);
     if (const std::optional<Failure> why = forbidden()) {
         fail(*why);
         return;
     }
-    if (!released && cluster_->waiting() != 0) cluster_->release_waiting();
+    if (!options.released && cluster_->waiting() != 0) cluster_->release_waiting();
     Ref<Endpoint> endpoint;
     Admission admission = admit(endpoint);
-    if (admission == Admission::kYes && !released && cluster_->waiting() != 0) {
+    if (admission == Admission::kYes && !options.released && cluster_->waiting() != 0) {
         admission = Admission::kConnectionsBusy;
         // Earlier waiters may need a whole connection, while this request only needs a stream.
         if (protocol_ == config::Protocol::kHttp2) cluster_->release_soon();
@@ -216,7 +149,7 @@ void Call::begin_attempt(bool fresh, bool released) {
         wait_for(admission);
         return;
     }
-    try_endpoint(first_, endpoint, fresh);
+    try_endpoint(first_, endpoint, options.fresh);
 }
 
 // Returns why the request must not be sent: its idempotency lease has expired, or this process no longer
@@ -230,7 +163,7 @@ std::optional<Failure> Call::forbidden() const {
 void Call::try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fresh) {
     request_->endpoint = endpoint;
     ++request_->attempts;
-    if (attempts_++ == 0) {
+    if (history_.attempts++ == 0) {
         first_attempt_at_ = worker_.loop().now();
         if (policies().extra) policies().extra->budget.on_request(first_attempt_at_);
     }
@@ -242,6 +175,8 @@ void Call::try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fr
     options.sent_once = request_->no_implicit_retry || !request_->retryable();
     options.can_pipeline = can_pipeline(attempt);
     options.cls = static_cast<std::uint32_t>(request_->route->index);
+    debug("attempt {} goes to endpoint {} of cluster {}{}", history_.attempts, endpoint->address.id,
+          cluster_->name(), std::string_view(&attempt == &first_ ? "" : ", as a hedge"));
     if (&attempt == &first_) arm_hedge();
     attempt.start(cluster_, endpoint, options, per_try_timeout());  // last: may finish the call
 }
@@ -258,7 +193,7 @@ Duration Call::per_try_timeout() const {
 bool Call::can_pipeline(const Attempt& attempt) const {
     const http::RequestHead& head = request_->head();
     const RequestBody& body = request_->body;
-    if (request_->cluster().channel.mode != config::ChannelMode::kPipelined || attempts_ != 1 ||
+    if (request_->cluster().channel.mode != config::ChannelMode::kPipelined || history_.attempts != 1 ||
         &attempt != &first_ || !body.complete() || body.lost() || head.expects_continue ||
         body.size() > kPipelinedBodyMax)
         return false;
@@ -274,6 +209,11 @@ Attempt* Call::running() {
     if (winner_ != nullptr) return winner_->active() ? winner_ : nullptr;
     if (first_.active()) return &first_;
     return second_ && second_->active() ? &*second_ : nullptr;
+}
+
+Attempt* Call::rival_of(const Attempt& attempt) {
+    Attempt* const other = &attempt != &first_ ? &first_ : second_ ? &*second_ : nullptr;
+    return other != nullptr && other->active() ? other : nullptr;
 }
 
 // ---- waiting ----------------------------------------------------------------------------------------------
@@ -300,6 +240,8 @@ void Call::wait_for(Admission why) {
         fail(Failure::kTooManyPending);
         return;
     }
+    debug("waits for {} of cluster {}",
+          std::string_view(why == Admission::kNoEndpoint ? "an endpoint" : "capacity"), cluster_->name());
     if (!was_held_) cluster_->metrics().held->add();
     was_held_ = true;
     // A waiting request must not take a permit from a request that has an endpoint.
@@ -311,7 +253,7 @@ void Call::wait_for(Admission why) {
 
 void Call::on_may_start() {
     leave_phase();
-    if (acquire_permit()) begin_attempt(false, true);
+    if (acquire_permit()) begin_attempt({.released = true});
 }
 
 // Takes a permit under the route's adaptive limit. Without one it returns false: a held request waits until
@@ -369,10 +311,10 @@ void Call::on_timeout(Instant) {
     leave_phase();
     switch (phase) {
         case Phase::kWaiting:
-            begin_attempt(false, true);  // which fails
+            begin_attempt({.released = true});  // which fails
             break;
         case Phase::kBackoff:
-            begin_attempt(std::exchange(fresh_, false));
+            begin_attempt({.fresh = std::exchange(fresh_, false)});
             break;
         case Phase::kHedging:
             hedge();
@@ -387,7 +329,7 @@ void Call::on_timeout(Instant) {
 void Call::arm_hedge() {
     if (request_->context.tie != 0) return;  // another connection lacks the login
     const auto& settings = route().hedge;
-    if (!settings || sent_attempts() != 1 || !request_->retryable()) return;
+    if (!settings || history_.counted_attempts() != 1 || !request_->retryable()) return;
     const policy::HedgeLimits limits{settings->after, settings->percentile, settings->fallback};
     const Instant now = worker_.loop().now();
     const policy::LatencyWindow& latency = policies().extra->latency;
@@ -396,6 +338,7 @@ void Call::arm_hedge() {
     view.wait_us[worker_.index()].set(wait / std::chrono::microseconds(1));
     view.fallback[worker_.index()].set(limits.percentile > 0 &&
                                        latency.samples(now) < policy::LatencyWindow::kSamplesMin);
+    debug("waits {} ms for a response before it hedges", millis_of(wait));
     enter(Phase::kHedging, wait);
 }
 
@@ -410,168 +353,100 @@ void Call::hedge() {
     if (admit(endpoint) != Admission::kYes) return;
     if (!policies().extra->budget.try_retry(worker_.loop().now())) {
         metrics().budget_exhausted->add();
-        return;
+        return debug("not hedged: the retry budget is exhausted");
     }
     metrics().hedges->add();
     if (!second_) second_.emplace(*this);
     try_endpoint(*second_, endpoint, false);
 }
 
-// ---- retries ----------------------------------------------------------------------------------------------
+// ---- resends ----------------------------------------------------------------------------------------------
 
 void Call::attempt_failed(Attempt& attempt, const http::ClientFailure& failure) {
-    if (winner_ != &attempt) {
-        if (attempt.head_sent()) request_->upstream_time = worker_.loop().now() - attempt.began();
-        if (failure.is_connect_error()) ++unconnected_;
-        // TLS 1.3 refuses our certificate after the request has left, and reads nothing of the request.
-        if ((failure.unprocessed || failure.is_tls_error()) && attempt.head_sent()) not_delivered();
-        if (running() != nullptr) return;  // the other attempt continues
-        leave_phase();
-        if (retry_connect(failure) || retry_unprocessed(attempt, failure)) return;
-        if (may_retry_implicitly(failure)) {
-            if (failure.returned) {
-                cluster_->count_replay();
-                begin_attempt(true);
-            } else {
-                fresh_ = true;
-                enter(Phase::kBackoff, kResetBackoff);
-            }
-            return;
-        }
-        if (route().retry) {
-            policy::AttemptResult result;
-            result.end = end_for(failure.error);
-            result.request_sent = failure.request_sent && !failure.unprocessed;
-            if (const std::optional<Duration> wait = retry_backoff(result)) {
-                *wait == Duration(0) ? begin_attempt(false) : enter(Phase::kBackoff, *wait);
-                return;
-            }
-        }
-    }
-    if (request_->at_grpc_deadline(worker_.loop().now())) return fail(Failure::kRouteTimeout);
-    fail(failure_for(failure.error),
-         failure.unprocessed || failure.is_tls_error() || failure.error == http::ClientError::kProtocol
-             ? failure.reason
-             : "");
-}
-
-// Without a connection nothing was sent, so any request may be retried. The endpoint is unhealthy until it
-// accepts connections (ClusterHealth::on_refused). The request tries another endpoint, or waits for one until
-// `hold` is over.
-bool Call::retry_connect(const http::ClientFailure& failure) {
-    if (!failure.is_connect_error() || request_->body.lost()) return false;
-    no_connection_ = failure_for(failure.error);
     const Instant now = worker_.loop().now();
-    if (held_until_ == Instant{}) held_until_ = now + hold();
-    const bool another = unconnected_ < cluster_->all().size() && cluster_->has_other(*request_->endpoint);
-    if (failure.is_tls_error() && !another) {
-        // Waiting does not fix a certificate. But the upstream may have died in the handshake, which one more
-        // connection shows.
-        if (failure.error != http::ClientError::kTlsProtocol || std::exchange(handshake_retried_, true))
-            return false;
-        enter(Phase::kBackoff, kResetBackoff);
-        return true;
+    if (winner_ != &attempt && attempt.head_sent()) {
+        request_->upstream_time = now - attempt.began();
+        if (failure.unprocessed || failure.is_connect_error()) not_delivered();
     }
-    if (now >= held_until_ && !another) return false;
-    if (cluster_->panic() || failure.error == http::ClientError::kLocal) {
-        enter(Phase::kBackoff, kConnectBackoff);
-    } else {
-        begin_attempt(false);
+    const ErrorClass error = classify_error(failure.error);
+    const policy::Step step = decide(attempt, classify_failure(failure), error.text);
+    if (step.action == policy::Step::Action::kAwaitOther) return;
+    if (step.action == policy::Step::Action::kResend) {
+        if (failure.is_connect_error()) {
+            no_connection_ = error.failure;
+            if (held_until_ == Instant{}) held_until_ = now + hold();
+        }
+        return resend(step);
     }
+    if (request_->at_grpc_deadline(now)) return fail(Failure::kRouteTimeout);
+    const bool has_detail =
+        failure.unprocessed || failure.is_tls_error() || failure.error == http::ClientError::kProtocol;
+    fail(error.failure, has_detail ? failure.reason : "");
+}
+
+// Returns false if the response must be delivered.
+bool Call::discard_response(Attempt& attempt, const http::ResponseHead& head) {
+    const policy::AttemptResult result = classify_response(*request_, head, worker_.loop().wall());
+    const policy::Step step = decide(attempt, result);
+    if (step.action == policy::Step::Action::kAccept) return false;
+    if (result.delivery == policy::Delivery::kUnprocessed) not_delivered();
+    attempt.cancel(AttemptOutcome::kDiscarded, false);
+    if (step.action == policy::Step::Action::kResend) resend(step);
+    if (step.action == policy::Step::Action::kFail) fail(Failure::kRetryRefused);
     return true;
 }
 
-// A stream above GOAWAY's last id, or with REFUSED_STREAM, had no effect (RFC 9113 section 8.7). It costs the
-// retry budget nothing.
-bool Call::retry_unprocessed(const Attempt& attempt, const http::ClientFailure& failure) {
-    if (!failure.unprocessed || request_->body.lost() || unprocessed_ == kUnprocessedMax) return false;
-    if (failure.error == http::ClientError::kHeadTooLarge) return false;
-    // An endpoint that does not speak HTTP/2, or not in time, does no better at once.
-    if (failure.error != http::ClientError::kReset && !cluster_->has_other(*attempt.endpoint())) return false;
-    if (failure.request_sent && std::exchange(was_refused_, true)) return false;
-    ++unprocessed_;
-    fresh_ = failure.request_sent;
-    enter(Phase::kBackoff, failure.reused || failure.request_sent ? Duration(0) : kResetBackoff);
-    return true;
-}
-
-bool Call::may_retry_implicitly(const http::ClientFailure& failure) const {
-    if (failure.unprocessed) return false;
-    // Only the first attempt is pipelined, so this happens once. It got no response, and costs no retry
-    // budget.
-    if (failure.returned) return !request_->body.lost();
-    // The upstream closed the connection without a response: it exited, or had already closed a keep-alive
-    // connection. This is the only other implicit retry of a sent request. It happens once, and only if it is
-    // harmless (RFC 9110 section 9.2.2, RFC 9112 section 9.3.1). no_implicit_retry forbids it for every
-    // method. With [route.retry], the route decides about resets of new connections.
-    return failure.error == http::ClientError::kReset && (failure.reused || !route().retry) &&
-           sent_attempts() == 1 && !request_->no_implicit_retry && request_->retryable() &&
-           !request_->body.lost();
-}
-
-// Discards a response that the route retries, or that the other attempt of a hedge may improve on. Returns
-// false if the response must be delivered.
-bool Call::retry_on_response(Attempt& attempt, const http::ResponseHead& head) {
-    // A retry would close the connection with the login, and get 401 on a new one.
-    if (request_->context.tie != 0) return false;
-    const Attempt* other = &attempt != &first_ ? &first_ : second_ ? &*second_ : nullptr;
-    const bool another_runs = other != nullptr && other->active();
-    const bool listed = route().retry && policy::status_listed(request_->route->retry, attempt.status());
-    if (!listed && !(another_runs && attempt.status() >= 500)) return false;
-    policy::AttemptResult result;
-    result.end = policy::AttemptEnd::kStatus;
-    result.status = attempt.status();
-    // Retry-After applies only to the endpoint that sent it.
-    const http::FieldRef* field = head.find("Retry-After");
-    if (field != nullptr && !cluster_->has_other(*attempt.endpoint()))
-        result.retry_after = policy::parse_retry_after(head.value(*field), worker_.loop().wall());
-    if (const http::FieldRef* pushback =
-            request_->context.grpc ? head.find("grpc-retry-pushback-ms") : nullptr) {
-        // A negative or malformed one forbids a retry (gRFC A6).
-        const std::optional<Duration> wait = policy::parse_deadline_ms(head.value(*pushback));
-        if (!wait && !another_runs) return false;
-        if (!cluster_->has_other(*attempt.endpoint())) result.retry_after = wait;
-    }
-    if (!another_runs) {  // else await the other attempt
-        const std::optional<Duration> wait = retry_backoff(result);
-        if (!wait) return false;
-        leave_phase();
-        enter(Phase::kBackoff, *wait);
-    }
-    if (not_executed(head)) not_delivered();
-    attempt.cancel(cluster_->metrics().discarded, false);
-    return true;
-}
-
-// True if the response says that its own attempt was not executed.
-bool Call::not_executed(const http::ResponseHead& head) const {
-    if (!request_->owns_key()) return is_refusal_of_proxy(head);
-    return request_->not_executed(head.status, head.find("Retry-After") != nullptr, grpc::code_of(head));
-}
-
-// The next sidecar reports "not executed", but knows only the attempt that it refused.
-bool Call::hides_earlier_attempt(const http::ResponseHead& head) const {
-    return delivered_ > 1 && !request_->is_read_only() && is_refusal_of_proxy(head);
-}
-
-// Returns the wait before the next attempt, or no value if there is no retry.
-std::optional<Duration> Call::retry_backoff(const policy::AttemptResult& result) {
-    policy::RetrySituation situation;
-    situation.attempts_made = sent_attempts();
-    situation.retryable = request_->retryable();
-    situation.body_replayable = !request_->body.lost();
+// Asks policy::next_step, then records, counts and logs its decision. `error` is empty for a response.
+policy::Step Call::decide(const Attempt& attempt, const policy::AttemptResult& result,
+                          std::string_view error) {
     const Instant now = worker_.loop().now();
-    situation.time_left = request_->time_left(now);
-    const policy::RetryDecision decision = policy::decide_retry(
-        request_->route->retry, situation, result, policies().extra->budget, now, worker_.random());
-    if (decision.again) {
-        metrics().retries->add();
-        return decision.wait;
-    }
-    if (decision.why == policy::RetryRefusal::kBudget) metrics().budget_exhausted->add();
-    if (decision.why == policy::RetryRefusal::kBudget || decision.why == policy::RetryRefusal::kAttemptsSpent)
+    // The next attempt avoids the last endpoint tried, which differs from this attempt's only after a hedge.
+    const Endpoint& avoided = attempt.head_sent() ? *attempt.endpoint() : *request_->endpoint;
+    const policy::CallSituation situation{
+        .retryable = request_->retryable(),
+        .read_only = request_->is_read_only(),
+        .no_implicit_retry = request_->no_implicit_retry,
+        .body_replayable = !request_->body.lost(),
+        .tied = request_->context.tie != 0,
+        .response_begun = winner_ != nullptr,
+        .other_attempt_active = rival_of(attempt) != nullptr,
+        .hold_over = held_until_ == Instant{} ? hold() == Duration(0) : now >= held_until_,
+        .time_left = request_->time_left(now),
+        .endpoints = cluster_->all().size(),
+        .other_endpoint = cluster_->has_other(avoided),
+        .panic = cluster_->panic()};
+    std::optional<policy::RouteRetry> retry;
+    if (route().retry)
+        retry.emplace(
+            policy::RouteRetry{request_->route->retry, policies().extra->budget, worker_.random(), now});
+
+    const policy::Step step = policy::next_step(history_, result, situation, retry);
+    history_.record(result, step);
+
+    using Reason = policy::ResendReason;
+    if (step.reason == Reason::kRouteRetry) metrics().retries->add();
+    if (step.reason == Reason::kReturned) cluster_->count_replay();
+    if (step.reason == Reason::kBudget) metrics().budget_exhausted->add();
+    if (step.reason == Reason::kBudget || step.reason == Reason::kAttemptsSpent)
         request_->context.flags.set(filters::Flag::kURX);
-    return {};
+    if (debug_log_enabled())
+        log_step(attempt, error.empty() ? fmt::format("status {}", result.status) : std::string(error), step);
+    return step;
+}
+
+void Call::log_step(const Attempt& attempt, std::string_view event, const policy::Step& step) const {
+    const std::string action =
+        step.action == policy::Step::Action::kResend
+            ? fmt::format("resent in {} ms", millis_of(step.backoff.value_or(Duration(0))))
+            : "not resent";
+    debug("endpoint {}: {}; {}: {}", attempt.endpoint()->address.id, event, action, to_string(step.reason));
+}
+
+void Call::resend(const policy::Step& step) {
+    leave_phase();
+    if (!step.backoff) return begin_attempt({.fresh = step.fresh});
+    fresh_ = step.fresh;
+    enter(Phase::kBackoff, *step.backoff);
 }
 
 // ---- ends -------------------------------------------------------------------------------------------------
@@ -585,8 +460,8 @@ void Call::cancel(bool failed) {
 }
 
 void Call::cancel_attempts(bool failed) {
-    if (first_.active()) first_.cancel(cluster_->metrics().canceled, failed);
-    if (second_ && second_->active()) second_->cancel(cluster_->metrics().canceled, failed);
+    if (first_.active()) first_.cancel(AttemptOutcome::kCanceled, failed);
+    if (second_ && second_->active()) second_->cancel(AttemptOutcome::kCanceled, failed);
 }
 
 // A missing response counts against the endpoint only if the endpoint had the whole request and most of the
@@ -614,6 +489,7 @@ void Call::fail(Failure failure, std::string_view detail, Duration retry_after) 
         if (failure != for_client) detail = {};
         failure = for_client;
     }
+    debug("fails: {}", problem_for(failure).detail);
     timed_out_ =
         problem_for(failure).status == 504 && !(failure == Failure::kRouteTimeout && client_set_deadline());
     release_permit();

@@ -4,21 +4,22 @@
 // Invariants:
 //   * a call has one attempt at a time, and two while it hedges; the first head that is accepted decides
 //     which one wins
-//   * an unsent request is retried until the cluster's `hold` is over (retry_connect)
-//   * a sent request is resent only as a retry (policy::decide_retry), as a hedge (policy::hedge_after), or
-//     once when its connection ended without a response and a second copy is harmless (may_retry_implicitly)
-//   * a request that an HTTP/2 upstream has not processed counts as unsent, and is sent once more
-//     (retry_unprocessed)
+//   * a request is sent again only as policy::next_step decides, or as a hedge (policy::hedge_after), and
+//     always with its whole body
 //   * a call never forgets an attempt that may have been executed: a "not executed" response clears only its
 //     own attempt
 //   * body bytes in either direction are written at once, or their source is paused
 //   * when a call ends, it cancels its attempts, leaves the waiting list and releases its concurrency permit
+//
+// At level `debug` a call logs each of its decisions with the request's id.
 #pragma once
 
 #include <optional>
 
+#include "base/debug_log.h"
+#include "base/log.h"
 #include "base/timer_wheel.h"
-#include "filters/policy/retry.h"
+#include "filters/policy/next_step.h"
 #include "proxy/request/attempt.h"
 #include "proxy/request/request.h"
 #include "proxy/request/response.h"
@@ -28,6 +29,11 @@ namespace outrider::proxy {
 
 class Mirror;
 class Worker;
+
+struct AttemptOptions {
+    bool fresh = false;     // needs a new connection
+    bool released = false;  // comes from the waiting list
+};
 
 class Call final : public ResponseSource, private RequestBody::Reader, private Waiter, private Timer {
   public:
@@ -69,7 +75,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void on_timeout(Instant now) override;
 
     void start_mirror();
-    void begin_attempt(bool fresh, bool released = false);
+    void begin_attempt(AttemptOptions options = {});
     void try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fresh);
     StreamOptions stream_options(const config::ClusterSettings& cluster) const;
     Admission admit(Ref<Endpoint>& endpoint);
@@ -94,19 +100,25 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
 
     Attempt* running();
     const Attempt* running() const { return const_cast<Call*>(this)->running(); }
-    std::uint32_t sent_attempts() const { return attempts_ - unconnected_ - unprocessed_; }
+    // Returns the other attempt of a hedge, if that attempt is active.
+    Attempt* rival_of(const Attempt& attempt);
     std::size_t kept_body_max() const;
     Duration per_try_timeout() const;
     bool can_pipeline(const Attempt& attempt) const;
-    void not_delivered() { request_->sent = --delivered_ != 0; }
-    bool not_executed(const http::ResponseHead& head) const;
-    bool hides_earlier_attempt(const http::ResponseHead& head) const;
-    bool retry_connect(const http::ClientFailure& failure);
-    bool retry_unprocessed(const Attempt& attempt, const http::ClientFailure& failure);
-    bool may_retry_implicitly(const http::ClientFailure& failure) const;
-    bool retry_on_response(Attempt& attempt, const http::ResponseHead& head);
-    std::optional<Duration> retry_backoff(const policy::AttemptResult& result);
+    void not_delivered() { request_->sent = --history_.delivered != 0; }
+    bool discard_response(Attempt& attempt, const http::ResponseHead& head);
+    policy::Step decide(const Attempt& attempt, const policy::AttemptResult& result,
+                        std::string_view error = {});
+    void log_step(const Attempt& attempt, std::string_view event, const policy::Step& step) const;
+    void resend(const policy::Step& step);
     void fail(Failure failure, std::string_view detail = {}, Duration retry_after = {});
+
+    template <typename... Args>
+    void debug(fmt::format_string<const Args&...> format, const Args&... args) const {
+        if (debug_log_enabled()) [[unlikely]] {
+            log_debug("request {}: {}", request_->context.request_id, fmt::format(format, args...));
+        }
+    }
 
     // A follower read does not wait for an endpoint: the leader serves it instead.
     Duration hold() const { return request_->min_position ? Duration(0) : request_->cluster().limits.hold; }
@@ -133,17 +145,12 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     Instant held_until_{};               // deadline for getting an endpoint
     std::uint64_t hash_ = 0;             // picks the endpoint
     filters::ConcurrencyPermit permit_;  // under the route's adaptive limit
-    std::uint32_t attempts_ = 0;
-    std::uint32_t unconnected_ = 0;  // attempts that got no connection
-    std::uint8_t unprocessed_ = 0;   // attempts that retry_unprocessed() replaced
-    bool was_refused_ = false;       // one of them was sent
-    std::uint32_t delivered_ = 0;    // attempts that may take effect
+    policy::CallHistory history_;
     config::Protocol protocol_{};
     std::optional<Failure> no_connection_;  // the last connect failure
     Phase phase_ = Phase::kNone;
-    bool was_held_ = false;           // was on the waiting list
-    bool handshake_retried_ = false;  // after a failed TLS handshake
-    bool fresh_ = false;              // next attempt connects afresh
+    bool was_held_ = false;  // was on the waiting list
+    bool fresh_ = false;     // next attempt connects afresh
     bool tunnel_ = false;
     bool speaks_grpc_ = false;      // by the response's content type
     bool grpc_status_due_ = false;  // in the trailers

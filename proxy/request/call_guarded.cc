@@ -9,9 +9,6 @@ namespace outrider::proxy {
 
 namespace {
 
-// After a sidecar has said that it does not lead, this process needs some time to learn the new leader.
-constexpr Duration kLeaderBackoff = std::chrono::milliseconds(50);
-
 constexpr std::string_view kRefusedByLeader =
     "The leader's sidecar refused this member, because it has another secret or belongs to another service.";
 
@@ -74,7 +71,7 @@ void Call::on_leader_change() {
     if (forwards() && !request_->sent) {  // the next leader gets it
         leave_phase();
         cancel_attempts(false);
-        begin_attempt(false);
+        begin_attempt();
         return;
     }
     fail(request_->sent ? Failure::kLeaderLost : Failure::kNotLeading);
@@ -86,15 +83,17 @@ bool Call::retry_misdirected(Attempt& attempt, const http::ResponseHead& head) {
     if (!forwards() || head.status != 421 || head.find("Outrider-Member") == nullptr) return false;
     const bool refused = head.value_of("Outrider-Member") == "refused";
     if (refused) log_refusal(request_->leader_state(), attempt.endpoint()->address.id, worker_.loop().now());
-    attempt.cancel(cluster_->metrics().discarded, false);
+    attempt.cancel(AttemptOutcome::kDiscarded, false);
     not_delivered();
     if (refused) {
         fail(Failure::kNoLeader, kRefusedByLeader);
-    } else if (request_->body.lost() || worker_.loop().now() >= held_until_) {
-        fail(Failure::kNoLeader);
-    } else {
-        enter(Phase::kBackoff, kLeaderBackoff);
+        return true;
     }
+    const policy::Step step = decide(attempt, {.end = policy::AttemptEnd::kMisdirected,
+                                               .delivery = policy::Delivery::kUnprocessed,
+                                               .status = head.status});
+    if (step.action == policy::Step::Action::kResend) resend(step);
+    if (step.action == policy::Step::Action::kFail) fail(Failure::kNoLeader);
     return true;
 }
 

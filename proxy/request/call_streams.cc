@@ -1,4 +1,5 @@
 // Moves a call's data during an attempt: the request goes upstream, and the response goes to the sink.
+#include "base/expect.h"
 #include "filters/policy/deadline.h"
 #include "proxy/request/call.h"
 #include "proxy/request/mirror.h"
@@ -17,15 +18,17 @@ constexpr const char* kNoGrpcStatus = "the response to a gRPC call has no grpc-s
 
 void Call::attempt_ready(Attempt& attempt) {
     if (const std::optional<Failure> why = forbidden()) {  // slow connect, or late hedge
-        attempt.cancel(cluster_->metrics().canceled, false);
+        attempt.cancel(AttemptOutcome::kCanceled, false);
         if (running() != nullptr) return;
         leave_phase();
         fail(*why);
         return;
     }
+    if (!expect(!request_->body.lost(), "an attempt sends the body from its first byte"))
+        return fail(Failure::kInternal);
     attempt.sending();
     request_->sent = true;
-    ++delivered_;
+    ++history_.delivered;
     // An upstream that deduplicates must finish the first attempt, so that the next one gets its response.
     const bool outlives_attempt =
         route().upstream_deduplicates && request_->retryable() && !request_->is_read_only();
@@ -135,15 +138,14 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
         return;
     }
     if (request_->route->to_leader != nullptr) read_leader_fields(head);
-    const std::optional<grpc::Code> code = request_->context.grpc ? grpc::code_of(head) : std::nullopt;
-    attempt.record_status(code ? grpc::status_for(*code) : head.status);
-    if (retry_on_response(attempt, head)) return;
-    if (hides_earlier_attempt(head)) {
-        attempt.cancel(cluster_->metrics().discarded, false);
-        return fail(Failure::kRetryRefused);
-    }
+    if (!expect(winner_ == nullptr && history_.delivered != 0,
+                "a call accepts one response, to a sent request"))
+        return fail(Failure::kInternal);
+    attempt.record_status(effective_status(*request_, head));
+    // No rule discards a response below 400, so the usual response needs no decision.
+    if ((head.status >= 400 || attempt.status() >= 400) && discard_response(attempt, head)) return;
     accept(attempt, head.status);
-    grpc_status_due_ = request_->context.grpc && !code && head.status == 200;
+    grpc_status_due_ = request_->context.grpc && head.status == 200 && !grpc::code_of(head);
     speaks_grpc_ = grpc_status_due_ && grpc::is_content_type(head.value_of(http::FieldId::kContentType));
     if (grpc_status_due_ && head.framing == http::Framing::kNone) return;  // attempt_end() fails the call
     sink_.on_head(head);
@@ -153,17 +155,14 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
 void Call::accept(Attempt& attempt, int status) {
     leave_phase();
     winner_ = &attempt;
-    request_->other_attempt_sent = delivered_ > 1;
+    request_->other_attempt_sent = history_.delivered > 1;
     const Instant now = worker_.loop().now();
     const bool hedge_won = &attempt != &first_;
     if (hedge_won) metrics().hedges_won->add();
-    if (Attempt* other = hedge_won ? &first_
-                         : second_ ? &*second_
-                                   : nullptr;
-        other != nullptr && other->active()) {
+    if (Attempt* const other = rival_of(attempt)) {
         const Ref<Endpoint> overtaken = other->endpoint();
         const Instant began = other->began();
-        other->cancel(cluster_->metrics().discarded, false);
+        other->cancel(AttemptOutcome::kDiscarded, false);
         if (hedge_won) cluster_->overtaken(*overtaken, now - began, now);
     }
     request_->endpoint = attempt.endpoint();
@@ -176,7 +175,7 @@ void Call::accept(Attempt& attempt, int status) {
 
 void Call::begin_tunnel(Attempt& attempt, http::ResponseHead& head) {
     if (!request_->body.complete()) {  // its rest would be tunneled
-        attempt.cancel(cluster_->metrics().protocol_error, true);
+        attempt.cancel(AttemptOutcome::kProtocolError, true);
         fail(Failure::kUpstreamProtocol, "the upstream switched protocols before the request had ended");
         return;
     }
@@ -190,6 +189,8 @@ void Call::begin_tunnel(Attempt& attempt, http::ResponseHead& head) {
 }
 
 void Call::attempt_end(Attempt& attempt, std::span<const http::Field> trailers) {
+    if (!expect(winner_ == &attempt, "only the accepted response reaches its end"))
+        return fail(Failure::kInternal);
     if (grpc_status_due_) {
         const std::optional<grpc::Code> code = grpc::code_of(trailers);
         if (!code && speaks_grpc_) return attempt.fail_invalid_response(kNoGrpcStatus);
@@ -203,7 +204,7 @@ void Call::attempt_end(Attempt& attempt, std::span<const http::Field> trailers) 
     request_->body.drop();
     if (tunnel_) {
         // The upstream has closed its direction, which ends the whole tunnel.
-        attempt.cancel(cluster_->metrics().success, false);
+        attempt.cancel(AttemptOutcome::kSuccess, false);
     } else {
         attempt.succeeded();
     }

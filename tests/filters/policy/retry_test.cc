@@ -13,7 +13,7 @@ using namespace std::chrono_literals;
 const Instant t0{1000s};
 
 using End = AttemptEnd;
-using Why = RetryRefusal;
+using Why = ResendReason;
 
 struct RetryCase : testing::Test {
     RetryLimits limits{.attempts = 3,
@@ -24,7 +24,7 @@ struct RetryCase : testing::Test {
                        .backoff_base = 25ms,
                        .backoff_max = 250ms};
     RetrySituation situation{.attempts_made = 1, .retryable = true, .body_replayable = true, .time_left = {}};
-    AttemptResult result{.end = End::kReset, .status = 0, .request_sent = true, .retry_after = {}};
+    AttemptResult result{.end = End::kReset};
     RetryBudget budget{1, 1000};
     Random random{1};
 
@@ -51,7 +51,7 @@ TEST_F(RetryCase, OnlyListedOutcomesAreRepeated) {
     };
     const RetryLimits usual = limits;
     for (const auto& row : rows) {
-        result = {.end = row.end, .status = row.status, .request_sent = true, .retry_after = {}};
+        result = {.end = row.end, .status = row.status};
         const std::pair<const RetryLimits*, bool> asked[] = {
             {&all, row.by_all}, {&none, row.by_none}, {&usual, row.by_default}};
         for (const auto& [by, again] : asked) {
@@ -78,7 +78,7 @@ TEST_F(RetryCase, AnUnsafeRequestIsRepeatedOnlyWhenNothingOfItLeft) {
     };
     for (const auto& row : rows) {
         situation.retryable = row.safe;
-        result = {.end = row.end, .status = 0, .request_sent = row.left, .retry_after = {}};
+        result = {.end = row.end, .delivery = row.left ? Delivery::kMaybeExecuted : Delivery::kNotSent};
         const RetryDecision decision = decide();
         EXPECT_EQ(decision.again, row.again) << int(row.end) << row.left << row.safe;
         if (!row.again) {
@@ -108,7 +108,7 @@ TEST_F(RetryCase, AttemptsCountTheFirstOne) {
 TEST_F(RetryCase, ABodyThatIsGoneIsNotRepeatedEvenWhenNothingLeft) {
     situation.body_replayable = false;
     for (const bool left : {true, false}) {
-        result.request_sent = left;
+        result.delivery = left ? Delivery::kMaybeExecuted : Delivery::kNotSent;
         EXPECT_FALSE(decide().again);
         EXPECT_EQ(decide().why, Why::kBodyNotReplayable);
     }
