@@ -25,20 +25,14 @@ Result<std::string> parse_grpc_service(std::string_view text) {
     return std::string(text);
 }
 
-void read_detector(TableReader& health, HealthSettings& out) {
-    const bool known = health.choice<HealthDetectorKind>("detector", kHealthDetectors, out.detector) ||
-                       !health.has("detector");
+void read_thresholds(TableReader& health, HealthSettings& out) {
     health.integer("unhealthy_after", out.unhealthy_after, {1, kInARowMax});
     health.integer("healthy_after", out.healthy_after, {1, kInARowMax});
-    health.number("phi_threshold", out.phi_threshold, {1, 16});
-    if (!known) return;
-    const bool phi = out.detector == HealthDetectorKind::kPhi;
-    if (phi && health.has("unhealthy_after")) {
-        health.error("unhealthy_after", "has no effect with detector = \"phi\"; use phi_threshold instead");
-    }
-    if (!phi && health.has("phi_threshold")) {
-        health.error("phi_threshold", "has no effect with detector = \"count\"; use unhealthy_after instead");
-    }
+    health.removed("detector",
+                   "was removed; delete it. Failed checks are always counted: in place of \"phi\", write "
+                   "unhealthy_after = 2");
+    health.removed("phi_threshold",
+                   "was removed; write unhealthy_after = 1, 2 or 3 in place of a threshold of 1, 8 or 16");
 }
 
 void read_health(TableReader& cluster, std::optional<HealthSettings>& out) {
@@ -66,7 +60,7 @@ void read_health(TableReader& cluster, std::optional<HealthSettings>& out) {
         table->error_above("timeout", outrider::to_string(health.timeout), "interval",
                            outrider::to_string(health.interval));
     }
-    read_detector(*table, health);
+    read_thresholds(*table, health);
     table->choice<Prober>("prober", kProbers, health.prober);
     table->finish();
     out = std::move(health);

@@ -71,9 +71,9 @@ void read_methods(TableReader& table, std::vector<std::string>& out) {
     }
 }
 
-void read_scope(TableReader& table, std::vector<ScopeEntry>& out) {
-    out = {{ScopeKind::kCredentials, "", "credentials"}};
-    std::vector<ScopeEntry> scope;
+void read_scope(TableReader& table, std::vector<Selector>& out) {
+    out = {{Selector::Kind::kCredentials}};
+    std::vector<Selector> scope;
     if (!table.list("scope", scope, parse_scope_entry, {0, kScopeMax})) return;
     out = std::move(scope);
     if (out.empty()) {
@@ -82,14 +82,14 @@ void read_scope(TableReader& table, std::vector<ScopeEntry>& out) {
                       "and request gets that caller's response");
     }
     for (std::size_t i = 0; i < out.size(); ++i) {
-        const auto same = [&](const ScopeEntry& other) {
+        const auto same = [&](const Selector& other) {
             return other.kind == out[i].kind &&
-                   (other.kind == ScopeKind::kHeader ? iequals(other.name, out[i].name)
-                                                     : other.name == out[i].name);
+                   (other.kind == Selector::Kind::kHeader ? iequals(other.name, out[i].name)
+                                                          : other.name == out[i].name);
         };
         const auto before = out.begin() + static_cast<std::ptrdiff_t>(i);
         if (std::find_if(out.begin(), before, same) != before) {
-            table.warning("scope", in_quotes(out[i].as_set) + " is listed twice");
+            table.warning("scope", in_quotes(to_string(out[i])) + " is listed twice");
         }
     }
 }

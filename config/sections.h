@@ -38,8 +38,6 @@ inline constexpr Choice<Protocol> kProtocols[] = {{"http1", Protocol::kHttp1}, {
 inline constexpr Choice<Reuse> kReuses[] = {{"auto", Reuse::kAuto}, {"always", Reuse::kAlways}};
 inline constexpr Choice<ChannelMode> kChannelModes[] = {{"pooled", ChannelMode::kPooled},
                                                         {"pipelined", ChannelMode::kPipelined}};
-inline constexpr Choice<HealthDetectorKind> kHealthDetectors[] = {{"count", HealthDetectorKind::kCount},
-                                                                  {"phi", HealthDetectorKind::kPhi}};
 inline constexpr Choice<Prober> kProbers[] = {{"all", Prober::kAll},
                                               {"emergent-leader", Prober::kEmergentLeader}};
 inline constexpr Choice<AccessFormat> kAccessFormats[] = {{"text", AccessFormat::kText},

@@ -193,16 +193,28 @@ struct HedgeSettings {
     friend bool operator==(const HedgeSettings&, const HedgeSettings&) = default;
 };
 
-enum class RateKeyKind : std::uint8_t { kNone, kHeader, kSource, kCaller };
-struct RateKey {
-    RateKeyKind kind = RateKeyKind::kNone;  // one bucket for the route | "header:NAME" | "source" | "caller"
-    std::string name;
-    friend bool operator==(const RateKey&, const RateKey&) = default;
+// Names a value of a request. Each setting accepts some of the kinds (syntax.h). filters/selector.h reads it.
+struct Selector {
+    enum class Kind : std::uint8_t {
+        kHeader,       // "header:NAME"
+        kQuery,        // "query:NAME"
+        kCookie,       // "cookie:NAME"
+        kPath,         // "path"
+        kSegment,      // "path:N"
+        kSource,       // "source": the client's address
+        kCaller,       // "caller": from its certificate
+        kCredentials,  // "credentials": see credentials.h
+    };
+    Kind kind = Kind::kSource;
+    std::string name{};
+    std::uint32_t segment = 0;  // 1 is the first
+    friend bool operator==(const Selector&, const Selector&) = default;
 };
+
 struct RateLimitSettings {
-    double rate = 0;          // requests per second, whole process; required; 0.001 to 1,000,000
-    std::uint32_t burst = 0;  // default: rate, rounded up; 1 to 1,000,000
-    RateKey key;
+    double rate = 0;                 // requests per second, whole process; required; 0.001 to 1,000,000
+    std::uint32_t burst = 0;         // default: rate, rounded up; 1 to 1,000,000
+    std::optional<Selector> key;     // unset: one shared bucket
     std::uint32_t max_keys = 10000;  // 1 to 1,000,000; beyond it unknown keys share one bucket
     friend bool operator==(const RateLimitSettings&, const RateLimitSettings&) = default;
 };
@@ -221,14 +233,6 @@ struct FaultSettings {
     friend bool operator==(const FaultSettings&, const FaultSettings&) = default;
 };
 
-// The values that tell callers apart: scope = ["credentials", "header:X-User", "query:tenant", "source"]
-enum class ScopeKind : std::uint8_t { kCredentials, kHeader, kQuery, kSource, kCaller };
-struct ScopeEntry {
-    ScopeKind kind = ScopeKind::kHeader;
-    std::string name;    // of the header or query parameter
-    std::string as_set;  // as it was written: goes into the key
-    friend bool operator==(const ScopeEntry&, const ScopeEntry&) = default;
-};
 enum class KeySyntax : std::uint8_t { kStrict, kLenient };  // strict: RFC 9651 String only
 enum class InFlight : std::uint8_t { kWait, kConflict };
 enum class OnStoreError : std::uint8_t { kReject, kForward };
@@ -240,7 +244,7 @@ struct IdempotencySettings {
     KeySyntax syntax = KeySyntax::kLenient;
     bool require = false;                               // no key: 400
     std::vector<std::string> methods{"POST", "PATCH"};  // others pass by; "*" is not allowed
-    std::vector<ScopeEntry> scope;                      // default: ["credentials"]; up to 8
+    std::vector<Selector> scope;                        // default: ["credentials"]; up to 8
     Duration window = 24h;                              // 1s to 30 days, from the first request on
     std::string store;                                  // required: a [store.NAME]
     InFlight in_flight = InFlight::kWait;
@@ -288,19 +292,9 @@ struct BatchSettings {
     friend bool operator==(const BatchSettings&, const BatchSettings&) = default;
 };
 
-// "header:NAME" | "query:NAME" | "cookie:NAME" | "path" | "path:N" | "source" (the client's address) |
-// "caller"
-struct HashKey {
-    enum class Kind : std::uint8_t { kHeader, kQuery, kCookie, kPath, kSegment, kSource, kCaller };
-    Kind kind = Kind::kSource;
-    std::string name;
-    std::uint32_t segment = 0;  // path:N; 1 is the first
-    friend bool operator==(const HashKey&, const HashKey&) = default;
-};
-
 // [route.ranges]: a request's key decides which of the route's clusters gets it.
 struct RangesSettings {
-    HashKey key;                          // header:NAME, query:NAME or path:N
+    Selector key;                         // header:NAME, query:NAME or path:N
     std::vector<std::string> starts;      // in byte order; the first is ""
     std::vector<std::uint32_t> clusters;  // for each start an index among the route's clusters
     friend bool operator==(const RangesSettings&, const RangesSettings&) = default;
@@ -351,7 +345,6 @@ struct Discover {
 };
 
 enum class HealthKind : std::uint8_t { kHttp, kTcp, kGrpc };
-enum class HealthDetectorKind : std::uint8_t { kCount, kPhi };
 enum class Prober : std::uint8_t { kAll, kEmergentLeader };
 
 // Active checks, made by the main thread for the whole process.
@@ -362,10 +355,8 @@ struct HealthSettings {
     std::string service{};     // grpc only; empty: the whole server
     Duration interval = 2s;    // each wait is drawn from [0.8, 1.0] of it; 10ms to 1h
     Duration timeout = 500ms;  // from connecting to the last byte that is looked at; not above interval
-    std::uint32_t unhealthy_after = 3;  // failures in a row; 1 to 100; count only
+    std::uint32_t unhealthy_after = 3;  // failures in a row; 1 to 100
     std::uint32_t healthy_after = 2;    // successes in a row; 1 to 100
-    HealthDetectorKind detector = HealthDetectorKind::kCount;
-    double phi_threshold = 8;  // 1 to 16; phi only
     Prober prober = Prober::kAll;
     friend bool operator==(const HealthSettings&, const HealthSettings&) = default;
 };
@@ -415,8 +406,8 @@ struct ClusterSettings {
     std::optional<Discover>
         discover;  // "dns:name:port" | "dns-srv:name" | "registry:service" | "gossip:service"
     Balance balance = Balance::kLeastRequest;
-    std::optional<HashKey> hash_key;  // required for ring-hash and maglev
-    Duration connect_timeout = 2s;    // above 1 s, after which Linux repeats a SYN that was dropped
+    std::optional<Selector> hash_key;  // required for ring-hash and maglev
+    Duration connect_timeout = 2s;     // above 1 s, after which Linux repeats a SYN that was dropped
     Duration read_timeout =
         60s;  // no byte from the upstream for so long while its answer is outstanding; 0 = none
     bool read_timeout_given = false;  // so it limits gRPC calls
@@ -505,9 +496,9 @@ struct LeadershipSettings {
     LeadershipBackend backend = LeadershipBackend::kMembers;
     std::vector<Member> members;   // three or five, by name; none with kControl
     std::uint32_t partitions = 0;  // with a leader each; 0: the group has one leader. Only with kControl
-    std::optional<HashKey> partition_by;  // header, query or path; required with partitions
-    Duration lease = 5s;                  // 2s to 60s
-    Duration hold = 2s;                   // 1s to 5m: a request waits this long for a leader
+    std::optional<Selector> partition_by;  // header, query or path; required with partitions
+    Duration lease = 5s;                   // 2s to 60s
+    Duration hold = 2s;                    // 1s to 5m: a request waits this long for a leader
     Reads reads = Reads::kLeader;
     Duration max_staleness = 2s;  // 100ms to 5m: a follower that answers reads is at most this far behind
     friend bool operator==(const LeadershipSettings&, const LeadershipSettings&) = default;

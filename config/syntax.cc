@@ -4,6 +4,8 @@
 #include <array>
 #include <charconv>
 #include <cmath>
+#include <initializer_list>
+#include <optional>
 
 #include "base/bytes.h"
 #include "base/units.h"
@@ -61,6 +63,31 @@ const std::vector<std::string>& methods() {
 
 bool is_query_name(std::string_view name) {
     return !name.empty() && !has_control(name) && name.find_first_of(" &=#") == std::string_view::npos;
+}
+
+std::optional<Selector> parse_any_selector(std::string_view text) {
+    using enum Selector::Kind;
+    for (const Selector::Kind kind : {kPath, kSource, kCaller, kCredentials}) {
+        if (text == to_string(Selector{kind})) return Selector{kind};
+    }
+    const std::size_t colon = text.find(':');
+    if (colon == std::string_view::npos) return std::nullopt;
+    const std::string_view word = text.substr(0, colon);
+    const std::string name(text.substr(colon + 1));
+    if (word == "header" && is_token(name)) return Selector{kHeader, name};
+    if (word == "cookie" && is_token(name)) return Selector{kCookie, name};
+    if (word == "query" && is_query_name(name)) return Selector{kQuery, name};
+    const auto segment = parse_decimal(name);
+    if (word == "path" && segment && *segment >= 1 && *segment <= kPathSegmentMax)
+        return Selector{kSegment, "", static_cast<std::uint32_t>(*segment)};
+    return std::nullopt;
+}
+
+std::optional<Selector> parse_selector(std::string_view text,
+                                       std::initializer_list<Selector::Kind> accepted) {
+    std::optional<Selector> selector = parse_any_selector(text);
+    if (selector && std::count(accepted.begin(), accepted.end(), selector->kind) == 0) return std::nullopt;
+    return selector;
 }
 
 // RFC 9110 section 7.6.1 and RFC 9112 section 6: these describe the connection or the framing,
@@ -165,51 +192,60 @@ Result<std::string> parse_directory(std::string_view text) {
     return std::string(text);
 }
 
-Result<HashKey> parse_hash_key(std::string_view text) {
-    using Kind = HashKey::Kind;
-    if (text == "path") return HashKey{Kind::kPath, ""};
-    if (text == "source") return HashKey{Kind::kSource, ""};
-    if (text == "caller") return HashKey{Kind::kCaller, ""};
-    const std::size_t colon = text.find(':');
-    const std::string_view kind = text.substr(0, colon);
-    const std::string_view name =
-        colon == std::string_view::npos ? std::string_view() : text.substr(colon + 1);
-    if (kind == "header" && is_token(name)) return HashKey{Kind::kHeader, std::string(name)};
-    if (kind == "cookie" && is_token(name)) return HashKey{Kind::kCookie, std::string(name)};
-    if (kind == "query" && is_query_name(name)) return HashKey{Kind::kQuery, std::string(name)};
-    if (const auto segment = parse_decimal(name);
-        kind == "path" && segment && *segment >= 1 && *segment <= kPathSegmentMax)
-        return HashKey{Kind::kSegment, "", static_cast<std::uint32_t>(*segment)};
+Result<Selector> parse_hash_key(std::string_view text) {
+    using enum Selector::Kind;
+    if (auto key = parse_selector(text, {kHeader, kQuery, kCookie, kPath, kSegment, kSource, kCaller}))
+        return *key;
     return Error{in_quotes(text) +
                  " is not a hash key (header:NAME, query:NAME, cookie:NAME, path, path:N with N from 1 to "
                  "100, caller, or source)"};
 }
 
-Result<HashKey> parse_ranges_key(std::string_view text) {
-    using Kind = HashKey::Kind;
-    Result<HashKey> key = parse_hash_key(text);
-    if (key && (key->kind == Kind::kHeader || key->kind == Kind::kQuery || key->kind == Kind::kSegment))
-        return key;
+Result<Selector> parse_ranges_key(std::string_view text) {
+    using enum Selector::Kind;
+    if (auto key = parse_selector(text, {kHeader, kQuery, kSegment})) return *key;
     return Error{
         in_quotes(text) +
         " is not a key for ranges or partitions (header:NAME, query:NAME, or path:N with N from 1 to 100)"};
 }
 
-std::string to_string(const HashKey& key) {
-    switch (key.kind) {
-        case HashKey::Kind::kHeader:
-            return "header:" + key.name;
-        case HashKey::Kind::kQuery:
-            return "query:" + key.name;
-        case HashKey::Kind::kCookie:
-            return "cookie:" + key.name;
-        case HashKey::Kind::kPath:
+Result<Selector> parse_rate_key(std::string_view text) {
+    using enum Selector::Kind;
+    if (auto key = parse_selector(text, {kHeader, kSource, kCaller})) return *key;
+    return Error{in_quotes(text) + " is not a key to limit by (header:NAME, caller or source)"};
+}
+
+Result<Selector> parse_scope_entry(std::string_view text) {
+    using enum Selector::Kind;
+    const auto entry = parse_selector(text, {kCredentials, kHeader, kQuery, kSource, kCaller});
+    if (!entry || entry->name.size() > kScopeNameMax) {
+        return Error{
+            in_quotes(text) +
+            " does not say who the caller is (credentials, caller, header:NAME, query:NAME or source)"};
+    }
+    if (entry->kind == kHeader && is_framing_field(entry->name))
+        return Error{entry->name + " says nothing about who the caller is: it belongs to one connection"};
+    return *entry;
+}
+
+std::string to_string(const Selector& selector) {
+    using enum Selector::Kind;
+    switch (selector.kind) {
+        case kHeader:
+            return "header:" + selector.name;
+        case kQuery:
+            return "query:" + selector.name;
+        case kCookie:
+            return "cookie:" + selector.name;
+        case kPath:
             return "path";
-        case HashKey::Kind::kSegment:
-            return "path:" + std::to_string(key.segment);
-        case HashKey::Kind::kCaller:
+        case kSegment:
+            return "path:" + std::to_string(selector.segment);
+        case kCaller:
             return "caller";
-        case HashKey::Kind::kSource:
+        case kCredentials:
+            return "credentials";
+        case kSource:
             break;
     }
     return "source";
@@ -319,54 +355,6 @@ Result<HedgeSettings> parse_hedge_after(std::string_view text) {
 
 std::string hedge_after(const HedgeSettings& hedge) {
     return hedge.percentile > 0 ? "p" + number_text(hedge.percentile) : outrider::to_string(hedge.after);
-}
-
-Result<RateKey> parse_rate_key(std::string_view text) {
-    constexpr std::string_view kHeader = "header:";
-    if (text == "source") return RateKey{RateKeyKind::kSource, ""};
-    if (text == "caller") return RateKey{RateKeyKind::kCaller, ""};
-    if (text.starts_with(kHeader) && is_token(text.substr(kHeader.size()))) {
-        return RateKey{RateKeyKind::kHeader, std::string(text.substr(kHeader.size()))};
-    }
-    return Error{in_quotes(text) + " is not a key to limit by (header:NAME, caller or source)"};
-}
-
-std::string to_string(const RateKey& key) {
-    switch (key.kind) {
-        case RateKeyKind::kHeader:
-            return "header:" + key.name;
-        case RateKeyKind::kCaller:
-            return "caller";
-        case RateKeyKind::kSource:
-            return "source";
-        case RateKeyKind::kNone:
-            break;
-    }
-    return "";
-}
-
-Result<ScopeEntry> parse_scope_entry(std::string_view text) {
-    const std::size_t colon = text.find(':');
-    const std::string_view kind = text.substr(0, colon);
-    const std::string_view name =
-        colon == std::string_view::npos ? std::string_view() : text.substr(colon + 1);
-    if (text == "credentials") return ScopeEntry{ScopeKind::kCredentials, "", "credentials"};
-    if (text == "source") return ScopeEntry{ScopeKind::kSource, "", "source"};
-    if (text == "caller") return ScopeEntry{ScopeKind::kCaller, "", "caller"};
-    if (name.size() <= kScopeNameMax) {
-        if (kind == "header" && is_framing_field(name)) {
-            return Error{std::string(name) +
-                         " says nothing about who the caller is: it belongs to one connection"};
-        }
-        if (kind == "header" && is_token(name)) {
-            return ScopeEntry{ScopeKind::kHeader, std::string(name), std::string(text)};
-        }
-        if (kind == "query" && is_query_name(name)) {
-            return ScopeEntry{ScopeKind::kQuery, std::string(name), std::string(text)};
-        }
-    }
-    return Error{in_quotes(text) +
-                 " does not say who the caller is (credentials, caller, header:NAME, query:NAME or source)"};
 }
 
 std::string number_text(double value) {

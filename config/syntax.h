@@ -54,10 +54,15 @@ Result<std::string> parse_path(std::string_view text);
 Result<std::string> parse_file_path(std::string_view text);
 Result<std::string> parse_directory(std::string_view text);  // strips trailing '/'
 
-Result<HashKey> parse_hash_key(std::string_view text);
-// Accepts only the hash keys header:NAME, query:NAME and path:N.
-Result<HashKey> parse_ranges_key(std::string_view text);
-std::string to_string(const HashKey& key);
+// Selectors have one grammar. Each setting accepts the kinds that make sense for it, and its error lists
+// them.
+Result<Selector> parse_hash_key(std::string_view text);     // all but credentials
+Result<Selector> parse_ranges_key(std::string_view text);   // header, query, path:N
+Result<Selector> parse_rate_key(std::string_view text);     // header, source, caller
+Result<Selector> parse_scope_entry(std::string_view text);  // credentials, header, query, source, caller
+// Returns the text that parses to `selector`. Stored digests of idempotency keys contain this text.
+std::string to_string(const Selector& selector);
+
 Result<Discover> parse_discover(std::string_view text);
 std::string to_string(const Discover& discover);
 
@@ -71,12 +76,6 @@ std::vector<std::string> conditions_of(const RetryOn& on);
 // Accepts hedge.after, "p95" or "20ms". Sets only `after` and `percentile` of the result.
 Result<HedgeSettings> parse_hedge_after(std::string_view text);
 std::string hedge_after(const HedgeSettings& hedge);
-
-Result<RateKey> parse_rate_key(std::string_view text);
-std::string to_string(const RateKey& key);  // "" for none
-
-// Accepts an element of idempotency.scope: credentials, caller, header:NAME, query:NAME or source.
-Result<ScopeEntry> parse_scope_entry(std::string_view text);
 
 // Returns the shortest text that parses back to the same number. Everyday magnitudes get no exponent.
 std::string number_text(double value);

@@ -25,7 +25,7 @@ bool names_callers(tls::Mode listener) {
 
 bool scoped_by_caller_alone(const RouteSettings& route) {
     return route.idempotency && route.idempotency->scope.size() == 1 &&
-           route.idempotency->scope[0].kind == ScopeKind::kCaller;
+           route.idempotency->scope[0].kind == Selector::Kind::kCaller;
 }
 
 constexpr auto names_caller_field = [](const auto& entry) {
@@ -35,7 +35,7 @@ constexpr auto names_caller_field = [](const auto& entry) {
 // These settings read the head as the client wrote it.
 bool trusts_caller_field(const RouteSettings& route) {
     return std::any_of(route.match.headers.begin(), route.match.headers.end(), names_caller_field) ||
-           (route.rate_limit && names_caller_field(route.rate_limit->key)) ||
+           (route.rate_limit && route.rate_limit->key && names_caller_field(*route.rate_limit->key)) ||
            (route.ranges && names_caller_field(route.ranges->key)) ||
            (route.idempotency && std::any_of(route.idempotency->scope.begin(), route.idempotency->scope.end(),
                                              names_caller_field));
@@ -98,7 +98,7 @@ void warn_about_tls(const Settings& settings, Diagnostics& diagnostics) {
         const auto listener = std::find_if(settings.listeners.begin(), settings.listeners.end(),
                                            [&](const auto& one) { return one.name == route.listener; });
         if (listener == settings.listeners.end()) continue;
-        if (route.rate_limit && route.rate_limit->key.kind == RateKeyKind::kCaller &&
+        if (route.rate_limit && route.rate_limit->key == Selector{Selector::Kind::kCaller} &&
             !names_callers(listener->tls))
             warn("rate_limit.key",
                  "all clients share one bucket, because the listener asks for no certificate");

@@ -292,8 +292,8 @@ void write_rate_limit(const RateLimitSettings& s, Writer& w) {
     w.section("[route.rate_limit]");
     w.line("rate", literal(s.rate));
     if (s.burst > 0) w.line("burst", literal(s.burst));
-    if (s.key.kind == RateKeyKind::kNone) return;
-    w.line("key", literal(config::to_string(s.key)));
+    if (!s.key) return;
+    w.line("key", literal(config::to_string(*s.key)));
     w.line("max_keys", literal(s.max_keys));
 }
 
@@ -307,8 +307,8 @@ std::string status_list(const std::vector<std::string>& statuses) {
 
 void write_idempotency(const IdempotencySettings& s, Writer& w) {
     std::vector<std::string> scope;
-    for (const ScopeEntry& entry : s.scope)
-        scope.push_back(entry.as_set);
+    for (const Selector& entry : s.scope)
+        scope.push_back(config::to_string(entry));
     w.section("[route.idempotency]");
     w.line("header", literal(s.header));
     w.line("syntax", word(kKeySyntaxes, s.syntax));
@@ -399,11 +399,8 @@ void write_health(const HealthSettings& s, Writer& w) {
     if (s.kind != HealthKind::kTcp && !s.host.empty()) w.line("host", literal(s.host));
     w.line("interval", literal(s.interval));
     w.line("timeout", literal(s.timeout));
-    const bool counts = s.detector == HealthDetectorKind::kCount;
-    if (counts) w.line("unhealthy_after", literal(s.unhealthy_after));
+    w.line("unhealthy_after", literal(s.unhealthy_after));
     w.line("healthy_after", literal(s.healthy_after));
-    w.line("detector", word(kHealthDetectors, s.detector));
-    if (!counts) w.line("phi_threshold", literal(s.phi_threshold));
     w.line("prober", word(kProbers, s.prober));
 }
 

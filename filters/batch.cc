@@ -8,6 +8,7 @@
 
 #include "base/bytes.h"
 #include "filters/filter.h"
+#include "filters/request_identity.h"
 
 namespace outrider::filters {
 namespace {
@@ -71,14 +72,11 @@ class Batch final : public Filter {
     bool applies_to(const config::RouteSettings& route) const override { return route.batch.has_value(); }
     FilterStatus on_request(Context& c) const override {
         if (!c.route->batch || !is_batchable(c)) return Continue{};
-        std::string group;
+        std::string group = identity_of(c).text();
         const auto add = [&group](std::string_view part) {
             group.append(std::to_string(part.size())).append(":").append(part);
         };
-        add(c.request->authority());
         add(c.request->path());
-        add(c.ranges_field);
-        add(c.caller);
         add(client_scheme(c));
         for (const http::FieldRef& f : c.request->all()) {
             if (f.dropped || is_per_request_field(c, f)) continue;

@@ -10,6 +10,7 @@
 
 #include "config/credentials.h"
 #include "filters/filter.h"
+#include "filters/request_identity.h"
 
 namespace outrider::filters {
 namespace {
@@ -31,16 +32,17 @@ class Collapse final : public Filter {
             const std::string_view name = c.request->name(f);
             fields.push_back({name, c.request->value(f), config::identifies_caller(name)});
         }
+        const RequestIdentity identity = identity_of(c);
         policy::CollapseRequest request;
         request.method = c.request->method_text();
         request.scheme = client_scheme(c);
-        request.host = client_host(c);
+        request.host = identity.host;
         request.target = c.request->path_and_query();
         request.has_body = c.request->framing != http::Framing::kNone || c.request->upgrade;
         request.fields = fields;
         const auto key = policy::collapse_key(request, c.route->collapse->vary, kKeyBytesMax);
         if (!key) return Continue{};
-        c.collapse_key = c.arena->join({*key, "\n", c.ranges_field, "\n", c.caller});
+        c.collapse_key = c.arena->join({identity.text(), *key});
         return Continue{};
     }
 };

@@ -99,8 +99,7 @@ struct Context {
     // Indexes the route's clusters. A weighted choice is made later.
     std::uint32_t choice = 0;
     std::optional<std::uint32_t> range;  // indexes [route.ranges] starts
-    // The value of the header field that [route.ranges] names. Requests that differ in this value share no
-    // work. Other kinds of range key are part of the target.
+    // The value of the header field that [route.ranges] names; see RequestIdentity.
     std::string_view ranges_field;
     // The value of the partition_by header field, on a guarded route. The operation digest includes it.
     std::string_view partition_field;
@@ -194,9 +193,6 @@ class Chain {
 
 // Returns the client's scheme, "http" or "https". A listener with trust_forwarded reads X-Forwarded-Proto.
 std::string_view client_scheme(const Context& context);
-// Returns the request's authority in lower case. On a listener with trust_forwarded, a different
-// X-Forwarded-Host is appended ("a, b"), since applications read either field.
-std::string_view client_host(const Context& context);
 
 // True when the rules set or remove this field, in any spelling that an application may confuse with it.
 bool rules_control(const config::HeaderRules& rules, std::string_view name);

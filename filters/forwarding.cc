@@ -169,17 +169,6 @@ std::string_view client_scheme(const Context& c) {
     return iequals(trim_ows(forwarded.substr(0, forwarded.find(','))), "https") ? "https" : "http";
 }
 
-std::string_view client_host(const Context& c) {
-    const std::string_view authority = c.request->authority();
-    std::string host = to_lower(authority);
-    for (const http::FieldRef& f : c.request->all()) {
-        if (!c.trusted() || f.dropped || f.id != http::FieldId::kXForwardedHost) continue;
-        const std::string_view forwarded = c.request->value(f);
-        if (!iequals(forwarded, authority)) host.append(", ").append(to_lower(forwarded));
-    }
-    return c.arena->copy(host);
-}
-
 std::unique_ptr<const Filter> make_forwarding() {
     return std::make_unique<Forwarding>();
 }

@@ -4,7 +4,7 @@
 
 #include "filters/filter.h"
 #include "filters/policy/key_ranges.h"
-#include "filters/request_key.h"
+#include "filters/selector.h"
 
 namespace outrider::filters {
 namespace {
@@ -14,22 +14,22 @@ class Ranges final : public Filter {
     FilterStatus on_request(Context& c) const override {
         if (!c.route->ranges) return Continue{};
         const config::RangesSettings& ranges = *c.route->ranges;
-        const std::string_view key = request_key(ranges.key, c);
+        const std::string_view key = select_key(ranges.key, c);
         if (key.empty())
             return Refuse{Refusal::kNoRangesKey, 0, {}, missing_key_detail(ranges.key, *c.arena)};
         if (key_is_ambiguous(ranges.key, c)) return Refuse{Refusal::kNoRangesKey, 0, {}, kKeyIsAmbiguous};
-        if (ranges.key.kind == config::HashKey::Kind::kHeader) c.ranges_field = c.arena->copy(key);
+        if (ranges.key.kind == config::Selector::Kind::kHeader) c.ranges_field = c.arena->copy(key);
         c.range = static_cast<std::uint32_t>(policy::range_of(ranges.starts, key));
         c.choice = ranges.clusters[*c.range];
         return Continue{};
     }
 
-    static std::string_view missing_key_detail(const config::HashKey& key, Arena& arena) {
+    static std::string_view missing_key_detail(const config::Selector& key, Arena& arena) {
         switch (key.kind) {
-            case config::HashKey::Kind::kHeader:
+            case config::Selector::Kind::kHeader:
                 return arena.join(
                     {"The request lacks the header field ", key.name, ", which this route requires."});
-            case config::HashKey::Kind::kQuery:
+            case config::Selector::Kind::kQuery:
                 return arena.join(
                     {"The request lacks the query parameter ", key.name, ", which this route requires."});
             default:

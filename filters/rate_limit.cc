@@ -6,6 +6,7 @@
 
 #include "filters/filter.h"
 #include "filters/rate_limiter.h"
+#include "filters/selector.h"
 
 namespace outrider::filters {
 namespace {
@@ -21,10 +22,7 @@ class RateLimit final : public Filter {
     FilterStatus on_request(Context& c) const override {
         if (c.rate_limiter == nullptr) return Continue{};
         const config::RateLimitSettings& settings = c.rate_limiter->settings();
-        std::string_view key;
-        if (settings.key.kind == config::RateKeyKind::kHeader) key = c.request->value_of(settings.key.name);
-        if (settings.key.kind == config::RateKeyKind::kSource) key = c.peer_ip;
-        if (settings.key.kind == config::RateKeyKind::kCaller) key = c.caller;
+        const std::string_view key = settings.key ? select_key(*settings.key, c) : std::string_view();
         const policy::RateDecision decision = c.rate_limiter->take(key, c.now);
         if (decision.allowed) return Continue{};
         const std::uint32_t burst =

@@ -11,7 +11,7 @@ RateLimiter::RateLimiter(const config::RateLimitSettings& settings, std::uint64_
     : settings_(settings), seed_(seed) {
     // One bucket needs one shard. Few keys are not split either, since each shard has its own overflow
     // bucket.
-    shard_count_ = settings.key.kind == config::RateKeyKind::kNone || settings.max_keys < 1024 ? 1 : kShards;
+    shard_count_ = !settings.key || settings.max_keys < 1024 ? 1 : kShards;
     const std::uint32_t burst =
         settings.burst != 0 ? settings.burst : static_cast<std::uint32_t>(std::ceil(settings.rate));
     for (std::size_t i = 0; i < shard_count_; ++i) {

@@ -143,10 +143,10 @@ struct RouteEntry {
     std::vector<BatchMetrics> batch;                      // per worker; empty without [route.batch]
     // A guarded or forwarding route has its group's leader state, or one for each partition.
     std::vector<std::shared_ptr<LeaderState>> leader_states;
-    const RouteEntry* to_leader = nullptr;          // a guarded route's forwarding route
-    const config::HashKey* partition_by = nullptr;  // null without partitions
-    std::vector<GuardMetrics> guard;                // per worker, with a guard
-    std::uint64_t seed = 0;                         // per route and process
+    const RouteEntry* to_leader = nullptr;           // a guarded route's forwarding route
+    const config::Selector* partition_by = nullptr;  // null without partitions
+    std::vector<GuardMetrics> guard;                 // per worker, with a guard
+    std::uint64_t seed = 0;                          // per route and process
     // It is kept over reloads that do not change its settings.
     std::shared_ptr<filters::RateLimiter> rate_limiter;
 };

@@ -236,20 +236,18 @@ def test_a_full_queue_is_no_connection(serve):
         assert wait_for_state(sidecar, port, "unhealthy")["reason"] == "no connection in time"
 
 
-def test_phi(serve):
+def test_a_recovering_endpoint_keeps_the_reason_of_its_last_failure(serve):
     health_script = HealthScript()
     with endpoints(health_script, HealthScript()) as (a, b):
-        keys = {name: value for name, value in QUICK.items() if name != "unhealthy_after"}
-        sidecar = serve(*ports([a, b]),
-                        cluster_keys={"health": {**keys, "detector": "phi", "phi_threshold": 8}})
-        wait_until(lambda: len(health_script.asked) >= 8)
-        assert endpoint_of(sidecar, a.port)["state"] == "healthy"
+        sidecar = serve(*ports([a, b]), health={"healthy_after": 100})
+        wait_until(lambda: len(health_script.asked) >= 2)
         health_script.health = silent
-        one = wait_for_state(sidecar, a.port, "unhealthy")
-        assert one["reason"] == "no response in time"
-        assert endpoint_of(sidecar, b.port)["state"] == "healthy"
+        assert wait_for_state(sidecar, a.port, "unhealthy")["reason"] == "no response in time"
         health_script.health = status(200)
-        wait_for_state(sidecar, a.port, "healthy")
+        asked = len(health_script.asked)
+        wait_until(lambda: len(health_script.asked) >= asked + 3)
+        one = endpoint_of(sidecar, a.port)
+        assert (one["state"], one["reason"]) == ("unhealthy", "no response in time")
 
 
 def test_the_host_of_a_check(serve):

@@ -527,6 +527,31 @@ def test_hashing_balancers_stick(four, balance, key, request_of):
         assert len(counts) == 4 and max(counts.values()) <= 35, counts
 
 
+@pytest.mark.parametrize("name", ["Host", "X-Forwarded-For", "X-Forwarded-Host", "X-Request-Id", "X-Removed"])
+def test_hash_key_reads_a_field_as_it_was_received(serve, four, name):
+    sidecar = serve(route(cluster="app", rewrite={"host": "app.internal"},
+                          headers={"request": {"remove": ["X-Removed", "X-Request-Id"]}}),
+                    clusters=cluster("app", *ports(four), balance="maglev", hash_key=f"header:{name}"),
+                    trust_forwarded=True)
+    with sidecar.client() as client:
+        def home(value):
+            response = ask(client, host=value) if name == "Host" else ask(client, fields=[(name, value)])
+            return response.one("x-app")
+
+        assert len({home("192.0.2.7") for _ in range(20)}) == 1
+        assert len({home(f"192.0.2.{n}") for n in range(20)}) > 1
+
+
+def test_a_forged_address_chooses_neither_an_endpoint_nor_a_bucket(serve, four):
+    key = "header:X-Forwarded-For"
+    sidecar = serve(route(cluster="app", rate_limit={"rate": 0.001, "burst": 20, "key": key}),
+                    clusters=cluster("app", *ports(four), balance="maglev", hash_key=key))
+    with sidecar.client() as client:
+        responses = [ask(client, fields=[("X-Forwarded-For", f"192.0.2.{n}")]) for n in range(21)]
+    assert [response.status for response in responses] == [200] * 20 + [429]
+    assert len({response.one("x-app") for response in responses[:20]}) == 1
+
+
 @pytest.mark.parametrize("balance,moved_most", [("ring-hash", 0.45), ("maglev", 0.55)])
 def test_few_keys_move_when_an_endpoint_goes(four, balance, moved_most):
     def homes(sidecar):

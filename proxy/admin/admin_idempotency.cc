@@ -7,6 +7,7 @@
 #include "base/bytes.h"
 #include "base/http/message.h"
 #include "base/log.h"
+#include "config/syntax.h"
 #include "filters/idempotency/rules/key.h"
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
@@ -125,12 +126,14 @@ Result<idempotency::KeyNames> names_from(const Snapshot& snapshot, std::string_v
     if (hosts->empty()) return Error{"add the Host that the request was sent to: &host=NAME"};
     if (scope->size() > settings.scope.size()) return Error{"more scope= than the route's scope has entries"};
     const std::string host = to_lower(hosts->front());
+    std::vector<std::string> names;
+    for (const config::Selector& entry : settings.scope)
+        names.push_back(config::to_string(entry));
     std::vector<idempotency::ScopeValue> values;
     for (std::size_t i = 0; i < settings.scope.size(); ++i) {  // omitted values count as absent
         std::optional<std::string_view> value;
         if (i < scope->size()) value = (*scope)[i];
-        if (settings.scope[i].kind != config::ScopeKind::kCaller)
-            values.push_back({settings.scope[i].as_set, value});
+        if (settings.scope[i].kind != config::Selector::Kind::kCaller) values.push_back({names[i], value});
     }
     const std::string caller = callers->empty() ? "" : callers->front();
     return idempotency::key_names({host, caller, values}, route->name, *text);

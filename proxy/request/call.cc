@@ -4,7 +4,7 @@
 
 #include "base/expect.h"
 #include "filters/policy/hedge.h"
-#include "filters/request_key.h"
+#include "filters/selector.h"
 #include "proxy/request/mirror.h"
 #include "proxy/worker.h"
 
@@ -67,7 +67,7 @@ void Call::start() {
     }
     cluster_ = request_->configuration->clusters[request_->route->clusters[context.choice]];
     if (const auto& key = request_->cluster().hash_key) {
-        const std::string_view value = filters::request_key(*key, context);
+        const std::string_view value = filters::select_key(*key, context);
         hash_ = value.empty() ? 0 : policy::key_hash(value);
     }
     protocol_ = request_->protocol(request_->cluster());

@@ -136,10 +136,8 @@ bool Exchange::check_transport() {
 void Exchange::on_request() {
     request_->began = worker_.loop().now();
     request_->body.open(*client_);
-    if (!request_->listener->leader_states.empty()) {
-        for (http::FieldRef& f : request_->head().all())
-            f.came_dropped = f.dropped;
-    }
+    for (http::FieldRef& f : request_->head().all())
+        f.came_dropped = f.dropped;
     prepare_context();
     if (context().listener->tls != tls::Mode::kOff && !check_transport()) return;
     if (request_->head().method == http::Method::kConnect) {

@@ -8,7 +8,7 @@
 #include "base/log.h"
 #include "base/log_throttle.h"
 #include "filters/policy/balancer.h"
-#include "filters/request_key.h"
+#include "filters/selector.h"
 #include "proxy/request/exchange.h"
 #include "proxy/worker.h"
 
@@ -37,9 +37,9 @@ void Exchange::guard() {
     if (route.partition_by != nullptr) {
         if (filters::key_is_ambiguous(*route.partition_by, context()))
             return fail(Failure::kNoRangesKey, filters::kKeyIsAmbiguous);
-        const std::string_view key = filters::request_key(*route.partition_by, context());
+        const std::string_view key = filters::select_key(*route.partition_by, context());
         request_->partition = static_cast<std::uint32_t>(policy::key_hash(key) % route.leader_states.size());
-        if (route.partition_by->kind == config::HashKey::Kind::kHeader)
+        if (route.partition_by->kind == config::Selector::Kind::kHeader)
             context().partition_field = request_->arena.copy(key);
     }
     request_->lease_guard = LeaseGuard(request_->leader_state());

@@ -7,6 +7,7 @@
 #include "base/overloaded.h"
 #include "base/units.h"
 #include "filters/idempotency/rules/not_executed.h"
+#include "filters/request_identity.h"
 #include "proxy/request/stored_response.h"
 #include "proxy/request/whole_body.h"
 #include "proxy/worker.h"
@@ -21,7 +22,7 @@ constexpr Duration kConflictRetryAfter = std::chrono::seconds(1);
 // A full store gets room when its oldest key expires, which may take a day. An operator can make room sooner.
 constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
 
-idempotency::Fingerprint fingerprint_of(const filters::Context& context) {
+idempotency::Fingerprint fingerprint_of(const filters::Context& context, std::string_view range_key) {
     const http::RequestHead& head = *context.request;
     std::optional<std::string_view> content_type;
     // A field that a filter has removed counts too: the fingerprint covers what the client sent.
@@ -30,7 +31,7 @@ idempotency::Fingerprint fingerprint_of(const filters::Context& context) {
     }
     std::string_view target = head.path_and_query();
     // No target has a line break.
-    if (!context.ranges_field.empty()) target = context.arena->join({target, "\n", context.ranges_field});
+    if (!range_key.empty()) target = context.arena->join({target, "\n", range_key});
     return {head.method_text(), target, content_type};
 }
 
@@ -138,14 +139,15 @@ ResponseHandle IdempotencyLayer::handle(const Ref<Request>& request, ResponseSin
 // ---- before it is forwarded -------------------------------------------------------------------------------
 
 void IdempotencyLayer::IdempotentRequest::on_whole_body() {
-    idempotency::Fingerprint fingerprint = fingerprint_of(request_->context);
+    const filters::RequestIdentity identity = filters::identity_of(request_->context);
+    idempotency::Fingerprint fingerprint = fingerprint_of(request_->context, identity.range_key);
     fingerprint.body(request_->body.text());
     stage_ = Stage::kClaiming;
     held_by_store_ = Ref<IdempotentRequest>(this);
     const filters::IdempotencyKey& key = *request_->context.key;
     const idempotency::Digest print = fingerprint.finish();
     const idempotency::Digest operation =
-        idempotency::operation_digest(key.shared, print, request_->context.partition_field);
+        idempotency::operation_digest(key.shared, print, identity.partition_key);
     layer_->store_.arrive(*this, {key.names.key, print, operation, key.names.former_key},
                           request_->route->idempotency->policy, layer_->worker_.loop().now());
 }

@@ -73,9 +73,11 @@ void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::st
     {
         const std::lock_guard lock(mutex_);
         if (endpoint.removed_) return;
-        if (!healthy && endpoint.unhealthy() && !endpoint.refused() && reason != endpoint.unhealthy_reason_)
+        // A check that passes before healthy_after is reached leaves the reason of the last failure.
+        const bool failed = !healthy && !reason.empty();
+        if (failed && endpoint.unhealthy() && !endpoint.refused() && reason != endpoint.unhealthy_reason_)
             log_info("cluster {}: {} is still unhealthy: {}", name_, endpoint.id_, reason);
-        if (!healthy) endpoint.unhealthy_reason_ = std::move(reason);
+        if (failed) endpoint.unhealthy_reason_ = std::move(reason);
         const bool was_new = (endpoint.bits_.load(std::memory_order_relaxed) & EndpointHealth::kNew) != 0;
         endpoint.clear(EndpointHealth::kRefused | EndpointHealth::kNew);
         if (!was_new && endpoint.unhealthy() == !healthy) return;

@@ -24,13 +24,7 @@ config::HealthSettings tcp_check_settings() {
 }
 
 policy::HealthLimits detector_limits(const config::HealthSettings& s) {
-    policy::HealthLimits limits;
-    limits.phi = s.detector == config::HealthDetectorKind::kPhi;
-    limits.unhealthy_after = s.unhealthy_after;
-    limits.healthy_after = s.healthy_after;
-    limits.phi_threshold = s.phi_threshold;
-    limits.interval = s.interval;
-    return limits;
+    return {.unhealthy_after = s.unhealthy_after, .healthy_after = s.healthy_after};
 }
 }  // namespace
 
@@ -54,7 +48,6 @@ class HealthChecker::Check final : private Timer {
     bool prober_says(bool healthy) const;
     void on_result(ProbeResult result, const std::string& reason);
     Duration wait() const;
-    void report(const std::string& reason);
     void arm();
 
     HealthChecker& checker_;
@@ -200,7 +193,10 @@ void HealthChecker::Check::configure() {
 
 void HealthChecker::Check::notice_refusal() {
     const Instant now = checker_.loop_.now();
-    if (!health_->refused() || !detector_.on_refused(now).changed) return;  // or known already
+    if (!health_->refused()) return;
+    const bool was_healthy = detector_.healthy();
+    detector_.on_refused();
+    if (!was_healthy) return;
     out_since_ = now;
     next_probe_ = std::min(next_probe_, now + policy::kReturnWaitMin);
     arm();
@@ -238,20 +234,16 @@ Duration HealthChecker::Check::wait() const {
     return policy::return_wait(checker_.loop_.now() - out_since_, interval);
 }
 
-// Arms the timer for the next probe, or for the moment when the phi detector suspects the endpoint.
+// Arms the timer for the next probe. While a probe is in flight, its result does so.
 void HealthChecker::Check::arm() {
-    Instant next = probe_.in_flight() ? Instant::max() : next_probe_;
-    if (const auto change = detector_.next_change(); change && detector_.healthy())
-        next = std::min(next, *change);
-    if (next == Instant::max()) {
+    if (probe_.in_flight()) {
         checker_.loop_.cancel(*this);
     } else {
-        checker_.loop_.schedule(*this, std::max(Duration(0), next - checker_.loop_.now()));
+        checker_.loop_.schedule(*this, std::max(Duration(0), next_probe_ - checker_.loop_.now()));
     }
 }
 
 void HealthChecker::Check::on_timeout(Instant now) {
-    if (detector_.on_time(now).changed) report(last_reason_.empty() ? "no heartbeat" : last_reason_);
     if (!probe_.in_flight() && now >= next_probe_) send_probe();
     arm();
 }
@@ -260,8 +252,7 @@ void HealthChecker::Check::send_probe() {
     const Instant now = checker_.loop_.now();
     next_probe_ = now + wait();
     if (detector_.known() && prober_says(detector_.healthy())) {
-        // The phi detector needs its heartbeats.
-        if (prober_healthy_ && last_reason_.empty()) return void(detector_.on_success(now));
+        if (prober_healthy_ && last_reason_.empty()) return;
         if (!prober_healthy_ && now < probed_at_ + kDoubtIntervals * cluster_.settings().interval) return;
     }
     probed_at_ = now;
@@ -281,20 +272,18 @@ void HealthChecker::Check::on_result(ProbeResult result, const std::string& reas
     const Instant now = checker_.loop_.now();
     ++(reason.empty() ? cluster_.count.passed : cluster_.count.failed);
     const bool was_healthy = detector_.healthy();
-    (void)(reason.empty() ? detector_.on_success(now)
-                          : detector_.on_failure(now, result == ProbeResult::kRefused));
+    if (reason.empty()) {
+        detector_.on_success();
+    } else {
+        detector_.on_failure(result == ProbeResult::kRefused);
+    }
     // The prober has counted the failures already, so one more is enough.
-    if (!reason.empty() && prober_says(false)) (void)detector_.on_refused(now);
+    if (!reason.empty() && prober_says(false)) detector_.on_refused();
     if (was_healthy && !detector_.healthy()) out_since_ = now;
     next_probe_ = std::min(next_probe_, now + wait());
-    report(reason);
-    arm();
-}
-
-void HealthChecker::Check::report(const std::string& reason) {
     if (shared()) checker_.sharing_.publish(subject_, detector_.healthy());
-    cluster_.health()->record_check(*health_, detector_.healthy(), reason.empty() ? "no heartbeat" : reason,
-                                    checker_.loop_.now(), checker_.loop_.wall());
+    cluster_.health()->record_check(*health_, detector_.healthy(), reason, now, checker_.loop_.wall());
+    arm();
 }
 
 // ---- the checker ------------------------------------------------------------------------------------------

@@ -49,7 +49,7 @@ StoreSettings store_of(const std::string& file) {
 TEST(ConfigIdempotency, OnlyAStoreIsRequiredAndTheRestHasDefaults) {
     IdempotencySettings expected;
     expected.store = "s";
-    expected.scope = {{ScopeKind::kCredentials, "", "credentials"}};
+    expected.scope = {{Selector::Kind::kCredentials}};
     EXPECT_EQ(idempotency_of(keyed("")), expected);
     EXPECT_EQ(expected.header, "Idempotency-Key");
     EXPECT_EQ(expected.methods, (std::vector<std::string>{"POST", "PATCH"}));
@@ -85,10 +85,10 @@ policy_url = "https://api.example/keys#retry"
     expected.syntax = KeySyntax::kStrict;
     expected.require = true;
     expected.methods = {"PUT", "DELETE"};
-    expected.scope = {{ScopeKind::kCredentials, "", "credentials"},
-                      {ScopeKind::kHeader, "X-User", "header:X-User"},
-                      {ScopeKind::kQuery, "tenant", "query:tenant"},
-                      {ScopeKind::kSource, "", "source"}};
+    expected.scope = {{Selector::Kind::kCredentials},
+                      {Selector::Kind::kHeader, "X-User"},
+                      {Selector::Kind::kQuery, "tenant"},
+                      {Selector::Kind::kSource}};
     expected.window = 30 * 24h;
     expected.store = "s";
     expected.wait_timeout = 5min;

@@ -97,8 +97,7 @@ path = "/healthz"
 host = "app.example"
 interval = "1s"
 timeout = "1s"
-detector = "phi"
-phi_threshold = 5
+unhealthy_after = 5
 healthy_after = 1
 prober = "all"
 [cluster.outlier]
@@ -130,13 +129,13 @@ stall_timeout = "250ms"
     retry.max_body = Bytes{1 << 20};
     EXPECT_EQ(routes[0].retry, retry);
     EXPECT_EQ(routes[0].hedge, (HedgeSettings{.after = 0s, .percentile = 99.9, .fallback = 20ms}));
-    EXPECT_EQ(routes[0].rate_limit, (RateLimitSettings{2.5, 3, {RateKeyKind::kHeader, "X-Api-Key"}, 10'000}));
+    EXPECT_EQ(routes[0].rate_limit,
+              (RateLimitSettings{2.5, 3, Selector{Selector::Kind::kHeader, "X-Api-Key"}, 10'000}));
     EXPECT_FALSE(routes[0].concurrency || routes[1].retry);
     EXPECT_EQ(routes[1].concurrency, (ConcurrencySettings{9, 8}));
     const ClusterSettings& cluster = result.settings->clusters[0];
     HealthSettings health{.path = "/healthz", .host = "app.example", .interval = 1s, .timeout = 1s};
-    health.detector = HealthDetectorKind::kPhi;
-    health.phi_threshold = 5;
+    health.unhealthy_after = 5;
     health.healthy_after = 1;
     EXPECT_EQ(cluster.health, health);
     EXPECT_EQ(cluster.outlier, (OutlierSettings{1, 1s, 10}));
@@ -254,9 +253,9 @@ TEST(ConfigPolicies, ValuesOfHealth) {
                      {"timeout = \"0s\"", "0s is out of range (1ms to 1h)"},
                      {"unhealthy_after = 101", "out of range (1 to 100)"},
                      {"healthy_after = 0", "out of range (1 to 100)"},
-                     {"detector = \"fi\"", "'fi' is not one of: count, phi"},
-                     {"detector = \"phy\", phi_threshold = 8", "(did you mean 'phi'?)"},
-                     {"detector = \"phi\", phi_threshold = 17", "17 is out of range (1 to 16)"},
+                     {"detector = \"phi\"", "in place of \"phi\", write unhealthy_after = 2"},
+                     {"detector = \"count\"", "health.detector: was removed; delete it"},
+                     {"phi_threshold = 8", "health.phi_threshold: was removed; write unhealthy_after = "},
                      {"prober = \"all\"", ""},
                      {"prober = \"emergent-leader\"", "health.prober: 'emergent-leader' needs [gossip]"},
                      {"prober = \"al\"", "'al' is not one of: all, emergent-leader (did you mean 'all'?)"}});
@@ -326,11 +325,6 @@ TEST(ConfigPolicies, ContradictionsOnACluster) {
           "f.toml:13:11: cluster[1].health.timeout: 2s is above interval (1s)"},
          {"health = { timeout = \"3s\" }", "timeout: 3s is above interval (2s, the default)"},
          {"health = { interval = \"100ms\" }", "interval: 100ms is below timeout (500ms, the default)"},
-         {"health = { detector = \"phi\", unhealthy_after = 3 }",
-          "unhealthy_after: has no effect with detector = \"phi\""},
-         {"health = { phi_threshold = 8 }", "phi_threshold: has no effect with detector = \"count\""},
-         {"health = { detector = \"count\", phi_threshold = 8 }",
-          "phi_threshold: has no effect with detector = \"count\""},
          {"health = { kind = \"tcp\", path = \"/\" }", "health.path: has no effect with kind = \"tcp\""},
          {"health = { kind = \"tcp\", host = \"a\" }", "health.host: has no effect with kind = \"tcp\""},
          {"limits = { max_pending = 0, hold = \"1s\" }", "limits.hold: requires max_pending above 0"},

@@ -63,7 +63,7 @@ Settings unusual_settings() {
     forward.mirror = MirrorSettings{"b", 0.001, Bytes{64 * 1024}};
     forward.retry = unusual_retry();
     forward.hedge = HedgeSettings{.after = 0s, .percentile = 99.9, .fallback = 1500us};
-    forward.rate_limit = RateLimitSettings{0.25, 3, {RateKeyKind::kHeader, "X-Api-Key"}, 17};
+    forward.rate_limit = RateLimitSettings{0.25, 3, Selector{Selector::Kind::kHeader, "X-Api-Key"}, 17};
     forward.concurrency = ConcurrencySettings{65, 64};
     forward.fault = FaultSettings{0.125, 1234us, 418};
     RouteSettings respond;
@@ -85,20 +85,20 @@ Settings unusual_settings() {
     single.retry->on = {.reset = true, .timeout = false, .any_5xx = false, .statuses = {}};
     single.retry->per_try_timeout = 21ms;
     single.hedge = HedgeSettings{.after = 20ms};
-    single.rate_limit = RateLimitSettings{1'000'000, 1, {RateKeyKind::kSource, ""}, 1};
+    single.rate_limit = RateLimitSettings{1'000'000, 1, Selector{Selector::Kind::kSource, ""}, 1};
     single.fault.reset();
     RouteSettings ranges;
     ranges.name = "ranges";
     ranges.listener = "out";
     ranges.match.path = "/ranges";
     ranges.clusters = {{"b"}, {"a"}};
-    ranges.ranges = RangesSettings{{HashKey::Kind::kSegment, "", 3}, {"", "${M} \" .", "\u00e4"}, {0, 1, 0}};
+    ranges.ranges = RangesSettings{{Selector::Kind::kSegment, "", 3}, {"", "${M} \" .", "\u00e4"}, {0, 1, 0}};
     s.routes = {forward, respond, single, ranges, redirect};
     ClusterSettings a;
     a.name = "a";
     a.endpoints = {{"::1", 1}, {"a.example", 65535}};
     a.balance = Balance::kRingHash;
-    a.hash_key = HashKey{HashKey::Kind::kQuery, "user"};
+    a.hash_key = Selector{Selector::Kind::kQuery, "user"};
     a.connect_timeout = 1ms;
     a.read_timeout = 0s;
     a.read_timeout_given = true;
@@ -117,8 +117,7 @@ Settings unusual_settings() {
     b.reuse = Reuse::kAlways;
     b.health.emplace();
     b.health->kind = HealthKind::kTcp;
-    b.health->detector = HealthDetectorKind::kPhi;
-    b.health->phi_threshold = 1.5;
+    b.health->unhealthy_after = 7;
     b.limits.hold = 5min;
     a.channel = {ChannelMode::kPipelined, 64, 1, 1ms};
     s.clusters = {a, b};
@@ -166,7 +165,7 @@ TEST(ConfigWrite, WhatOnlyGoesWithAnotherValueReadsBack) {
         EXPECT_EQ(*first.settings, *second.settings) << lines;
     }
     for (const char* lines :
-         {"health = {}", "health = { kind = \"tcp\" }", "health = { detector = \"phi\" }",
+         {"health = {}", "health = { kind = \"tcp\" }",
           "health = { kind = \"grpc\", service = \"a.B\", host = \"h\" }", "read_timeout = \"60s\"",
           "limits = { max_pending = 0 }", "outlier = {}\npanic_percent = 1"}) {
         const LoadResult first =

@@ -36,6 +36,8 @@ class OneRequest {
         context.random = &random_;
         if (tracing) context.tracing = &*tracing;
         context.request = &parser_->request();
+        for (http::FieldRef& f : context.request->all())
+            f.came_dropped = f.dropped;
         if (keyed) context.key = &key_;
         return filter.on_request(context);
     }

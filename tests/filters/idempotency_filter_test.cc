@@ -4,16 +4,16 @@
 namespace outrider::filters::idempotency_filter_test {
 namespace {
 
-using config::ScopeKind;
+using config::Selector;
 using test::OneRequest;
 
 class IdempotencyFilter : public testing::Test {
   protected:
     IdempotencyFilter() {
         one_.route.idempotency = config::IdempotencySettings{};
-        scope() = {{ScopeKind::kCredentials, "", "credentials"}};
+        scope() = {{Selector::Kind::kCredentials}};
     }
-    std::vector<config::ScopeEntry>& scope() { return one_.route.idempotency->scope; }
+    std::vector<config::Selector>& scope() { return one_.route.idempotency->scope; }
 
     // The digest under which the key "1" is kept.
     std::string kept(const std::string& fields = "", const std::string& host = "h") {
@@ -61,9 +61,24 @@ TEST_F(IdempotencyFilter, OnlyAHostWithADefaultPortHasAFormerKey) {
 }
 
 TEST_F(IdempotencyFilter, OnlyScopeEntriesOtherThanCredentialsSeparateOperations) {
-    scope().push_back({ScopeKind::kHeader, "X-Tenant", "header:X-Tenant"});
+    scope().push_back({Selector::Kind::kHeader, "X-Tenant"});
     EXPECT_EQ(shared("Authorization: a\r\n", "one"), shared("Cookie: b\r\n", "two"));
     EXPECT_NE(shared("X-Tenant: a\r\n"), shared("X-Tenant: b\r\n"));
+}
+
+TEST_F(IdempotencyFilter, AForgedAddressDoesNotChooseTheScope) {
+    scope() = {{Selector::Kind::kHeader, "X-Forwarded-For"}};
+    EXPECT_EQ(kept("X-Forwarded-For: 192.0.2.7\r\n"), kept());
+    one_.listener.trust_forwarded = true;
+    EXPECT_NE(kept("X-Forwarded-For: 192.0.2.7\r\n"), kept("X-Forwarded-For: 192.0.2.8\r\n"));
+}
+
+TEST_F(IdempotencyFilter, AScopeEntersTheDigestAsEarlierVersionsStoredIt) {
+    scope() = {{Selector::Kind::kHeader, "X-User"}, {Selector::Kind::kQuery, "shop"}};
+    const idempotency::ScopeValue stored[] = {
+        {"host", "h"}, {"header:X-User", "a, b"}, {"query:shop", std::nullopt}};
+    EXPECT_EQ(kept("X-User: a\r\nX-User: b\r\n"),
+              idempotency::key_digest(stored, one_.route.name, "1").hex());
 }
 
 TEST_F(IdempotencyFilter, AHostThatATrustedProxyForwardsCounts) {
@@ -96,7 +111,7 @@ TEST_F(IdempotencyFilter, TheKeyIsNoCredentialWhateverItsName) {
 }
 
 TEST_F(IdempotencyFilter, AScopeInTheFileReplacesTheCredentials) {
-    scope() = {{ScopeKind::kHeader, "X-User", "header:X-User"}};
+    scope() = {{Selector::Kind::kHeader, "X-User"}};
     EXPECT_EQ(kept("X-User: a\r\nAuthorization: old\r\n"), kept("X-User: a\r\nAuthorization: renewed\r\n"));
     EXPECT_NE(kept("X-User: a\r\n"), kept("X-User: b\r\n"));
     EXPECT_EQ(kept("X-User: a\r\nConnection: X-User\r\n"), kept()) << "the application does not see it";

@@ -8,7 +8,7 @@
 namespace outrider::filters::ranges_test {
 namespace {
 
-using Kind = config::HashKey::Kind;
+using Kind = config::Selector::Kind;
 
 TEST(KeyRanges, AKeyBelongsToTheLastStartThatIsNotAboveIt) {
     const std::vector<std::string> starts = {"", "m", "m2", "\u00e9"};
@@ -32,7 +32,7 @@ TEST(KeyRanges, AKeyBelongsToTheLastStartThatIsNotAboveIt) {
 
 class RangesFilter : public testing::Test {
   protected:
-    void by(config::HashKey key) {
+    void by(config::Selector key) {
         one_.route.ranges = config::RangesSettings{std::move(key), {"", "b", "c", "d"}, {0, 1, 0, 2}};
     }
     // The index of the cluster, or why there is none.
@@ -57,6 +57,13 @@ TEST_F(RangesFilter, ByAHeaderField) {
     EXPECT_EQ(choice("/"), lacks);
     EXPECT_EQ(choice("/", "X-Account:\r\n"), lacks);
     EXPECT_EQ(one_.context.range, std::nullopt);
+}
+
+TEST_F(RangesFilter, AForgedFieldDoesNotChooseTheRange) {
+    by({Kind::kHeader, "X-Forwarded-Host"});
+    EXPECT_EQ(choice("/", "X-Forwarded-Host: b\r\n"), "2");  // by the Host, "h"
+    one_.listener.trust_forwarded = true;
+    EXPECT_EQ(choice("/", "X-Forwarded-Host: b\r\n"), "1");
 }
 
 TEST_F(RangesFilter, ByAQueryParameterInAnySpelling) {

@@ -1,0 +1,200 @@
+#include "filters/selector.h"
+
+#include <algorithm>
+#include <string>
+#include <vector>
+
+#include "base/bytes.h"
+#include "base/cgi_name.h"
+#include "config/credentials.h"
+
+namespace outrider::filters {
+namespace {
+
+using Kind = config::Selector::Kind;
+using Value = std::optional<std::string_view>;
+
+enum class Lines : std::uint8_t { kFirst, kJoined };
+
+// False for a field that the parser dropped, such as a hop-by-hop field.
+bool was_received(const http::FieldRef& f) {
+    return !f.came_dropped;
+}
+
+Value received_field(const Context& c, std::string_view name, Lines lines) {
+    Value value;
+    for (const http::FieldRef& f : c.request->all()) {
+        if (!was_received(f) || !iequals(c.request->name(f), name)) continue;
+        const std::string_view line = c.request->value(f);
+        if (lines == Lines::kFirst) return line;
+        value = value ? c.arena->join({*value, ", ", line}) : line;
+    }
+    return value;
+}
+
+// True if the listener drops a client's field of this name. A member of a leadership group is trusted, but
+// the request that it forwards must select the same value as it did at that member.
+bool is_untrusted(const Context& c, std::string_view name) {
+    if (c.listener->trust_forwarded) return false;
+    const http::FieldId id = http::field_id(name);
+    return http::is_forwarding_field(name) || id == http::FieldId::kOutrider ||
+           id == http::FieldId::kXRequestId || id == http::FieldId::kTraceparent ||
+           id == http::FieldId::kTracestate;
+}
+
+// Returns what the listener itself knows in place of an untrusted field. A generated request id or trace is
+// no such value: it would give each request its own bucket, and each retry its own scope.
+Value verified_field(const Context& c, std::string_view name) {
+    if (iequals(name, "X-Forwarded-For") || iequals(name, "X-Real-IP")) return c.peer_ip;
+    if (iequals(name, "X-Forwarded-Host")) return c.request->authority();
+    if (iequals(name, "X-Forwarded-Proto")) return c.secured ? "https" : "http";
+    return std::nullopt;
+}
+
+// Returns the whole list as the client sent it, without the address that a forwarding member appended.
+Value forwarded_for(const Context& c) {
+    const Value list = received_field(c, "X-Forwarded-For", Lines::kJoined);
+    if (!list || !c.from_member) return list;
+    const std::size_t comma = list->rfind(',');
+    return comma == std::string_view::npos ? Value() : list->substr(0, comma);
+}
+
+Value field_value(const Context& c, std::string_view name, Lines lines) {
+    if (is_untrusted(c, name)) return verified_field(c, name);
+    switch (http::field_id(name)) {
+        case http::FieldId::kHost:
+            // RFC 9112 section 3.2.2: the authority of an absolute-form target replaces Host.
+            return c.request->absolute_form ? c.request->authority() : received_field(c, name, lines);
+        case http::FieldId::kXForwardedFor:
+            return forwarded_for(c);
+        case http::FieldId::kXRequestId:
+            // The listener replaces a malformed id, even from a trusted peer.
+            if (received_field(c, name, Lines::kFirst) != c.request_id) return std::nullopt;
+            return received_field(c, name, lines);
+        default:
+            return received_field(c, name, lines);
+    }
+}
+
+// Returns every field that identifies the caller, as "name: value" lines. The lines are sorted by name, so
+// that a retry may reorder its fields. The key's own field and fields that change on a retry are excluded;
+// otherwise the retry would execute again. Untrusted fields count too: stored digests contain them, and a
+// further credential can only keep more requests apart.
+std::optional<std::string_view> credentials(const Context& c) {
+    std::vector<std::string> lines;
+    for (const http::FieldRef& f : c.request->all()) {
+        const std::string_view name = c.request->name(f);
+        if (!was_received(f) || !config::identifies_caller(name) || config::varies_per_request(name))
+            continue;
+        // A retry may carry a newer session.
+        if (!c.route->leader_guard.empty() && iequals(name, "Outrider-Session")) continue;
+        // A member that forwards the request drops these fields, and a retry may pass through a member.
+        if (!c.route->leader_guard.empty() && !c.trusted() && http::is_forwarding_field(name)) continue;
+        if (iequals(name, c.route->idempotency->header) || iequals(name, "Idempotency-Key")) continue;
+        lines.push_back(to_lower(name).append(": ").append(c.request->value(f)));
+    }
+    if (c.tie != 0) lines.push_back("connection: " + std::to_string(c.tie));
+    if (lines.empty()) return {};
+    const auto name_of = [](const std::string& line) {
+        return std::string_view(line).substr(0, line.find(':'));
+    };
+    std::stable_sort(lines.begin(), lines.end(),
+                     [&](const std::string& a, const std::string& b) { return name_of(a) < name_of(b); });
+    std::string text = std::move(lines.front());
+    for (std::size_t i = 1; i < lines.size(); ++i)
+        text.append("\n").append(lines[i]);
+    return c.arena->copy(text);
+}
+
+Value cookie_value(const http::RequestHead& request, std::string_view name) {
+    for (const http::FieldRef& f : request.all()) {
+        if (f.id != http::FieldId::kCookie || !was_received(f)) continue;
+        std::string_view rest = request.value(f);
+        while (!rest.empty()) {
+            const std::size_t end = rest.find(';');
+            const std::string_view pair = trim_ows(rest.substr(0, end));
+            const std::size_t equals = pair.find('=');
+            if (equals != std::string_view::npos && pair.substr(0, equals) == name)
+                return pair.substr(equals + 1);
+            if (end == std::string_view::npos) break;
+            rest.remove_prefix(end + 1);
+        }
+    }
+    return {};
+}
+
+// The first segment has the number 1.
+Value segment(std::string_view path, std::uint32_t number) {
+    while (!path.empty()) {
+        path.remove_prefix(1);  // '/'
+        const std::string_view first = path.substr(0, path.find('/'));
+        if (--number == 0) return first;
+        path.remove_prefix(first.size());
+    }
+    return {};
+}
+
+// An escape that is not valid stays as it is.
+std::string_view decoded(std::string_view text, Arena& arena) {
+    if (text.find('%') == std::string_view::npos) return text;
+    const std::optional<std::string> plain = percent_decoded(text);
+    return plain ? arena.copy(*plain) : text;
+}
+
+}  // namespace
+
+Value select_verbatim(const config::Selector& selector, const Context& context) {
+    const http::RequestHead& request = *context.request;
+    switch (selector.kind) {
+        case Kind::kHeader:
+            return field_value(context, selector.name, Lines::kJoined);
+        case Kind::kQuery:
+            return http::query_value(request.query(), selector.name);
+        case Kind::kCookie:
+            return cookie_value(request, selector.name);
+        case Kind::kPath:
+            return request.path();
+        case Kind::kSegment:
+            return segment(request.path(), selector.segment);
+        case Kind::kCaller:
+            return context.caller;
+        case Kind::kCredentials:
+            return credentials(context);
+        case Kind::kSource:
+            break;
+    }
+    return context.peer_ip;
+}
+
+std::string_view select_key(const config::Selector& selector, const Context& context) {
+    if (selector.kind == Kind::kHeader)
+        return field_value(context, selector.name, Lines::kFirst).value_or("");
+    Arena& arena = *context.arena;
+    std::string_view value = select_verbatim(selector, context).value_or("");
+    if (selector.kind == Kind::kQuery && value.find('+') != std::string_view::npos) {
+        std::string spaced(value);
+        std::replace(spaced.begin(), spaced.end(), '+', ' ');
+        value = arena.copy(spaced);
+    }
+    return selector.kind == Kind::kQuery || selector.kind == Kind::kSegment ? decoded(value, arena) : value;
+}
+
+bool key_is_ambiguous(const config::Selector& selector, const Context& context) {
+    const http::RequestHead& request = *context.request;
+    unsigned exact = 0;
+    unsigned alike = 0;
+    if (selector.kind == Kind::kHeader && !is_untrusted(context, selector.name)) {
+        for (const http::FieldRef& f : request.all()) {
+            if (equal_to_cgi(request.name(f), selector.name))
+                ++(iequals(request.name(f), selector.name) ? exact : alike);
+        }
+    } else if (selector.kind == Kind::kQuery) {
+        http::for_each_parameter(request.query(), [&](std::string_view name, auto) {
+            if (decoded(name, *context.arena) == selector.name) ++(name == selector.name ? exact : alike);
+            return true;
+        });
+    }
+    return exact > 1 || alike > 0;
+}
+
+}  // namespace outrider::filters
