@@ -95,5 +95,5 @@ foreach(suite IN LISTS over_http2_nightly)
 endforeach()
 add_dependencies(threaded outrider)
 
-# These need both cores: pipelining starts only while response times are even, and the others would starve a quorum.
-set_tests_properties(integration.pipeline integration.reload_storm integration.slow PROPERTIES RUN_SERIAL TRUE)
+# These need both cores: beside other suites they would starve a quorum.
+set_tests_properties(integration.reload_storm integration.slow PROPERTIES RUN_SERIAL TRUE)

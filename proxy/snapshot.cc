@@ -1,6 +1,8 @@
 #include "proxy/snapshot.h"
 
 #include <algorithm>
+#include <string_view>
+#include <unordered_map>
 
 #include "base/check.h"
 #include "base/http2/session.h"
@@ -277,6 +279,27 @@ void add_tls_metrics(ListenerEntry& entry, const SnapshotParts& parts) {
     }
 }
 
+std::vector<ClusterEntry> build_clusters(const std::vector<config::ClusterSettings>& clusters,
+                                         const SnapshotParts& parts) {
+    std::unordered_map<std::string_view, const ClusterEntry*> previous;
+    if (parts.previous != nullptr) {
+        for (const ClusterEntry& entry : parts.previous->clusters)
+            previous.emplace(entry.settings->name, &entry);
+    }
+    const auto new_cells = [&] { return std::make_shared<SharedCount::Cells>(parts.workers); };
+    std::vector<ClusterEntry> entries;
+    for (const config::ClusterSettings& cluster : clusters) {
+        const bool pipelined = cluster.channel.mode == config::ChannelMode::kPipelined;
+        const ClusterEntry* const had = previous[cluster.name];
+        entries.push_back({.settings = &cluster,
+                           .metrics = cluster_metrics(parts.registry, parts.workers, cluster.name, pipelined),
+                           .health = parts.health(cluster.name),
+                           .requests = had != nullptr ? had->requests : new_cells(),
+                           .pending = had != nullptr ? had->pending : new_cells()});
+    }
+    return entries;
+}
+
 std::uint32_t cluster_index(const Snapshot& snapshot, const std::string& name) {
     for (std::uint32_t i = 0; i < snapshot.settings.clusters.size(); ++i) {
         if (snapshot.settings.clusters[i].name == name) return i;
@@ -375,13 +398,7 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     auto snapshot = std::make_shared<Snapshot>();
     snapshot->generation = generation;
     snapshot->settings = std::move(settings);
-    for (const auto& cluster : snapshot->settings.clusters) {
-        snapshot->clusters.push_back(
-            {&cluster,
-             cluster_metrics(registry, workers, cluster.name,
-                             cluster.channel.mode == config::ChannelMode::kPipelined),
-             parts.health(cluster.name)});
-    }
+    snapshot->clusters = build_clusters(snapshot->settings.clusters, parts);
     snapshot->http2 = http2_metrics(registry, workers);
     auto& connections =
         registry.gauge("http_downstream_connections", "Open client connections.", {"listener"});

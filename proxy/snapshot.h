@@ -24,6 +24,7 @@
 #include "filters/policy/weighted_pick.h"
 #include "filters/rate_limiter.h"
 #include "filters/route_policies.h"
+#include "proxy/upstream/shared_count.h"
 
 namespace outrider::proxy {
 
@@ -167,6 +168,10 @@ struct ClusterEntry {
     const config::ClusterSettings* settings = nullptr;
     std::vector<ClusterMetrics> metrics;  // per worker
     std::shared_ptr<ClusterHealth> health;
+    // These count for max_requests and max_pending, and are kept over reloads. The gauges cannot serve,
+    // because clusters beyond the registry's bound on label values share one gauge.
+    std::shared_ptr<SharedCount::Cells> requests;
+    std::shared_ptr<SharedCount::Cells> pending;
 };
 
 struct Http2Metrics {

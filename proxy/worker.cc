@@ -480,31 +480,8 @@ void Worker::close_stores() {
 void Worker::report(std::function<void(WorkerReport)> done) {
     loop_.post([this, done = std::move(done)] {
         WorkerReport out;
-        for (std::size_t i = 0; i < snapshot_->clusters.size(); ++i) {
-            const Ref<WorkerCluster>& cluster = snapshot_->clusters[i];
-            ClusterReport report;
-            report.name = cluster->name();
-            report.pending = cluster->waiting();
-            report.panic = cluster->panic();
-            report.pipelined =
-                snapshot_->shared->clusters[i].settings->channel.mode == config::ChannelMode::kPipelined;
-            for (const Ref<Endpoint>& e : cluster->all()) {
-                const auto& load = cluster->load(*e);
-                report.endpoints.push_back({e->address.id,
-                                            load.in_flight,
-                                            e->connections,
-                                            e->idle_count,
-                                            e->requests,
-                                            e->failures,
-                                            load.latency_ewma_us,
-                                            0,
-                                            0,
-                                            0,
-                                            {}});
-                if (e->pipeline) cluster->report_pipelines(*e->pipeline, report.endpoints.back());
-            }
-            out.clusters.push_back(std::move(report));
-        }
+        for (const Ref<WorkerCluster>& cluster : snapshot_->clusters)
+            out.clusters.push_back(cluster->report());
         for (std::size_t i = 0; i < snapshot_->routes.size(); ++i) {
             const config::RouteSettings& route = snapshot_->shared->settings.routes[i];
             const std::vector<FailedRequest>& failures = snapshot_->routes[i].failures->kept();

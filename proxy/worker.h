@@ -5,7 +5,7 @@
 //   * Placement: the counts of open connections and of held bytes
 //   * ClusterHealth: which endpoints of a cluster are usable
 //   * filters::RateLimiter and filters::RetryFloor: the limits of a route that hold for the whole process
-// Each worker also reads the others' gauges for a cluster's max_requests and max_pending.
+//   * SharedCount: a cluster's requests in flight and pending, for max_requests and max_pending
 #pragma once
 
 #include <atomic>
@@ -75,27 +75,6 @@ struct Placement {
     const std::uint64_t held_max;
 };
 
-struct EndpointReport {
-    std::string id;
-    std::uint32_t in_flight = 0;
-    std::uint32_t connections = 0;
-    std::uint32_t idle = 0;
-    std::uint64_t requests = 0;
-    std::uint64_t failures = 0;
-    double latency_ewma_us = 0;
-    // Counts pipelined connections, which `connections` counts too.
-    std::uint32_t pipelines = 0;
-    std::size_t pipeline_depth = 0;  // requests in flight on them
-    std::uint64_t stalls = 0;
-    std::string fallback;  // why pipelining is off
-};
-struct ClusterReport {
-    std::string name;
-    std::vector<EndpointReport> endpoints;
-    std::size_t pending = 0;  // requests that wait
-    bool panic = false;       // health is disregarded
-    bool pipelined = false;
-};
 struct WorkerReport {
     std::vector<ClusterReport> clusters;
     std::map<std::pair<std::string, std::string>, std::vector<FailedRequest>>

@@ -1,6 +1,7 @@
 #include "base/http1/pipelined_connection.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "base/check.h"
 
@@ -12,9 +13,9 @@ PipelinedConnection::PipelinedConnection(uv::Loop& loop, const ParserLimits& lim
 void PipelinedConnection::open(const uv::SocketAddress& to, const Timeouts& timeouts,
                                const tls::Options& tls) {
     timeouts_ = timeouts;
-    if (connect(to) != 0) {
+    open_error_ = connect(to);
+    if (open_error_ != 0) {
         // The loop reports the error later, so that open() never calls back.
-        refused_ = true;
         loop().schedule(*this, Duration(0));
         return;
     }
@@ -25,18 +26,21 @@ void PipelinedConnection::open(const uv::SocketAddress& to, const Timeouts& time
 void PipelinedConnection::on_connected() {
     connected_ = true;
     if (unread() != 0) {  // checked once per connection
+        end_message_ = "the upstream sent unsolicited data";
         finish(EndReason::kUnexpectedData);
+        deliver_failures();
         return;
     }
     start_reading();
     arm_timeout();
+    loop().add_turn_end(*this);
     on_opened();
 }
 
 // ---- requests ---------------------------------------------------------------------------------------------
 
 ClientStream& PipelinedConnection::push(Id id, ClientHandler& handler, bool head) {
-    require(connected_ && !gone_, "a pipelined request needs an open connection");
+    require(!gone_, "a pipelined request needs a connection that has not ended");
     if (queue_.empty() && !ending_) parser_.reset(head);
     loop().add_turn_end(*this);
     return queue_.emplace_back(*this, id, handler, head);
@@ -58,20 +62,27 @@ void PipelinedConnection::request_written() {
     queue_.back().end = written_ + outgoing_.size();
 }
 
-// Writes all requests that this turn has collected.
+// Writes the requests that have been collected.
 void PipelinedConnection::on_turn_end() {
-    if (gone_ || outgoing_.empty()) return;
-    if (begun_ == 0 && timeouts_.read != Duration(0)) loop().schedule(*this, timeouts_.read);
-    if (begun_ == 0 && timeouts_.read == Duration(0)) loop().cancel(*this);  // stops the idle timer
-    write_stable(outgoing_);
+    if (gone_ || !connected_ || outgoing_.empty()) return;
+    const bool alone = sends_alone();
+    if (alone && begun_ != 0) return;
+    const std::size_t count = alone ? 1 : queue_.size();
+    const std::size_t size = alone ? queue_.front().end - written_ : outgoing_.size();
+    const bool was_idle = begun_ == 0;
+    if (was_idle)
+        timeouts_.read == Duration(0) ? loop().cancel(*this) : loop().schedule(*this, timeouts_.read);
+    write_stable(std::string_view(outgoing_).substr(0, size));
     loop().flush();
-    written_ += outgoing_.size();
-    outgoing_.clear();
-    if (outgoing_.capacity() > kKeptMax) std::string().swap(outgoing_);
-    for (; begun_ < queue_.size(); ++begun_) {
+    if (gone_) return;
+    written_ += size;
+    outgoing_.erase(0, size);
+    if (outgoing_.empty() && outgoing_.capacity() > kKeptMax) std::string().swap(outgoing_);
+    for (; begun_ < count; ++begun_) {
         on_request_sending(queue_[begun_].id);
         if (queue_[begun_].handler == nullptr) on_request_abandoned(queue_[begun_].id);
     }
+    if (was_idle) restart_stall_timer();
     note_sent();
 }
 
@@ -91,6 +102,12 @@ void PipelinedConnection::leave(Id id) {
         if (l.id == id) l.handler = nullptr;
     }
     if (gone_) return;
+    // An unwritten request gets no response. If it stayed in the queue, it would take the next request's.
+    if (queue_.size() > begun_ && queue_.back().id == id && queue_.back().end == 0) {
+        queue_.pop_back();
+        on_request_abandoned(id);
+        return;
+    }
     for (std::size_t i = 0; i < queue_.size(); ++i) {
         if (queue_[i].id != id) continue;
         queue_[i].handler = nullptr;
@@ -107,7 +124,7 @@ bool PipelinedConnection::has_waiting_requests() const {
 
 void PipelinedConnection::pause(Id id) {
     if (!responding_ || queue_.front().id != id || paused_) return;
-    paused_ = was_paused_ = true;
+    paused_ = true;
     held_ = 0;
 }
 
@@ -127,6 +144,11 @@ void PipelinedConnection::arm_timeout() {
     if (gone_ || read_stalled_ || broken_) return;
     const Duration wait = begun_ > 0 ? timeouts_.read : timeouts_.idle;
     wait == Duration(0) ? loop().cancel(*this) : loop().schedule(*this, wait);
+}
+
+void PipelinedConnection::restart_stall_timer() {
+    const bool due = begun_ > 0 && timeouts_.stall != Duration(0);
+    due ? loop().schedule(stall_timer_, timeouts_.stall) : loop().cancel(stall_timer_);
 }
 
 void PipelinedConnection::on_read(std::string_view data) {
@@ -180,7 +202,7 @@ bool PipelinedConnection::on_head() {
         return false;
     }
     responding_ = true;
-    paused_ = was_paused_ = false;
+    paused_ = false;
     held_ = dropped_ = 0;
     if (ClientHandler* handler = queue_.front().handler) handler->on_response_head(head);
     return !gone_;
@@ -212,7 +234,7 @@ void PipelinedConnection::on_body() {
         if (gone_ || !paused_ || read_stalled_ || held_ <= kHeldMax) return;
         read_stalled_ = true;
         stop_reading();
-        loop().schedule(*this, timeouts_.stall);
+        loop().cancel(*this);
     } else if ((dropped_ += size) > kDroppedMax) {
         end_message_ = "an earlier response, whose client had left, was too large to discard";
         finish(EndReason::kCanceled);
@@ -222,10 +244,12 @@ void PipelinedConnection::on_body() {
 // The first request's response is complete. Returns false if the caller must stop reading.
 bool PipelinedConnection::on_end() {
     ClientHandler* handler = queue_.front().handler;
-    const bool goes_on = on_response_complete(was_paused_) && parser_.error() == ParseError::kNone;
+    const bool goes_on = on_response_complete() && parser_.error() == ParseError::kNone;
     queue_.pop_front();
     --begun_;
     if (sent_ > 0) --sent_;
+    restart_stall_timer();
+    if (!outgoing_.empty()) loop().add_turn_end(*this);
     responding_ = paused_ = false;
     informational_ = 0;
     informational_bytes_ = 0;
@@ -258,7 +282,11 @@ void PipelinedConnection::on_eof() {
 }
 
 void PipelinedConnection::on_error(int) {
-    on_connection_lost(tls_failure() ? tls_failure().reason : "the upstream reset the connection");
+    if (connected_) {
+        on_connection_lost(tls_failure() ? tls_failure().reason : "the upstream reset the connection");
+    } else {
+        fail_to_connect(connect_failure(*this));
+    }
     deliver_failures();
 }
 
@@ -286,11 +314,13 @@ void PipelinedConnection::cancel() {
 void PipelinedConnection::on_timeout(Instant) {
     if (gone_) return;
     const uv::Loop::Event event(loop());
-    if (refused_ || !connected_) {
-        finish(EndReason::kConnectionLost);
-    } else if (read_stalled_) {
-        end_message_ = "a slow client blocked the pipelined connection";
-        on_pipeline_stalled();
+    if (open_error_ != 0) {
+        const ClientError error =
+            uv::is_resource_shortage(open_error_) ? ClientError::kLocal : ClientError::kConnectRefused;
+        fail_to_connect({.error = error, .reason = "cannot connect to the upstream"});
+    } else if (!connected_) {
+        fail_to_connect({.error = ClientError::kConnectTimeout,
+                         .reason = "the upstream did not accept the connection in time"});
     } else if (queue_.empty()) {
         finish(EndReason::kCanceled);
     } else if (broken_) {
@@ -304,6 +334,20 @@ void PipelinedConnection::on_timeout(Instant) {
         finish(EndReason::kCanceled);
     }
     deliver_failures();
+}
+
+void PipelinedConnection::on_stall_timeout() {
+    const uv::Loop::Event event(loop());
+    end_message_ = "an earlier pipelined response stalled";
+    on_pipeline_stalled();
+    if (!has_waiting_requests()) finish(EndReason::kCanceled);
+    deliver_failures();
+}
+
+void PipelinedConnection::fail_to_connect(const ClientFailure& failure) {
+    for (PipelinedRequest& request : queue_)
+        pending_failures_.push_back({request.id, std::exchange(request.handler, nullptr), failure});
+    finish(EndReason::kConnectionLost);
 }
 
 // Fails only the first request. The requests behind it get a different failure.
@@ -327,6 +371,7 @@ void PipelinedConnection::drop() {
     begun_ = sent_ = 0;
     outgoing_.clear();
     loop().cancel(*this);
+    loop().cancel(stall_timer_);
     on_gone();
     close();
 }

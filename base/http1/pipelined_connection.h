@@ -6,7 +6,8 @@
 // ends (proxy/upstream/pipeline_driver.h, with the rules of filters/policy/pipeline.h).
 //
 // Requests are collected and written once at the end of the loop's turn, so one turn costs one system call.
-// Each request is appended whole between push() and request_written().
+// Each request is appended whole between push() and request_written(). Requests wait in the buffer while the
+// connection is being established, and while sends_alone() holds them back.
 //
 // Invariants
 //   * responses match requests in order. A response without a sent request is discarded and ends the
@@ -14,8 +15,7 @@
 //   * a handler gets a complete response or on_failed(), and nothing after leave(). It is never called from
 //     within push(), leave(), pause() or resume()
 //   * bytes that arrive in the turn that collected a request are not its response, because it is still unsent
-//   * a paused handler gets at most kHeldMax more bytes, plus the current read. Then reading stops, and after
-//     the stall timeout on_pipeline_stalled() may move the later requests elsewhere
+//   * a paused handler gets at most kHeldMax more bytes, plus the current read. Then reading stops
 // Source: RFC 9112 sections 9.3 to 9.6. Memory: an idle connection holds no buffer above kKeptMax.
 #pragma once
 
@@ -38,25 +38,24 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
 
     struct Timeouts {
         Duration connect = std::chrono::seconds(1);
-        Duration read{};  // longest silence; 0 = none
-        Duration idle{};  // 0 = none
-        Duration stall = std::chrono::seconds(1);
+        Duration read{};   // longest silence; 0 = none
+        Duration idle{};   // 0 = none
+        Duration stall{};  // longest response; 0 = none
     };
 
     PipelinedConnection(uv::Loop& loop, const ParserLimits& limits, ParserScratch& scratch);
     ~PipelinedConnection() override = default;
 
-    // on_opened() or on_gone() follows.
+    // on_opened() or on_gone() follows. If connecting fails, each request gets the connect error.
     void open(const uv::SocketAddress& to, const Timeouts& timeouts, const tls::Options& tls = {});
-    void set_timeouts(const Timeouts& timeouts) { timeouts_ = timeouts; }
 
-    // Appends a request; requires connected(). The caller writes the whole request at once: to the stream, or
+    // Appends a request, after open(). The caller writes the whole request at once: to the stream, or
     // to outgoing() followed by request_written(). `head` marks a HEAD request, whose response has no body.
     ClientStream& push(Id id, ClientHandler& handler, bool head);
     std::string& outgoing() { return outgoing_; }
     void request_written();
 
-    // Detaches the handler. Its request is still sent, and the response is discarded.
+    // Detaches the handler. A request that was written is still sent, and its response is discarded.
     virtual void leave(Id id);
     // These apply back-pressure to the current response, whose client is slow.
     void pause(Id id);
@@ -77,21 +76,25 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
         kCanceled,        // cancel(), a timeout, or idleness
     };
     // These hooks run in event order. They may call only return_request() and fail_request() on this class.
-    virtual void on_opened() = 0;
+    virtual void on_opened() {}
     virtual void on_request_sending(Id id) = 0;  // first byte reached the kernel
     virtual void on_request_sent(Id id) = 0;     // last byte reached the kernel
-    // The handler has detached, and at least part of its request has been sent.
+    // The handler has detached, and its request has been sent at least in part, or was never written.
     virtual void on_request_abandoned(Id id) = 0;
     // The first request's final response begins. Returning false rejects the response and ends the
     // connection.
     virtual bool accept_response(std::uint8_t version_minor, bool keep_alive) = 0;
-    // The response is complete. `paused` says that its client was slow. Returning false ends the connection.
-    virtual bool on_response_complete(bool paused) = 0;
-    // The first request's client has blocked the connection for the stall timeout.
-    virtual void on_pipeline_stalled() = 0;
+    // The response is complete. Returning false ends the connection.
+    virtual bool on_response_complete() = 0;
+    // The first request's response has been due for the stall timeout, because of the upstream or a slow
+    // client.
+    virtual void on_pipeline_stalled() {}
     // The connection is ending. The hook must return or fail every queued request.
     virtual void on_pipeline_end(EndReason why) = 0;
     virtual void on_gone() = 0;  // it is closing; forget it
+
+    // While this is true, only the first request is sent.
+    virtual bool sends_alone() const { return false; }
 
     // These remove a request from the pipeline. Its handler gets on_failed() at the end of the event.
     void return_request(Id id);
@@ -116,7 +119,7 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
         PipelinedConnection& connection;
         const Id id;
         ClientHandler* handler;  // null once detached
-        std::uint64_t end = 0;   // end offset in the output
+        std::uint64_t end = 0;   // output offset; 0: unwritten
         const bool head;
 
       private:
@@ -124,6 +127,14 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
         void commit(std::size_t size) override;
         void write(std::string_view data, bool) override { connection.outgoing_.append(data); }
         void request_finished() override { connection.request_written(); }
+    };
+    class StallTimer final : public Timer {
+      public:
+        explicit StallTimer(PipelinedConnection& connection) : connection_(connection) {}
+
+      private:
+        void on_timeout(Instant) override { connection_.on_stall_timeout(); }
+        PipelinedConnection& connection_;
     };
     struct PendingFailure {
         Id id = 0;
@@ -147,6 +158,9 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
     bool on_end();
     void note_sent();
     void arm_timeout();
+    void restart_stall_timer();
+    void on_stall_timeout();
+    void fail_to_connect(const ClientFailure& failure);
     void fail_front(ClientError error, const char* reason);
     void on_connection_lost(const char* reason);
     void finish(EndReason why);
@@ -156,6 +170,7 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
 
     Http1Parser parser_;
     Timeouts timeouts_;
+    StallTimer stall_timer_{*this};
     // The entries outlive the connection's end, until all handlers have been notified.
     std::deque<PipelinedRequest> queue_;
     std::size_t begun_ = 0;  // requests at least partly sent
@@ -168,13 +183,12 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
     std::size_t held_ = 0;     // bytes delivered while paused
     std::size_t dropped_ = 0;  // bytes of an abandoned response
     std::size_t informational_bytes_ = 0;
+    int open_error_ = 0;  // immediate error from connect()
     std::uint8_t informational_ = 0;
     bool connected_ = false;
-    bool refused_ = false;  // connect() failed at once
     bool gone_ = false;
     bool responding_ = false;    // reading a final response
     bool paused_ = false;        // by its handler
-    bool was_paused_ = false;    // during this response
     bool read_stalled_ = false;  // reading stopped by the pause
     bool broken_ = false;        // write failed; still reading
     bool ending_ = false;

@@ -31,7 +31,7 @@ bool Pipeline::accept_response(std::uint8_t version_minor, bool keep_alive) {
     return true;
 }
 
-bool Pipeline::on_response_complete(bool) {
+bool Pipeline::on_response_complete() {
     if (!in_flight_.empty()) in_flight_.pop_front();
     return keep_alive_ && !(expiring_ && (in_flight_.empty() || peer_expired()));
 }

@@ -51,8 +51,7 @@ class Pipeline final : public http::PipelinedConnection {
     void on_request_sent(Id) override {}
     void on_request_abandoned(Id) override {}
     bool accept_response(std::uint8_t version_minor, bool keep_alive) override;
-    bool on_response_complete(bool paused) override;
-    void on_pipeline_stalled() override {}
+    bool on_response_complete() override;
     void on_pipeline_end(EndReason why) override;
     void on_gone() override;
     void on_closed() override { delete this; }

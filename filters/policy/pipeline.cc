@@ -6,41 +6,14 @@
 
 namespace outrider::policy {
 
-std::string_view to_text(PipelineEnd end) {
-    switch (end) {
-        case PipelineEnd::kBroke:
-            return "broke";
-        case PipelineEnd::kClosed:
-            return "closed";
-        case PipelineEnd::kIdle:
-            return "idle";
-        case PipelineEnd::kHttp10:
-            return "http10";
-        case PipelineEnd::kUnsolicited:
-            return "unasked_response";
-        case PipelineEnd::kEarlyResponse:
-            return "answered_early";
-        case PipelineEnd::kCanceled:
-            return "given_up";
-    }
-    return "unknown";
-}
-
-Pipeline::Refusal Pipeline::refusal(bool retryable, Instant now) const {
+Pipeline::Refusal Pipeline::refusal() const {
     if (end_ || last_response_) return Refusal::kEnded;
-    if (!retryable) return Refusal::kNotRetryable;
-    if (alone_ && !queue_.empty()) return Refusal::kAlone;
-    if (queue_.size() >= limits_.depth) return Refusal::kFull;
-    const auto stall = stalls_at();
-    if (stall && now >= *stall) return Refusal::kStalled;
-    return Refusal::kNone;
+    return queue_.size() >= depth_ ? Refusal::kFull : Refusal::kNone;
 }
 
-void Pipeline::push(PipelineRequestId id, bool repeated, Instant now) {
-    require(refusal(true, now) == Refusal::kNone, "push() needs a pipeline that accepts requests");
-    if (queue_.empty()) front_since_ = now;
-    queue_.push_back({.id = id, .repeated = repeated, .pushed = now});
-    in_flight_peak_ = std::max(in_flight_peak_, queue_.size());
+void Pipeline::push(PipelineRequestId id, bool repeated) {
+    require(refusal() == Refusal::kNone, "push() needs a pipeline that accepts requests");
+    queue_.push_back({.id = id, .repeated = repeated});
 }
 
 Pipeline::Entry* Pipeline::find(PipelineRequestId id) {
@@ -57,6 +30,7 @@ Pipeline::Entry* Pipeline::find(PipelineRequestId id) {
 void Pipeline::sending(PipelineRequestId id) {
     Entry* entry = find(id);
     if (entry != nullptr && entry->stage == Stage::kWritten) entry->stage = Stage::kSending;
+    in_flight_peak_ = std::max(in_flight_peak_, alone_ ? 1 : queue_.size());
 }
 
 void Pipeline::sent(PipelineRequestId id) {
@@ -85,11 +59,6 @@ std::optional<PipelineRequestId> Pipeline::front_client() const {
     return queue_.front().id;
 }
 
-std::optional<Instant> Pipeline::stalls_at() const {
-    if (queue_.empty() || end_) return std::nullopt;
-    return front_since_ + limits_.stall_timeout;
-}
-
 Pipeline::Delivery Pipeline::response_head(ResponseHead head) {
     if (end_) return {};
     if (queue_.empty() || queue_.front().stage == Stage::kWritten || responding_)
@@ -107,20 +76,16 @@ Pipeline::Delivery Pipeline::response_head(ResponseHead head) {
     return delivery;
 }
 
-Pipeline::Delivery Pipeline::response_end(Instant now) {
+Pipeline::Delivery Pipeline::response_end() {
     if (end_) return {};
     require(responding_, "response_end() must follow response_head()");
     Delivery delivery{.to = front_client(), .unfinished = {}};
     responding_ = false;
     alone_ = false;
     ++completed_;
-    if (queue_.size() > 1) ++completed_pipelined_;
+    if (queue_.size() > 1 && queue_[1].stage != Stage::kWritten) ++completed_pipelined_;
     queue_.pop_front();
-    if (last_response_) {
-        delivery.unfinished = finish(*last_response_);
-    } else if (!queue_.empty()) {
-        front_since_ = now;
-    }
+    if (last_response_) delivery.unfinished = finish(*last_response_);
     return delivery;
 }
 
@@ -130,7 +95,7 @@ Unfinished Pipeline::broke() {
 
 Unfinished Pipeline::release_behind() {
     Unfinished unfinished;
-    if (end_ || !responding_) return unfinished;
+    if (end_ || queue_.empty()) return unfinished;
     if (!last_response_) last_response_ = PipelineEnd::kCanceled;
     hand_back(1, false, unfinished);
     return unfinished;

@@ -1,12 +1,10 @@
 // Tracks one pipelined HTTP/1.1 connection to an upstream: the requests in flight, the owner of the next
-// response, and what happens to the rest when the connection ends. Pure: the caller owns the socket and the
-// requests, and arms one timer for stalls_at(). A pipeline belongs to one worker. The caller chooses the
-// depth; this class only enforces the bound.
+// response, and what happens to the rest when the connection ends. Pure: the caller owns the socket, the
+// requests and the timers. A pipeline belongs to one worker.
 //
 // A request is in flight from push() until its response or the connection ends. The rules follow RFC 9112
 // sections 9.3 to 9.6:
-//   * Only retryable requests are pipelined: a safe or idempotent method, or a key (9.3.2: a client should
-//     not pipeline after a non-idempotent method). The caller must bound the body and keep a copy.
+//   * The caller pipelines only requests that it may send again (9.3.2).
 //   * Responses match requests in order (9.3.2). A final response with nothing in flight, or to a request
 //     that is wholly unsent, is a protocol error: the connection ends and the bytes are discarded.
 //     Informational responses (1xx) belong to the front request and are not reported to this class. A 101
@@ -19,17 +17,16 @@
 //   * When the connection breaks, a request whose response has begun fails, since its client has seen a part.
 //     The others are handed back to be resent. A request that was already retried fails: a failed retry is
 //     not retried (9.3.1).
-//   * The connection that replaces a broken one starts kAlone: it carries one request until a response is
+//   * The connection that replaces a broken one starts kAlone: it sends one request until a response is
 //     complete, since the first request may have caused the break ("a client MUST NOT pipeline immediately
 //     after connection establishment", 9.3.2). kAlone also probes an unknown upstream.
-//   * A response that is due for longer than stall_timeout (slow upstream or slow client) diverts new
-//     requests. Later responses cannot overtake it. To free their requests the caller cancels the connection,
-//     or leaves the connection to the slow client (release_behind()).
+//   * Later responses cannot overtake a stalled one (slow upstream or slow client). So the caller leaves the
+//     connection to the stalled response, and the later requests are handed back (release_behind()).
 //
 // Invariants
 //   * Each pushed request exits exactly once: delivered, dropped (its client had left), handed back, or
 //     failed.
-//   * in_flight() is at most depth, and at most 1 before the first response of a kAlone connection.
+//   * in_flight() is at most the depth.
 //   * Nothing changes after ended().
 // Each step is at most O(in flight).
 #pragma once
@@ -58,7 +55,6 @@ enum class PipelineEnd : std::uint8_t {
     kEarlyResponse,  // response preceded the request's end
     kCanceled,       // drain, stall or timeout
 };
-std::string_view to_text(PipelineEnd end);
 
 struct Resend {
     PipelineRequestId id{};
@@ -75,21 +71,18 @@ struct Unfinished {
     bool start_alone = false;
 };
 
-struct PipelineLimits {
-    std::size_t depth = 64;
-    Duration stall_timeout = std::chrono::seconds(1);
-};
-
 class Pipeline {
   public:
     enum class Start : std::uint8_t { kTogether, kAlone };
-    Pipeline(PipelineLimits limits, Start start) : limits_(limits), alone_(start == Start::kAlone) {}
+    Pipeline(std::size_t depth, Start start) : depth_(depth), alone_(start == Start::kAlone) {}
 
-    enum class Refusal : std::uint8_t { kNone, kEnded, kNotRetryable, kAlone, kFull, kStalled };
-    Refusal refusal(bool retryable, Instant now) const;
+    enum class Refusal : std::uint8_t { kNone, kEnded, kFull };
+    Refusal refusal() const;
+    // While this is true, the caller sends only the front request, and holds the others back.
+    bool alone() const { return alone_; }
 
     // Appends a request that is or will be written. refusal() must be kNone. `repeated` comes from a Resend.
-    void push(PipelineRequestId id, bool repeated, Instant now);
+    void push(PipelineRequestId id, bool repeated);
     // These report that the request's first and last byte reached the kernel. Call each once, in order.
     void sending(PipelineRequestId id);
     void sent(PipelineRequestId id);
@@ -109,28 +102,25 @@ class Pipeline {
     // A final response to the front request begins. If ended() afterwards, the response has no owner.
     Delivery response_head(ResponseHead head);
     // The response is complete according to its framing. `to` has the same meaning as at its head.
-    Delivery response_end(Instant now);
+    Delivery response_end();
 
     // These end the pipeline: bytes follow the last response, the connection broke, or the caller cancels.
     Unfinished extra_bytes() { return finish(PipelineEnd::kUnsolicited); }
     Unfinished broke();
     Unfinished cancel() { return finish(PipelineEnd::kCanceled); }
-    // Makes the current response the last, because its client reads too slowly. The response continues, and
-    // later requests are handed back. Without a current response this does nothing.
+    // Makes the front request's response the last, because it has stalled. Later requests are handed back.
     Unfinished release_behind();
 
     std::optional<PipelineRequestId> front() const;
     std::size_t in_flight() const { return queue_.size(); }
     std::optional<PipelineEnd> ended() const { return end_; }
-    // These count all complete responses, and those that had other requests in flight behind them.
+    // These count all complete responses, and those that had other sent requests behind them.
     std::uint64_t completed() const { return completed_; }
     std::uint64_t completed_pipelined() const { return completed_pipelined_; }
     // Counts the requests that exited without a response.
     std::uint64_t unfinished() const { return unfinished_; }
-    // Returns the highest number of requests in flight at once.
+    // Returns the highest number of sent requests in flight at once.
     std::size_t in_flight_peak() const { return in_flight_peak_; }
-    // From this time on no new request is accepted, until the front request changes.
-    std::optional<Instant> stalls_at() const;
 
   private:
     enum class Stage : std::uint8_t { kWritten, kSending, kSent };
@@ -139,7 +129,6 @@ class Pipeline {
         Stage stage = Stage::kWritten;
         bool repeated = false;
         bool abandoned = false;
-        Instant pushed{};
     };
     Entry* find(PipelineRequestId id);
     std::optional<PipelineRequestId> front_client() const;
@@ -147,13 +136,12 @@ class Pipeline {
     // Hands back the requests from `first` on. `unprocessed` means that the upstream promised to ignore them.
     void hand_back(std::size_t first, bool unprocessed, Unfinished& out);
 
-    PipelineLimits limits_;
+    std::size_t depth_;
     std::deque<Entry> queue_;  // the front's response is next
     std::optional<PipelineEnd> end_;
     std::optional<PipelineEnd> last_response_;  // set during the final response
     bool alone_;
     bool responding_ = false;
-    Instant front_since_{};  // when the front last changed
     std::uint64_t completed_ = 0;
     std::uint64_t completed_pipelined_ = 0;
     std::uint64_t unfinished_ = 0;

@@ -67,6 +67,18 @@ def test_max_requests(serve, subject):
         assert len([r for r in a.heads if r.target.startswith(b"/out")]) == 0
 
 
+def test_max_requests_counts_the_requests_from_before_a_reload(serve, subject):
+    gate = Gate()
+    with endpoints(gate) as (a,), Waiting(subject.sidecar.port) as waiting:
+        serve(a.port)
+        held = waiting.send("/in")
+        assert a.wait_for(lambda: gate.waiting == 1)
+        sidecar = serve(a.port, limits={"max_requests": 1})
+        refused(sidecar.get("/out"))
+        gate.open()
+        assert waiting.response(held).status == 200
+
+
 def test_max_requests_holds_for_the_process():
     gate = Gate()
     with endpoints(gate) as (a,):

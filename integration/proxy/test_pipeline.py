@@ -1,34 +1,32 @@
 """Pipelined connections to an upstream ([cluster.channel]): which requests are pipelined, in which order, and
 what an end of the socket costs.
 
-The upstreams here respond in order to whatever is written to them, some milliseconds after it came, so that
-what they can do stands out from what a busy machine adds: a request is pipelined only while responses are
-quick and alike.
+The upstreams respond in order, some milliseconds after each request came, so that requests queue up.
 """
 import asyncio
+import collections
 import contextlib
 import socket
 import struct
 import threading
-import time
 
 import pytest
 
-from harness import not_applicable
 from harness.pki import LEDGER, WEB, TlsSidecar, server_context
+from harness.resilience import Waiting
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
 from harness.wire import ProtocolError, RawClient
 
-LATENCY = 0.005
 CLIENTS = 16
 
 
 class PipeliningUpstream:
-    """Responds to GET /x with the body /x, in order, LATENCY after each request came. `hook(connection,
-    target)` may return bytes to send instead, "reset", or seconds to be later."""
+    """Responds to GET /x with the body /x, in order, `latency` after each request came. `hook(connection,
+    target)` may return bytes to send instead, "reset", or an event to wait for."""
 
-    def __init__(self, hook=None, tls=None):
+    def __init__(self, hook=None, tls=None, latency=0.005):
         self.tls = tls
+        self.latency = latency
         self.hook = hook or (lambda connection, target: None)
         self.waiting = {}      # by connection: requests behind the one that is being served
         self.connections = []  # lists of targets, in the order of arrival
@@ -76,7 +74,7 @@ class PipeliningUpstream:
                 seen.append((method, target))
                 if len(seen) - self.responded.get(number, 0) >= 2:
                     self.shared.add(number)
-                queue.put_nowait((self.loop.time() + LATENCY, target))
+                queue.put_nowait((self.loop.time() + self.latency, target))
                 self.most = max(self.most, queue.qsize())
         except (asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError):
             pass
@@ -90,8 +88,8 @@ class PipeliningUpstream:
             due, target = await queue.get()
             self.waiting[number] = queue.qsize()
             action = self.hook(number, target)
-            if isinstance(action, float):
-                due += action
+            if isinstance(action, threading.Event):
+                await self.loop.run_in_executor(None, action.wait, 60)
             await asyncio.sleep(max(0.0, due - self.loop.time()))
             if action == "reset":
                 sock = writer.get_extra_info("socket")
@@ -102,6 +100,9 @@ class PipeliningUpstream:
             self.responded[number] = self.responded.get(number, 0) + 1
             writer.write(action if isinstance(action, bytes) else
                          b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+
+    def times_seen(self):
+        return collections.Counter(target for seen in self.connections for _, target in list(seen))
 
     def deepest(self):
         return max((len(c) for c in self.connections), default=0)
@@ -149,9 +150,10 @@ class Clients:
         assert not self.wrong, self.wrong[:5]
 
 
-def pipelined(port, route_keys=None, **keys):
-    return route(cluster="app",
-                 **(route_keys or {})) + cluster("app", port, channel={"mode": "pipelined", **keys})
+def pipelined(port, **keys):
+    """A busy machine must not cause a stall, so only the tests of stalls have a short stall_timeout."""
+    channel = {"mode": "pipelined", "stall_timeout": "1h", **keys}
+    return route(cluster="app") + cluster("app", port, channel=channel)
 
 
 def counted(sidecar, name):
@@ -167,27 +169,51 @@ def pipelined_count(sidecar):
 
 
 @contextlib.contextmanager
-def pipelining(upstream, at_least=200, timeout=60, must=False, **keys):
-    """A sidecar before it and clients, once that many requests were pipelined. On a machine so busy that one
-    response in 200 is late nothing is pipelined, as it should: then a test that is not the one to show that
-    pipelining happens (`must`) is skipped."""
-    with upstream, Sidecar(pipelined(upstream.port, **keys)) as sidecar, Clients(sidecar.port) as clients:
-        wait_or_skip(lambda: pipelined_count(sidecar) >= at_least, timeout, f"{at_least} rides", must)
+def pipelining(upstream, at_least=200, count=CLIENTS, **keys):
+    """Yields a sidecar in front of the upstream, and its clients, once that many requests were pipelined."""
+    with upstream, Sidecar(pipelined(upstream.port, **keys)) as sidecar, \
+         Clients(sidecar.port, count) as clients:
+        wait_until(lambda: pipelined_count(sidecar) >= at_least, 60, f"{at_least} pipelined requests")
         yield sidecar, clients
 
 
-def wait_or_skip(condition, timeout, what, must=False):
-    try:
-        wait_until(condition, timeout, what)
-    except AssertionError:
-        if must:
-            raise
-        pytest.skip(not_applicable("answers vary too much on this machine now for anything to ride"))
+@pytest.mark.parametrize("connections", [1, 3])
+def test_32_clients_share_as_many_sockets_as_the_file_says(connections):
+    upstream = PipeliningUpstream(latency=0.002)
+    with pipelining(upstream, 1000, count=32, connections=connections):
+        wait_until(lambda: len(upstream.connections) >= connections and upstream.shared, 60, "pipelining")
+    assert len(upstream.connections) == connections
+
+
+def test_requests_beyond_depth_take_pooled_connections():
+    gate = threading.Event()
+    with PipeliningUpstream(lambda _, target: gate if target == "/0" else None) as upstream, \
+         Sidecar(pipelined(upstream.port, connections=1, depth=3)) as sidecar, \
+         Waiting(sidecar.port) as waiting:
+        assert sidecar.get("/first").status == 200
+        clients = []
+        for number in range(3):
+            clients.append(waiting.send(f"/{number}"))
+            wait_until(lambda: upstream.times_seen()[f"/{number}"] == 1)
+        assert sidecar.get("/beyond").body == b"/beyond"
+        gate.set()
+        assert [waiting.response(client).body for client in clients] == [b"/0", b"/1", b"/2"]
+    assert [len(seen) for seen in upstream.connections] == [4, 1]
+
+
+def test_an_endpoint_that_refuses_a_pipelined_connection_is_left_out():
+    with PipeliningUpstream() as upstream, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        body = route(cluster="app") + cluster("app", closed.getsockname()[1], upstream.port,
+                                              balance="round-robin", channel={"mode": "pipelined"})
+        with Sidecar(body) as sidecar:
+            assert [sidecar.get().status for _ in range(4)] == [200] * 4
+            assert sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["state"] == "unhealthy"
 
 
 def test_many_requests_share_a_socket_and_each_gets_its_own_response():
     upstream = PipeliningUpstream()
-    with pipelining(upstream, 200, must=True) as (sidecar, clients):
+    with pipelining(upstream, 200) as (sidecar, clients):
         wait_until(lambda: upstream.most >= 3, 20, "requests that wait behind others")
         endpoint = sidecar.json("/clusters")["clusters"][0]["endpoints"][0]
         assert endpoint["channels"] >= 1 and "channel_depth" in endpoint and "stalls" in endpoint
@@ -207,8 +233,7 @@ def test_with_one_connection_requests_arrive_in_the_order_in_which_they_were_sen
     upstream = PipeliningUpstream()
     with pipelining(upstream, 200, connections=1) as (sidecar, clients):
         assert sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["channels"] == 1
-        # One client, many requests at once: they come to the upstream in its order, but for those that were
-        # not pipelined.
+        # One client, many requests at once: they come to the upstream in its order.
         with RawClient(sidecar.port) as client:
             client.send(b"".join(request_bytes(f"/ordered/{i}") for i in range(8)))
             for i in range(8):
@@ -218,7 +243,7 @@ def test_with_one_connection_requests_arrive_in_the_order_in_which_they_were_sen
         order = [int(t.rsplit("/", 1)[1]) for m, t in longest if t.startswith(f"/{number}/")]
         assert order == sorted(order) and len(order) == len(set(order))
     order = [int(t.rsplit("/", 1)[1]) for m, t in longest if t.startswith("/ordered/")]
-    assert order == sorted(order)
+    assert order == list(range(8))
 
 
 def test_a_reset_costs_no_client_its_response():
@@ -259,31 +284,24 @@ def test_a_reset_after_each_number_of_responses_repeats_each_request_once_at_mos
         return None
 
     upstream = PipeliningUpstream(hook)
-    with pipelining(upstream, 100, depth=8) as (sidecar, clients):
-        try:
-            wait_until(lambda: len(done) == len(wanted), 60, "resets")
-        except AssertionError:
-            if not done:
-                pytest.skip(not_applicable("too busy a machine for requests to wait behind others"))
+    with pipelining(upstream, 100, connections=1, depth=8) as (sidecar, clients):
+        wait_until(lambda: len(done) == len(wanted), 60, "resets")
         assert counted(sidecar, "pipeline_replays_total") >= 1
         before = clients.responses
         wait_until(lambda: clients.responses > before + 200, 30, "more answers")
     assert set(clients.statuses) == {200}, clients.statuses
-    seen = {}
-    for connection in upstream.connections:
-        for request in connection:
-            seen[request] = seen.get(request, 0) + 1
-    assert max(seen.values()) <= 2, [request for request, times in seen.items() if times > 2]
+    assert max(upstream.times_seen().values()) <= 2
 
 
-def test_a_post_without_a_key_is_never_pipelined():
+@pytest.mark.parametrize("method, body", [("POST", b"x"), ("PUT", b"x"), ("PUT", None), ("DELETE", None)])
+def test_a_write_is_never_pipelined(method, body):
     upstream = PipeliningUpstream()
     with pipelining(upstream, 100) as (sidecar, clients):
-        for i in range(30):
-            assert sidecar.get(f"/post/{i}", method="POST", body=b"x").body == b"/post/%d" % i
+        for i in range(10):
+            assert sidecar.get(f"/write/{i}", method=method, body=body).body == b"/write/%d" % i
     assert upstream.shared
     for number in upstream.shared:
-        assert not any(method == "POST" for method, _ in upstream.connections[number])
+        assert {seen for seen, _ in upstream.connections[number]} == {"GET"}
 
 
 def test_head_is_never_pipelined():
@@ -302,7 +320,7 @@ def test_an_upstream_that_closes_after_each_response_gets_pooled_connections():
 
     upstream = PipeliningUpstream(hook)
     with upstream, Sidecar(pipelined(upstream.port)) as sidecar, Clients(sidecar.port, 8) as clients:
-        wait_or_skip(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, 40, "the fall-back")
+        wait_until(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, 40, "the fall-back")
         endpoint = sidecar.json("/clusters")["clusters"][0]["endpoints"][0]
         assert "closes" in endpoint["pooled_because"]
         before = clients.responses
@@ -318,33 +336,30 @@ def test_an_upstream_of_http_1_0_gets_pooled_connections():
 
     upstream = PipeliningUpstream(hook)
     with upstream, Sidecar(pipelined(upstream.port)) as sidecar, Clients(sidecar.port, 8) as clients:
-        wait_or_skip(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, 40, "the fall-back")
+        wait_until(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, 40, "the fall-back")
     assert set(clients.statuses) == {200}, clients.statuses
 
 
-def test_a_stall_is_counted_and_new_requests_go_elsewhere():
-    stalled = threading.Event()
-    slow = []
-
-    def hook(connection, target):
-        if stalled.is_set() and not slow and self_depth() > 200:
-            slow.append(connection)
-            return 3.0
-        return None
-
-    upstream = PipeliningUpstream(hook)
-
-    def self_depth():
-        return upstream.deepest()
-
-    with pipelining(upstream, 100, stall_timeout="100ms") as (sidecar, clients):
-        stalled.set()
-        wait_until(lambda: slow, 20, "the slow answer")
-        began = time.monotonic()
-        before = clients.responses
-        wait_until(lambda: clients.responses > before + 50, 2.5, "answers beside the one that is late")
-        assert time.monotonic() - began < 3
-    assert set(clients.statuses) == {200}
+def test_after_a_stall_reads_are_sent_once_more_and_writes_are_not():
+    gate = threading.Event()
+    with PipeliningUpstream(lambda _, target: gate if target == "/slow" else None) as upstream, \
+         Sidecar(pipelined(upstream.port, connections=1, stall_timeout="3s")) as sidecar, \
+         Waiting(sidecar.port) as waiting:
+        assert sidecar.get("/first").status == 200
+        slow = waiting.send("/slow")
+        wait_until(lambda: upstream.times_seen()["/slow"] == 1)
+        methods = ("GET", "OPTIONS", "PUT", "DELETE")
+        behind = {method: waiting.send(f"/{method}", method) for method in methods}
+        for method, client in behind.items():
+            assert waiting.response(client).body == f"/{method}".encode()
+        assert sidecar.get("/new").body == b"/new"
+        assert [counted(sidecar, f"pipeline_{name}_total") for name in ("stalls", "replays", "requests")] \
+            == [1, 2, 5]
+        gate.set()
+        assert waiting.response(slow).body == b"/slow"
+        wait_until(lambda: counted(sidecar, "pipeline_depth") == 0)
+    assert upstream.times_seen() == {"/first": 1, "/slow": 1, "/GET": 2, "/OPTIONS": 2, "/PUT": 1,
+                                     "/DELETE": 1, "/new": 1}
 
 
 def test_who_leaves_costs_the_others_nothing():
@@ -374,7 +389,7 @@ def test_reloads_and_the_end_lose_nothing():
         status, _ = sidecar.reload(pipelined(upstream.port))
         assert status == 200
         pipeline_counts = pipelined_count(sidecar)
-        wait_until(lambda: pipelined_count(sidecar) > pipeline_counts + 100, 30, "rides again")
+        wait_until(lambda: pipelined_count(sidecar) > pipeline_counts + 100, 30, "pipelining again")
         sidecar.reload(pipelined(other.port))  # the endpoint goes, another comes
         wait_until(lambda: other.deepest() > 20, 20, "requests at the other")
     assert set(clients.statuses) == {200}, clients.statuses

@@ -52,15 +52,12 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     began_ = loop.now();
     loop.response_awaited();
     latency_ = Duration(-1);
-    head_sent_ = all_written_ = blocked_ = good_head_ = was_paused_ = false;
-    cls_ = options.cls;
+    head_sent_ = all_written_ = blocked_ = good_head_ = false;
     status_ = 0;
     if (call_.request().context.trace != nullptr) span_ = filters::new_span_id(call_.worker().random());
     per_try_timeout_ = per_try_timeout;
     if (per_try_timeout_ != Duration(0)) loop.schedule(*this, per_try_timeout_);
     stream_ = &cluster_->begin(endpoint_, *this, call_.request().head(), options);
-    // A shared connection measures its latency itself.
-    could_pipeline_ = options.can_pipeline && !stream_->shared();
     if (stream_->connected()) call_.attempt_ready(*this);
 }
 
@@ -111,14 +108,11 @@ void Attempt::report_progress() const {
 void Attempt::request_sent() {
     all_written_ = true;
     report_progress();
-    if (could_pipeline_) sent_at_ = call_.worker().loop().now();
     if (per_try_timeout_ != Duration(0) && active() && status_ == 0)
         call_.worker().loop().schedule(*this, per_try_timeout_);
 }
 
 void Attempt::succeeded() {
-    if (could_pipeline_ && !was_paused_)
-        cluster_->record_unpipelined(*endpoint_, cls_, call_.worker().loop().now() - sent_at_);
     end(AttemptOutcome::kSuccess, false);
 }
 

@@ -31,10 +31,7 @@ class Attempt final : private http::ClientHandler, private Timer {
     bool head_sent() const { return head_sent_; }
     http::ClientStream& stream() { return *stream_; }
     const http::ClientStream& stream() const { return *stream_; }
-    void pause_response() {
-        was_paused_ = true;
-        stream_->pause_response();
-    }
+    void pause_response() { stream_->pause_response(); }
 
     void sending();  // before the head is written
     // Marks the whole request as sent. From now on, the attempt waits only for the endpoint.
@@ -74,7 +71,6 @@ class Attempt final : private http::ClientHandler, private Timer {
     Ref<WorkerCluster> cluster_;
     Ref<Endpoint> endpoint_;
     http::ClientStream* stream_ = nullptr;
-    Instant sent_at_{};
     Instant began_{};
     Duration per_try_timeout_{};
     Duration latency_{-1};  // until the response's head
@@ -82,10 +78,6 @@ class Attempt final : private http::ClientHandler, private Timer {
     bool all_written_ = false;
     bool blocked_ = false;  // the upstream applies backpressure
     bool good_head_ = false;
-    // True if the request was eligible for pipelining but got its own connection.
-    bool could_pipeline_ = false;
-    bool was_paused_ = false;
-    policy::ChannelDepth::Class cls_ = 0;
     int status_ = 0;          // of the response
     filters::SpanId span_{};  // of a traced request's attempt
 };

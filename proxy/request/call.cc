@@ -21,9 +21,6 @@ constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
 // changed.
 constexpr std::size_t kForwardedBodyMax = 64 * 1024;
 
-// Bounds the body of a pipelined request, so that other requests do not wait behind it.
-constexpr std::size_t kPipelinedBodyMax = 64 * 1024;
-
 // A mirrored copy may take this long if its route has no timeout.
 constexpr Duration kMirrorTime = std::chrono::minutes(5);
 
@@ -174,7 +171,6 @@ void Call::try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fr
     if (fresh) options.idle_max = Duration(0);
     options.sent_once = request_->no_implicit_retry || !request_->retryable();
     options.can_pipeline = can_pipeline(attempt);
-    options.cls = static_cast<std::uint32_t>(request_->route->index);
     debug("attempt {} goes to endpoint {} of cluster {}{}", history_.attempts, endpoint->address.id,
           cluster_->name(), std::string_view(&attempt == &first_ ? "" : ", as a hedge"));
     if (&attempt == &first_) arm_hedge();
@@ -187,22 +183,14 @@ Duration Call::per_try_timeout() const {
     return route().retry->per_try_timeout;
 }
 
-// Only the first attempt of a small, complete, retryable request is pipelined: retries and hedges must not
-// wait behind other requests. A request with no_implicit_retry also needs [route.retry], which allows sending
-// it twice.
+// Only a first attempt is pipelined: retries and hedges must not wait behind other requests. A pipeline may
+// return the request for a second attempt, which no_implicit_retry allows only with [route.retry].
+// PipelinePool checks the method.
 bool Call::can_pipeline(const Attempt& attempt) const {
-    const http::RequestHead& head = request_->head();
-    const RequestBody& body = request_->body;
-    if (request_->cluster().channel.mode != config::ChannelMode::kPipelined || history_.attempts != 1 ||
-        &attempt != &first_ || !body.complete() || body.lost() || head.expects_continue ||
-        body.size() > kPipelinedBodyMax)
-        return false;
-    if (!request_->retryable() || request_->context.tie != 0) return false;
-    // An upstream that misjudges where these messages end would send its next responses to the wrong clients.
-    if (head.method == http::Method::kHead || http::has_unexpected_body(head)) return false;
-    // A pipelined request may be returned for a retry, so its body must be kept.
-    if (head.framing != http::Framing::kNone && !body.kept()) return false;
-    return !request_->no_implicit_retry || route().retry;
+    return request_->cluster().channel.mode == config::ChannelMode::kPipelined && history_.attempts == 1 &&
+           &attempt == &first_ && request_->body.complete() && !request_->body.lost() &&
+           request_->retryable() && request_->context.tie == 0 &&
+           (!request_->no_implicit_retry || route().retry);
 }
 
 Attempt* Call::running() {

@@ -1,6 +1,6 @@
 #include "proxy/upstream/downstream.h"
 
-#include "proxy/upstream/upstream.h"
+#include "proxy/upstream/http1_pool.h"
 
 namespace outrider::proxy {
 

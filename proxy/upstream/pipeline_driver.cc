@@ -2,20 +2,22 @@
 
 namespace outrider::proxy {
 
-policy::Pipeline::Refusal PipelineDriver::refusal(Instant now) const {
-    if (retired_ || !connected()) return policy::Pipeline::Refusal::kEnded;
-    if (congested()) return policy::Pipeline::Refusal::kStalled;
-    return pipeline_.refusal(true, now);
+policy::Pipeline::Refusal PipelineDriver::refusal() const {
+    using Refusal = policy::Pipeline::Refusal;
+    if (retired_) return Refusal::kEnded;
+    const Refusal by_rules = pipeline_.refusal();
+    return by_rules == Refusal::kNone && congested() ? Refusal::kFull : by_rules;
 }
 
-http::ClientStream& PipelineDriver::join(http::ClientHandler& handler, bool head, Instant now) {
+http::ClientStream& PipelineDriver::join(http::ClientHandler& handler, bool head) {
     const Id id = next_++;
-    pipeline_.push(policy::PipelineRequestId{id}, false, now);
+    pipeline_.push(policy::PipelineRequestId{id}, false);
     return push(id, handler, head);
 }
 
 void PipelineDriver::leave(Id id) {
     PipelinedConnection::leave(id);
+    owner_.on_pipeline_progress(*this);
     if (retired_ && !has_waiting_requests()) cancel();
 }
 
@@ -24,11 +26,10 @@ void PipelineDriver::retire() {
     if (!has_waiting_requests()) cancel();
 }
 
-bool PipelineDriver::newly_stalled(Instant now) {
-    const std::optional<Instant> stall = pipeline_.stalls_at();
-    if (!stall || now < *stall || stalled_ == pipeline_.front()) return false;
-    stalled_ = pipeline_.front();
-    return true;
+void PipelineDriver::on_pipeline_stalled() {
+    retired_ = true;
+    resend_or_fail(pipeline_.release_behind());
+    owner_.on_pipeline_stalled(*this);
 }
 
 bool PipelineDriver::accept_response(std::uint8_t version_minor, bool keep_alive) {
@@ -38,10 +39,10 @@ bool PipelineDriver::accept_response(std::uint8_t version_minor, bool keep_alive
     return !pipeline_.ended();
 }
 
-bool PipelineDriver::on_response_complete(bool paused) {
-    const policy::Pipeline::Delivery delivery = pipeline_.response_end(loop().now());
+bool PipelineDriver::on_response_complete() {
+    const policy::Pipeline::Delivery delivery = pipeline_.response_end();
     resend_or_fail(delivery.unfinished);
-    owner_.on_pipeline_response(*this, !paused);
+    owner_.on_pipeline_progress(*this);
     return !pipeline_.ended() && !(retired_ && pipeline_.in_flight() == 0);
 }
 

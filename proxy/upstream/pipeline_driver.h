@@ -1,7 +1,7 @@
 // Drives a pipelined connection by the rules of policy::Pipeline. The rules say which requests may join, and
 // what happens to those in flight when the connection ends.
 //
-// The owner decides how many connections exist and which one a request takes (upstream_pipeline.cc).
+// The owner decides how many connections exist and which one a request takes (pipeline_pool.h).
 //
 // Invariants
 //   * the policy and the connection hold the same requests, in the same order
@@ -9,7 +9,6 @@
 #pragma once
 
 #include "base/http1/pipelined_connection.h"
-#include "filters/policy/channel_depth.h"
 #include "filters/policy/pipeline.h"
 
 namespace outrider::proxy {
@@ -18,10 +17,10 @@ class PipelineDriver;
 
 class PipelineOwner {
   public:
-    virtual void on_pipeline_open(PipelineDriver& connection) = 0;
-    // The first request got its complete response. If `counts`, its latency says something about the
-    // upstream.
-    virtual void on_pipeline_response(PipelineDriver& connection, bool counts) = 0;
+    // A request has left the pipeline: its response is complete, or it was abandoned.
+    virtual void on_pipeline_progress(PipelineDriver& connection) = 0;
+    // The first response has stalled, and is the connection's last. The later requests have been returned.
+    virtual void on_pipeline_stalled(PipelineDriver& connection) = 0;
     // If `start_alone`, the replacement connection must start with a single request.
     virtual void on_pipeline_gone(PipelineDriver& connection, bool start_alone) = 0;
     virtual void on_pipeline_closed(PipelineDriver& connection) = 0;  // delete it
@@ -33,38 +32,30 @@ class PipelineOwner {
 class PipelineDriver : public http::PipelinedConnection {
   public:
     PipelineDriver(uv::Loop& loop, PipelineOwner& owner, const http::ParserLimits& limits,
-                   http::ParserScratch& scratch, policy::PipelineLimits pipeline_limits,
-                   policy::Pipeline::Start start, policy::ChannelDepth::Socket number)
-        : PipelinedConnection(loop, limits, scratch),
-          owner_(owner),
-          pipeline_(pipeline_limits, start),
-          number_(number) {}
+                   http::ParserScratch& scratch, std::size_t depth, policy::Pipeline::Start start)
+        : PipelinedConnection(loop, limits, scratch), owner_(owner), pipeline_(depth, start) {}
     ~PipelineDriver() override = default;
 
-    // Returns why a retryable request cannot be pipelined now.
-    policy::Pipeline::Refusal refusal(Instant now) const;
+    // Returns why a request cannot be pipelined now.
+    policy::Pipeline::Refusal refusal() const;
     // Requires that refusal() is kNone. The caller must write the whole request next.
-    http::ClientStream& join(http::ClientHandler& handler, bool head, Instant now);
+    http::ClientStream& join(http::ClientHandler& handler, bool head);
     // In addition to the base class, this closes a retired connection when no handler awaits a response.
     void leave(Id id) override;
     // Refuses new requests, and closes the connection after its last response.
     void retire();
 
     const policy::Pipeline& pipeline() const { return pipeline_; }
-    policy::ChannelDepth::Socket number() const { return number_; }
-    // Returns true once for each stalled response at the front.
-    bool newly_stalled(Instant now);
-    bool proved = false;  // set by the owner
 
   private:
     void on_peer_expiring() override { retire(); }
-    void on_opened() override { owner_.on_pipeline_open(*this); }
+    bool sends_alone() const override { return pipeline_.alone(); }
     void on_request_sending(Id id) override { pipeline_.sending(policy::PipelineRequestId{id}); }
     void on_request_sent(Id id) override { pipeline_.sent(policy::PipelineRequestId{id}); }
     void on_request_abandoned(Id id) override { pipeline_.leave(policy::PipelineRequestId{id}); }
     bool accept_response(std::uint8_t version_minor, bool keep_alive) override;
-    bool on_response_complete(bool paused) override;
-    void on_pipeline_stalled() override { resend_or_fail(pipeline_.release_behind()); }
+    bool on_response_complete() override;
+    void on_pipeline_stalled() override;
     void on_pipeline_end(EndReason why) override;
     void on_gone() override { owner_.on_pipeline_gone(*this, start_alone_); }
     void on_closed() override { owner_.on_pipeline_closed(*this); }
@@ -72,9 +63,7 @@ class PipelineDriver : public http::PipelinedConnection {
 
     PipelineOwner& owner_;
     policy::Pipeline pipeline_;
-    policy::ChannelDepth::Socket number_;
     Id next_ = 1;
-    std::optional<policy::PipelineRequestId> stalled_;  // the stall already counted
     bool start_alone_ = false;
     bool retired_ = false;
 };

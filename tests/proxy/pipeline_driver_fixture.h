@@ -66,15 +66,19 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
 
     void open(http::PipelinedConnection::Timeouts timeouts = {},
               policy::Pipeline::Start start = policy::Pipeline::Start::kTogether) {
+        create(start);
+        run_.in_event([&] { driver_->open(uv::local_address(listening_), timeouts); });
+        accept();
+    }
+    void create(policy::Pipeline::Start start) {
         close_driver();
         gone_ = false;
         end_.reset();
-        driver_ = new PipelineDriver(run_.loop(), *this, limits_, scratch_,
-                                     {.depth = 64, .stall_timeout = 1s}, start, 0);
-        run_.in_event([&] { driver_->open(uv::local_address(listening_), timeouts); });
-        ASSERT_TRUE(run_.until([&] { return opened_; }));
+        driver_ = new PipelineDriver(run_.loop(), *this, limits_, scratch_, 64, start);
+    }
+    void accept() {
+        ASSERT_TRUE(run_.until([&] { return driver_->connected(); }));
         server_ = std::make_unique<Peer>(run_.loop(), ::accept4(listening_, nullptr, nullptr, SOCK_CLOEXEC));
-        opened_ = false;
     }
     void close_driver() {
         if (driver_ != nullptr && !gone_) run_.in_event([&] { driver_->cancel(); });
@@ -87,8 +91,8 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
         requests_.push_back(std::make_unique<TestRequest>());
         TestRequest& request = *requests_.back();
         request.name = name;
-        EXPECT_EQ(driver_->refusal(run_.loop().now()), policy::Pipeline::Refusal::kNone);
-        request.stream = &driver_->join(request, head, run_.loop().now());
+        EXPECT_EQ(driver_->refusal(), policy::Pipeline::Refusal::kNone);
+        request.stream = &driver_->join(request, head);
         driver_->outgoing() += (head ? "HEAD /" : "GET /") + name + " HTTP/1.1\r\nHost: a\r\n\r\n";
         driver_->request_written();
         return request;
@@ -121,8 +125,8 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
         }
     }
 
-    void on_pipeline_open(PipelineDriver&) override { opened_ = true; }
-    void on_pipeline_response(PipelineDriver&, bool counts) override { counted_ += counts ? 1 : 0; }
+    void on_pipeline_progress(PipelineDriver&) override {}
+    void on_pipeline_stalled(PipelineDriver&) override { ++stalls_; }
     void on_pipeline_gone(PipelineDriver& driver, bool start_alone) override {
         EXPECT_FALSE(gone_) << "told once";
         gone_ = true;
@@ -142,12 +146,11 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
     std::unique_ptr<Peer> server_;
     PipelineDriver* driver_ = nullptr;
     std::vector<std::unique_ptr<TestRequest>> requests_;
-    bool opened_ = false;
     bool gone_ = false;
     bool start_alone_ = false;
     std::optional<policy::PipelineEnd> end_;
     std::uint64_t unfinished_ = 0;
-    int counted_ = 0;
+    int stalls_ = 0;
 };
 
 }  // namespace outrider::proxy::test

@@ -28,7 +28,6 @@ TEST_F(PipelineDriverTest, OneTurnsRequestsLeaveInOneWriteInTheirOrder) {
     server_->send(all);
     ASSERT_TRUE(run_.until([&] { return all_over(); }));
     expect_nothing_astray();
-    EXPECT_EQ(counted_, 10);
     EXPECT_EQ(driver_->pipeline().completed_pipelined(), 9u);
 }
 
@@ -112,7 +111,7 @@ TEST_F(PipelineDriverTest, AResponseThatClosesHandsBackThoseBehindAtOnce) {
     ASSERT_TRUE(run_.until([&] { return request(1).over() && request(2).over(); }));
     EXPECT_EQ(request(0).heard, "200;");
     EXPECT_EQ(request(1).heard, "returned;");
-    EXPECT_EQ(driver_->refusal(run_.loop().now()), policy::Pipeline::Refusal::kEnded);
+    EXPECT_EQ(driver_->refusal(), policy::Pipeline::Refusal::kEnded);
     server_->send("r0");
     ASSERT_TRUE(run_.until([&] { return gone_; }));
     EXPECT_EQ(request(0).heard, "200;end;");
@@ -239,7 +238,7 @@ TEST_F(PipelineDriverTest, ASlowClientIsBoundedAndThoseBehindGoElsewhere) {
     constexpr std::size_t kSize = 4 * 1024 * 1024;
     server_->send("HTTP/1.1 200 OK\r\nContent-Length: " + std::to_string(kSize) + "\r\n\r\n" +
                   std::string(kSize, 'b') + response("r1"));
-    ASSERT_TRUE(run_.until([&] { return request(1).over() && request(2).over(); }));
+    ASSERT_TRUE(run_.until([&] { return driver_->congested() && request(1).over() && request(2).over(); }));
     EXPECT_EQ(request(1).heard, "returned;");
     EXPECT_EQ(request(0).heard, "200;");
     EXPECT_LE(request(0).body.size(), http::PipelinedConnection::kHeldMax + 2 * uv::TcpStream::kLargeRead);
@@ -248,7 +247,7 @@ TEST_F(PipelineDriverTest, ASlowClientIsBoundedAndThoseBehindGoElsewhere) {
     EXPECT_EQ(request(0).heard, "200;end;") << "the slow one gets all of it";
     EXPECT_EQ(request(0).body.size(), kSize);
     EXPECT_EQ(end_, policy::PipelineEnd::kCanceled);
-    EXPECT_EQ(counted_, 0) << "its time says nothing about the upstream";
+    EXPECT_EQ(stalls_, 1);
 }
 
 TEST_F(PipelineDriverTest, AnEndlessAbandonedResponseClosesIt) {
@@ -265,7 +264,7 @@ TEST_F(PipelineDriverTest, ARetiredOneEndsWithItsLastResponse) {
     open();
     send_requests(2);
     run_.in_event([&] { driver_->retire(); });
-    EXPECT_EQ(driver_->refusal(run_.loop().now()), policy::Pipeline::Refusal::kEnded);
+    EXPECT_EQ(driver_->refusal(), policy::Pipeline::Refusal::kEnded);
     server_->send(response("r0") + response("r1"));
     ASSERT_TRUE(run_.until([&] { return gone_; }));
     EXPECT_EQ(request(1).heard, "200;end;");
@@ -291,19 +290,84 @@ TEST_F(PipelineDriverTest, ARequestSentFromAnEndCallbackQueuesLast) {
     EXPECT_EQ(request(2).heard, "200;end;");
 }
 
-TEST_F(PipelineDriverTest, OneThatCannotBeOpenedIsGone) {
+TEST_F(PipelineDriverTest, OneThatCannotBeOpenedGivesEachRequestTheConnectError) {
     ::close(listening_);
     const int dead = http::test::listen_on_loopback();
     const uv::SocketAddress nowhere = uv::local_address(dead);
     ::close(dead);
     listening_ = http::test::listen_on_loopback();
-    driver_ =
-        new PipelineDriver(run_.loop(), *this, limits_, scratch_, {}, policy::Pipeline::Start::kAlone, 0);
-    run_.in_event([&] { driver_->open(nowhere, {}); });
+    create(policy::Pipeline::Start::kAlone);
+    run_.in_event([&] {
+        driver_->open(nowhere, {});
+        send_request("r0");
+        send_request("r1");
+    });
     ASSERT_TRUE(run_.until([&] { return driver_ == nullptr; }));
     EXPECT_TRUE(gone_);
-    EXPECT_FALSE(opened_);
-    EXPECT_EQ(end_, policy::PipelineEnd::kIdle);
+    for (const auto& r : requests_) {
+        EXPECT_EQ(r->heard, "failed;");
+        EXPECT_EQ(r->failure.error, http::ClientError::kConnectRefused);
+        EXPECT_FALSE(r->failure.request_sent);
+    }
+}
+
+TEST_F(PipelineDriverTest, RequestsWaitForTheConnectionAndForTheResponseToOneThatGoesAlone) {
+    create(policy::Pipeline::Start::kAlone);
+    run_.in_event([&] {
+        driver_->open(uv::local_address(listening_), {});
+        for (const char* name : {"r0", "r1", "r2"})
+            send_request(name);
+    });
+    accept();
+    ASSERT_TRUE(run_.until([&] { return server_->got("/r0 "); }));
+    run_.settle(3);
+    EXPECT_FALSE(server_->got("/r1 "));
+    server_->send(response("r0"));
+    ASSERT_TRUE(run_.until([&] { return server_->got("/r2 "); }));
+    server_->send(response("r1") + response("r2"));
+    ASSERT_TRUE(run_.until([&] { return all_over(); }));
+    EXPECT_EQ(request(2).heard, "200;end;");
+    expect_nothing_astray();
+}
+
+TEST_F(PipelineDriverTest, AStalledResponseKeepsTheConnectionAndThoseBehindAreReturned) {
+    open({.stall = 50ms});
+    send_requests(3);
+    ASSERT_TRUE(run_.until([&] { return request(1).over() && request(2).over(); }));
+    EXPECT_EQ(request(0).heard, "");
+    EXPECT_EQ(driver_->refusal(), policy::Pipeline::Refusal::kEnded);
+    server_->send(response("r0") + response("r1"));
+    ASSERT_TRUE(run_.until([&] { return gone_; }));
+    EXPECT_EQ(request(0).heard, "200;end;");
+    EXPECT_EQ(request(1).heard, "returned;");
+    EXPECT_EQ(stalls_, 1);
+    expect_nothing_astray();
+}
+
+TEST_F(PipelineDriverTest, AStalledResponseWhoseClientHasLeftClosesIt) {
+    open({.stall = 50ms});
+    run_.in_event([&] {
+        send_request("r0").stream->abandon();
+        send_request("r1");
+    });
+    ASSERT_TRUE(run_.until([&] { return gone_; }));
+    EXPECT_EQ(request(1).heard, "returned;");
+}
+
+// A call does this when its lease ends between getting a stream and writing to it.
+TEST_F(PipelineDriverTest, ARequestAbandonedBeforeItIsWrittenTakesNoResponse) {
+    open();
+    TestRequest unwritten;
+    run_.in_event([&] {
+        driver_->join(unwritten, false).abandon();
+        send_request("r0");
+        send_request("r1");
+    });
+    ASSERT_TRUE(run_.until([&] { return server_->got("/r1 "); }));
+    server_->send(response("r0") + response("r1"));
+    ASSERT_TRUE(run_.until([&] { return all_over(); }));
+    EXPECT_EQ(request(0).body, "r0");
+    EXPECT_EQ(request(1).body, "r1");
 }
 
 }  // namespace

@@ -17,86 +17,78 @@ using testing::IsEmpty;
 using Refusal = Pipeline::Refusal;
 
 const Instant t0{1000s};
-const PipelineLimits kLimits{.depth = 4, .stall_timeout = 1s};
+constexpr std::size_t kDepth = 4;
 
-void send(Pipeline& pipeline, std::uint64_t id, Instant now = t0, bool repeated = false) {
-    pipeline.push(PipelineRequestId{id}, repeated, now);
+void send(Pipeline& pipeline, std::uint64_t id, bool repeated = false) {
+    pipeline.push(PipelineRequestId{id}, repeated);
     pipeline.sending(PipelineRequestId{id});
     pipeline.sent(PipelineRequestId{id});
 }
 Resend again(std::uint64_t id, bool repeated = true) {
     return {.id = PipelineRequestId{id}, .repeated = repeated};
 }
-void respond(Pipeline& pipeline, Instant now = t0) {
+void respond(Pipeline& pipeline) {
     pipeline.response_head({});
-    pipeline.response_end(now);
+    pipeline.response_end();
 }
 
 TEST(Pipeline, ResponsesBelongToRequestsInTheirOrder) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kTogether);
+    Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
     send(pipeline, 1);
     send(pipeline, 2);
     EXPECT_EQ(pipeline.front(), PipelineRequestId{1});
     EXPECT_EQ(pipeline.response_head({}).to, PipelineRequestId{1});
-    EXPECT_EQ(pipeline.response_end(t0).to, PipelineRequestId{1});
+    EXPECT_EQ(pipeline.response_end().to, PipelineRequestId{1});
     EXPECT_EQ(pipeline.response_head({}).to, PipelineRequestId{2});
-    EXPECT_EQ(pipeline.response_end(t0).to, PipelineRequestId{2});
+    EXPECT_EQ(pipeline.response_end().to, PipelineRequestId{2});
     EXPECT_EQ(pipeline.in_flight(), 0u);
     EXPECT_EQ(pipeline.completed(), 2u);
     EXPECT_EQ(pipeline.completed_pipelined(), 1u);
     EXPECT_FALSE(pipeline.ended());
 }
 
-TEST(Pipeline, OnlyWhatIsRetryableIsPipelined) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kTogether);
-    EXPECT_EQ(pipeline.refusal(false, t0), Refusal::kNotRetryable);
-    EXPECT_EQ(pipeline.refusal(true, t0), Refusal::kNone);
-}
-
 TEST(Pipeline, AtItsDepthItIsFull) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kTogether);
+    Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
     for (std::uint64_t i = 0; i < 4; ++i) {
         send(pipeline, i);
     }
-    EXPECT_EQ(pipeline.refusal(true, t0), Refusal::kFull);
+    EXPECT_EQ(pipeline.refusal(), Refusal::kFull);
     respond(pipeline);
-    EXPECT_EQ(pipeline.refusal(true, t0), Refusal::kNone);
+    EXPECT_EQ(pipeline.refusal(), Refusal::kNone);
 }
 
 // RFC 9112 section 9.3.2
 TEST(Pipeline, AfterABreakTheFirstRequestGoesAloneUntilItsResponseIsComplete) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kAlone);
+    Pipeline pipeline(kDepth, Pipeline::Start::kAlone);
     send(pipeline, 1);
-    EXPECT_EQ(pipeline.refusal(true, t0), Refusal::kAlone);
+    EXPECT_TRUE(pipeline.alone());
     pipeline.response_head({});
-    EXPECT_EQ(pipeline.refusal(true, t0), Refusal::kAlone);
-    pipeline.response_end(t0);
-    send(pipeline, 2);
-    EXPECT_EQ(pipeline.refusal(true, t0), Refusal::kNone);
+    EXPECT_TRUE(pipeline.alone());
+    pipeline.response_end();
+    EXPECT_FALSE(pipeline.alone());
 }
 
 TEST(Pipeline, ASlowClientKeepsTheConnectionAndThoseBehindAreHandedBack) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kTogether);
+    Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
     send(pipeline, 1);
     send(pipeline, 2);
-    EXPECT_THAT(pipeline.release_behind().resend, IsEmpty()) << "no response has begun";
     pipeline.response_head({});
-    pipeline.push(PipelineRequestId{3}, false, t0);
+    pipeline.push(PipelineRequestId{3}, false);
     const Unfinished unfinished = pipeline.release_behind();
     EXPECT_THAT(unfinished.resend, ElementsAre(again(2), again(3, false)));
     EXPECT_THAT(unfinished.failed, IsEmpty());
-    EXPECT_EQ(pipeline.refusal(true, t0), Refusal::kEnded);
+    EXPECT_EQ(pipeline.refusal(), Refusal::kEnded);
     EXPECT_THAT(pipeline.release_behind().resend, IsEmpty());
-    EXPECT_EQ(pipeline.response_end(t0).to, PipelineRequestId{1});
+    EXPECT_EQ(pipeline.response_end().to, PipelineRequestId{1});
     EXPECT_EQ(pipeline.ended(), PipelineEnd::kCanceled);
 }
 
 TEST(Pipeline, ABreakHandsBackTheUnfinishedAndFailsWhatHadBegun) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kTogether);
+    Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
     send(pipeline, 1);
     send(pipeline, 2);
     send(pipeline, 3);
-    pipeline.push(PipelineRequestId{4}, false, t0);  // of which no byte has left
+    pipeline.push(PipelineRequestId{4}, false);  // of which no byte has left
     respond(pipeline);
     pipeline.response_head({});
     const Unfinished unfinished = pipeline.broke();
@@ -104,16 +96,16 @@ TEST(Pipeline, ABreakHandsBackTheUnfinishedAndFailsWhatHadBegun) {
     EXPECT_THAT(unfinished.resend, ElementsAre(again(3), again(4, false)));
     EXPECT_TRUE(unfinished.start_alone);
     EXPECT_EQ(pipeline.ended(), PipelineEnd::kBroke);
-    EXPECT_EQ(pipeline.refusal(true, t0), Refusal::kEnded);
+    EXPECT_EQ(pipeline.refusal(), Refusal::kEnded);
     EXPECT_EQ(pipeline.unfinished(), 3u);
     EXPECT_THAT(pipeline.broke().resend, IsEmpty()) << "an end is told once";
 }
 
 // RFC 9112 section 9.3.1: a failed automatic retry is not retried.
 TEST(Pipeline, ARepetitionIsNotRepeated) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kTogether);
-    send(pipeline, 1, t0, true);
-    pipeline.push(PipelineRequestId{2}, true, t0);
+    Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
+    send(pipeline, 1, true);
+    pipeline.push(PipelineRequestId{2}, true);
     send(pipeline, 3);
     const Unfinished unfinished = pipeline.broke();
     EXPECT_THAT(unfinished.failed, ElementsAre(PipelineRequestId{1}));
@@ -121,7 +113,7 @@ TEST(Pipeline, ARepetitionIsNotRepeated) {
 }
 
 TEST(Pipeline, AnIdleConnectionMayCloseWithoutNotice) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kTogether);
+    Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
     send(pipeline, 1);
     respond(pipeline);
     const Unfinished unfinished = pipeline.broke();
@@ -131,57 +123,57 @@ TEST(Pipeline, AnIdleConnectionMayCloseWithoutNotice) {
 }
 
 TEST(Pipeline, AnUnsolicitedResponseEndsThePipelineAndIsDiscarded) {
-    Pipeline idle(kLimits, Pipeline::Start::kTogether);
+    Pipeline idle(kDepth, Pipeline::Start::kTogether);
     EXPECT_EQ(idle.response_head({}).to, std::nullopt);
     EXPECT_EQ(idle.ended(), PipelineEnd::kUnsolicited);
 
-    Pipeline early(kLimits, Pipeline::Start::kTogether);
-    early.push(PipelineRequestId{1}, false, t0);
+    Pipeline early(kDepth, Pipeline::Start::kTogether);
+    early.push(PipelineRequestId{1}, false);
     const Pipeline::Delivery delivery = early.response_head({});
     EXPECT_EQ(delivery.to, std::nullopt) << "no byte of the request had left";
     EXPECT_THAT(delivery.unfinished.resend, ElementsAre(again(1, false)));
     EXPECT_EQ(early.ended(), PipelineEnd::kUnsolicited);
 
-    Pipeline more(kLimits, Pipeline::Start::kTogether);
+    Pipeline more(kDepth, Pipeline::Start::kTogether);
     send(more, 1);
     respond(more);
     more.extra_bytes();
     EXPECT_EQ(more.ended(), PipelineEnd::kUnsolicited);
     EXPECT_EQ(more.response_head({}).to, std::nullopt);
-    EXPECT_EQ(more.response_end(t0).to, std::nullopt);
+    EXPECT_EQ(more.response_end().to, std::nullopt);
 }
 
 TEST(Pipeline, AResponseBeforeTheRequestHasLeftWholeIsDeliveredAndIsTheLast) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kTogether);
-    pipeline.push(PipelineRequestId{1}, false, t0);
-    pipeline.push(PipelineRequestId{2}, false, t0);
+    Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
+    pipeline.push(PipelineRequestId{1}, false);
+    pipeline.push(PipelineRequestId{2}, false);
     pipeline.sending(PipelineRequestId{1});
     const Pipeline::Delivery head = pipeline.response_head({});
     EXPECT_EQ(head.to, PipelineRequestId{1});
     EXPECT_THAT(head.unfinished.resend, ElementsAre(again(2, false)));
     pipeline.sent(PipelineRequestId{1});  // too late to matter
-    EXPECT_EQ(pipeline.refusal(true, t0), Refusal::kEnded);
-    EXPECT_EQ(pipeline.response_end(t0).to, PipelineRequestId{1});
+    EXPECT_EQ(pipeline.refusal(), Refusal::kEnded);
+    EXPECT_EQ(pipeline.response_end().to, PipelineRequestId{1});
     EXPECT_EQ(pipeline.ended(), PipelineEnd::kEarlyResponse);
 }
 
 // RFC 9112 section 9.6
 TEST(Pipeline, AResponseThatClosesHandsBackThoseBehindAtItsHead) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kTogether);
+    Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
     send(pipeline, 1);
-    send(pipeline, 2, t0, true);
+    send(pipeline, 2, true);
     const Pipeline::Delivery head = pipeline.response_head({.version_minor = 1, .keep_alive = false});
     EXPECT_EQ(head.to, PipelineRequestId{1});
     EXPECT_THAT(head.unfinished.resend, ElementsAre(again(2, true))) << "the upstream does not process it";
     EXPECT_FALSE(head.unfinished.start_alone);
-    EXPECT_EQ(pipeline.refusal(true, t0), Refusal::kEnded);
+    EXPECT_EQ(pipeline.refusal(), Refusal::kEnded);
     EXPECT_FALSE(pipeline.ended()) << "its body is still to come";
-    EXPECT_EQ(pipeline.response_end(t0).to, PipelineRequestId{1});
+    EXPECT_EQ(pipeline.response_end().to, PipelineRequestId{1});
     EXPECT_EQ(pipeline.ended(), PipelineEnd::kClosed);
 }
 
 TEST(Pipeline, AResponseThatClosesAndIsCutFails) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kTogether);
+    Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
     send(pipeline, 1);
     send(pipeline, 2);
     pipeline.response_head({.version_minor = 0, .keep_alive = false});
@@ -191,24 +183,24 @@ TEST(Pipeline, AResponseThatClosesAndIsCutFails) {
 }
 
 TEST(Pipeline, AResponseInHttp10IsTheLast) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kTogether);
+    Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
     send(pipeline, 1);
     pipeline.response_head({.version_minor = 0, .keep_alive = true});
-    pipeline.response_end(t0);
+    pipeline.response_end();
     EXPECT_EQ(pipeline.ended(), PipelineEnd::kHttp10);
 }
 
 TEST(Pipeline, TheResponseOfAClientThatHasLeftIsDropped) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kTogether);
+    Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
     send(pipeline, 1);
     send(pipeline, 2);
-    pipeline.push(PipelineRequestId{3}, false, t0);
+    pipeline.push(PipelineRequestId{3}, false);
     EXPECT_TRUE(pipeline.leave(PipelineRequestId{3})) << "it was not written";
     EXPECT_FALSE(pipeline.leave(PipelineRequestId{1}));
     EXPECT_EQ(pipeline.in_flight(), 2u);
     EXPECT_EQ(pipeline.response_head({}).to, std::nullopt);
     EXPECT_FALSE(pipeline.ended());
-    EXPECT_EQ(pipeline.response_end(t0).to, std::nullopt);
+    EXPECT_EQ(pipeline.response_end().to, std::nullopt);
     EXPECT_EQ(pipeline.response_head({}).to, PipelineRequestId{2});
     pipeline.leave(PipelineRequestId{2});
     const Unfinished unfinished = pipeline.broke();
@@ -216,21 +208,15 @@ TEST(Pipeline, TheResponseOfAClientThatHasLeftIsDropped) {
     EXPECT_THAT(unfinished.resend, IsEmpty());
 }
 
-TEST(Pipeline, AStallMovesNewRequestsAwayUntilTheFrontCompletes) {
-    Pipeline pipeline(kLimits, Pipeline::Start::kTogether);
-    EXPECT_EQ(pipeline.stalls_at(), std::nullopt);
-    send(pipeline, 1, t0);
-    send(pipeline, 2, t0 + 900ms);
-    EXPECT_EQ(pipeline.stalls_at(), t0 + 1s);
-    EXPECT_EQ(pipeline.refusal(true, t0 + 999ms), Refusal::kNone);
-    EXPECT_EQ(pipeline.refusal(true, t0 + 1s), Refusal::kStalled);
-    pipeline.response_head({});
-    EXPECT_EQ(pipeline.refusal(true, t0 + 1s), Refusal::kStalled) << "its body may take as long";
-    pipeline.response_end(t0 + 1100ms);
-    EXPECT_EQ(pipeline.stalls_at(), t0 + 2100ms) << "2 is due only from now on";
-    EXPECT_EQ(pipeline.refusal(true, t0 + 2s), Refusal::kNone);
-    const Unfinished unfinished = pipeline.cancel();
-    EXPECT_THAT(unfinished.resend, ElementsAre(again(2)));
+TEST(Pipeline, AStalledRequestKeepsTheConnectionBeforeItsResponseBegins) {
+    Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
+    send(pipeline, 1);
+    send(pipeline, 2);
+    EXPECT_THAT(pipeline.release_behind().resend, ElementsAre(again(2)));
+    EXPECT_EQ(pipeline.refusal(), Refusal::kEnded);
+    EXPECT_EQ(pipeline.response_head({}).to, PipelineRequestId{1});
+    EXPECT_EQ(pipeline.response_end().to, PipelineRequestId{1});
+    EXPECT_EQ(pipeline.ended(), PipelineEnd::kCanceled);
 }
 
 // For every k, an upstream responds to `k` requests of a connection and then resets it. No response reaches
@@ -247,14 +233,15 @@ struct Cluster {
     // Sends the waiting requests over one connection that is reset after k responses, or during the next if
     // `cut`.
     void connection(Pipeline::Start start, std::size_t k, bool cut) {
-        Pipeline pipeline({.depth = 64, .stall_timeout = 1s}, start);
+        Pipeline pipeline(64, start);
         std::deque<std::uint64_t> wire;
         std::size_t completed = 0;
         while (!pipeline.ended()) {
-            while (!waiting.empty() && pipeline.refusal(true, t0) == Refusal::kNone) {
+            while (!waiting.empty() && pipeline.refusal() == Refusal::kNone &&
+                   (!pipeline.alone() || wire.empty())) {
                 const Resend next = waiting.front();
                 waiting.erase(waiting.begin());
-                pipeline.push(next.id, next.repeated, t0);
+                pipeline.push(next.id, next.repeated);
                 pipeline.sending(next.id);
                 if (random.below(8) != 0 || start == Pipeline::Start::kAlone) pipeline.sent(next.id);
                 wire.push_back(static_cast<std::uint64_t>(next.id));
@@ -276,7 +263,7 @@ struct Cluster {
             }
             ++executed[wire.front()];
             ASSERT_EQ(pipeline.response_head({}).to, PipelineRequestId{wire.front()});
-            ASSERT_EQ(pipeline.response_end(t0).to, PipelineRequestId{wire.front()});
+            ASSERT_EQ(pipeline.response_end().to, PipelineRequestId{wire.front()});
             ++delivered[wire.front()];
             wire.pop_front();
             ++completed;
@@ -347,7 +334,7 @@ using Unfit = PipelineSupport::Unfit;
 
 // Returns a pipeline with two requests in flight that broke after `responses` responses.
 Pipeline broken_after(int responses, int in_flight = 2) {
-    Pipeline pipeline({.depth = 64, .stall_timeout = 1s}, Pipeline::Start::kTogether);
+    Pipeline pipeline(64, Pipeline::Start::kTogether);
     for (int i = 0; i < responses + in_flight; ++i) {
         send(pipeline, static_cast<std::uint64_t>(i));
     }
@@ -358,10 +345,10 @@ Pipeline broken_after(int responses, int in_flight = 2) {
     return pipeline;
 }
 Pipeline closed_at_once() {
-    Pipeline pipeline(kLimits, Pipeline::Start::kAlone);
+    Pipeline pipeline(kDepth, Pipeline::Start::kAlone);
     send(pipeline, 1);
     pipeline.response_head({.version_minor = 1, .keep_alive = false});
-    pipeline.response_end(t0);
+    pipeline.response_end();
     return pipeline;
 }
 
@@ -376,10 +363,10 @@ TEST(PipelineSupport, AnUnknownUpstreamIsTriedAlone) {
 
 TEST(PipelineSupport, Http10FallsBackAtOnceAndIsTriedAgainLater) {
     PipelineSupport support;
-    Pipeline pipeline(kLimits, Pipeline::Start::kAlone);
+    Pipeline pipeline(kDepth, Pipeline::Start::kAlone);
     send(pipeline, 1);
     pipeline.response_head({.version_minor = 0, .keep_alive = false});
-    pipeline.response_end(t0);
+    pipeline.response_end();
     EXPECT_EQ(support.ended(pipeline, t0), Unfit::kHttp10);
     EXPECT_FALSE(support.can_pipeline(t0 + 5min - 1ns));
     EXPECT_TRUE(support.can_pipeline(t0 + 5min));
@@ -413,10 +400,10 @@ TEST(PipelineSupport, AnUpstreamThatClosesAfterEachResponseFallsBack) {
 
 TEST(PipelineSupport, A408ToAnIdleConnectionIsNoConfusionAnExtraResponseIs) {
     PipelineSupport support;
-    Pipeline idle(kLimits, Pipeline::Start::kTogether);
+    Pipeline idle(kDepth, Pipeline::Start::kTogether);
     idle.response_head({});
     EXPECT_EQ(support.ended(idle, t0), std::nullopt);
-    Pipeline confused(kLimits, Pipeline::Start::kTogether);
+    Pipeline confused(kDepth, Pipeline::Start::kTogether);
     send(confused, 1);
     confused.extra_bytes();
     EXPECT_EQ(support.ended(confused, t0), Unfit::kUnsolicited);

@@ -1,0 +1,148 @@
+#include "proxy/upstream/endpoint_picker.h"
+
+#include <algorithm>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <utility>
+
+#include "config/syntax.h"
+
+namespace outrider::proxy {
+
+namespace {
+policy::BalancerKind kind_of(config::Balance balance) {
+    switch (balance) {
+        case config::Balance::kRoundRobin:
+            return policy::BalancerKind::kRoundRobin;
+        case config::Balance::kLeastRequest:
+            return policy::BalancerKind::kLeastRequest;
+        case config::Balance::kRingHash:
+            return policy::BalancerKind::kRingHash;
+        case config::Balance::kMaglev:
+            return policy::BalancerKind::kMaglev;
+    }
+    return policy::BalancerKind::kLeastRequest;
+}
+
+bool is_local(const uv::SocketAddress& address) {
+    const std::string ip = address.ip();
+    // The kernel connects the wildcard addresses to loopback.
+    return address.is_unix() || config::is_loopback(ip) || ip == "0.0.0.0" || ip == "::";
+}
+}  // namespace
+
+void EndpointPicker::configure(const config::ClusterSettings& settings,
+                               std::shared_ptr<ClusterHealth> health) {
+    const bool rebuild = settings.balance != balance_ || !balancer_;
+    balance_ = settings.balance;
+    panic_percent_ = settings.panic_percent;
+    health_ = std::move(health);
+    health_seen_ = 0;
+    if (rebuild) rebuild_balancer();
+}
+
+std::vector<Ref<Endpoint>> EndpointPicker::set_endpoints(const EndpointSet& set) {
+    // If a name resolves to the same endpoints again, the balancer keeps its position.
+    const bool same = std::equal(endpoints_.begin(), endpoints_.end(), set->begin(), set->end(),
+                                 [](const auto& had, const auto& has) {
+                                     return had->address.id == has.id && had->address.weight == has.weight;
+                                 });
+    std::vector<Ref<Endpoint>> old;
+    old.swap(endpoints_);
+    std::vector<policy::EndpointLoad> old_loads;
+    old_loads.swap(loads_);
+    // Each duplicate of an address is an endpoint of its own.
+    std::unordered_multimap<std::string_view, std::size_t> known(old.size());
+    for (std::size_t i = old.size(); i-- != 0;)
+        known.emplace(old[i]->address.id, i);
+    for (const EndpointAddress& address : *set) {
+        Ref<Endpoint> endpoint;
+        // Connections with different TLS options close with their old endpoint.
+        if (const auto it = known.find(address.id);
+            it != known.end() && old[it->second]->address.tls == address.tls) {
+            endpoint = std::move(old[it->second]);
+            old[it->second].reset();
+            known.erase(it);  // before its key dangles
+        }
+        loads_.push_back(endpoint ? old_loads[endpoint->index] : policy::EndpointLoad{});
+        if (!endpoint) endpoint = Ref<Endpoint>(new Endpoint);
+        endpoint->address = address;
+        endpoint->local = is_local(address.address);
+        endpoint->index = endpoints_.size();
+        endpoints_.push_back(std::move(endpoint));
+    }
+    std::erase(old, Ref<Endpoint>());
+    for (const Ref<Endpoint>& gone : old)
+        gone->index = Endpoint::kRemoved;
+    health_seen_ = 0;
+    if (!same) rebuild_balancer();
+    return old;
+}
+
+void EndpointPicker::rebuild_balancer() {
+    std::vector<policy::BalancerEndpoint> endpoints;
+    for (const Ref<Endpoint>& e : endpoints_)
+        endpoints.push_back({e->address.id, e->address.weight});
+    balancer_ = policy::make_balancer(kind_of(balance_), endpoints);
+}
+
+void EndpointPicker::refresh_usable() {
+    health_seen_ = health_->version();
+    usable_.assign((endpoints_.size() + 63) / 64, 0);
+    usable_count_ = 0;
+    std::size_t healthy = 0;
+    // Only the most preferred priority that has a usable endpoint is used.
+    std::uint16_t priority = 0;
+    for (std::size_t i = 0; i < endpoints_.size(); ++i) {
+        const EndpointAddress& address = endpoints_[i]->address;
+        if (address.health && !address.health->usable()) continue;
+        ++healthy;
+        if (usable_count_ != 0 && address.priority > priority) continue;
+        if (usable_count_ != 0 && address.priority < priority) {
+            usable_.assign(usable_.size(), 0);
+            usable_count_ = 0;
+        }
+        priority = address.priority;
+        usable_[i / 64] |= std::uint64_t{1} << (i % 64);
+        ++usable_count_;
+    }
+    panic_ = policy::panic(healthy, endpoints_.size(), panic_percent_);
+    if (panic_) usable_count_ = endpoints_.size();
+}
+
+Ref<Endpoint> EndpointPicker::pick(std::uint64_t hash, const Endpoint* avoid) {
+    if (usable_count() == 0) return {};
+    if (endpoints_.size() == 1) return endpoints_.front();
+    if (avoid != nullptr && !avoid->removed() && usable_count_ > 1) {
+        const auto other = [&](std::size_t i) { return i != avoid->index && is_usable(i); };
+        const auto index = balancer_->pick(hash, loads_, policy::Usable(other), random_);
+        if (index) return endpoints_[*index];
+    }
+    const bool all_usable = usable_count_ == endpoints_.size();
+    const auto index = balancer_->pick(
+        hash, loads_, all_usable ? policy::Usable::all() : policy::Usable::bitmap(usable_.data()), random_);
+    return index ? endpoints_[*index] : Ref<Endpoint>();
+}
+
+void EndpointPicker::record_end(Endpoint& endpoint, Duration latency, Instant now) {
+    if (endpoint.removed()) return;
+    policy::EndpointLoad& current = loads_[endpoint.index];
+    if (current.in_flight > 0) --current.in_flight;
+    // With one endpoint there is nothing to compare.
+    if (latency >= Duration(0) && endpoints_.size() > 1) {
+        current.latency_ewma_us =
+            policy::ewma_update(current.latency_ewma_us, static_cast<double>(latency.count()) / 1000.0,
+                                now - endpoint.last_sample);
+        endpoint.last_sample = now;
+    }
+}
+
+void EndpointPicker::record_overtaken(Endpoint& endpoint, Duration elapsed, Instant now) {
+    if (endpoint.removed()) return;
+    double& latency_us = loads_[endpoint.index].latency_ewma_us;
+    latency_us = policy::ewma_overtaken(latency_us, static_cast<double>(elapsed.count()) / 1000.0);
+    endpoint.last_sample = now;
+}
+
+}  // namespace outrider::proxy

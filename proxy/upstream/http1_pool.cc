@@ -1,0 +1,183 @@
+#include "proxy/upstream/http1_pool.h"
+
+#include <algorithm>
+
+namespace outrider::proxy {
+
+namespace {
+// Idle connections to an endpoint above this number are left over from a burst, and close sooner.
+constexpr std::uint32_t kIdleKept = 64;
+constexpr Duration kSurplusIdle = std::chrono::seconds(5);
+
+PooledConnection* newest_idle(Endpoint& endpoint, Downstream* owner) {
+    for (PoolLink<PooledConnection>& link : owner != nullptr ? owner->idle : endpoint.http1.shared_idle) {
+        if (link.connection.endpoint.get() == &endpoint) return &link.connection;
+    }
+    return nullptr;
+}
+}  // namespace
+
+http::ClientStream& Http1Pool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
+                                     const http::RequestHead& head, const StreamOptions& options) {
+    Downstream* const owner = owner_for(*endpoint, options);
+    PooledConnection* const idle = take_idle(*endpoint, owner, options);
+    PooledConnection& connection = idle != nullptr ? *idle : open(endpoint, owner, options.connect_timeout);
+    connection.bind(handler,
+                    {.head = head.method == http::Method::kHead,
+                     .upgrade_asked = head.upgrade,
+                     .last = http::has_unexpected_body(head) || (owner != nullptr && options.last_of_client),
+                     .read_timeout = options.read_timeout});
+    return connection;
+}
+
+Downstream* Http1Pool::owner_for(const Endpoint& endpoint, const StreamOptions& options) const {
+    const bool shares = context_.settings.reuse == config::Reuse::kAlways || !endpoint.local ||
+                        context_.settings.channel.mode == config::ChannelMode::kPipelined;
+    return options.client != nullptr && (!shares || options.client->tie() != 0) ? options.client : nullptr;
+}
+
+PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, const StreamOptions& options) {
+    PooledConnection* idle = newest_idle(endpoint, owner);
+    // An exiting upstream closes all its connections, and the loop may not have noticed yet.
+    while (idle != nullptr && options.sent_once && idle->end_arrived()) {
+        idle->abandon();
+        idle = newest_idle(endpoint, owner);
+    }
+    if (idle == nullptr) return nullptr;
+    if (options.idle_max == Duration(0) || context_.loop.now() - idle->idle_since() > options.idle_max) {
+        // A server with few workers might not accept the new connection while the old one is open.
+        idle->abandon();
+        return nullptr;
+    }
+    unlink(*idle);
+    return idle;
+}
+
+PooledConnection& Http1Pool::open(const Ref<Endpoint>& endpoint, Downstream* owner,
+                                  Duration connect_timeout) {
+    // WorkerCluster::admit() has counted on the slot of an idle connection.
+    if (!context_.has_slot()) evict_idle(*endpoint);
+    auto* connection = new PooledConnection(context_.loop, *this, context_.response_limits, context_.scratch);
+    connection->pool = this;
+    connection->cluster = Ref<RefCounted>(&context_.cluster);
+    connection->endpoint = endpoint;
+    connection->client = Ref<Downstream>(owner);
+    connection->set_idle_timeout(context_.settings.idle_timeout);
+    context_.take_slot();
+    context_.count_opened(*endpoint);
+    ++unproven_;
+    connection->open(endpoint->address.address, connect_timeout, endpoint->address.tls);
+    return *connection;
+}
+
+void Http1Pool::cancel(PooledConnection& connection) {
+    if (context_.settings.limits.max_connections == 0 || context_.retired) {
+        connection.abandon();
+    } else if (connection.leave()) {
+        canceled_.insert(&connection);
+    }
+}
+
+Endpoint* Http1Pool::tied_endpoint(Downstream& client, const Endpoint* avoid) const {
+    for (const PoolLink<PooledConnection>& link : client.idle) {
+        Endpoint* const endpoint = link.connection.endpoint.get();
+        if (link.connection.pool == this && endpoint != avoid && context_.picker.is_usable(*endpoint))
+            return endpoint;
+    }
+    return nullptr;
+}
+
+bool Http1Pool::evict_elsewhere(const Endpoint& wanted) {
+    http::ClientConnection* oldest = nullptr;
+    for (const Ref<Endpoint>& endpoint : context_.picker.all()) {
+        if (endpoint.get() == &wanted) continue;
+        http::ClientConnection* const last = endpoint->http1.idle.back();
+        if (last != nullptr && (oldest == nullptr || last->idle_since() < oldest->idle_since()))
+            oldest = last;
+    }
+    if (oldest == nullptr) {
+        // Otherwise a hanging endpoint would eventually hold every slot.
+        const auto elsewhere = std::find_if(canceled_.begin(), canceled_.end(),
+                                            [&](const auto* c) { return c->endpoint.get() != &wanted; });
+        if (elsewhere == canceled_.end()) return false;
+        oldest = *elsewhere;
+    }
+    oldest->abandon();
+    return true;
+}
+
+bool Http1Pool::evict_idle(Endpoint& endpoint) {
+    http::ClientConnection* const oldest = endpoint.http1.idle.back();
+    if (oldest != nullptr) oldest->abandon();
+    return oldest != nullptr;
+}
+
+void Http1Pool::close_idle(Endpoint& endpoint) {
+    while (http::ClientConnection* const idle = endpoint.http1.idle.front())
+        idle->abandon();
+}
+
+void Http1Pool::close_canceled() {
+    while (!canceled_.empty())
+        (*canceled_.begin())->abandon();
+}
+
+void Http1Pool::unlink(PooledConnection& connection) {
+    if (!connection.in_list()) return;  // not idle
+    connection.leave_list();
+    connection.link.leave_list();
+    --connection.endpoint->http1.idle_count;
+    --idle_;
+    if (connection.client) {
+        reserved_idle_.remove(connection);
+    } else {
+        --shared_idle_;
+    }
+}
+
+void Http1Pool::on_connection_first_response(http::ClientConnection& connection) {
+    static_cast<PooledConnection&>(connection).has_responded = true;
+    --unproven_;
+}
+
+void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
+    auto& connection = static_cast<PooledConnection&>(idle);
+    Endpoint& endpoint = *connection.endpoint;
+    Downstream* const client = connection.client.get();
+    if (context_.retired || endpoint.removed() || (client != nullptr && client->closed())) {
+        connection.abandon();
+        return;
+    }
+    // A client keeps one connection to the endpoint, however many other clients there are.
+    const bool spare = client == nullptr || newest_idle(endpoint, client) != nullptr;
+    if (client != nullptr) {
+        client->idle.push_front(connection.link);
+    } else {
+        endpoint.http1.shared_idle.push_front(connection.link);
+        ++shared_idle_;
+    }
+    endpoint.http1.idle.push_front(connection);
+    ++endpoint.http1.idle_count;
+    ++idle_;
+    if (spare && endpoint.http1.idle_count > kIdleKept)
+        connection.close_when_idle_for(std::min(context_.settings.idle_timeout, kSurplusIdle));
+    // This may close the connection, so the connection must be in all its other lists by now.
+    if (client != nullptr) reserved_idle_.add(connection);
+    if (context_.pending.size() != 0) [[unlikely]]
+        context_.pending.release();
+}
+
+void Http1Pool::on_connection_gone(http::ClientConnection& gone) {
+    auto& connection = static_cast<PooledConnection&>(gone);
+    canceled_.erase(&connection);
+    unlink(connection);
+    if (!connection.has_responded) --unproven_;
+    context_.count_closed(*connection.endpoint);
+    context_.release_slot();
+}
+
+void Http1Pool::on_connection_closed(http::ClientConnection& connection) {
+    delete static_cast<PooledConnection*>(&connection);
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,78 @@
+// A cluster's HTTP/1.1 connections that carry one request at a time.
+//
+// A connection is either shared by all clients, or belongs to one client connection (downstream.h).
+// Http1Pool::owner_for() decides which kind a request gets, and a connection never changes its kind.
+#pragma once
+
+#include <cstddef>
+#include <unordered_set>
+
+#include "base/http1/client_connection.h"
+#include "proxy/upstream/downstream.h"
+#include "proxy/upstream/pool_context.h"
+
+namespace outrider::proxy {
+
+class Http1Pool final : private http::ClientOwner {
+  public:
+    Http1Pool(PoolContext& context, ReservedIdle& reserved_idle)
+        : context_(context), reserved_idle_(reserved_idle) {}
+
+    // Begins a request on an idle connection, or on a new one that is connecting.
+    http::ClientStream& begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
+                              const http::RequestHead& head, const StreamOptions& options);
+    // Closing the connection would not stop the endpoint's work. So with max_connections it keeps its slot
+    // until the endpoint responds; otherwise abandoned requests would pile up at the endpoint.
+    void cancel(PooledConnection& connection);
+
+    // Returns a usable endpoint to which the tied client has an idle connection, or null.
+    Endpoint* tied_endpoint(Downstream& client, const Endpoint* avoid) const;
+    bool has_idle() const { return idle_ != 0; }
+    bool has_shared_idle() const { return shared_idle_ != 0; }
+    bool has_canceled() const { return !canceled_.empty(); }
+    // Counts the connections that await their first response. The endpoint may not have accepted them yet.
+    std::size_t unproven() const { return unproven_; }
+
+    // Frees a slot by closing a connection to another endpoint than `wanted`: the longest idle one, or one
+    // whose request was canceled. Returns false if there is none.
+    bool evict_elsewhere(const Endpoint& wanted);
+    // Frees a slot by closing the endpoint's longest idle connection. Returns false if there is none.
+    static bool evict_idle(Endpoint& endpoint);
+    static void close_idle(Endpoint& endpoint);
+    void close_canceled();
+
+  private:
+    // Returns the client whose own connection the request needs, or null for a shared connection.
+    Downstream* owner_for(const Endpoint& endpoint, const StreamOptions& options) const;
+    PooledConnection* take_idle(Endpoint& endpoint, Downstream* owner, const StreamOptions& options);
+    PooledConnection& open(const Ref<Endpoint>& endpoint, Downstream* owner, Duration connect_timeout);
+    void unlink(PooledConnection& connection);
+
+    void on_connection_first_response(http::ClientConnection& connection) override;
+    void on_connection_idle(http::ClientConnection& connection) override;
+    void on_connection_gone(http::ClientConnection& connection) override;
+    void on_connection_closed(http::ClientConnection& connection) override;
+
+    PoolContext& context_;
+    ReservedIdle& reserved_idle_;
+    std::size_t idle_ = 0;
+    std::size_t shared_idle_ = 0;
+    std::size_t unproven_ = 0;
+    std::unordered_set<PooledConnection*> canceled_;  // open until their endpoint responds
+};
+
+class PooledConnection final : public http::ClientConnection {
+  public:
+    using ClientConnection::ClientConnection;
+    void cancel() override { pool->cancel(*this); }
+
+    Http1Pool* pool = nullptr;
+    Ref<RefCounted> cluster;  // keeps the pool alive
+    Ref<Endpoint> endpoint;
+    Ref<Downstream> client;                           // null: it is shared
+    PoolLink<PooledConnection> link{*this};           // see Downstream::idle, Endpoint::Http1
+    PoolLink<PooledConnection> reserved_link{*this};  // see ReservedIdle
+    bool has_responded = false;
+};
+
+}  // namespace outrider::proxy

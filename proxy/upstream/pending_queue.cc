@@ -1,0 +1,68 @@
+#include "proxy/upstream/pending_queue.h"
+
+namespace outrider::proxy {
+
+namespace {
+// Separates two groups of requests that are released after an outage.
+constexpr Duration kNextRelease = std::chrono::milliseconds(1);
+}  // namespace
+
+void PendingQueue::configure(const ClusterEntry& entry, unsigned worker) {
+    count_.attach(entry.pending, worker);
+    count_max_ = entry.settings->limits.max_pending;
+    gauge_ = entry.metrics[worker].pending;
+}
+
+bool PendingQueue::push(Waiter& waiter, bool for_connection) {
+    if (count_.has_reached(count_max_)) return false;
+    waiters_.push_back(waiter);
+    waiter.for_connection_ = for_connection;
+    if (for_connection) ++waiting_for_connection_;
+    count_.increment();
+    gauge_->add(1);
+    return true;
+}
+
+void PendingQueue::remove(Waiter& waiter) {
+    if (!waiter.in_list()) return;
+    waiter.leave_list();
+    if (waiter.for_connection_) --waiting_for_connection_;
+    count_.decrement();
+    gauge_->add(-1);
+    if (size() == 0) recovery_.end();
+}
+
+void PendingQueue::release() {
+    const Ref<ClusterCapacity> keep_alive(&capacity_);
+    // When the last endpoint goes, all waiters are released once. They rejoin the queue in order, or are
+    // refused.
+    const bool release_all = waiting_for_connection_ != 0 && capacity_.no_endpoint();
+    // A released waiter may rejoin at the end of the queue. The count keeps it from being visited twice.
+    const std::size_t all = size();
+    for (std::size_t released = 0; released != all && size() != 0; ++released) {
+        if (!release_all &&
+            (capacity_.no_endpoint() || !capacity_.connection_available() || !may_release(released)))
+            return;
+        Waiter& waiter = *waiters_.front();
+        remove(waiter);
+        waiter.on_may_start();
+    }
+}
+
+// After an outage, each response releases more waiters (policy::Recovery). The timer checks again if a
+// response is late, or if more waiters may start than one turn allows.
+bool PendingQueue::may_release(std::size_t released) {
+    if (!recovery_.active()) return true;
+    const bool room = capacity_.within_unproven_connections(recovery_.limit(loop_.now()));
+    if (room && released < policy::Recovery::kPerTurnMax) return true;
+    const Duration soon = room ? kNextRelease : policy::Recovery::kGrowthDelay;
+    if (!scheduled() || deadline() > loop_.now() + soon) loop_.schedule(*this, soon);
+    return false;
+}
+
+void PendingQueue::on_timeout(Instant) {
+    const uv::Loop::Event event(loop_);
+    release();
+}
+
+}  // namespace outrider::proxy

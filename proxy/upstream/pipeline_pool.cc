@@ -1,0 +1,154 @@
+#include "proxy/upstream/pipeline_pool.h"
+
+#include <utility>
+#include <vector>
+
+#include "base/log.h"
+
+namespace outrider::proxy {
+
+class UpstreamPipeline final : public PipelineDriver {
+  public:
+    using PipelineDriver::PipelineDriver;
+
+    std::size_t depth() const { return pipeline().in_flight(); }
+    void update_depth_gauge() {
+        const auto now = static_cast<std::int64_t>(depth());
+        metrics.depth->add(now - std::exchange(counted_depth_, now));
+    }
+
+    Ref<RefCounted> cluster;  // keeps the pool alive
+    Ref<Endpoint> endpoint;
+    PipelineMetrics metrics;  // from its opening configuration
+    bool proved = false;
+
+  private:
+    std::int64_t counted_depth_ = 0;
+};
+
+namespace {
+
+// Delays the next connection after one that failed to open, or that ended before its first response.
+constexpr Duration kOpenPause = std::chrono::seconds(1);
+
+// HEAD and requests with a body are left out for a further reason. An upstream that misjudges where these
+// messages end would send its next responses to the wrong clients.
+bool is_pipelinable(const http::RequestHead& head) {
+    return (head.method == http::Method::kGet || head.method == http::Method::kOptions) &&
+           head.framing == http::Framing::kNone && !head.upgrade && !head.expects_continue;
+}
+
+}  // namespace
+
+http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
+                                        const http::RequestHead& head) {
+    if (context_.settings.channel.mode != config::ChannelMode::kPipelined || context_.retired ||
+        endpoint->removed() || !is_pipelinable(head) ||
+        !endpoint->pipelines.support.can_pipeline(context_.loop.now()))
+        return nullptr;
+    UpstreamPipeline* const connection = choose(endpoint);
+    if (connection == nullptr) return nullptr;
+    http::ClientStream& stream = connection->join(handler, false);
+    connection->metrics.requests->add();
+    connection->update_depth_gauge();
+    return &stream;
+}
+
+UpstreamPipeline* PipelinePool::choose(const Ref<Endpoint>& endpoint) {
+    using Refusal = policy::Pipeline::Refusal;
+    UpstreamPipeline* best = nullptr;
+    std::size_t active = 0;
+    for (UpstreamPipeline* const connection : endpoint->pipelines.connections) {
+        const Refusal refusal = connection->refusal();
+        if (refusal != Refusal::kEnded) ++active;
+        if (refusal == Refusal::kNone && (best == nullptr || connection->depth() < best->depth()))
+            best = connection;
+    }
+    const bool idle = best != nullptr && best->depth() == 0;
+    return !idle && may_open(*endpoint, active) ? &open(endpoint) : best;
+}
+
+bool PipelinePool::may_open(const Endpoint& endpoint, std::size_t active) const {
+    // An endpoint that had fallen back to pooled connections gets one connection to prove itself.
+    const std::size_t max = endpoint.pipelines.support.unfit() ? 1 : context_.settings.channel.connections;
+    // The last slot is reserved for requests that cannot be pipelined.
+    return active < max && context_.slots_used + 1 < context_.slots_max &&
+           context_.loop.now() >= endpoint.pipelines.open_after;
+}
+
+UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
+    const config::ClusterSettings& settings = context_.settings;
+    Endpoint::Pipelines& pipelines = endpoint->pipelines;
+    const policy::Pipeline::Start start =
+        pipelines.support.start(std::exchange(pipelines.after_break, false));
+    auto* connection = new UpstreamPipeline(context_.loop, *this, context_.response_limits, context_.scratch,
+                                            settings.channel.depth, start);
+    connection->cluster = Ref<RefCounted>(&context_.cluster);
+    connection->endpoint = endpoint;
+    connection->metrics = context_.metrics.pipeline;
+    pipelines.connections.push_back(connection);
+    context_.take_slot();
+    context_.count_opened(*endpoint);
+    connection->open(endpoint->address.address,
+                     {.connect = settings.connect_timeout,
+                      .read = settings.read_timeout,
+                      .idle = settings.idle_timeout,
+                      .stall = settings.channel.stall_timeout},
+                     endpoint->address.tls);
+    return *connection;
+}
+
+void PipelinePool::retire(Endpoint& endpoint) {
+    // An idle connection leaves the list when it retires.
+    const std::vector<UpstreamPipeline*> connections = endpoint.pipelines.connections;
+    for (UpstreamPipeline* const connection : connections)
+        connection->retire();
+}
+
+std::size_t PipelinePool::in_flight(const Endpoint& endpoint) {
+    std::size_t total = 0;
+    for (const UpstreamPipeline* const connection : endpoint.pipelines.connections)
+        total += connection->depth();
+    return total;
+}
+
+void PipelinePool::on_pipeline_progress(PipelineDriver& driver) {
+    auto& connection = static_cast<UpstreamPipeline&>(driver);
+    connection.update_depth_gauge();
+    if (!connection.proved &&
+        connection.pipeline().completed_pipelined() >= policy::PipelineSupport::kResponsesMin) {
+        connection.proved = true;
+        connection.endpoint->pipelines.support.proved();
+    }
+}
+
+void PipelinePool::on_pipeline_stalled(PipelineDriver& driver) {
+    auto& connection = static_cast<UpstreamPipeline&>(driver);
+    connection.update_depth_gauge();
+    connection.metrics.stalls->add();
+    ++connection.endpoint->pipelines.stalls;
+}
+
+void PipelinePool::on_pipeline_gone(PipelineDriver& driver, bool start_alone) {
+    auto& connection = static_cast<UpstreamPipeline&>(driver);
+    Endpoint& endpoint = *connection.endpoint;
+    Endpoint::Pipelines& pipelines = endpoint.pipelines;
+    connection.update_depth_gauge();
+    std::erase(pipelines.connections, &connection);
+    context_.count_closed(endpoint);
+    context_.release_slot();
+    if (start_alone) pipelines.after_break = true;
+    const Instant now = context_.loop.now();
+    if (connection.pipeline().completed() == 0) pipelines.open_after = now + kOpenPause;
+    if (const auto unfit = pipelines.support.ended(connection.pipeline(), now)) {
+        connection.metrics.fallbacks->add();
+        log_warning("cluster '{}': endpoint {} takes pooled connections: {}", context_.name,
+                    endpoint.address.id, policy::to_text(*unfit));
+    }
+}
+
+void PipelinePool::on_pipeline_closed(PipelineDriver& driver) {
+    delete static_cast<UpstreamPipeline*>(&driver);
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,65 @@
+// What the three connection pools of a cluster have in common: its settings, and its connection slots.
+//
+// A slot is the right to one open connection. A worker's share of max_connections bounds the slots of all
+// pools together.
+#pragma once
+
+#include <cstdint>
+#include <string>
+
+#include "base/http1/parser.h"
+#include "base/ref.h"
+#include "proxy/upstream/endpoint_picker.h"
+#include "proxy/upstream/pending_queue.h"
+
+namespace outrider::proxy {
+
+// States what a request needs from its connection.
+struct StreamOptions {
+    Downstream* client = nullptr;  // null for a batch
+    // No later request may use a connection that belongs to this client.
+    bool last_of_client = false;
+    Duration connect_timeout{};
+    Duration read_timeout{};
+    // A connection that was idle for longer is not reused. 0 forces a new connection.
+    Duration idle_max = Duration::max();
+    // The request cannot be sent twice, so an idle connection is first checked for a pending EOF.
+    bool sent_once = false;
+    // The caller writes the whole request at once, and sends it again if a pipeline returns it.
+    bool can_pipeline = false;
+    config::Protocol protocol = config::Protocol::kHttp1;
+};
+
+struct PoolContext {
+    // Each connection holds a reference to the cluster, which owns the pools and this context.
+    RefCounted& cluster;
+    uv::Loop& loop;
+    const EndpointPicker& picker;
+    PendingQueue& pending;
+    http::ParserScratch& scratch;
+    const http::ParserLimits response_limits;
+    const std::string name;
+    config::ClusterSettings settings{};
+    ClusterMetrics metrics{};
+    bool retired = false;  // no longer configured
+    std::uint32_t slots_max = 0;
+    std::uint32_t slots_used = 0;
+
+    bool has_slot() const { return slots_used < slots_max; }
+    void take_slot() { ++slots_used; }
+    void release_slot() {
+        --slots_used;
+        pending.release_soon();
+    }
+
+    void count_opened(Endpoint& endpoint) const {
+        ++endpoint.connections;
+        metrics.connections->add(1);
+    }
+    void count_closed(Endpoint& endpoint) const {
+        --endpoint.connections;
+        metrics.connections->add(-1);
+    }
+};
+
+}  // namespace outrider::proxy
