@@ -76,7 +76,8 @@ void Node::apply_command(raft::Entry& entry) {
 void Node::follow_leases(const store::Command& command, const store::Response& response) {
     if (response.status != store::Status::kOk) return;
     if (const auto* revoke = std::get_if<store::LeaseRevokeRequest>(&command.request)) {
-        lease_clock_.revoked(revoke->id);
+        // The store ignores a stale expiry of an id that was granted again. The new lease keeps its deadline.
+        if (store_->leases().find(revoke->id) == nullptr) lease_clock_.revoked(revoke->id);
     } else if (const auto* grant = std::get_if<store::LeaseGrantResponse>(&response.body)) {
         lease_clock_.granted(lease_time(), grant->id, grant->ttl_seconds);
     }

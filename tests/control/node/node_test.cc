@@ -2,7 +2,9 @@
 // have, says to whom.
 #include <algorithm>
 #include <cstdlib>
+#include <deque>
 #include <filesystem>
+#include <functional>
 #include <future>
 #include <sstream>
 #include <thread>
@@ -113,9 +115,6 @@ class Listener {
 class Opening final : public Request {
   public:
     void on_applied(const store::Response&) override {}
-    void on_readable() override {}
-    void on_lease(std::int64_t) override {}
-    void on_members(raft::Refusal) override {}
     void on_refused(const api::Problem& problem) override {
         code = problem.code;
         refused_.set_value(std::string(problem.text));
@@ -556,6 +555,65 @@ TEST_F(NodeAmongPeers, AStrangerThatBecomesAMemberIsRememberedBeforeItIsHeardAga
     EXPECT_EQ(kept("y"), kTheirLog);
     EXPECT_EQ(kept("z"), 0U);
     EXPECT_EQ(kept("b"), kTheirLog);
+}
+
+// Node a as the only member, so it leads.
+class NodeAlone : public NodeAmongPeers {
+  protected:
+    NodeAlone() {
+        settings_.peers = {{"a", {"127.0.0.1", 1}}};
+        settings_.election_timeout = 200ms;
+        settings_.heartbeat = 20ms;
+        identity_ = bootstrap_identity(settings_);
+        start();
+    }
+
+    // Holds a lease's remaining seconds, or a command's status.
+    struct Awaited final : Request {
+        void on_applied(const store::Response& response) override {
+            result.set_value(static_cast<std::int64_t>(response.status));
+        }
+        void on_lease(std::int64_t seconds) override { result.set_value(seconds); }
+        void on_refused(const api::Problem& problem) override {
+            ADD_FAILURE() << problem.text;
+            result.set_value(-1);
+        }
+        std::promise<std::int64_t> result;
+    };
+    // Runs `begin` on the node's thread. The node ends every request within kRequestTimeout.
+    std::int64_t await(const std::function<void(Request&)>& begin) {
+        Awaited& awaited = awaited_.emplace_back();
+        std::future<std::int64_t> result = awaited.result.get_future();
+        loop_->post([begin, &awaited] { begin(awaited); });
+        return result.get();
+    }
+    template <typename Message>
+    void apply(const Message& message) {
+        EXPECT_EQ(await([&](Request& request) { node_->propose(request, {{}, 0, message}); }),
+                  static_cast<std::int64_t>(store::Status::kOk));
+    }
+    std::int64_t seconds_left(store::LeaseId lease) {
+        return await([&](Request& request) { node_->ask_lease(request, lease, false); });
+    }
+    void TearDown() override { stop(); }
+
+    std::deque<Awaited> awaited_;
+};
+
+TEST_F(NodeAlone, AStaleExpiryLeavesTheNextGrantOfItsIdOnTheClock) {
+    const store::LeaseId lease{7};
+    apply(store::LeaseGrantRequest{lease, 3600});
+    store::LeaseRevokeRequest expiry;
+    await([&](Request& request) {
+        expiry = node_->store().expiry(lease);
+        node_->propose(request, {{}, 0, expiry});
+    });
+    EXPECT_EQ(seconds_left(lease), -1);
+
+    // The leader proposes an expiry again when the first one is slow to commit.
+    apply(store::LeaseGrantRequest{lease, 3600});
+    apply(expiry);
+    EXPECT_GT(seconds_left(lease), 0) << "a lease that the clock does not know never expires";
 }
 
 }  // namespace
