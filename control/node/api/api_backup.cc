@@ -3,9 +3,14 @@
 //
 // The state is first written to an unlinked file while the node keeps serving. The stream then advances as
 // fast as the client reads.
-#include "control/node/api/api_backup.h"
-
+#include <algorithm>
+#include <memory>
+#include <string>
 #include <utility>
+
+#include "base/sha256.h"
+#include "base/wal/files.h"
+#include "control/node/api/handlers.h"
 
 namespace outrider::node {
 namespace {
@@ -13,72 +18,79 @@ namespace {
 constexpr std::uint64_t kPieceBytes = std::uint64_t{192} << 10;
 constexpr std::uint64_t kSectorBytes = 512;
 
-}  // namespace
+class BackupCall final : public BufferedCall {
+  public:
+    using BufferedCall::BufferedCall;
 
-void ApiCall::begin_backup() {
+  private:
+    void run() override;
+    void on_response_drained() override {
+        if (file_ != nullptr) send_pieces();
+    }
+    // A truncated backup must not look complete, and only gRPC has a status at the end.
+    void stop() override { is_grpc() ? ApiCall::stop() : abort(); }
+    void release() override { file_.reset(); }
+
+    void begin_sending();
+    void send_pieces();
+    void send_piece(std::string_view piece);
+
+    std::shared_ptr<wal::File> file_;  // set while sending
+    std::uint64_t file_bytes_ = 0;
+    std::uint64_t sent_bytes_ = 0;  // of the file
+    Sha256 digest_;
+};
+
+void BackupCall::run() {
     const bool begun =
-        server_.node().backup([this, alive = alive_](std::shared_ptr<wal::File> file, std::uint64_t bytes,
-                                                     const std::string& problem) {
-            if (!*alive) return;
+        node().backup([this, still_active = active_flag()](std::shared_ptr<wal::File> file,
+                                                           std::uint64_t bytes, const std::string& problem) {
+            if (!*still_active) return;
             const uv::Loop::Event event(server_.loop());
-            if (file == nullptr) {
-                if (problem.empty())
-                    refuse(api::kLeaderChanged);
-                else
-                    send(api::refuse(api::Code::kFailedPrecondition, "backup failed: " + problem));
-                return;
-            }
-            stream_ = true;
-            server_.add_stream(*this);
-            backup_ = std::make_unique<Backup>();
-            backup_->file = std::move(file);
-            backup_->bytes = bytes;
-            if (is_grpc()) {
-                // etcdctl takes only whole sectors in front of the SHA-256. read_backup() skips these zeros.
-                const std::string zeros(kSectorBytes - bytes % kSectorBytes, '\0');
-                backup_->digest.add(zeros);
-                write_line(responder().snapshot_chunk(zeros, bytes + Sha256::kBytes));
-            }
-            send_backup();
+            if (file == nullptr && problem.empty()) return refuse(api::kLeaderChanged);
+            if (file == nullptr)
+                return respond(api::refuse(api::Code::kFailedPrecondition, "backup failed: " + problem));
+            file_ = std::move(file);
+            file_bytes_ = bytes;
+            begin_sending();
         });
     if (!begun) refuse(api::kTooManyRequests);
 }
 
-void ApiCall::begin_hash() {
-    server_.node().hash([this, alive = alive_](const std::optional<Node::Hashed>& hashed) {
-        if (!*alive) return;
-        const uv::Loop::Event event(server_.loop());
-        if (hashed)
-            send(responder().hash(hashed->revision, hashed->digest));
-        else
-            refuse(api::kStopped);
-    });
+void BackupCall::begin_sending() {
+    server_.add_stream(*this);
+    // etcdctl takes only whole sectors in front of the SHA-256. read_backup() skips these zeros.
+    if (is_grpc()) send_piece(std::string(kSectorBytes - file_bytes_ % kSectorBytes, '\0'));
+    send_pieces();
 }
 
-void ApiCall::send_backup() {
-    std::string room;
-    while (backup_ != nullptr && !client_.blocked()) {
-        Backup& backup = *backup_;
-        const std::uint64_t left = backup.bytes - backup.at;
-        if (left == 0) {
-            const Sha256::Digest digest = backup.digest.finish();
-            backup_.reset();
-            write_line(responder().snapshot_chunk(std::string(digest.begin(), digest.end()), 0));
-            end_stream();
-            return;
+void BackupCall::send_pieces() {
+    const ActiveFlag still_active = active_flag();
+    std::string piece;
+    while (*still_active && !client_.blocked()) {
+        if (sent_bytes_ == file_bytes_) {
+            const Sha256::Digest digest = digest_.finish();
+            write(responder().snapshot_chunk(std::string(digest.begin(), digest.end()), 0));
+            return end_stream();
         }
-        room.resize(std::min(kPieceBytes, left));
-        const wal::File::Count count = backup.file->read_at(backup.at, room);
-        if (count.error || count.bytes != room.size()) {
-            backup_.reset();
-            client_.abort();  // the client must notice truncation
-            return;
-        }
-        backup.digest.add(room);
-        backup.at += room.size();
-        write_line(responder().snapshot_chunk(room, backup.bytes - backup.at + Sha256::kBytes));
+        piece.resize(std::min(kPieceBytes, file_bytes_ - sent_bytes_));
+        const wal::File::Count count = file_->read_at(sent_bytes_, piece);
+        if (count.error || count.bytes != piece.size()) return abort();
+        sent_bytes_ += piece.size();
+        send_piece(piece);
         server_.loop().flush();
     }
+}
+
+void BackupCall::send_piece(std::string_view piece) {
+    digest_.add(piece);
+    write(responder().snapshot_chunk(piece, file_bytes_ - sent_bytes_ + Sha256::kBytes));
+}
+
+}  // namespace
+
+ApiCall* new_backup_call(CallSetup setup) {
+    return new BackupCall(std::move(setup));
 }
 
 }  // namespace outrider::node

@@ -1,12 +1,13 @@
-// Implements etcd's membership calls, with etcd's error texts.
+// Serves the calls that change the members or move the leadership, with etcd's error texts.
 //
 // Unlike in etcd, a member added as a voter starts as a learner and is promoted once it has caught up. Until
 // then it costs no availability (thesis 4.2.1).
 #include <algorithm>
+#include <utility>
 
 #include "base/uv/acceptor.h"
 #include "config/syntax.h"
-#include "control/node/api/api_call.h"
+#include "control/node/api/handlers.h"
 #include "control/node/identity.h"
 
 namespace outrider::node {
@@ -20,6 +21,11 @@ constexpr api::Problem kNotLearner{api::Code::kFailedPrecondition,
 constexpr api::Problem kTooFewStarted{
     api::Code::kFailedPrecondition, "etcdserver: re-configuration failed due to not enough started members"};
 constexpr api::Problem kTooManyMembers{api::Code::kFailedPrecondition, "there are too many members"};
+constexpr api::Problem kNodeDoesNotLead{api::Code::kFailedPrecondition, "etcdserver: not leader"};
+constexpr api::Problem kBadTransferee{api::Code::kFailedPrecondition, "etcdserver: bad leader transferee"};
+
+constexpr Duration kMovePollInterval = std::chrono::milliseconds(20);
+constexpr unsigned kMovePollsMax = 250;
 
 // Reads exactly one URL, "http://host:port"; the scheme may be left out, since control.tls decides.
 std::optional<std::string> peer_address(const std::vector<std::string>& urls) {
@@ -50,11 +56,19 @@ api::Problem problem_of(raft::Refusal refusal, api::Call call) {
     }
 }
 
-}  // namespace
+class MemberCall final : public BufferedCall {
+  public:
+    using BufferedCall::BufferedCall;
 
-void ApiCall::begin_member_change() {
-    Node& node = server_.node();
-    const auto& members = node.members().members;
+  private:
+    void run() override;
+    void on_members(raft::Refusal refusal) override;
+
+    std::optional<std::uint64_t> added_member_;
+};
+
+void MemberCall::run() {
+    const auto& members = node().members().members;
     const auto at = [&](const std::string& peer) {
         return std::find_if(members.begin(), members.end(), [&](const raft::Member& member) {
             return parse_member_address(member.address).peer == peer;
@@ -65,7 +79,7 @@ void ApiCall::begin_member_change() {
         const auto peer = peer_address(add->peer_urls);
         if (!peer) return refuse(api::kMemberUrlsInvalid);
         if (at(*peer) != members.end()) return refuse(kUrlExists);
-        added_member_ = added_node_id(node.identity().cluster_id, *peer, uv::random_seed()).value;
+        added_member_ = added_node_id(node().identity().cluster_id, *peer, uv::random_seed()).value;
         change = {
             ChangeKind::kAddLearner, {*added_member_}, to_string(MemberAddress{"", *peer, !add->learner})};
     } else if (const auto* remove = std::get_if<api::MemberRemove>(&*request_)) {
@@ -76,7 +90,7 @@ void ApiCall::begin_member_change() {
         const auto& update = std::get<api::MemberUpdate>(*request_);
         const auto peer = peer_address(update.peer_urls);
         if (!peer) return refuse(api::kMemberUrlsInvalid);
-        const raft::Member* member = node.members().find({update.id});
+        const raft::Member* member = node().members().find({update.id});
         if (member == nullptr) return refuse(api::kMemberNotFound);
         const auto other = at(*peer);
         if (other != members.end() && other->id != member->id) return refuse(kUrlExists);
@@ -84,10 +98,10 @@ void ApiCall::begin_member_change() {
         address.peer = *peer;
         change = {ChangeKind::kUpdate, {update.id}, to_string(address)};
     }
-    node.change_members(*this, std::move(change));
+    node().change_members(*this, std::move(change));
 }
 
-void ApiCall::on_members(raft::Refusal refusal) {
+void MemberCall::on_members(raft::Refusal refusal) {
     if (refusal != raft::Refusal::kNone) {
         refuse(problem_of(refusal, call_));
         return;
@@ -97,7 +111,43 @@ void ApiCall::on_members(raft::Refusal refusal) {
                                     [&](const api::Member& member) { return member.id == added_member_; });
     // Another client may have removed the new member already.
     if (added_member_ && added == members.end()) return refuse(api::kMemberNotFound);
-    send(responder().members(members, added_member_ ? &*added : nullptr));
+    respond(responder().members(members, added_member_ ? &*added : nullptr));
+}
+
+// Starts a leadership transfer, and polls until the target leads.
+class MoveLeaderCall final : public BufferedCall, private Timer {
+  public:
+    using BufferedCall::BufferedCall;
+
+  private:
+    void run() override {
+        if (!node().leads()) return refuse(kNodeDoesNotLead);
+        if (!node().members().voter(target())) return refuse(kBadTransferee);
+        if (target() != node().identity().node) node().transfer_to(target());
+        poll();
+    }
+    void on_timeout(Instant) override {
+        const uv::Loop::Event event(server_.loop());
+        if (active()) poll();
+    }
+    void poll() {
+        if (node().core().leader() == target()) return respond(responder().empty());
+        if (++polls_ == kMovePollsMax) return refuse(api::kTimeout);
+        server_.loop().schedule(*this, kMovePollInterval);
+    }
+    raft::NodeId target() const { return {std::get<api::MoveLeader>(*request_).id}; }
+
+    unsigned polls_ = 0;
+};
+
+}  // namespace
+
+ApiCall* new_member_call(CallSetup setup) {
+    return new MemberCall(std::move(setup));
+}
+
+ApiCall* new_move_leader_call(CallSetup setup) {
+    return new MoveLeaderCall(std::move(setup));
 }
 
 }  // namespace outrider::node

@@ -4,13 +4,21 @@
 #include <utility>
 
 #include "base/log.h"
-#include "control/node/api/api_call.h"
+#include "control/node/api/handlers.h"
+#include "control/node/api/watch_set.h"
 #include "control/node/identity.h"
+
+#ifndef OUTRIDER_VERSION
+#define OUTRIDER_VERSION "0.0.0"
+#endif
 
 namespace outrider::node {
 namespace {
 
 using namespace std::chrono_literals;
+
+// The version of etcd whose API this node speaks; clients look at it.
+constexpr std::string_view kEtcdVersion = "3.4.23";
 
 constexpr std::size_t kPagesConnectionsMax = 256;
 
@@ -48,7 +56,7 @@ class ApiServer::Port final : public http2::Server {
   private:
     http::RequestHandler& new_handler(http::AcceptedConnection&, http::ServerStream& stream) override {
         if (plain_requests_ != nullptr && !stream.transport().secured()) plain_requests_->add();
-        return *new ApiCall(server_, stream, pages_only_);
+        return *route_request(server_, stream, pages_only_);
     }
     void count_tls(tls::FailureKind kind) override {
         server_.metrics_
@@ -123,6 +131,21 @@ api::Responder ApiServer::responder(api::Encoding encoding) const {
         {node_.identity().cluster_id, node_.identity().node.value, node_.core().term().value}, encoding);
 }
 
+api::Status ApiServer::status() const {
+    api::Status out;
+    out.version = kEtcdVersion;
+    out.outrider_version = OUTRIDER_VERSION;
+    out.db_size = static_cast<std::int64_t>(node_.storage().disk_bytes());
+    out.db_size_in_use = static_cast<std::int64_t>(node_.store().bytes());
+    out.leader = node_.core().leader().value;
+    out.raft_index = node_.core().commit_index().value;
+    out.raft_term = node_.core().term().value;
+    out.raft_applied_index = node_.store().applied_index();
+    if (!node_.has_leader()) out.errors.emplace_back(api::kNoLeader.text);
+    out.learner = !node_.members().voter(node_.identity().node);
+    return out;
+}
+
 std::vector<api::Member> ApiServer::members() const {
     // Clients find the other members by these URLs. While this node is "optional", another one may be without
     // TLS.
@@ -149,10 +172,10 @@ std::vector<api::Member> ApiServer::members() const {
 
 // ---- watches ----------------------------------------------------------------------------------------------
 
-std::optional<store::WatchId> ApiServer::add_watch(ApiCall& call, std::int64_t watch_id,
+std::optional<store::WatchId> ApiServer::add_watch(WatchSet& owner, std::int64_t watch_id,
                                                    store::WatchRequest request) {
     const auto id = node_.watches().add(node_.store(), std::move(request));
-    if (id) watches_.emplace(id->value, Watch{&call, watch_id});
+    if (id) watches_.emplace(id->value, Watch{&owner, watch_id});
     node_.schedule_turn();
     return id;
 }
@@ -164,16 +187,7 @@ void ApiServer::remove_watch(store::WatchId id) {
 
 bool ApiServer::on_watch(store::WatchId id) {
     const auto it = watches_.find(id.value);
-    if (it == watches_.end()) return true;
-    const Watch watch = it->second;
-    if (!watch.call->may_write()) {
-        watch.call->stall(id);
-        return false;
-    }
-    const store::WatchBatch batch = node_.watches().poll(node_.store(), id);
-    if (batch.kind == store::WatchBatch::Kind::kCancelled) watches_.erase(it);
-    watch.call->on_batch(watch.watch_id, id, batch);
-    return true;
+    return it == watches_.end() || it->second.owner->deliver(it->second.watch_id);
 }
 
 const std::string& ApiServer::batch_text(std::int64_t watch_id, const store::WatchBatch& batch,

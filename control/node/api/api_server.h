@@ -19,7 +19,6 @@
 #include <unordered_set>
 #include <vector>
 
-#include "base/http/date.h"
 #include "base/http2/server.h"
 #include "base/metrics.h"
 #include "base/result.h"
@@ -33,6 +32,7 @@ namespace outrider::node {
 inline constexpr Duration kSlowReader = std::chrono::seconds(30);
 
 class ApiCall;
+class WatchSet;
 
 // Bounds the bytes of all requests that are arriving or waiting. A slow client or a leaderless cluster must
 // not exhaust the node's memory.
@@ -65,13 +65,13 @@ class ApiServer final : private WatchSink {
     const uv::IdentityFiles& certificates() const { return certificates_; }
     const config::ControlSettings& settings() const { return settings_; }
     Registry& metrics() { return metrics_; }
-    std::string_view date() { return http::http_date(loop_.wall().unix_seconds()); }
     void count(int status) { responses_.add(status); }
     // Returns nothing if there are too many watches.
-    std::optional<store::WatchId> add_watch(ApiCall& call, std::int64_t watch_id,
+    std::optional<store::WatchId> add_watch(WatchSet& owner, std::int64_t watch_id,
                                             store::WatchRequest request);
     void remove_watch(store::WatchId id);
-    bool draining() const { return draining_; }
+    bool ready() const { return node_.has_leader() && !draining_; }
+    api::Status status() const;
     // Registered streams are ended gracefully when the server stops.
     void add_stream(ApiCall& call) { streams_.insert(&call); }
     void remove_stream(ApiCall& call) { streams_.erase(&call); }
@@ -90,7 +90,7 @@ class ApiServer final : private WatchSink {
   private:
     class Port;
     struct Watch {
-        ApiCall* call;
+        WatchSet* owner;
         std::int64_t watch_id;
     };
 

@@ -1,206 +1,243 @@
-// Watch and lease keepalive: messages in, lines out.
+// Serves the calls with a sequence of request messages: watches and lease keepalives.
 #include <algorithm>
+#include <set>
 #include <utility>
 
-#include "control/api/operators.h"
-#include "control/node/api/api_backup.h"
-#include "control/node/api/api_call.h"
+#include "control/node/api/handlers.h"
+#include "control/node/api/watch_set.h"
 
 namespace outrider::node {
+namespace {
 
-void ApiCall::write_line(std::string_view text) {
-    if (client_.response_finished()) return;
-    if (socket_) {
-        if (text.ends_with('\n')) text.remove_suffix(1);
-        write_frame(api::WebSocketKind::kText, text);
-        return;
-    }
-    if (!client_.response_started())
-        begin_response(200, http::Framing::kChunked, 0, is_grpc() ? grpc::kContentType : "application/json");
-    client_.write_body({&text, 1}, false);
+// Bounds the watches of one stream, and so the work for a progress request and for the stream's end.
+constexpr std::size_t kStreamWatchesMax = 10'000;
+
+// A stream that requires a leader ends when two polls in a row find none, so an ordinary election does not
+// end it.
+constexpr Duration kLeaderPollInterval = std::chrono::seconds(1);
+constexpr unsigned kLeaderlessPollsMax = 2;
+
+// Splits the input into messages and handles them one at a time. The next message waits while the node works
+// on one, or while the client is not reading.
+class StreamCall : public ApiCall, private Timer {
+  public:
+    using ApiCall::ApiCall;
+
+  protected:
+    virtual void on_message(const api::Request& request) = 0;
+    // The client has finished sending, and every message has been handled.
+    virtual void on_input_done() {}
+
+    void handle_messages();
+    bool started() const { return started_; }
+    void on_response_drained() override { handle_messages(); }
+
+  private:
+    void on_request() final;
+    void on_request_body(std::span<const std::string_view> slices) final;
+    void on_request_end(std::span<const http::Field> trailers) final;
+    void on_refused(const api::Problem& problem) final { end_stream(api::refuse(problem)); }
+    void on_timeout(Instant now) final;
+
+    void handle(std::string_view message);
+    bool busy() const { return waiting() || client_.blocked(); }
+    std::size_t buffered() const { return messages_.pending() + transport_->buffered(); }
+
+    api::MessageSplitter messages_;
+    bool started_ = false;
+    bool input_ended_ = false;
+    bool handling_ = false;  // handle_messages() is running
+    unsigned leaderless_polls_ = 0;
+};
+
+void StreamCall::on_request() {
+    started_ = true;
+    server_.add_stream(*this);
+    if (transport_->upgrade() || !accept_head()) return;
+    client_.disable_body_timeouts();
+    if (requires_leader()) server_.loop().schedule(*this, kLeaderPollInterval);
+    if (client_.request_complete()) on_request_end({});
 }
 
-// Processes messages one at a time. The next one waits while one is in progress or the client is not reading.
-// A refusal ends the call, which may destroy this object.
-void ApiCall::next_message() {
-    if (taking_) return;  // it is running
-    taking_ = true;
-    const std::shared_ptr<bool> alive = alive_;
-    while (stream_ && !waiting() && !client_.blocked() && !client_.response_finished()) {
-        auto message = messages_.next(encoding_);
-        if (!message) {
-            fail_stream({api::Code::kInvalidArgument, message.error()});
-            break;
-        }
+void StreamCall::on_request_body(std::span<const std::string_view> slices) {
+    if (!active()) return;
+    if (!transport_->read(slices, messages_)) return end_stream();
+    if (!reserve(buffered())) return on_refused(api::kTooManyRequests);
+    handle_messages();
+}
+
+void StreamCall::on_request_end(std::span<const http::Field>) {
+    if (!transport_->read_end()) return end_stream();
+    input_ended_ = true;
+    handle_messages();
+}
+
+void StreamCall::handle_messages() {
+    if (!started_ || !active() || handling_) return;
+    handling_ = true;
+    const ActiveFlag still_active = active_flag();
+    while (!busy()) {
+        const auto message = messages_.next(transport_->encoding());
+        if (!message) return on_refused({api::Code::kInvalidArgument, message.error()});
         if (!*message) break;
-        take_message(**message);
-        if (!*alive) return;
+        handle(**message);
+        if (!*still_active) return;
     }
-    if (!*alive) return;
-    taking_ = false;
-    if (!stream_ || client_.response_finished()) return;
-    server_.reserve(std::exchange(reserved_bytes_, messages_.pending()),
-                    messages_.pending());  // it only shrinks here
-    const bool busy = waiting() || client_.blocked();
-    if (!input_ended_) busy ? client_.pause_request() : client_.resume_request();
-    if (input_ended_ && !busy && is_grpc() && messages_.pending() != 0)
-        return fail_stream({api::Code::kInvalidArgument, "the stream ended within a message"});
-    // A watch continues after its client has finished sending.
-    if (input_ended_ && !busy && call_ == api::Call::kLeaseKeepAlive) end_stream();
+    handling_ = false;
+    reserve(buffered());  // the reservation only shrinks
+    if (!input_ended_) return busy() ? client_.pause_request() : client_.resume_request();
+    if (busy()) return;
+    if (is_grpc() && messages_.pending() != 0)
+        return on_refused({api::Code::kInvalidArgument, "the stream ended within a message"});
+    on_input_done();
 }
 
-void ApiCall::take_message(std::string_view message) {
-    auto parsed = api::parse_request(call_, message, encoding_);
-    if (const auto* reply = std::get_if<api::HttpResponse>(&parsed)) return end_stream(*reply);
-    api::Request& request = std::get<api::Request>(parsed);
-    if (!allowed(request)) return fail_stream(api::kPermissionDenied);
-    if (const auto* keep = std::get_if<api::LeaseKeepAlive>(&request)) {
-        lease_ = keep->id;
-        server_.node().ask_lease(*this, keep->id, true);
-    } else if (const auto* create = std::get_if<api::WatchCreate>(&request)) {
-        take_watch(*create);
-    } else if (const auto* cancel = std::get_if<api::WatchCancel>(&request)) {
-        cancel_watch(cancel->watch_id);
+void StreamCall::handle(std::string_view message) {
+    const auto parsed = api::parse_request(call_, message, transport_->encoding());
+    if (const auto* refusal = std::get_if<api::HttpResponse>(&parsed)) return end_stream(*refusal);
+    const auto& request = std::get<api::Request>(parsed);
+    if (!allowed(request)) return on_refused(api::kPermissionDenied);
+    on_message(request);
+}
+
+void StreamCall::on_timeout(Instant) {
+    if (!active()) return;
+    const uv::Loop::Event event(server_.loop());
+    leaderless_polls_ = node().has_leader() ? 0 : leaderless_polls_ + 1;
+    if (leaderless_polls_ == kLeaderlessPollsMax) return on_refused(api::kNoLeader);
+    server_.loop().schedule(*this, kLeaderPollInterval);
+}
+
+// ---- keepalives ----
+
+class KeepAliveCall final : public StreamCall {
+  public:
+    using StreamCall::StreamCall;
+
+  private:
+    void on_message(const api::Request& request) override {
+        lease_ = std::get<api::LeaseKeepAlive>(request).id;
+        node().ask_lease(*this, lease_, true);
+    }
+    void on_lease(std::int64_t seconds) override {
+        // etcd's response for an unknown lease has no TTL.
+        write(responder().keep_alive(node().store().revision(), lease_, std::max<std::int64_t>(seconds, 0)));
+        handle_messages();
+    }
+    void on_input_done() override { end_stream(); }
+
+    store::LeaseId lease_;  // of the keepalive in flight
+};
+
+// ---- watches ----
+
+// The watches continue after the request's body has ended.
+class WatchCall final : public StreamCall, private WatchSet::Listener {
+  public:
+    using StreamCall::StreamCall;
+
+  private:
+    void on_message(const api::Request& request) override;
+    void on_batch(std::int64_t watch_id, const store::WatchBatch& batch) override;
+    void on_response_drained() override {
+        watches_.resume();
+        handle_messages();
+    }
+    // A watch without events would never notice that its client has gone.
+    void on_client_ended() override {
+        if (started() && active()) abort();
+    }
+    void release() override { watches_.clear(); }
+
+    void create(const api::WatchCreate& watch);
+    void cancel(std::int64_t watch_id);
+    void request_progress();
+    void await_progress(std::int64_t watch_id, store::WatchId id);
+    bool settle_progress(std::int64_t watch_id);
+    store::Revision revision() const { return node().store().revision(); }
+
+    WatchSet watches_{server_, client_, *this};
+    std::int64_t next_watch_id_ = 0;
+    // These watches must report progress before one notification covers all of them.
+    std::set<std::int64_t> progress_owed_;
+};
+
+void WatchCall::on_message(const api::Request& request) {
+    if (const auto* created = std::get_if<api::WatchCreate>(&request)) {
+        create(*created);
+    } else if (const auto* cancelled = std::get_if<api::WatchCancel>(&request)) {
+        cancel(cancelled->watch_id);
     } else if (std::holds_alternative<api::WatchProgress>(request)) {
-        tell_progress();
+        request_progress();
     }
 }
 
-void ApiCall::stop() {
-    if (client_.response_finished()) return;
-    // etcd's gRPC clients try another node after UNAVAILABLE. After OK they abandon their watches.
-    candidate_ || is_grpc() ? on_refused(api::kStopped) : end_stream();
-}
-
-void ApiCall::end_stream(const api::HttpResponse& last) {
-    drop_watches();
-    const bool cut = std::exchange(backup_, nullptr) != nullptr;
-    server_.node().forget(*this);
-    if (client_.response_finished()) return;
-    const bool failed = last.code != api::Code::kOk;
-    if (is_grpc() || (failed && !client_.response_started())) return send(last);
-    if (failed) write_line(last.body + "\n");
-    if (socket_) return close_websocket(api::kWebSocketNormal);
-    // A truncated backup must not look complete.
-    if (cut) return client_.abort();
-    if (!client_.response_started()) write_line({});
-    stream_ = false;
-    client_.finish();
-}
-
-// Closes the call now, because a watch without events would never notice that its client has gone.
-void ApiCall::on_client_ended() {
-    const bool rests = stream_ && (call_ == api::Call::kWatch || call_ == api::Call::kObserve);
-    if (!rests && !candidate_) return;
-    withdraw();
-    drop_watches();
-    client_.abort();
-}
-
-// ---- watches ----------------------------------------------------------------------------------------------
-
-void ApiCall::take_watch(const api::WatchCreate& create) {
-    const store::Revision revision = server_.node().store().revision();
-    if (create.request.empty()) {
-        write_line(responder().watch_refused(revision, api::kWatchRangeEmpty));
-        return;
-    }
-    if (create.watch_id != 0 && watches_.contains(create.watch_id)) {
-        write_line(responder().watch_refused(revision, api::kWatchIdDuplicate));
-        return;
-    }
-    if (watches_.size() >= kStreamWatchesMax) {
-        write_line(responder().watch_refused(revision, api::kWatchesTooMany));
-        return;
-    }
-    std::int64_t id = create.watch_id;
+void WatchCall::create(const api::WatchCreate& watch) {
+    const auto reject = [this](std::string_view reason) {
+        write(responder().watch_refused(revision(), reason));
+    };
+    if (watch.request.empty()) return reject(api::kWatchRangeEmpty);
+    if (watch.watch_id != 0 && watches_.all().contains(watch.watch_id)) return reject(api::kWatchIdDuplicate);
+    if (watches_.all().size() >= kStreamWatchesMax) return reject(api::kWatchesTooMany);
+    std::int64_t id = watch.watch_id;
     if (id == 0) {
-        while (watches_.contains(next_watch_id_))
+        while (watches_.all().contains(next_watch_id_))
             ++next_watch_id_;
         id = next_watch_id_++;
     }
-    const auto added = server_.add_watch(*this, id, create.request);
-    if (!added) {
-        write_line(responder().watch_refused(revision, api::kTooManyRequests.text));
-        return;
-    }
-    watches_[id] = *added;
-    write_line(responder().watch_created(revision, id));
+    if (!watches_.add(id, watch.request)) return reject(api::kTooManyRequests.text);
+    write(responder().watch_created(revision(), id));
 }
 
-void ApiCall::cancel_watch(std::int64_t watch_id) {
-    const auto it = watches_.find(watch_id);
-    if (it == watches_.end()) return;
-    server_.remove_watch(it->second);
-    watches_.erase(it);
-    write_line(responder().watch_cancelled(server_.node().store().revision(), watch_id));
-    told_progress(watch_id);
+void WatchCall::cancel(std::int64_t watch_id) {
+    if (!watches_.remove(watch_id)) return;
+    write(responder().watch_cancelled(revision(), watch_id));
+    settle_progress(watch_id);
+}
+
+void WatchCall::on_batch(std::int64_t watch_id, const store::WatchBatch& batch) {
+    using Kind = store::WatchBatch::Kind;
+    if (batch.kind == Kind::kProgress && settle_progress(watch_id)) return;
+    write(server_.batch_text(watch_id, batch, transport_->encoding()));
+    if (batch.kind == Kind::kCancelled) settle_progress(watch_id);
 }
 
 // Each watch reports when it has delivered everything; then one notice covers all of them. Requests that
 // arrive meanwhile share that notice, because each would cost a pass over all watches.
-void ApiCall::tell_progress() {
+void WatchCall::request_progress() {
     if (!progress_owed_.empty()) return;
-    for (const auto& [watch_id, id] : watches_)
+    for (const auto& [watch_id, id] : watches_.all())
         await_progress(watch_id, id);
-    if (progress_owed_.empty()) write_line(responder().watch_progress(server_.node().store().revision()));
+    if (progress_owed_.empty()) write(responder().watch_progress(revision()));
 }
 
-void ApiCall::await_progress(std::int64_t watch_id, store::WatchId id) {
+void WatchCall::await_progress(std::int64_t watch_id, store::WatchId id) {
     progress_owed_.insert(watch_id);
-    server_.node().watches().request_progress(id);
-    server_.node().schedule_turn();
+    node().watches().request_progress(id);
+    node().schedule_turn();
 }
 
-// Returns false if no progress request waits for this watch.
-bool ApiCall::told_progress(std::int64_t watch_id) {
+// Stops waiting for this watch's report. Returns false if no progress request waited for it.
+bool WatchCall::settle_progress(std::int64_t watch_id) {
     if (progress_owed_.erase(watch_id) == 0) return false;
     if (!progress_owed_.empty()) return true;
     // The notice speaks for every watch at this moment. A watch may have fallen behind since its report, or
     // may be newer than the request.
-    for (const auto& [other, id] : watches_) {
-        if (!server_.node().watches().synced(id)) await_progress(other, id);
+    for (const auto& [other, id] : watches_.all()) {
+        if (!node().watches().synced(id)) await_progress(other, id);
     }
-    if (progress_owed_.empty()) write_line(responder().watch_progress(server_.node().store().revision()));
+    if (progress_owed_.empty()) write(responder().watch_progress(revision()));
     return true;
 }
 
-void ApiCall::on_batch(std::int64_t watch_id, store::WatchId, const store::WatchBatch& batch) {
-    using Kind = store::WatchBatch::Kind;
-    if (batch.kind == Kind::kNothing) return;
-    if (candidate_) {
-        on_another_gone();
-        return;
-    }
-    if (call_ == api::Call::kObserve) {
-        if (batch.kind == Kind::kCancelled) watches_.clear();  // compacted: start a new watch
-        observe_leader();
-        return;
-    }
-    if (batch.kind == Kind::kProgress && told_progress(watch_id)) return;
-    write_line(server_.batch_text(watch_id, batch, encoding_));
-    if (batch.kind != Kind::kCancelled) return;
-    watches_.erase(watch_id);
-    told_progress(watch_id);
+}  // namespace
+
+ApiCall* new_watch_call(CallSetup setup) {
+    return new WatchCall(std::move(setup));
 }
 
-void ApiCall::on_response_drained() {
-    if (backup_ != nullptr) {
-        send_backup();
-        return;
-    }
-    for (const store::WatchId id : std::exchange(stalled_, {}))
-        server_.node().watches().wake(id);
-    server_.node().schedule_turn();
-    if (stream_) next_message();
-}
-
-void ApiCall::drop_watches() {
-    for (const auto& [watch_id, id] : watches_)
-        server_.remove_watch(id);
-    watches_.clear();
-    progress_owed_.clear();
-    stalled_.clear();
+ApiCall* new_keep_alive_call(CallSetup setup) {
+    return new KeepAliveCall(std::move(setup));
 }
 
 }  // namespace outrider::node

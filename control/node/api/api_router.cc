@@ -1,0 +1,159 @@
+// Maps a request's head to its transport and handler, and serves the pages: /health, /metrics and so on.
+//
+// A pipelined request is routed when its head arrives, but may start later. So routing reads only the head,
+// and handlers read the node's state from on_request() on.
+#include <algorithm>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "base/bytes.h"
+#include "base/exposition.h"
+#include "control/node/api/handlers.h"
+
+namespace outrider::node {
+namespace {
+
+using Page = api::HttpResponse (*)(ApiServer&, const http::RequestHead&);
+
+api::HttpResponse health_page(ApiServer& server, const http::RequestHead&) {
+    if (server.ready()) return {200, "application/json", R"({"health":"true"})"};
+    return {503, "application/json", R"({"health":"false"})"};
+}
+
+api::HttpResponse ready_page(ApiServer& server, const http::RequestHead&) {
+    if (server.certificates().missing()) return {503, kPlainText, "waiting for usable certificates\n"};
+    if (!server.ready()) return {503, kPlainText, "no leader is known\n"};
+    return {200, kPlainText, "ready\n"};
+}
+
+api::HttpResponse live_page(ApiServer&, const http::RequestHead&) {
+    return {200, kPlainText, "live\n"};
+}
+
+api::HttpResponse certificates_page(ApiServer& server, const http::RequestHead&) {
+    return {200, "application/json", server.certificates().json()};
+}
+
+api::HttpResponse version_page(ApiServer& server, const http::RequestHead&) {
+    const api::Status status = server.status();
+    return {200, "application/json",
+            R"({"etcdserver":")" + status.version + R"(","etcdcluster":"3.4.0","outrider":")" +
+                status.outrider_version + "\"}"};
+}
+
+api::HttpResponse metrics_page(ApiServer& server, const http::RequestHead& head) {
+    const Exposition format = negotiate(head.value_of(http::FieldId::kAccept));
+    return {200, format.content_type, server.metrics().render(format.format)};
+}
+
+// Returns null if the request is not for a page.
+Page find_page(const http::RequestHead& head) {
+    static constexpr std::pair<std::string_view, Page> kPages[] = {
+        {"/health", health_page},   {"/ready", ready_page},     {"/live", live_page},
+        {"/version", version_page}, {"/metrics", metrics_page}, {"/certificates", certificates_page}};
+    if (head.method == http::Method::kPost) return nullptr;
+    for (const auto& [path, page] : kPages) {
+        if (path == head.path()) return page;
+    }
+    return nullptr;
+}
+
+// Responds with a page or a fixed refusal, and ignores the body.
+class ImmediateCall final : public ApiCall {
+  public:
+    ImmediateCall(CallSetup setup, Page page) : ApiCall(std::move(setup)), page_(page) {}
+    ImmediateCall(CallSetup setup, api::HttpResponse refusal)
+        : ApiCall(std::move(setup)), refusal_(std::move(refusal)) {}
+
+  private:
+    void on_request() override {
+        respond(page_ != nullptr ? page_(server_, client_.request()) : std::move(refusal_));
+    }
+    void on_request_body(std::span<const std::string_view>) override {}
+    void on_request_end(std::span<const http::Field>) override {}
+
+    const Page page_ = nullptr;
+    api::HttpResponse refusal_;
+};
+
+// Returns the streaming call that the request wants to run over a WebSocket, if any.
+std::optional<api::Call> find_websocket_call(const http::RequestHead& head) {
+    if (head.method != http::Method::kGet || !head.upgrade) return std::nullopt;
+    // value_of() would not find Upgrade, because hop-by-hop fields count as dropped.
+    const auto fields = head.all();
+    const bool asked = std::any_of(fields.begin(), fields.end(), [&](const http::FieldRef& field) {
+        return field.id == http::FieldId::kUpgrade && iequals(head.value(field), "websocket");
+    });
+    const auto found = api::find_call("POST", head.path());
+    const auto* call = std::get_if<api::Call>(&found);
+    if (!asked || call == nullptr || !api::is_stream(*call)) return std::nullopt;
+    return *call;
+}
+
+std::optional<api::HttpResponse> websocket_refusal(const http::RequestHead& head) {
+    // A browser lets any page open a WebSocket to any host. A page of another origin must not read the keys.
+    if (const std::string_view origin = head.value_of("Origin"); !origin.empty()) {
+        const std::size_t scheme = origin.find("://");
+        if (scheme == std::string_view::npos || !iequals(origin.substr(scheme + 3), head.authority()))
+            return api::refuse(api::Code::kPermissionDenied,
+                               "a web page of another origin may not open a watch");
+    }
+    if (head.value_of("Sec-WebSocket-Key").empty() || head.value_of("Sec-WebSocket-Version") != "13") {
+        return api::refuse(api::Code::kInvalidArgument,
+                           "a WebSocket of version 13 needs Sec-WebSocket-Key and Sec-WebSocket-Version");
+    }
+    return std::nullopt;
+}
+
+ApiCall* new_call(CallSetup setup) {
+    switch (setup.call) {
+        case api::Call::kWatch:
+            return new_watch_call(std::move(setup));
+        case api::Call::kLeaseKeepAlive:
+            return new_keep_alive_call(std::move(setup));
+        case api::Call::kLock:
+        case api::Call::kCampaign:
+            return new_campaign_call(std::move(setup));
+        case api::Call::kObserve:
+            return new_observe_call(std::move(setup));
+        case api::Call::kSnapshot:
+            return new_backup_call(std::move(setup));
+        case api::Call::kMemberAdd:
+        case api::Call::kMemberRemove:
+        case api::Call::kMemberUpdate:
+        case api::Call::kMemberPromote:
+            return new_member_call(std::move(setup));
+        case api::Call::kMoveLeader:
+            return new_move_leader_call(std::move(setup));
+        default:
+            return new_unary_call(std::move(setup));
+    }
+}
+
+}  // namespace
+
+ApiCall* route_request(ApiServer& server, http::ServerStream& client, bool pages_only) {
+    const http::RequestHead& head = client.request();
+    const auto over = [&](auto make_transport, api::Call call = {}) {
+        return CallSetup{server, client, make_transport(server.loop(), client), call};
+    };
+    if (const Page page = find_page(head)) return new ImmediateCall(over(json_transport), page);
+    if (pages_only) {
+        return new ImmediateCall(
+            over(json_transport),
+            {404, kPlainText, "this port serves only /health /ready /live /version and /metrics\n"});
+    }
+    if (const auto call = find_websocket_call(head)) {
+        if (auto refusal = websocket_refusal(head)) return new ImmediateCall(over(json_transport), *refusal);
+        return new_call(over(websocket_transport, *call));
+    }
+    const bool is_grpc = grpc::is_content_type(head.value_of("content-type"));
+    const auto transport = is_grpc ? grpc_transport : json_transport;
+    const auto found = (is_grpc ? api::find_grpc_call : api::find_call)(head.method_text(), head.path());
+    if (const auto* refusal = std::get_if<api::HttpResponse>(&found))
+        return new ImmediateCall(over(transport), *refusal);
+    return new_call(over(transport, std::get<api::Call>(found)));
+}
+
+}  // namespace outrider::node
