@@ -52,16 +52,17 @@ int CtlRun::run(const std::function<void()>& begin) {
 void CtlRun::finish(int code) {
     if (std::exchange(finished_, true)) return;
     code_ = code;
-    if (client_->sessions() == 0) {
+    if (!client_->has_session()) {
         loop_.stop();
         return;
     }
     // An unclosed session stays on the server for an hour. The result is already known, so the wait is short.
-    client_->close_sessions([this] { loop_.stop(); });
+    client_->close_session([this] { loop_.stop(); });
     loop_.after(kCloseTimeout, [this] { loop_.stop(); });
 }
 
 void CtlRun::open_session(std::function<void(bool once)> done) {
+    if (client().has_session()) return done(true);
     using Reply = client::Reply<v3::SessionOpenResponse>;
     client().call(v3::SessionOpenRequest(), call_options(),
                   [this, done = std::move(done)](const Reply& reply) {
@@ -69,7 +70,7 @@ void CtlRun::open_session(std::function<void(bool once)> done) {
                           fail(reason_of(reply));
                           return;
                       }
-                      if (reply.ok()) client().add_session(reply.body.session());
+                      if (reply.ok()) client().adopt_session(reply.body.session());
                       done(reply.ok());
                   });
 }

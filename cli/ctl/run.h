@@ -85,15 +85,14 @@ class CtlRun {
             }
         });
     }
-    // Opens a session, so that a write can be retried when a leader dies before it responds. `done` gets
-    // false when the cluster opens none: it is an etcd, a member is too old, or its store is full. The write
-    // then goes without a session, because a full store must still allow deletes.
+    // Opens the client's session, so that a write can be retried when a leader dies before it responds.
+    // `done` gets false when the cluster opens none: it is an etcd, a member is too old, or its store is
+    // full. The write then goes without a session, because a full store must still allow deletes.
     void open_session(std::function<void(bool once)> done);
 
     CtlOptions options_;
     uv::Loop loop_;
     std::unique_ptr<client::Client> client_;
-    std::function<void()> begin_;
     bool finished_ = false;
     int code_ = 0;
 };

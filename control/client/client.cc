@@ -3,6 +3,7 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/uv/acceptor.h"
+#include "control/api/errors.h"
 #include "control/client/pending_call.h"
 
 namespace outrider::client {
@@ -28,6 +29,12 @@ Result<HostPort> split_endpoint(const std::string& text) {
     return HostPort{std::move(host), static_cast<std::uint16_t>(*port)};
 }
 
+// An etcd, or a proxy in front of it, responds that the path for sessions does not exist.
+bool means_no_sessions(int code) {
+    return code == 0 || code == static_cast<int>(api::Code::kNotFound) ||
+           code == static_cast<int>(api::Code::kUnimplemented);
+}
+
 }  // namespace
 
 Result<void> check_endpoints(const std::vector<std::string>& endpoints) {
@@ -47,8 +54,7 @@ Client::Client(uv::Loop& loop, ClientOptions options)
       options_(std::move(options)),
       picker_(options_.endpoints.size(), options_.backoff,
               options_.seed != 0 ? options_.seed : uv::random_seed()),
-      resolver_(loop.raw()),
-      sessions_(options_.sessions_max) {
+      resolver_(loop.raw()) {
     for (const std::string& text : options_.endpoints) {
         auto split = split_endpoint(text);
         require(split.ok(), "the endpoints were checked");
@@ -90,9 +96,9 @@ CallId Client::start(std::string path, std::string body, Effect effect, const Ca
                         .endpoint = {},
                         .body = {}});
     } else if (call.in_session()) {
-        sessions_.join(id);
+        writes_.insert(id);
         call.wait_for_session();
-        start_queued_writes();
+        start_next_write();
     } else {
         attempt(call);
     }
@@ -104,8 +110,8 @@ void Client::cancel(CallId id) {
     if (found == calls_.end()) return;
     call_bytes_ -= found->second->bytes();
     calls_.erase(found);
-    sessions_.leave(id);
-    start_queued_writes();
+    writes_.erase(id);
+    start_next_write();
 }
 
 // Never ends the call.
@@ -209,10 +215,71 @@ void Client::finish(PendingCall& call, RawReply reply) {
     require(found != calls_.end(), "a call must finish only once");
     const RawDone done = call.take_done();
     call_bytes_ -= call.bytes();
-    sessions_.leave(call.id());
+    writes_.erase(call.id());
     calls_.erase(found);
-    start_queued_writes();
+    start_next_write();
     done(std::move(reply));
+}
+
+// ---- the session ----
+
+// The session is free as soon as a write has ended, even with an unknown outcome. Once the next write is
+// applied, its higher sequence number keeps delayed copies of the earlier write from taking effect.
+void Client::start_next_write() {
+    if (writes_.empty()) return;
+    PendingCall& write = *calls_.at(*writes_.begin());
+    if (!write.awaits_session()) return;
+    if (has_session()) {
+        ++session_.sequence;
+        write.set_session(session_);
+        attempt(write);
+    } else if (!std::exchange(opening_session_, true)) {
+        // A retry may open a second session, which expires unused.
+        attempt(add(Rpc<v3::SessionOpenRequest>::kPath, "{}", Effect::kRepeatable, {},
+                    [this](RawReply raw) { on_session_opened(std::move(raw)); }));
+    }
+}
+
+void Client::on_session_opened(RawReply raw) {
+    opening_session_ = false;
+    if (raw.outcome == Outcome::kOk) {
+        v3::SessionOpenResponse opened;
+        if (from_json(raw.body, opened) && opened.session() != 0) return adopt_session(opened.session());
+        raw.outcome = Outcome::kRefused;
+        raw.code = 0;
+        raw.reason = "the endpoint sent an invalid response";
+    }
+    if (raw.outcome != Outcome::kRefused || has_session()) return start_next_write();
+    if (means_no_sessions(raw.code)) {
+        raw.code = static_cast<int>(api::Code::kUnimplemented);
+        raw.reason = "the cluster has no client sessions, and without one a write may take effect twice: " +
+                     raw.reason;
+    }
+    // A write that is still in flight in a closed session has its own outcome.
+    for (const CallId id : std::set<CallId>(writes_)) {
+        if (!calls_.at(id)->awaits_session()) continue;
+        writes_.erase(id);
+        calls_.at(id)->end_later(raw);
+    }
+}
+
+void Client::adopt_session(std::uint64_t id) {
+    if (!has_session()) session_ = {id, 0};
+    start_next_write();
+}
+
+// The cluster no longer knows the session, and no copy of the call has taken effect.
+void Client::change_session(PendingCall& call) {
+    session_ = {};
+    call.wait_for_session();
+    start_next_write();
+}
+
+void Client::close_session(std::function<void()> done) {
+    require(has_session(), "only an open session can be closed");
+    v3::SessionCloseRequest request;
+    request.set_session(std::exchange(session_, {}).id);
+    call(request, {}, [done = std::move(done)](const Reply<v3::SessionCloseResponse>&) { done(); });
 }
 
 }  // namespace outrider::client

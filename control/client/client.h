@@ -7,12 +7,12 @@
 //
 // A write with CallOptions::once takes effect exactly once. It is sent in a client session
 // (store/sessions.h), and retried on any endpoint until a response arrives or its deadline passes. Only one
-// copy takes effect, and every copy gets the same response. The client opens up to sessions_max sessions on
-// demand (session_pool.h). Each carries one write at a time; further writes queue until their deadline.
+// copy takes effect, and every copy gets the same response. The client opens one session on demand. The
+// session carries one write at a time; further writes queue in order until their deadline.
 //
 // Only outrider's quorum has sessions. Against an etcd such a write is refused before it is sent (code 12,
 // unimplemented), with no silent fallback. All endpoints must support sessions, because one that does not
-// treats the write as a plain write. A session expires after an hour without a write; close_sessions() closes
+// treats the write as a plain write. A session expires after an hour without a write; close_session() closes
 // it earlier.
 //
 // Invariants
@@ -32,6 +32,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <set>
 #include <string>
 #include <unordered_map>
 #include <utility>
@@ -43,10 +44,11 @@
 #include "base/uv/resolver.h"
 #include "control/client/endpoint_picker.h"
 #include "control/client/pipeline.h"
-#include "control/client/session_pool.h"
 #include "control/client/wire.h"
 
 namespace outrider::client {
+
+using CallId = std::uint64_t;  // increases with each call
 
 enum class Outcome : std::uint8_t {
     kOk,
@@ -80,7 +82,6 @@ struct ClientOptions {
     std::size_t calls_max = 10'000;
     std::size_t call_bytes_max = std::size_t{64} << 20;
     std::size_t response_bytes_max = std::size_t{96} << 20;  // 64 MiB base64, plus headroom
-    std::size_t sessions_max = 16;                           // bounds concurrent `once` writes
     std::uint64_t seed = 0;                                  // 0: from the kernel
     tls::Options tls{};                                      // server_name defaults to endpoint host
 };
@@ -124,11 +125,11 @@ class Client final : private PipelineOwner {
     }
     void cancel(CallId id);
 
-    // Adopts an unused session that the caller has opened.
-    void add_session(std::uint64_t session) { sessions_.opened(session); }
-    // Closes the idle sessions, with one try each, then calls `done`. Later writes open new sessions.
-    void close_sessions(std::function<void()> done);
-    std::size_t sessions() const { return sessions_.sessions(); }
+    bool has_session() const { return session_.id != 0; }
+    // Uses a fresh session that the caller has opened, unless the client has one already.
+    void adopt_session(std::uint64_t id);
+    // Closes the session, which must exist, then calls `done`. A later write opens a new session.
+    void close_session(std::function<void()> done);
 
     uv::Loop& loop() { return loop_; }
     const ClientOptions& options() const { return options_; }
@@ -150,6 +151,10 @@ class Client final : private PipelineOwner {
         std::string body;
     };
     using RawDone = std::function<void(RawReply)>;
+    struct Session {
+        std::uint64_t id = 0;        // 0: none
+        std::uint64_t sequence = 0;  // of the latest write
+    };
     class PendingCall;
     struct Endpoint {
         std::string text;
@@ -176,10 +181,8 @@ class Client final : private PipelineOwner {
     // Destroys the call, so the caller must return right afterwards.
     void finish(PendingCall& call, RawReply reply);
 
-    // client_sessions.cc
-    void start_queued_writes();
-    void open_session();
-    void on_session(RawReply raw);
+    void start_next_write();
+    void on_session_opened(RawReply raw);
     void change_session(PendingCall& call);
 
     void on_pipeline_open(Pipeline& pipeline) override;
@@ -195,7 +198,10 @@ class Client final : private PipelineOwner {
     std::unordered_map<CallId, std::unique_ptr<PendingCall>> calls_;
     std::size_t call_bytes_ = 0;
     CallId last_call_ = 0;
-    SessionPool sessions_;
+    Session session_;
+    bool opening_session_ = false;
+    // Holds the calls with `once`. Only the first one may be in flight.
+    std::set<CallId> writes_;
 };
 
 template <typename Request>

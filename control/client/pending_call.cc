@@ -54,11 +54,11 @@ void Client::PendingCall::send_on(Pipeline& pipeline) {
     std::string& out = pipeline.outgoing();
     out += "POST " + path_ + " HTTP/1.1\r\nHost: " + client_.endpoints_[endpoint_].text +
            "\r\nContent-Type: application/json\r\nContent-Length: " + std::to_string(body_.size()) + "\r\n";
-    if (ticket_) {
-        out.append(api::kSessionHeader).append(": ").append(std::to_string(ticket_->session)).append("\r\n");
+    if (session_) {
+        out.append(api::kSessionHeader).append(": ").append(std::to_string(session_->id)).append("\r\n");
         out.append(api::kSequenceHeader)
             .append(": ")
-            .append(std::to_string(ticket_->sequence))
+            .append(std::to_string(session_->sequence))
             .append("\r\n");
     }
     out += "\r\n";

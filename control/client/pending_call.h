@@ -33,10 +33,11 @@ class Client::PendingCall final : public http::ClientHandler, public Timer {
     // never nest.
     void end_later(RawReply reply);
     void wait_for_session();
-    // Sets the session's ticket for every attempt from now on.
-    void set_ticket(const SessionPool::Ticket& ticket) {
+    bool awaits_session() const { return awaiting_session_; }
+    // Sets the session and the sequence number for every attempt from now on.
+    void set_session(const Session& session) {
         awaiting_session_ = false;
-        ticket_ = ticket;
+        session_ = session;
     }
     void wait_until(Instant at) { client_.loop_.timers().schedule(*this, std::min(at, deadline_)); }
     void begin_attempt(std::size_t endpoint);
@@ -79,7 +80,7 @@ class Client::PendingCall final : public http::ClientHandler, public Timer {
     const CallOptions options_;
     const Instant deadline_;
     RawDone done_;
-    std::optional<SessionPool::Ticket> ticket_;
+    std::optional<Session> session_;
     int sessions_lost_ = 0;
     EndpointSet tried_;
     std::size_t endpoint_ = 0;

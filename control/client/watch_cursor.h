@@ -107,7 +107,6 @@ class WatchCursor {
     using Known = std::map<std::string, std::int64_t, std::less<>>;
 
     void begin_read(WatchUpdate::Why why);
-    void begin_check();
     Result<void> on_check(const v3::RangeResponse& response);
     Result<void> collect(const v3::RangeResponse& response);
     WatchUpdate finish_read();

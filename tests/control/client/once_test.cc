@@ -104,6 +104,14 @@ TEST_F(OnceScript, AWriteOpensASessionAndTheNextOneGoesOnInIt) {
     EXPECT_EQ(sent(), (Sent{"open", "1/1", "1/2"}));
 }
 
+TEST_F(OnceScript, AQueuedWriteWaitsForEveryRetryOfTheWriteBeforeIt) {
+    serve({"", kDone, refuses(store::Status::kSessionUnknown)});
+    for (int i = 0; i < 2; ++i)
+        client_->call(put("x", "y"), {.once = true}, [](const auto& reply) { EXPECT_TRUE(reply.ok()); });
+    EXPECT_TRUE(once().ok());
+    EXPECT_EQ(sent(), (Sent{"open", "1/1", "1/1", "1/2", "open", "5/1", "5/2"}));
+}
+
 TEST_F(OnceScript, WithoutOnceNothingIsOpenedAndNoFieldIsSent) {
     serve({});
     bool said = false;
@@ -272,15 +280,15 @@ TEST(Once, EveryCallThatASessionCarriesIsServedAndSessionsAreGivenBack) {
     compaction.set_revision(written.body.header().revision());
     EXPECT_TRUE(bench.call(compaction, once).ok());
     EXPECT_TRUE(bench.call(get("once/b"), once).ok()) << "a read is a read";
-    EXPECT_EQ(bench.client->sessions(), 1u);
+    ASSERT_TRUE(bench.client->has_session());
     bool closed = false;
-    bench.client->close_sessions([&] { closed = true; });
+    bench.client->close_session([&] { closed = true; });
     EXPECT_TRUE(bench.run.until([&] { return closed; }));
-    EXPECT_EQ(bench.client->sessions(), 0u);
+    EXPECT_FALSE(bench.client->has_session());
     EXPECT_TRUE(bench.call(put("once/a", "3"), once).ok());
 }
 
-TEST(Once, AsManyAreInFlightAsThereAreSessionsAndTheRestWaits) {
+TEST(Once, ConcurrentWritesTakeEffectInTheOrderOfTheirCalls) {
     if (!on_outrider()) GTEST_SKIP() << "etcd has no sessions";
     ServerCluster cluster(1);
     Bench bench(cluster.endpoints());
@@ -295,7 +303,7 @@ TEST(Once, AsManyAreInFlightAsThereAreSessionsAndTheRestWaits) {
         }
     });
     ASSERT_TRUE(bench.run.until([&] { return completed == 200; }));
-    EXPECT_EQ(bench.client->sessions(), bench.client->options().sessions_max);
+    EXPECT_EQ(bench.value("once/many"), "199");
     EXPECT_EQ(bench.must(get("once/many")).body.kvs(0).version(), 200);
 }
 
