@@ -18,8 +18,6 @@ enum class Bug : int {
     kTwoVotes = 4,
     // ReadIndex skips its round of heartbeats.
     kReadWithoutRound = 5,
-    // The lease lasts a whole election timeout by the leader's clock.
-    kLeaseIgnoresClock = 6,
     // The previous entry is matched by index only.
     kAppendWithoutPrevTerm = 7,
     // An append truncates all entries after its own, even committed ones.
@@ -35,16 +33,10 @@ enum class Bug : int {
     kPreVoteRaisesTerm = 13,
     // A leader changes membership before it has committed in its term (the published bug).
     kChangeBeforeCommit = 14,
-    // A restarted node forgets that it has heard a leader.
-    kVoteAfterRestart = 15,
-    // Lease reads continue after TimeoutNow.
-    kLeaseAfterTransfer = 16,
     // ReadIndex is served before the leader has committed in its term.
     kReadBeforeTermCommit = 17,
     // A late vote counts in the candidate's current term.
     kVoteOfAnyTerm = 18,
-    // A follower grants votes immediately after LeaderGone.
-    kGoneMeansFree = 19,
 };
 
 }  // namespace outrider::raft

@@ -36,7 +36,6 @@ Core::Core(Start start, Instant now)
     require(id_ != kNoNode, "a node has an id");
     require(validate(options_).ok(), "options have been validated");
     require(hard_state_.term >= log_.last_term(), "no entry is of a term that the node has not seen");
-    if (bug(Bug::kVoteAfterRestart)) leader_heard_ = now - 2 * options_.election_timeout;
     role_ = may_campaign() ? Role::kFollower : Role::kLearner;
     reset_election_deadline();
 }
@@ -240,7 +239,6 @@ void Core::on(const Compact& compact) {
 void Core::on(const LeaderGone& gone) {
     if (role_ != Role::kFollower || gone.leader == kNoNode || gone.leader != leader_) return;
     leader_gone_ = true;
-    if (bug(Bug::kGoneMeansFree)) leader_heard_ = now_ - options_.election_timeout;
     const Duration t = options_.election_timeout;
     const Instant soon = std::max(leader_heard_ + t, now_) + t / kContactSkewShare + jitter(t / kGoneShare);
     election_deadline_ = std::min(election_deadline_, soon);

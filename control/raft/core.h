@@ -15,7 +15,7 @@
 //   * Pre-vote (9.6): a node polls the voters before it raises its term, so a partitioned node causes no
 //     disruption.
 //   * Leader stickiness (4.2.3): a node grants no vote within an election timeout after hearing a leader. A
-//     restarted node acts as if it had just heard one, because a lease may depend on a forgotten contact.
+//     restarted node acts as if it had just heard one, because it has forgotten its last contact.
 //   * A follower that loses its connection to the leader (LeaderGone) campaigns soon after one election
 //     timeout.
 //   * Check-quorum (6.2): a leader that has not heard a majority within an election timeout steps down.
@@ -23,10 +23,7 @@
 //   * Membership (chapter 4): one voter changes at a time, and new members start as learners. A change takes
 //     effect when appended. A leader makes no change before it has committed an entry of its own term
 //     (Ongaro, raft-dev, "bug in single-server membership changes", 2015).
-//   * Reads use ReadIndex (6.4), batched into one round of heartbeats, or a lease (6.4.1). A lease starts
-//     when a round is sent and lasts election_timeout * (1 - u) / (1 + u). The leader's clock may be slow and
-//     the followers' fast, by u each. TimeoutNow ends leases for the term, because its target may campaign at
-//     any time.
+//   * Reads use ReadIndex (6.4), batched into one round of heartbeats. They do not depend on clocks.
 //   * Asynchronous writes (10.2.1): effects.h states the shell's obligations.
 //
 // Options holds the bounds; Outcome and reads_refused report refusals. The in-memory log grows until the
@@ -84,8 +81,6 @@ class Core {
     // Returns the last entry that every replicating peer already has, or last_index() on a non-leader. The
     // shell derives Compact::first_kept from it, within a limit of its own.
     LogIndex low_water_mark() const;
-    // Returns whether this leader holds a lease (thesis 6.4.1), so that a read needs no heartbeat round.
-    bool lease_holds(Instant now) const;
     // Returns whether the learner is close enough to this leader to be promoted (Options::promotion_lag_max).
     bool caught_up(NodeId learner) const;
 
@@ -230,7 +225,6 @@ class Core {
     std::uint64_t round_ = 0;
     std::uint64_t uncommitted_bytes_ = 0;
     std::optional<LeaderTransfer> transfer_;
-    bool lease_forfeited_ = false;              // this term sent a TimeoutNow
     std::vector<PendingRead> reads_waiting_;    // for a round to begin
     std::deque<PendingRead> reads_confirming_;  // by round
 };

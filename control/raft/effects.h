@@ -80,8 +80,8 @@ struct Compact {
 };
 
 // Reports a lost connection to the leader, whose process has most likely died. Followers then campaign soon
-// after one election timeout instead of up to two. This hint only moves a deadline: votes and leases still
-// count from the last contact with the leader. The leader's next message cancels the hint.
+// after one election timeout instead of up to two. This hint only moves a deadline: votes still count from
+// the last contact with the leader. The leader's next message cancels the hint.
 struct LeaderGone {
     NodeId leader{};
 };

@@ -119,7 +119,6 @@ void Core::become_leader() {
     leader_gone_ = false;
     pre_granted_.clear();
     granted_.clear();
-    lease_forfeited_ = false;
     round_ = 0;
     uncommitted_bytes_ = 0;
     for (LogIndex index = commit_ + 1; index <= log_.last_index(); index = index + 1) {

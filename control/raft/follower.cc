@@ -101,7 +101,7 @@ void Core::on_body(const Message& message, const Heartbeat& heartbeat) {
     note_leader_contact(message.from);
     // This node has acknowledged that much in this term, perhaps before a restart.
     advance_commit(std::min(heartbeat.commit, log_.last_index()));
-    send(message.from, HeartbeatResponse{heartbeat.round, heartbeat.sent_at});
+    send(message.from, HeartbeatResponse{heartbeat.round});
 }
 
 void Core::on_body(const Message& message, const SnapshotChunk& chunk) {

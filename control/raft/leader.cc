@@ -128,7 +128,7 @@ void Core::broadcast_heartbeat() {
         reads_waiting_.clear();
     }
     for (const Progress& peer : peers_) {
-        send(peer.id(), Heartbeat{std::min(peer.match(), commit_), round_, now_});
+        send(peer.id(), Heartbeat{std::min(peer.match(), commit_), round_});
     }
     release_reads();
 }
@@ -191,7 +191,7 @@ void Core::on_body(const Message& message, const HeartbeatResponse& response) {
     Progress* from = peer(message.from);
     if (from == nullptr || response.round > round_) return;
     from->note_contact(now_);
-    from->acknowledged(response.round, response.sent_at);
+    from->acknowledged(response.round);
     from->resume(response.round, options_);
     if (auto& transfer = from->snapshot()) {
         if (response.round > transfer->round) resend_chunk(*from);

@@ -51,12 +51,9 @@ struct AppendResponse {
 struct Heartbeat {
     LogIndex commit{};        // at most the receiver's match
     std::uint64_t round = 0;  // increases within the term
-    // The receiver only echoes this reading of the leader's clock.
-    Instant sent_at{};
 };
 struct HeartbeatResponse {
     std::uint64_t round = 0;
-    Instant sent_at;
 };
 
 // The shell fills `data` and `last` from the snapshot of meta.index, starting at `offset`. If that snapshot

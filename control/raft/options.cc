@@ -9,9 +9,6 @@ Result<void> validate(const Options& options) {
             "election_timeout must be at least twice the heartbeat: one lost heartbeat would depose a "
             "leader"};
     }
-    if (!(options.clock_uncertainty >= 0 && options.clock_uncertainty < 0.5)) {
-        return Error{"clock_uncertainty must be at least 0 and below 0.5"};
-    }
     if (options.message_entries_max == 0 || options.inflight_messages_max == 0 || options.reads_max == 0) {
         return Error{"message_entries_max, inflight_messages_max and reads_max must be at least 1"};
     }

@@ -1,4 +1,4 @@
-// The options of consensus. All nodes of a cluster have the same election_timeout and clock_uncertainty.
+// The options of consensus. All nodes of a cluster have the same election_timeout.
 #pragma once
 
 #include <cstddef>
@@ -16,11 +16,6 @@ struct Options {
     Duration election_timeout = std::chrono::seconds(1);
     // At most half of election_timeout.
     Duration heartbeat = std::chrono::milliseconds(100);
-
-    // Serves reads without a heartbeat round while the leader holds a lease (thesis 6.4.1). Linearizability
-    // then depends on clocks: each must run within 1 -/+ clock_uncertainty of the true rate.
-    bool lease_reads = false;
-    double clock_uncertainty = 0.01;  // [0, 0.5)
 
     std::size_t message_entries_max = 1024;
     Bytes message_bytes_max{std::uint64_t{1} << 20};  // one entry may exceed it

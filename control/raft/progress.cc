@@ -77,10 +77,8 @@ void Progress::send_snapshot(const SnapshotMeta& meta) {
     snapshot_ = Transfer{.meta = meta};
 }
 
-void Progress::acknowledged(std::uint64_t round, Instant sent_at) {
-    if (round <= acknowledged_round_) return;
-    acknowledged_round_ = round;
-    acknowledged_at_ = sent_at;
+void Progress::acknowledged(std::uint64_t round) {
+    if (round > acknowledged_round_) acknowledged_round_ = round;
 }
 
 void Progress::become_probe() {

@@ -56,10 +56,8 @@ class Progress {
     // Records any response in this term.
     void note_contact(Instant now) { last_contact_ = now; }
     Instant last_contact() const { return last_contact_; }
-    void acknowledged(std::uint64_t round, Instant sent_at);
+    void acknowledged(std::uint64_t round);
     std::uint64_t acknowledged_round() const { return acknowledged_round_; }
-    // Returns when the last acknowledged round was sent, or nothing before the first.
-    std::optional<Instant> acknowledged_at() const { return acknowledged_at_; }
 
     LogIndex commit_sent;  // avoids resending a commit index
 
@@ -83,7 +81,6 @@ class Progress {
     std::optional<Transfer> snapshot_;
     Instant last_contact_;
     std::uint64_t acknowledged_round_ = 0;
-    std::optional<Instant> acknowledged_at_;
 };
 
 }  // namespace outrider::raft

@@ -110,7 +110,6 @@ void Core::try_transfer() {
     const Progress* to = peer(transfer_->to);
     if (to == nullptr || to->match() != log_.last_index()) return;
     transfer_->timeout_now_sent = true;
-    lease_forfeited_ = !bug(Bug::kLeaseAfterTransfer);
     send(transfer_->to, TimeoutNow{});
 }
 
@@ -132,27 +131,6 @@ bool Core::committed_in_term() const {
     return commit_ >= term_start_;
 }
 
-bool Core::lease_holds(Instant now) const {
-    if (!options_.lease_reads || lease_forfeited_) return false;
-    // One is added so that 0 can mean "never".
-    const auto number = [](Instant at) {
-        return static_cast<std::uint64_t>(at.time_since_epoch().count()) + 1;
-    };
-    Quorum quorum(majority());
-    if (voter()) quorum.add(number(now));
-    for (const Progress& peer : peers_) {
-        const auto at = peer.acknowledged_at();
-        if (configuration().voter(peer.id()) && at) quorum.add(number(*at));
-    }
-    const std::uint64_t reached = quorum.reached();
-    if (reached == 0) return false;
-    const double u = options_.clock_uncertainty;
-    const double length = static_cast<double>(options_.election_timeout.count()) * (1 - u) / (1 + u);
-    const Duration lease = bug(Bug::kLeaseIgnoresClock) ? options_.election_timeout
-                                                        : Duration(static_cast<std::int64_t>(length));
-    return now < Instant(Duration(static_cast<std::int64_t>(reached - 1))) + lease;
-}
-
 void Core::on(const BeginRead& read) {
     if (role_ != Role::kLeader && leader_ != kNoNode) {
         send(leader_, ReadRequest{read.context});
@@ -171,8 +149,7 @@ void Core::start_read(std::uint64_t context, NodeId from) {
         refuse_read(context, from);
         return;
     }
-    const bool at_once = bug(Bug::kReadWithoutRound) || lease_holds(now_);
-    if (committed_in_term() && at_once) {
+    if (bug(Bug::kReadWithoutRound) && committed_in_term()) {
         complete_read({context, from, commit_, 0});
         return;
     }

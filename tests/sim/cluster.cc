@@ -60,12 +60,6 @@ Cluster::Cluster(std::uint64_t seed, Profile profile, Application& application, 
         node.rate = 1 + error * (extreme < 3 ? kExtremes[extreme] : 2 * random_.unit() - 1);
         node.offset = between(0s, 1000s);
     }
-    if (profile_.one_slow_clock) {
-        const std::uint64_t slow = 1 + random_.below(profile_.founders);
-        for (std::uint64_t id = 1; id <= profile_.founders; ++id) {
-            nodes_[id].rate = 1 + profile_.clock_rate_error * (id == slow ? -1 : 1);
-        }
-    }
     application_.begin(*this);
     for (std::uint32_t id = 1; id <= profile_.founders; ++id) {
         nodes_[id].disk = std::make_unique<raft::Disk>(founders_);
@@ -110,23 +104,6 @@ void Cluster::check() {
         summary_.violation = *invariants_.violation();
     } else if (application_.violation()) {
         summary_.violation = *application_.violation();
-    }
-}
-
-// Once a leader has committed in its term, no earlier one may serve reads on its lease, at any true time: it
-// would not know of the commit (thesis 6.4.1).
-void Cluster::check_leases(const raft::Core& leader) {
-    if (leader.role() != raft::Role::kLeader || leader.log().term(leader.commit_index()) != leader.term())
-        return;
-    for (const Node& node : nodes_) {
-        if (node.process == nullptr || summary_.violation) continue;
-        const raft::Core& other = node.process->node().core();
-        if (other.role() != raft::Role::kLeader || other.term() >= leader.term()) continue;
-        if (!other.lease_holds(local(node, now_))) continue;
-        summary_.violation = "node " + std::to_string(other.id().value) + " holds a lease in term " +
-                             std::to_string(other.term().value) + " after node " +
-                             std::to_string(leader.id().value) + " has committed in term " +
-                             std::to_string(leader.term().value);
     }
 }
 
@@ -393,7 +370,6 @@ void Cluster::send(std::uint32_t from, std::uint32_t to, node::proto::Frame fram
 void Cluster::stepped(std::uint32_t id, const raft::Effects& effects) {
     ++summary_.steps;
     invariants_.stepped(core(id), effects);
-    if (profile_.options.lease_reads && !effects.apply.empty()) check_leases(core(id));
     for (const raft::Entry& entry : effects.apply)
         application_.committed(entry);
     if (effects.install) ++summary_.installs;

@@ -145,7 +145,6 @@ class Cluster {
     void synced(const Event& event);
     void heal_all();
     void check();
-    void check_leases(const raft::Core& leader);
     // When a message that leaves now arrives; nothing when it does not.
     std::optional<Instant> arrival(std::uint64_t from, std::uint32_t to);
 
@@ -162,7 +161,6 @@ class Cluster {
     void change_membership();
     std::vector<std::uint32_t> running() const;
     std::optional<std::uint32_t> some_leader();
-    std::uint32_t some_follower();
     std::uint32_t victim();
 
     const Profile profile_;

@@ -34,7 +34,7 @@ void Cluster::harm() {
             if (trace_) note(0, "the network heals");
             return;
         case 3:
-            return crash(profile_.cut_links ? some_follower() : victim());
+            return crash(victim());
         case 4:
             for (const std::uint32_t id : running()) {
                 crash(id);
@@ -85,12 +85,6 @@ std::optional<std::uint32_t> Cluster::some_leader() {
     return leaders[random_.below(leaders.size())];
 }
 
-std::uint32_t Cluster::some_follower() {
-    std::vector<std::uint32_t> others = running();
-    if (const auto leader = some_leader()) std::erase(others, *leader);
-    return others.empty() ? 1 : others[random_.below(others.size())];
-}
-
 // A leader half of the time: there harm does most.
 std::uint32_t Cluster::victim() {
     const auto leader = some_leader();
@@ -119,10 +113,9 @@ void Cluster::partition() {
 
 // The victim loses all inbound traffic, all outbound traffic, or one link in one or both directions.
 void Cluster::one_way() {
-    const std::uint32_t id = profile_.cut_links ? some_leader().value_or(1) : victim();
-    const std::uint64_t kind = profile_.cut_links ? 3 : random_.below(4);
-    const std::uint32_t only = profile_.cut_links ? some_follower() : some_node();
-    if (profile_.cut_links) reset_link(id, only);  // on its way before the link is cut
+    const std::uint32_t id = victim();
+    const std::uint64_t kind = random_.below(4);
+    const std::uint32_t only = some_node();
     for (std::size_t other = 1; other < nodes_.size(); ++other) {
         if (kind == 0) blocked_[other][id] = true;
         if (kind == 1) blocked_[id][other] = true;

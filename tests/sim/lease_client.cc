@@ -36,7 +36,7 @@ bool LeaseClient::holds() const {
 
 // The last moment in true time at which it counts on the lease.
 void LeaseClient::extend(Instant asked, std::int64_t ttl_seconds) {
-    const double u = space_.profile().options.clock_uncertainty;
+    const double u = space_.profile().clock_rate_error;
     const Instant from = bug(store::Bug::kHolderCountsFromResponse) ? space_.now() : asked;
     const double seconds = static_cast<double>(ttl_seconds) * (1 - u) / (1 + u) / rate_;
     valid_until_ = from + Duration(static_cast<std::int64_t>(seconds * 1e9));

@@ -15,6 +15,11 @@ bool one_in(Random& random, std::uint64_t n) {
     return random.below(n) == 0;
 }
 
+// The seeds in bite.txt depend on the position of each draw, so a draw without a use keeps its place.
+void skip_draw(Random& random) {
+    random.next();
+}
+
 void draw_cluster(Profile& profile, Random& random) {
     constexpr std::uint64_t kFounders[] = {3, 3, 3, 3, 3, 3, 5, 5, 2, 4, 1};
     profile.founders = kFounders[random.below(std::size(kFounders))];
@@ -22,10 +27,9 @@ void draw_cluster(Profile& profile, Random& random) {
     raft::Options& options = profile.options;
     options.election_timeout = between(random, 100ms, 300ms);
     options.heartbeat = options.election_timeout / static_cast<std::int64_t>(3 + random.below(6));
-    options.lease_reads = one_in(random, 2);
+    skip_draw(random);
     constexpr double kUncertainty[] = {0, 0.01, 0.1, 0.25};
-    options.clock_uncertainty = kUncertainty[random.below(4)];
-    profile.clock_rate_error = options.clock_uncertainty;
+    profile.clock_rate_error = kUncertainty[random.below(4)];
     if (one_in(random, 2)) {
         options.message_entries_max = 1 + random.below(3);
         options.inflight_messages_max = 1 + random.below(4);
@@ -50,52 +54,6 @@ void draw_world(Profile& profile, Random& random) {
     profile.read_percent = 20 + random.below(60);
 }
 
-// Leases break in a corner that a wide draw hardly meets: clocks apart as far as is allowed, a leader that is
-// cut off and asked on, others that go on at once.
-void focus_on_leases(Profile& profile, Random& random) {
-    profile.founders = profile.members_max = 3;
-    profile.options.lease_reads = true;
-    // Without uncertainty leases last longest.
-    profile.options.clock_uncertainty = profile.clock_rate_error = one_in(random, 3) ? 0 : 0.25;
-    profile.options.election_timeout = 200ms;
-    profile.options.heartbeat = between(random, 20ms, 60ms);
-    profile.options.reads_max = 100;
-    profile.one_slow_clock = one_in(random, 2);
-    profile.delay_min = 100us;
-    profile.delay_max = between(random, 200us, 2ms);
-    profile.loss = one_in(random, 2) ? 0 : 0.1;
-    profile.sync_min = 50us;
-    profile.sync_max = 500us;
-    profile.clients = 5;
-    profile.think_max = 5ms;
-    profile.read_percent = 70;
-    profile.harm_every = between(random, 30ms, 200ms);
-    profile.partition = random.below(8);
-    profile.one_way = random.below(8);
-    profile.heal = 3;
-    profile.crash = random.below(8);
-    profile.transfer = profile.one_slow_clock ? 3 + random.below(6) : random.below(8);
-    profile.reset = random.below(8);
-    profile.crash_all = profile.pause = profile.membership = profile.burst = 0;
-    profile.snapshot_entries = kNoSnapshots;
-    if (!one_in(random, 3)) return;
-    // Little traffic and slow heartbeats, so that a node that restarts does not hear the leader at once.
-    profile.options.heartbeat = 100ms;
-    profile.options.clock_uncertainty = profile.clock_rate_error = 0;
-    profile.loss = 0;
-    profile.clients = 4;
-    profile.think_max = between(random, 10ms, 60ms);
-    profile.read_percent = 95;
-    profile.partition = 0;
-    profile.one_way = 4;
-    profile.crash = 8;
-    // A node that has lost the leader asks the third again and again, also just when that one has restarted.
-    profile.cut_links = one_in(random, 2);
-    if (!profile.cut_links) return;
-    profile.harm_every = between(random, 100ms, 400ms);
-    profile.transfer = profile.reset = 0;
-}
-
 // The shortest lease lasts two seconds: fewer requests over a longer time, pauses that leases do not survive,
 // and in half of the seeds little else.
 void focus_on_holders(Profile& profile, Random& random) {
@@ -110,7 +68,7 @@ void focus_on_holders(Profile& profile, Random& random) {
     if (one_in(random, 2)) return;
     profile.holders_at_home = true;
     profile.founders = profile.members_max = 3;
-    profile.options.clock_uncertainty = profile.clock_rate_error = one_in(random, 4) ? 0.25 : 0;
+    profile.clock_rate_error = one_in(random, 4) ? 0.25 : 0;
     profile.harm_every = between(random, 400ms, 1500ms);
     profile.sync_max = one_in(random, 2) ? Duration(5ms) : profile.options.election_timeout / 2;
     profile.sync_min = 50us;
@@ -164,7 +122,7 @@ Profile Profile::drawn(Random& random) {
     profile.snapshot_entries = one_in(random, 2) ? kNoSnapshots : 3 + random.below(60);
     profile.burst = weight(6);
     profile.reset = weight(6);
-    if (one_in(random, 5)) focus_on_leases(profile, random);
+    skip_draw(random);
     return profile;
 }
 

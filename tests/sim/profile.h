@@ -16,10 +16,8 @@ struct Profile {
     raft::Options options;
     Duration duration{};  // of the harm; then everything heals, and all that was begun must end
 
-    // One node's clock is slow and the others' are fast; else each as it comes.
-    bool one_slow_clock = false;
-    double clock_rate_error =
-        0;  // rates lie within 1 -/+ that; at most options.clock_uncertainty with lease reads
+    // Each clock runs within 1 -/+ this of the true rate.
+    double clock_rate_error = 0;
 
     Duration delay_min{}, delay_max{};
     double late = 0;  // probability of a delay of up to an election timeout
@@ -55,8 +53,6 @@ struct Profile {
     Duration harm_every{};
     Duration pause_min{}, pause_max{};
     bool pause_leaders = false;
-    // one_way is a link of the leader in both directions, and both ends notice; it is followers that crash.
-    bool cut_links = false;
     std::uint64_t partition = 0, one_way = 0, heal = 0, crash = 0, crash_all = 0, pause = 0, transfer = 0,
                   membership = 0, burst = 0, stall = 0, reset = 0;
 

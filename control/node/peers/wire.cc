@@ -42,12 +42,10 @@ struct BodyWriter {
         auto& body = *out.mutable_heartbeat();
         body.set_commit(in.commit.value);
         body.set_round(in.round);
-        body.set_sent_at(in.sent_at.time_since_epoch().count());
     }
     void operator()(const HeartbeatResponse& in) const {
         auto& body = *out.mutable_heartbeat_response();
         body.set_round(in.round);
-        body.set_sent_at(in.sent_at.time_since_epoch().count());
     }
     void operator()(const SnapshotChunk& in) const {
         auto& body = *out.mutable_snapshot_chunk();
@@ -70,10 +68,6 @@ struct BodyWriter {
     }
     void operator()(const StaleTerm&) const { out.mutable_stale_term(); }
 };
-
-Instant instant_of(std::int64_t nanoseconds) {
-    return Instant(Duration(nanoseconds));
-}
 
 Result<Body> append_request(proto::AppendRequest& in) {
     AppendRequest out;
@@ -119,11 +113,11 @@ Result<Body> body_from(proto::RaftMessage& in) {
         }
         case proto::RaftMessage::kHeartbeat: {
             const auto& body = in.heartbeat();
-            return Body(Heartbeat{{body.commit()}, body.round(), instant_of(body.sent_at())});
+            return Body(Heartbeat{{body.commit()}, body.round()});
         }
         case proto::RaftMessage::kHeartbeatResponse: {
             const auto& body = in.heartbeat_response();
-            return Body(HeartbeatResponse{body.round(), instant_of(body.sent_at())});
+            return Body(HeartbeatResponse{body.round()});
         }
         case proto::RaftMessage::kSnapshotChunk:
             return snapshot_chunk(*in.mutable_snapshot_chunk());

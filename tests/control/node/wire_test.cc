@@ -50,7 +50,6 @@ Message through(const Message& message) {
 }
 
 TEST(Wire, EveryMessageComesBackAsItWas) {
-    const Instant at(Duration(123'456'789));
     Entry noop;
     noop.term = {3};
     noop.index = {9};
@@ -61,8 +60,8 @@ TEST(Wire, EveryMessageComesBackAsItWas) {
         VoteResponse{true, true, {9}},
         AppendRequest{{8}, {2}, {noop, command(10), configuration(11)}, {7}},
         AppendResponse{true, {8}, {6}, {2}},
-        Heartbeat{{7}, 99, at},
-        HeartbeatResponse{99, at},
+        Heartbeat{{7}, 99},
+        HeartbeatResponse{99},
         SnapshotChunk{meta, 512, std::make_shared<const std::string>("bytes"), true},
         SnapshotResponse{{40}, 1024},
         TimeoutNow{},

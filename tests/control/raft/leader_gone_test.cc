@@ -66,6 +66,14 @@ TEST_F(LeaderGoneTest, VotesAreRefusedUntilTheElectionTimeoutAllTheSame) {
     EXPECT_FALSE(core->step(kStart + t_, ask).send.empty());
 }
 
+TEST_F(LeaderGoneTest, ARestartedNodeRefusesVotesAsIfItHadJustHeardALeader) {
+    const SnapshotMeta empty{{}, {}, follower(1)->log().configuration()};
+    Core core(Start{kSelf, 1, options_, {}, empty, {}}, kStart);
+    const Message ask{{3}, kSelf, {}, VoteRequest{true, false, {}, {}}};
+    EXPECT_TRUE(core.step(kStart + t_ - Duration(1), ask).send.empty());
+    EXPECT_FALSE(core.step(kStart + t_, ask).send.empty());
+}
+
 TEST_F(LeaderGoneTest, TheLeadersNextWordTakesItBack) {
     for (std::uint64_t seed = 1; seed <= 20; ++seed) {
         const auto core = follower(seed);

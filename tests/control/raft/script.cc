@@ -62,9 +62,7 @@ std::string Script::run(const std::string& command) {
         queue_.clear();
         group_.clear();
         invariants_ = Invariants(disks());
-        options_.lease_reads = words.back() == "lease";
         if (words.back() == "single") options_.message_entries_max = 1;
-        options_.clock_uncertainty = 0.1;
         const auto shared = std::make_shared<const Configuration>(std::move(founders));
         for (const Member& member : shared->members) {
             add(member.id, shared);

@@ -2,8 +2,7 @@
 // still but for the commands that say otherwise; messages lie in one queue until `deliver`; disks sync at
 // once unless held.
 //
-//   nodes N [lease|single]   a new cluster of 1..N; lease: lease reads with 10 % clock uncertainty;
-//                            single: one entry per message
+//   nodes N [single]         a new cluster of 1..N; single: one entry per message
 //   node N                   one more, not a member yet
 //   timeout N                time goes on to N's deadline, and only N is told
 //   beat N                   the same, for a leader's heartbeat, then delivers everything

@@ -71,10 +71,10 @@ class SlowLinkTest : public testing::Test {
     std::uint64_t beat() {
         now_ += Options{}.heartbeat;
         step(Tick{});
-        tell(kNear, HeartbeatResponse{round_, now_});
+        tell(kNear, HeartbeatResponse{round_});
         return round_;
     }
-    std::vector<Body> hear_far(std::uint64_t round) { return tell(kFar, HeartbeatResponse{round, now_}); }
+    std::vector<Body> hear_far(std::uint64_t round) { return tell(kFar, HeartbeatResponse{round}); }
     // kFar lacks entry 2, and the leader has it no more.
     void begin_transfer() {
         tell(kFar, AppendResponse{true, {5}, {1}, kTerm});
