@@ -3,8 +3,3 @@ if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_CXX_COMPILER_VERSION VERSION_G
   # A false alarm of g++ 14 where a temporary Op moves into a vector: it looks into an alternative of the variant that is not there.
   target_compile_options(control_store_test PRIVATE -Wno-maybe-uninitialized)
 endif()
-# No test: speed and memory. store_figures [KEYS]
-if(OUTRIDER_BENCH)
-  add_executable(store_figures store_figures.cc)
-  target_link_libraries(store_figures PRIVATE outrider_store)
-endif()
