@@ -21,7 +21,7 @@ WITH_NAMES = ["/idempotency/{store}/{key}", "/idempotency/{store}/{key}/forget",
               "/members/avoid", "/members/allow",  # test_gossip.py
               "/rollout",  # test_rollouts.py
               "/leader/{group}", "/leader/{group}/transfer",
-              "/leader/{group}/{partition}", "/leader/{group}/{partition}/transfer"]  # test_leadership.py
+              "/leader/{group}/{partition}"]  # test_leadership.py
 POSTS = ["/reload", "/reload?dry_run", "/drain", "/logging?level=info", "/health/fail", "/health/ok",
          "/shutdown"]
 JSON_PAGES = ["/help", "/clusters", "/listeners", "/routes", "/leader", "/idempotency", "/server_info",

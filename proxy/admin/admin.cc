@@ -264,8 +264,6 @@ const std::vector<Admin::Route>& Admin::routes() {
          kHtml},
         {"/leader/{group}/{partition}", "GET", "200 if this sidecar leads the partition, else 503",
          &Admin::leader, kHtml | kStatus},
-        {"/leader/{group}/{partition}/transfer", "POST", "hand the partition over to another member",
-         &Admin::transfer_lead, kHtml},
         {"/members", "GET", "the members of gossip, and the endpoints that operators have marked",
          &Admin::members, kHtml},
         {"/members/avoid", "POST", "?endpoint=IP:PORT&for=1h makes all members avoid an endpoint",

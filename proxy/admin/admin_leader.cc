@@ -50,9 +50,6 @@ AdminReply Admin::transfer_lead(const AdminRequest& request) {
     const auto group = find_group(server_.leadership(), request);
     if (!group) return admin_problem(404, group.error());
     const std::string& name = group->group;
-    if (name.find('/') != std::string::npos)
-        return admin_problem(
-            409, "a partition would return to its member at once; drain this sidecar to move its partitions");
     if (server_.leadership().transfer(name)) return json_reply({{"transfer", true}});
     return admin_problem(409, group->leader.empty()
                                   ? "no member leads " + name
