@@ -3,7 +3,6 @@
 #include "base/process_limits.h"
 #include "config/diagnostics.h"
 #include "config/document.h"
-#include "config/forwarding.h"
 #include "config/reader.h"
 #include "config/resources.h"
 #include "config/sections.h"
@@ -99,10 +98,7 @@ LoadResult parse(std::string_view text, const std::string& file_name, const EnvL
             Settings settings = read_settings(document, {diagnostics, env, nullptr, all_keys}, host_name);
             fit_stores(settings, memory_limit, diagnostics);
             validate(settings, diagnostics);
-            if (!diagnostics.has_errors()) {
-                add_forwarding(settings);
-                result.settings = std::move(settings);
-            }
+            if (!diagnostics.has_errors()) result.settings = std::move(settings);
         }
     }
     result.diagnostics = diagnostics.take();

@@ -9,7 +9,6 @@
 
 #include "base/bytes.h"
 #include "config/environment.h"
-#include "config/forwarding.h"
 #include "config/resources.h"
 #include "config/sections.h"
 #include "config/shadowed_routes.h"
@@ -265,10 +264,7 @@ LoadResult parse_layers(const Layer& own, const Layer& version, const Settings* 
         if (baseline != nullptr) check_keyed_routes(*baseline, settings, diagnostics);
     }
     LoadResult result;
-    if (!diagnostics.has_errors()) {
-        add_forwarding(settings);
-        result.settings = std::move(settings);
-    }
+    if (!diagnostics.has_errors()) result.settings = std::move(settings);
     result.diagnostics = diagnostics.take();
     for (Diagnostic& found : result.diagnostics) {
         const std::string section = found.key.substr(0, found.key.find_first_of(".["));

@@ -328,9 +328,6 @@ struct RouteSettings {
     std::optional<BatchSettings> batch;
     std::vector<std::string> callers{};  // base/tls/caller.h; empty: everybody
     std::string leader_guard;            // the group whose leader gets every request; empty: none
-    // The group whose requests this route forwards. Such a route is not in the file: add_forwarding() made
-    // it.
-    std::string forwards;
     friend bool operator==(const RouteSettings&, const RouteSettings&) = default;
 };
 

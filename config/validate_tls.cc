@@ -2,8 +2,8 @@
 #include <algorithm>
 
 #include "base/cgi_name.h"
-#include "config/forwarding.h"
 #include "config/syntax.h"
+#include "config/tls_modes.h"
 #include "config/validate.h"
 
 namespace outrider::config {

@@ -7,7 +7,6 @@
 #include "config/credentials.h"
 #include "config/diagnostics.h"
 #include "config/environment.h"
-#include "config/forwarding.h"
 #include "config/load.h"
 #include "config/redis_url.h"
 #include "config/sections.h"
@@ -503,12 +502,10 @@ std::string to_toml(const Settings& settings, Secrets secrets) {
     if (settings.tls) write_tls(*settings.tls, writer);
     for (const ListenerSettings& listener : settings.listeners)
         write_listener(listener, writer);
-    for (const RouteSettings& route : settings.routes) {
-        if (route.forwards.empty()) write_route(route, writer);
-    }
-    for (const ClusterSettings& cluster : settings.clusters) {
-        if (!is_leader_cluster(cluster.name)) write_cluster(cluster, writer);
-    }
+    for (const RouteSettings& route : settings.routes)
+        write_route(route, writer);
+    for (const ClusterSettings& cluster : settings.clusters)
+        write_cluster(cluster, writer);
     for (const StoreSettings& store : settings.stores)
         write_store(store, writer);
     if (settings.control) write_quorum(*settings.control, writer);

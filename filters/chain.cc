@@ -8,17 +8,26 @@
 namespace outrider::filters {
 
 Chain::Chain() {
+    // The id comes first, so that every refusal and every log line has one.
     filters_.push_back(make_request_id());
+    // Ranges precede the filters that share work, because requests for different clusters share nothing.
     filters_.push_back(make_ranges());
+    // A request over the limit must cost neither an injected delay nor a key's digest.
     filters_.push_back(make_rate_limit());
     filters_.push_back(make_fault());
+    // The key precedes collapse and batch, which treat a request with a key differently.
     filters_.push_back(make_idempotency());
     filters_.push_back(make_collapse());
     filters_.push_back(make_batch());
+    // The three filters above compare what the client sent, so the filters that edit the head follow them.
     filters_.push_back(make_forwarding());
+    // A redirect follows the check for loops, and precedes the rewrite: it uses the client's path.
     filters_.push_back(make_route_action());
+    // Forwarding sets the target and the host, so the rewrite must follow it.
     filters_.push_back(make_rewrite());
+    // The rules follow forwarding, so that they can replace or remove the fields that outrider adds.
     filters_.push_back(make_header_rules());
+    // The deadline follows the key, which decides whether a gRPC call has the default timeout.
     filters_.push_back(make_deadline());
     require(filters_.size() < 32, "a FilterSet must have a bit for every filter");
     all_ = (FilterSet{1} << filters_.size()) - 1;

@@ -1,8 +1,8 @@
 // A filter sees each request head before an endpoint is picked, and each response head on the way back. Each
 // filter is one file with an anonymous class and its factory. Only chain.cc knows their order.
 //
-// Filters change heads only through Context: they mark received fields as dropped and append new fields. The
-// text of new fields lives in the request's arena.
+// Filters change heads only through Context: they mark fields as dropped and append new fields. A request's
+// changes go to its HeadEdits. The text of new fields lives in the request's arena.
 #pragma once
 
 #include <cstdint>
@@ -19,6 +19,7 @@
 #include "base/time.h"
 #include "config/settings.h"
 #include "filters/flags.h"
+#include "filters/head_edits.h"
 #include "filters/idempotency/rules/key.h"
 #include "filters/key_outcome.h"
 #include "filters/route_policies.h"
@@ -31,27 +32,6 @@ class RateLimiter;
 // A set of the chain's filters, one bit each. Bit 0 is the outermost filter.
 using FilterSet = std::uint32_t;
 constexpr FilterSet kAllFilters = ~FilterSet{0};
-
-// Header fields to append after those of the message.
-class Additions {
-  public:
-    void add(std::string_view name, std::string_view value) {
-        fields_.push_back({name, value});
-        bytes_ += name.size() + value.size() + 4;
-    }
-    // Removes an addition of that name (a later filter overrides an earlier one).
-    void remove(std::string_view name);
-    std::span<const http::Field> all() const { return fields_; }
-    std::size_t bytes() const { return bytes_; }
-    void clear() {
-        fields_.clear();
-        bytes_ = 0;
-    }
-
-  private:
-    std::vector<http::Field> fields_;
-    std::size_t bytes_ = 0;
-};
 
 struct IdempotencyKey {
     idempotency::KeyNames names;
@@ -75,6 +55,8 @@ struct Context {
     Arena* arena = nullptr;
     // Another member of a [leadership] group forwarded this request. Its forwarding fields are trusted.
     bool from_member = false;
+    // This sidecar forwards the request to the member that leads.
+    bool to_member = false;
     bool grpc = false;  // the request is a gRPC call
     // gRPC streams may be idle for hours, so default timeouts do not apply. A call with an idempotency key
     // keeps them, because its claim must end.
@@ -86,13 +68,13 @@ struct Context {
     bool trusted() const { return from_member || listener->trust_forwarded; }
 
     // The request path.
-    http::RequestHead* request = nullptr;
-    std::string_view target;     // path and query sent upstream
-    std::string_view authority;  // sent upstream as Host
+    HeadEdits edits;
+    http::RequestHead* request = nullptr;  // edits.head()
+    std::string_view target;               // path and query sent upstream
+    std::string_view authority;            // sent upstream as Host
     std::string_view request_id;
     // Null unless this request is traced. The ids live in the arena.
     TraceIds* trace = nullptr;
-    Additions request_fields;
     std::optional<Duration> time_left;  // whole exchange; unset: no limit
     FilterSet filters = kAllFilters;    // from Chain::filters_for()
     std::size_t position = 0;           // the next filter to run
@@ -117,14 +99,14 @@ struct Context {
     Flags flags;
     KeyOutcome key_outcome = KeyOutcome::kNone;
 
-    // Makes the context ready for the next request. Only the memory of the additions stays.
+    // Makes the context ready for the next request. Only the memory of the edits stays.
     void clear() {
-        Additions down = std::move(request_fields);
+        HeadEdits down = std::move(edits);
         Additions up = std::move(response_fields);
         *this = Context();
-        down.clear();
+        down.added.clear();
         up.clear();
-        request_fields = std::move(down);
+        edits = std::move(down);
         response_fields = std::move(up);
     }
 };

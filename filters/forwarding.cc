@@ -34,7 +34,7 @@ class Forwarding final : public Filter {
                     break;
                 case http::FieldId::kOutrider:
                     // The leader must see the session, so that this read is not collapsed into an older call.
-                    if (!c.route->forwards.empty() && iequals(c.request->name(f), "Outrider-Session")) break;
+                    if (c.to_member && iequals(c.request->name(f), "Outrider-Session")) break;
                     f.dropped |= !c.trusted() || is_guard_field(c, f) ||
                                  iequals(c.request->name(f), "Outrider-Caller");
                     break;
@@ -62,15 +62,15 @@ class Forwarding final : public Filter {
         }
         if (passes >= kPassesMax) return Refuse{Refusal::kLoop, 0, {}};
         if (!c.from_member) {
-            c.request_fields.add("X-Forwarded-For",
-                                 forwarded_for == 0 ? c.peer_ip : joined_forwarded_for(c, forwarded_for));
+            c.edits.added.add("X-Forwarded-For",
+                              forwarded_for == 0 ? c.peer_ip : joined_forwarded_for(c, forwarded_for));
         }
-        if (!has_proto) c.request_fields.add("X-Forwarded-Proto", own_scheme(c));
-        if (!c.caller.empty()) c.request_fields.add("Outrider-Caller", c.caller);
+        if (!has_proto) c.edits.added.add("X-Forwarded-Proto", own_scheme(c));
+        if (!c.caller.empty()) c.edits.added.add("Outrider-Caller", c.caller);
         if (!has_host && !c.request->authority().empty()) {
-            c.request_fields.add("X-Forwarded-Host", c.request->authority());
+            c.edits.added.add("X-Forwarded-Host", c.request->authority());
         }
-        c.request_fields.add("Via", via(c, *c.request));
+        c.edits.added.add("Via", via(c, *c.request));
         c.authority = c.request->authority();
         c.target = c.request->path_and_query();
         const http::Method method = c.request->method;
@@ -96,7 +96,7 @@ class Forwarding final : public Filter {
             return LocalResponse{c.request->method == http::Method::kOptions ? 204 : 501, {}, {}, {}};
         }
         field->dropped = true;
-        c.request_fields.add("Max-Forwards", c.arena->join({std::to_string(left - 1)}));
+        c.edits.added.add("Max-Forwards", c.arena->join({std::to_string(left - 1)}));
         return Continue{};
     }
 

@@ -32,7 +32,7 @@ class HeaderRulesFilter final : public Filter {
         return !route.request_headers.empty() || !route.response_headers.empty();
     }
     FilterStatus on_request(Context& c) const override {
-        if (!c.route->request_headers.empty()) apply(c.route->request_headers, c.request, c.request_fields);
+        if (!c.route->request_headers.empty()) apply(c.route->request_headers, c.request, c.edits.added);
         return Continue{};
     }
     void on_response(Context& c) const override {

@@ -80,7 +80,7 @@ class RequestId final : public Filter {
             hex64(text, c.random->next());
             hex64(text + 16, c.random->next());
             c.request_id = {text, 32};
-            c.request_fields.add("X-Request-Id", c.request_id);
+            c.edits.added.add("X-Request-Id", c.request_id);
         }
         add_traceparent(c, trusted);
         return Continue{};
@@ -117,7 +117,7 @@ class RequestId final : public Filter {
                         16);
             text = c.trace->traceparent.data();
         }
-        c.request_fields.add("traceparent", {text, 55});
+        c.edits.added.add("traceparent", {text, 55});
     }
 
     void on_response(Context& c) const override {

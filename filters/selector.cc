@@ -16,15 +16,10 @@ using Value = std::optional<std::string_view>;
 
 enum class Lines : std::uint8_t { kFirst, kJoined };
 
-// False for a field that the parser dropped, such as a hop-by-hop field.
-bool was_received(const http::FieldRef& f) {
-    return !f.came_dropped;
-}
-
 Value received_field(const Context& c, std::string_view name, Lines lines) {
     Value value;
-    for (const http::FieldRef& f : c.request->all()) {
-        if (!was_received(f) || !iequals(c.request->name(f), name)) continue;
+    for (const http::FieldRef& f : c.edits.received_fields()) {
+        if (f.dropped || !iequals(c.request->name(f), name)) continue;
         const std::string_view line = c.request->value(f);
         if (lines == Lines::kFirst) return line;
         value = value ? c.arena->join({*value, ", ", line}) : line;
@@ -82,10 +77,9 @@ Value field_value(const Context& c, std::string_view name, Lines lines) {
 // further credential can only keep more requests apart.
 std::optional<std::string_view> credentials(const Context& c) {
     std::vector<std::string> lines;
-    for (const http::FieldRef& f : c.request->all()) {
+    for (const http::FieldRef& f : c.edits.received_fields()) {
         const std::string_view name = c.request->name(f);
-        if (!was_received(f) || !config::identifies_caller(name) || config::varies_per_request(name))
-            continue;
+        if (f.dropped || !config::identifies_caller(name) || config::varies_per_request(name)) continue;
         // A retry may carry a newer session.
         if (!c.route->leader_guard.empty() && iequals(name, "Outrider-Session")) continue;
         // A member that forwards the request drops these fields, and a retry may pass through a member.
@@ -106,10 +100,10 @@ std::optional<std::string_view> credentials(const Context& c) {
     return c.arena->copy(text);
 }
 
-Value cookie_value(const http::RequestHead& request, std::string_view name) {
-    for (const http::FieldRef& f : request.all()) {
-        if (f.id != http::FieldId::kCookie || !was_received(f)) continue;
-        std::string_view rest = request.value(f);
+Value cookie_value(const Context& c, std::string_view name) {
+    for (const http::FieldRef& f : c.edits.received_fields()) {
+        if (f.id != http::FieldId::kCookie || f.dropped) continue;
+        std::string_view rest = c.request->value(f);
         while (!rest.empty()) {
             const std::size_t end = rest.find(';');
             const std::string_view pair = trim_ows(rest.substr(0, end));
@@ -151,7 +145,7 @@ Value select_verbatim(const config::Selector& selector, const Context& context) 
         case Kind::kQuery:
             return http::query_value(request.query(), selector.name);
         case Kind::kCookie:
-            return cookie_value(request, selector.name);
+            return cookie_value(context, selector.name);
         case Kind::kPath:
             return request.path();
         case Kind::kSegment:

@@ -9,10 +9,10 @@
 
 #include "base/log.h"
 #include "base/process_limits.h"
-#include "config/forwarding.h"
 #include "config/resources.h"
 #include "proxy/admin/admin.h"
 #include "proxy/gossip/gossip.h"
+#include "proxy/leadership/leader_cluster.h"
 #include "proxy/rollout/rollouts.h"
 
 namespace outrider::proxy {
@@ -141,11 +141,11 @@ Result<void> Server::open_access_log(const config::LogSettings& settings, unsign
 
 // A removed cluster is still resolved and checked until its last request has ended, because that request may
 // be waiting for an endpoint to come back.
-std::vector<config::ClusterSettings> Server::clusters_in_use(
-    const std::vector<config::ClusterSettings>& newest) const {
-    std::vector<config::ClusterSettings> out = newest;
+std::vector<config::ClusterSettings> Server::clusters_in_use(const config::Settings& newest) const {
+    std::vector<config::ClusterSettings> out = leader_clusters(newest);
+    out.insert(out.end(), newest.clusters.begin(), newest.clusters.end());
     std::unordered_set<std::string> known;
-    for (const config::ClusterSettings& cluster : newest)
+    for (const config::ClusterSettings& cluster : out)
         known.insert(cluster.name);
     for (std::size_t i = old_snapshots_.size(); i-- != 0;) {  // the newest settings win
         const std::shared_ptr<const Snapshot> snapshot = old_snapshots_[i].lock();
@@ -161,14 +161,14 @@ std::vector<config::ClusterSettings> Server::clusters_in_use(
 void Server::release_unused_clusters() {
     if (finishing_) return;
     std::erase_if(old_snapshots_, [](const auto& snapshot) { return snapshot.expired(); });
-    const std::vector<config::ClusterSettings> clusters = clusters_in_use(snapshot_->settings.clusters);
+    const std::vector<config::ClusterSettings> clusters = clusters_in_use(snapshot_->settings);
     health_->configure(clusters);
     discovery_->configure(clusters);
 }
 
 std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded) {
     if (snapshot_) old_snapshots_.push_back(snapshot_);
-    health_->configure(clusters_in_use(loaded.settings->clusters));
+    health_->configure(clusters_in_use(*loaded.settings));
     auto built = build_snapshot(
         std::move(*loaded.settings), ++generation_,
         {*metrics_, worker_count(), [this](const std::string& name) { return health_->health(name); },
@@ -197,7 +197,7 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
         const auto leader_states = leadership_->leader_states(group);
         return leader_states.empty() ? nullptr : leader_states.front();
     });
-    discovery_->configure(clusters_in_use(snapshot_->settings.clusters));
+    discovery_->configure(clusters_in_use(snapshot_->settings));
     auto endpoints = discovery_->endpoints();
     for (auto& [name, set] : endpoints)
         set = health_->attach(name, set);
@@ -222,9 +222,8 @@ Result<void> Server::open_gossip(const config::Settings& settings) {
 Result<void> Server::open_leadership(const config::Settings& settings) {
     leadership_ = std::make_unique<Leadership>(
         loop_,
-        Leadership::Hooks{[this](const std::string& group, const std::optional<config::HostPort>& leader) {
-                              discovery_->set_endpoint(config::leader_cluster(group), leader);
-                              discovery_->set_endpoint(config::tls_leader_cluster(group), leader);
+        Leadership::Hooks{[this](const std::string& group, const std::vector<config::HostPort>& leaders) {
+                              discovery_->set_leaders(leader_cluster(group), leaders);
                           },
                           [this](const std::string& group, AbortScope which) {
                               for (auto& worker : workers_)

@@ -89,8 +89,7 @@ class Server {
 
   private:
     Result<void> open_access_log(const config::LogSettings& settings, unsigned workers);
-    std::vector<config::ClusterSettings> clusters_in_use(
-        const std::vector<config::ClusterSettings>& newest) const;
+    std::vector<config::ClusterSettings> clusters_in_use(const config::Settings& newest) const;
     void release_unused_clusters();
     // Reads the file into `text`, and joins it with the version that is served.
     config::LoadResult load_own_file(std::string& text) const;

@@ -10,6 +10,7 @@
 #include "base/uv/acceptor.h"
 #include "filters/idempotency/open_store.h"
 #include "filters/policy/balancer.h"
+#include "proxy/leadership/leader_cluster.h"
 #include "proxy/leadership/leader_state.h"
 #include "proxy/upstream/cluster_health.h"
 
@@ -158,21 +159,6 @@ std::vector<GuardMetrics> guard_metrics(Registry& registry, unsigned workers, co
     return metrics;
 }
 
-// Links each guarded route to its forwarding route from config::add_forwarding(). Forwarding routes come
-// last, in the same order.
-void join_guarded(ListenerEntry& listener) {
-    auto forwarding = std::find_if(listener.routes.begin(), listener.routes.end(),
-                                   [](const RouteEntry& route) { return !route.settings->forwards.empty(); });
-    for (RouteEntry& route : listener.routes) {
-        if (route.settings->leader_guard.empty()) continue;
-        route.to_leader = &*forwarding++;
-        const std::shared_ptr<LeaderState>& leader_state = route.leader_states.front();
-        if (std::find(listener.leader_states.begin(), listener.leader_states.end(), leader_state) ==
-            listener.leader_states.end())
-            listener.leader_states.push_back(leader_state);
-    }
-}
-
 policy::RetryLimits retry_limits(const config::RetrySettings& s) {
     policy::RetryLimits out;
     out.attempts = s.attempts;
@@ -301,8 +287,8 @@ std::vector<ClusterEntry> build_clusters(const std::vector<config::ClusterSettin
 }
 
 std::uint32_t cluster_index(const Snapshot& snapshot, const std::string& name) {
-    for (std::uint32_t i = 0; i < snapshot.settings.clusters.size(); ++i) {
-        if (snapshot.settings.clusters[i].name == name) return i;
+    for (std::uint32_t i = 0; i < snapshot.clusters.size(); ++i) {
+        if (snapshot.clusters[i].settings->name == name) return i;
     }
     require(false, "validated routes name clusters that exist");
     return 0;
@@ -369,8 +355,7 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
             entry.collapsed.push_back(&collapsed.at({listener.name, route.name}, w));
     }
     if (route.batch) entry.batch = batch_metrics(registry, workers, listener.name, route.name);
-    if (const std::string& group = route.leader_guard.empty() ? route.forwards : route.leader_guard;
-        !group.empty()) {
+    if (const std::string& group = route.leader_guard; !group.empty()) {
         entry.leader_states = parts.leader_states(group);
         for (const config::LeadershipSettings& settings : snapshot.settings.leadership) {
             if (settings.name == group && settings.partition_by) entry.partition_by = &*settings.partition_by;
@@ -380,6 +365,40 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
     entry.seed = mix64(parts.seed ^ policy::key_hash(route.name));
     entry.rate_limiter = rate_limiter(route, parts.previous);
     return entry;
+}
+
+// The leader applies the guarded route's policies, so its forwarding route has only the time limit.
+config::RouteSettings forwarding_route(const config::RouteSettings& guarded) {
+    config::RouteSettings route;
+    route.name = guarded.name + std::string(kLeaderSuffix);
+    route.listener = guarded.listener;
+    route.timeout = guarded.timeout;
+    route.timeout_given = guarded.timeout_given;
+    route.safe = guarded.safe;
+    route.clusters = {{leader_cluster(guarded.leader_guard), 1}};
+    return route;
+}
+
+// Gives each guarded route of the listener its forwarding route.
+void add_forwarding_routes(Snapshot& snapshot, ListenerEntry& listener, const SnapshotParts& parts) {
+    const std::size_t configured = listener.routes.size();
+    // The routes must not move once they point to each other.
+    listener.routes.reserve(2 * configured);
+    for (std::size_t i = 0; i < configured; ++i) {
+        RouteEntry& guarded = listener.routes[i];
+        if (guarded.settings->leader_guard.empty()) continue;
+        const auto& settings = snapshot.forwarding_routes.emplace_back(forwarding_route(*guarded.settings));
+        RouteEntry& route =
+            listener.routes.emplace_back(build_route(snapshot, settings, *listener.settings, parts));
+        route.index = snapshot.route_count() - 1;
+        route.forwards = true;
+        route.leader_states = guarded.leader_states;
+        route.guard = guarded.guard;
+        guarded.to_leader = &route;
+        auto& known = listener.leader_states;
+        if (std::find(known.begin(), known.end(), route.leader_states.front()) == known.end())
+            known.push_back(route.leader_states.front());
+    }
 }
 
 }  // namespace
@@ -399,6 +418,9 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     snapshot->generation = generation;
     snapshot->settings = std::move(settings);
     snapshot->clusters = build_clusters(snapshot->settings.clusters, parts);
+    snapshot->leader_clusters = leader_clusters(snapshot->settings);
+    for (ClusterEntry& entry : build_clusters(snapshot->leader_clusters, parts))
+        snapshot->clusters.push_back(std::move(entry));
     snapshot->http2 = http2_metrics(registry, workers);
     auto& connections =
         registry.gauge("http_downstream_connections", "Open client connections.", {"listener"});
@@ -416,7 +438,7 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
             entry.routes.push_back(build_route(*snapshot, route, listener, parts));
             entry.routes.back().index = i;
         }
-        join_guarded(entry);
+        add_forwarding_routes(*snapshot, entry, parts);
         snapshot->listeners.push_back(std::move(entry));
     }
     return snapshot;

@@ -6,6 +6,7 @@
 
 #include <array>
 #include <cstdint>
+#include <deque>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -144,6 +145,8 @@ struct RouteEntry {
     std::vector<BatchMetrics> batch;                      // per worker; empty without [route.batch]
     // A guarded or forwarding route has its group's leader state, or one for each partition.
     std::vector<std::shared_ptr<LeaderState>> leader_states;
+    // A forwarding route, ROUTE@leader, counts and logs the forwarded requests of ROUTE. It matches nothing.
+    bool forwards = false;
     const RouteEntry* to_leader = nullptr;           // a guarded route's forwarding route
     const config::Selector* partition_by = nullptr;  // null without partitions
     std::vector<GuardMetrics> guard;                 // per worker, with a guard
@@ -155,7 +158,7 @@ struct RouteEntry {
 struct ListenerEntry {
     const config::ListenerSettings* settings = nullptr;
     std::shared_ptr<const http::ServerLimits> limits;
-    std::vector<RouteEntry> routes;                           // in file order
+    std::vector<RouteEntry> routes;                           // in file order, then forwarding
     std::vector<std::shared_ptr<LeaderState>> leader_states;  // one for each group
     std::vector<RouteMetrics> unrouted;                       // per worker: unmatched or invalid
     // These are per worker, and empty without TLS.
@@ -182,10 +185,14 @@ struct Http2Metrics {
 struct Snapshot {
     std::uint64_t generation = 0;
     config::Settings settings;
+    // The entries for forwarding to leaders point to these, which are no part of the configuration.
+    std::deque<config::RouteSettings> forwarding_routes;
+    std::vector<config::ClusterSettings> leader_clusters;
     std::vector<ListenerEntry> listeners;
     std::vector<ClusterEntry> clusters;
     std::vector<Http2Metrics> http2;  // per worker
 
+    std::size_t route_count() const { return settings.routes.size() + forwarding_routes.size(); }
     const ListenerEntry* listener(const std::string& name) const;
 };
 

@@ -15,7 +15,10 @@
 #include "proxy/request/batch_layer.h"
 #include "proxy/request/collapse_layer.h"
 #include "proxy/request/exchange.h"
+#include "proxy/request/filter_layer.h"
+#include "proxy/request/forward_layer.h"
 #include "proxy/request/idempotency_layer.h"
+#include "proxy/request/leader_layer.h"
 
 namespace outrider::proxy {
 
@@ -261,12 +264,12 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
     // Routes are matched by listener and name, as their gauges are.
     std::map<std::pair<std::string_view, std::string_view>, const WorkerRoute*> had;
     if (snapshot_) {
-        for (std::size_t i = 0; i < snapshot_->routes.size(); ++i) {
-            const config::RouteSettings& route = snapshot_->shared->settings.routes[i];
-            had[{route.listener, route.name}] = &snapshot_->routes[i];
+        for (const ListenerEntry& listener : snapshot_->shared->listeners) {
+            for (const RouteEntry& route : listener.routes)
+                had[{route.settings->listener, route.settings->name}] = &snapshot_->routes[route.index];
         }
     }
-    next->routes.resize(snapshot->settings.routes.size());
+    next->routes.resize(snapshot->route_count());
     for (const ListenerEntry& listener : snapshot->listeners) {
         for (const RouteEntry& route : listener.routes) {
             const auto known = had.find({route.settings->listener, route.settings->name});
@@ -298,6 +301,7 @@ WorkerRoute Worker::make_route(const RouteEntry& route, const WorkerRoute& had) 
 Ref<Layer> Worker::make_stack(const RouteEntry& route) {
     const config::RouteSettings& settings = *route.settings;
     Ref<Layer> layer(new CallLayer(*this));
+    if (route.forwards) layer = Ref<Layer>(new ForwardLayer(*this, std::move(layer)));
     if (settings.batch)
         layer = Ref<Layer>(new BatchLayer(*this, *settings.batch, route.batch[index_], std::move(layer)));
     if (settings.collapse) {
@@ -308,6 +312,9 @@ Ref<Layer> Worker::make_stack(const RouteEntry& route) {
         idempotency::StoreClient* const store = store_client(settings.idempotency->store, *route.idempotency);
         layer = Ref<Layer>(new IdempotencyLayer(*this, *store, std::move(layer)));
     }
+    layer = Ref<Layer>(new FilterLayer(*this, std::move(layer)));
+    if (route.to_leader != nullptr)
+        layer = Ref<Layer>(new LeaderLayer(*this, std::move(layer), make_stack(*route.to_leader)));
     return layer;
 }
 
@@ -338,14 +345,10 @@ filters::RoutePolicies Worker::make_policies(const RouteEntry& route, const filt
 }
 
 void Worker::abort_guarded(const std::string& group, AbortScope which) {
-    loop_.post([this, group, which] {
+    loop_.post([this, change = LeaderChange{group, which}] {
         const uv::Loop::Event event(loop_);
-        std::vector<Call*> calls;
-        for (Call* const call : guarded_) {
-            if (call->affected_by(group, which)) calls.push_back(call);
-        }
-        for (Call* const call : calls) {
-            if (guarded_.contains(call)) call->on_leader_change();  // one may end another
+        for (Call* const call : std::vector<Call*>(guarded_.begin(), guarded_.end())) {
+            if (guarded_.contains(call)) call->on_leader_change(change);  // one may end another
         }
     });
 }
@@ -482,10 +485,12 @@ void Worker::report(std::function<void(WorkerReport)> done) {
         WorkerReport out;
         for (const Ref<WorkerCluster>& cluster : snapshot_->clusters)
             out.clusters.push_back(cluster->report());
-        for (std::size_t i = 0; i < snapshot_->routes.size(); ++i) {
-            const config::RouteSettings& route = snapshot_->shared->settings.routes[i];
-            const std::vector<FailedRequest>& failures = snapshot_->routes[i].failures->kept();
-            if (!failures.empty()) out.failures[{route.listener, route.name}] = failures;
+        for (const ListenerEntry& listener : snapshot_->shared->listeners) {
+            for (const RouteEntry& route : listener.routes) {
+                const std::vector<FailedRequest>& failures = snapshot_->routes[route.index].failures->kept();
+                if (!failures.empty())
+                    out.failures[{route.settings->listener, route.settings->name}] = failures;
+            }
         }
         done(std::move(out));
     });

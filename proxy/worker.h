@@ -27,6 +27,7 @@
 #include "base/uv/loop.h"
 #include "filters/filter.h"
 #include "filters/route_policies.h"
+#include "proxy/leadership/leader_state.h"
 #include "proxy/request/call.h"
 #include "proxy/request/detached_request.h"
 #include "proxy/request/mirror.h"
@@ -55,7 +56,7 @@ struct WorkerRoute {
 struct WorkerSnapshot final : RefCounted {
     std::shared_ptr<const Snapshot> shared;
     std::vector<Ref<WorkerCluster>> clusters;  // parallel to shared->clusters
-    std::vector<WorkerRoute> routes;           // parallel to shared->settings.routes
+    std::vector<WorkerRoute> routes;           // by RouteEntry::index
 };
 
 // The workers' shared numbers: open connections, for placement at accept, and the process's limit.

@@ -59,9 +59,7 @@ struct FieldRef {
     std::uint32_t value_size = 0;
     std::uint16_t name_size = 0;
     FieldId id = FieldId::kOther;
-    bool dropped : 1 = false;  // hop-by-hop or filtered; not forwarded
-    // The field was dropped before any filter ran; see Exchange::send_to_leader.
-    bool came_dropped : 1 = false;
+    bool dropped = false;  // hop-by-hop or filtered; not forwarded
 };
 static_assert(sizeof(FieldRef) == 16);
 

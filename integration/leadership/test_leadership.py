@@ -1,4 +1,5 @@
 """Leadership without a control plane: three sidecars, one application each, and one writer at a time."""
+import contextlib
 import os
 import random
 import shutil
@@ -8,9 +9,9 @@ import time
 
 import pytest
 
-from harness import SEED, accepts
+from harness import SEED, accepts, free_port, toml_table
 from harness.ledger_group import LEASE, SECRET, Group, Writers, freeze_between_events, post
-from harness.sidecar import ask, namespace_or_skip, wait_until
+from harness.sidecar import Sidecar, ask, cluster, namespace_or_skip, request_bytes, route, wait_until
 from harness.wire import RawClient
 
 
@@ -215,6 +216,43 @@ def test_without_a_majority_there_is_no_leader():
         assert b"Nothing was done" in response.body
         assert wait_until(leader.access_lines)[-1]["flags"] == "NL"
         group.check()
+
+
+def test_the_guarded_routes_cluster_bounds_the_requests_that_wait_for_a_leader():
+    members = {name: f"127.0.0.1:{free_port()}" for name in "abc"}
+    sidecar = Sidecar("")
+    sidecar.ready = lambda: "serves with" in sidecar.log()  # no majority, so /ready stays 503
+
+    def body(max_pending):
+        return (toml_table("[node]", {"name": "a", "state": str(sidecar.directory / "state")})
+                + toml_table("[leadership.g]", {"secret": SECRET, "hold": "5m", "members": members})
+                + route(cluster="app", leader_guard="g")
+                + cluster("app", free_port(), health={"path": "/healthz"},
+                          limits={"max_pending": max_pending}))
+
+    def fill(clients, count, total):
+        for _ in range(count):
+            clients.enter_context(RawClient(sidecar.port)).send(request_bytes(method="POST", body=b"waits"))
+        line = f'upstream_pending{{cluster="g@leader"}} {total}\n'.encode()
+        wait_until(lambda: line in sidecar.admin("/metrics").body, what=f"{total} waiting requests")
+        assert post(sidecar, b"one too many").status == 503
+
+    sidecar.body = body(3)
+    with sidecar, contextlib.ExitStack() as clients:
+        fill(clients, 3, total=3)
+        sidecar.reload(body(5))
+        fill(clients, 2, total=5)
+
+
+def test_the_debug_log_names_the_route_and_the_lead_of_a_request(group):
+    leader = group.leader()
+    follower = next(sidecar for sidecar in group.sidecars if sidecar is not leader)
+    for sidecar in leader, follower:
+        assert sidecar.admin("/logging?level=debug", "POST").status == 200
+    request = "request " + post(follower, b"logged").one("x-request-id").decode()
+    wait_until(lambda: f"{request}: route ledger matches" in follower.log())
+    wait_until(lambda: f"{request}: ledger: this sidecar follows, and forwards" in follower.log())
+    wait_until(lambda: f"{request}: ledger: this sidecar leads" in leader.log())
 
 
 # `scripts/soak leader` takes more steps.

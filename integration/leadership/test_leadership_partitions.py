@@ -5,9 +5,11 @@ import signal
 
 import pytest
 
+from harness import free_port, toml_table
 from harness.coordination import KINDS
-from harness.ledger_group import Group, Writers, post
-from harness.sidecar import wait_until
+from harness.ledger_group import SECRET, Group, Writers, post
+from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.wire import RawClient
 
 PARTITIONS = 16
 
@@ -17,9 +19,9 @@ def quorum(request):
     kind = KINDS[request.param]
     if kind.missing():
         pytest.skip(kind.missing())
-    with kind() as cluster:
-        Group.quorum = cluster
-        yield cluster
+    with kind() as nodes:
+        Group.quorum = nodes
+        yield nodes
         Group.quorum = None
 
 
@@ -85,3 +87,47 @@ def test_a_member_with_another_number_of_partitions_takes_no_part(quorum):  # py
         assert odd.admin("/ready").status == 503
         wait_until(lambda: shares(group.sidecars[:2]) == [8, 8], 15, "two shares")
         assert not led_by(odd)
+
+
+def test_partitions_share_one_cluster_in_the_metrics():
+    def series(partitions):
+        body = (toml_table("[control]", {"endpoints": [f"127.0.0.1:{free_port()}"]})
+                + toml_table("[leadership.g]", {"secret": SECRET, "backend": "control", "lease": "60s",
+                                                "partitions": partitions, "partition_by": "header:X-Account"})
+                + route("guarded", cluster="app", leader_guard="g")
+                + cluster("app", free_port(), health={"path": "/healthz"}))
+        sidecar = Sidecar(body)
+        sidecar.ready = lambda: "serves with" in sidecar.log()  # no quorum, so /ready stays 503
+        with sidecar:
+            lines = sidecar.admin("/metrics").body.decode().splitlines()
+        return {line.rpartition(" ")[0] for line in lines if "@leader" in line}
+
+    few = series(2)
+    assert any('route="guarded@leader",cluster="g@leader"' in name for name in few)
+    assert series(1024) == few
+
+
+def test_a_partition_without_a_leader_holds_up_no_other_partition(quorum):  # pylint: disable=unused-argument
+    with Group(lease=20, hold="60s", partitions=PARTITIONS, partition_by="header:X-Account") as group:
+        wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 30, "even shares")
+        follower, living, dead = group.sidecars
+
+        def account_of(sidecar):
+            for number in range(200):
+                fields = [("X-Account", f"{sidecar.member}-{number}")]
+                body = fields[0][1].encode()
+                assert post(follower, body, fields=fields).status == 200
+                if any(written == body for _, written in sidecar.ledger.writes):
+                    return fields
+            raise AssertionError(f"{sidecar.member} leads no account")
+
+        def pending():
+            return 'upstream_pending{cluster="ledger@leader"} 1\n' in follower.admin("/metrics").body.decode()
+
+        served, stalled = account_of(living), account_of(dead)
+        dead.kill()
+        with RawClient(follower.port) as waiting:
+            waiting.send(request_bytes("/append", fields=stalled, method="POST", body=b"waits"))
+            wait_until(pending, what="a waiting request")
+            assert post(follower, b"passes", fields=served).status == 200
+            assert pending()

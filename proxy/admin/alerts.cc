@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "config/forwarding.h"
+#include "proxy/leadership/leader_cluster.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/server.h"
 #include "proxy/upstream/cluster_health.h"
@@ -54,8 +54,7 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
             endpoints.since = status.since;
         }
     }
-    if (statuses.empty() && config::is_leader_cluster(name)) {
-        if (cluster.settings->tls != tls::Mode::kOff) return;  // the plaintext cluster alerts instead
+    if (statuses.empty() && name.ends_with(kLeaderSuffix)) {
         endpoints.failing = true;
         endpoints.what = "This sidecar knows no leader (" + name + ")";
         endpoints.action =

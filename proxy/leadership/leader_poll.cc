@@ -5,7 +5,8 @@
 #include <utility>
 
 #include "base/http2/fetch.h"
-#include "config/forwarding.h"
+#include "config/tls_modes.h"
+#include "proxy/leadership/leader_cluster.h"
 
 namespace outrider::proxy {
 
@@ -122,7 +123,7 @@ void LeaderPoll::configure(
             for (const config::WeightedCluster& choice : route.clusters)
                 clusters.insert(choice.name);
         }
-        std::unique_ptr<Group>& known = groups_[config::leader_cluster(group.name)];
+        std::unique_ptr<Group>& known = groups_[leader_cluster(group.name)];
         if (!known) known = std::make_unique<Group>(*this, std::move(state));
         known->use_tls(listener, config::member_tls(settings));
         known->configure(group, std::move(clusters));
@@ -135,7 +136,7 @@ void LeaderPoll::on_applied(const std::string& cluster, const std::string& appli
 }
 
 bool LeaderPoll::caught_up(const std::string& group) {
-    const auto it = groups_.find(config::leader_cluster(group));
+    const auto it = groups_.find(leader_cluster(group));
     return it == groups_.end() || it->second->caught_up();
 }
 

@@ -2,7 +2,7 @@
 // sidecar report. Runs on the main thread.
 //
 // Every max_staleness / 4, a follower polls the leader's sidecar for its last position. The request goes to
-// the guarded listener (proxy/request/guard.cc), on a connection of its own.
+// the guarded listener (proxy/request/members.cc), on a connection of its own.
 #pragma once
 
 #include <functional>

@@ -13,7 +13,9 @@
 #include <atomic>
 #include <cstdint>
 #include <deque>
+#include <set>
 #include <string>
+#include <string_view>
 #include <utility>
 
 #include "base/log_throttle.h"
@@ -31,6 +33,11 @@ enum class AbortScope : std::uint8_t {
     kForwarded,
     // kUnsent, plus requests that this process admitted in a term that is ending.
     kAdmitted,
+};
+
+struct LeaderChange {
+    std::string partition;  // or the whole group
+    AbortScope scope;
 };
 
 // Describes one uninterrupted period in which this process leads.
@@ -55,6 +62,11 @@ class LeaderState {
     // --- any thread
     LeaderTerm* term() const { return term_.load(std::memory_order_acquire); }
     const std::string& group() const { return group_; }
+    // Returns "ip:port" of the leader's sidecar, or an empty view while no leader is known.
+    std::string_view leader() const {
+        const std::string* const address = leader_.load(std::memory_order_acquire);
+        return address != nullptr ? std::string_view(*address) : std::string_view();
+    }
     // Members authenticate each other with this value, in the field Outrider-Member.
     const std::string& password() const { return password_; }
     // Records that the application knows a higher token than the one that it was sent.
@@ -68,6 +80,9 @@ class LeaderState {
     LogThrottle refusal_log;  // any thread
 
     // --- main thread
+    void set_leader(std::string address) {
+        leader_.store(&*addresses_.insert(std::move(address)).first, std::memory_order_release);
+    }
     void open(std::uint64_t token, Instant until) {
         if (LeaderTerm* const current = term(); current != nullptr && current->token == token) {
             current->until.store(until, std::memory_order_relaxed);
@@ -89,6 +104,9 @@ class LeaderState {
     std::atomic<std::uint64_t> known_{0};
     // Keeps every term since the start, because a request may still hold an old one.
     std::deque<LeaderTerm> terms_;
+    std::atomic<const std::string*> leader_{nullptr};
+    // Keeps every address since the start, because a worker may still read an old one.
+    std::set<std::string> addresses_;
 };
 
 // Permits a request to reach the application. Each copy counts as one more request in flight.

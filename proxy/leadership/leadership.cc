@@ -7,7 +7,6 @@
 
 #include "base/log.h"
 #include "base/sha256.h"
-#include "config/forwarding.h"
 #include "config/syntax.h"
 #include "proxy/leadership/election_backend.h"
 
@@ -27,6 +26,15 @@ std::string password_of(const config::LeadershipSettings& settings) {
     std::string out;
     for (const unsigned char byte : hmac_sha256(settings.secret, "outrider member " + settings.name))
         out += fmt::format("{:02x}", byte);
+    return out;
+}
+
+// Names what has one leader each: the group itself, or its partitions "ledger/0", "ledger/1", and so on.
+std::vector<std::string> partition_names(const config::LeadershipSettings& group) {
+    if (group.partitions == 0) return {group.name};
+    std::vector<std::string> out;
+    for (std::uint32_t i = 0; i < group.partitions; ++i)
+        out.push_back(group.name + "/" + std::to_string(i));
     return out;
 }
 
@@ -52,10 +60,13 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     Group(Leadership& owner, const config::LeadershipSettings& settings, const std::string& partition,
           const std::string& self)
         : owner_(owner),
+          group_(settings.name),
           name_(partition),
           self_(self),
           hold_(settings.hold),
           leader_state_(std::make_shared<LeaderState>(partition, password_of(settings))) {}
+
+    const std::optional<config::HostPort>& leader_address() const { return leader_address_; }
 
     Result<void> open(std::unique_ptr<ElectionBackend> backend) {
         backend_ = std::move(backend);
@@ -195,7 +206,8 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         leader_address_ = address;
         if (leader && leader->name != self_)
             log_info("{}: {} leads, with token {}", name_, leader->name, leader->token);
-        owner_.hooks_.leader_changed(name_, address);
+        leader_state_->set_leader(address ? config::to_string(*address) : std::string());
+        owner_.publish_leaders(group_);
         if (address) owner_.hooks_.abort_requests(name_, AbortScope::kUnsent);
         // After an orderly change, the former leader's last responses are still in flight. Each change
         // restarts this wait. Without a successor the former leader may still work, so the wait also includes
@@ -204,6 +216,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     }
 
     Leadership& owner_;
+    const std::string group_;
     const std::string name_;
     const std::string self_;
     Duration hold_;
@@ -242,7 +255,7 @@ Result<void> Leadership::start(const config::Settings& settings,
         const std::string keys = settings.control ? settings.control->prefix + "leadership/" : "";
         std::vector<Partitions::Candidate*> candidates;
         const auto campaigns = std::make_shared<unsigned>(0);
-        for (const std::string& partition : config::led_parts(group)) {
+        for (const std::string& partition : partition_names(group)) {
             auto& made = groups_[group.name].emplace_back(
                 std::make_unique<Group>(*this, group, partition, settings.node.name));
             candidates.push_back(made.get());
@@ -272,6 +285,16 @@ Result<void> Leadership::start(const config::Settings& settings,
             std::move(candidates));
     }
     return {};
+}
+
+void Leadership::publish_leaders(const std::string& group) {
+    std::vector<config::HostPort> leaders;
+    for (const auto& partition : groups_[group]) {
+        const std::optional<config::HostPort>& leader = partition->leader_address();
+        if (leader && std::find(leaders.begin(), leaders.end(), *leader) == leaders.end())
+            leaders.push_back(*leader);
+    }
+    hooks_.leaders_changed(group, leaders);
 }
 
 void Leadership::configure(const config::Settings& settings) {

@@ -24,9 +24,9 @@ namespace outrider::proxy {
 class Leadership {
   public:
     struct Hooks {
-        // Reports where requests for the leader go now; nullopt while there is no leader.
-        std::function<void(const std::string& group, const std::optional<config::HostPort>& leader)>
-            leader_changed;
+        // Reports the sidecars that lead the group or any of its partitions, each one once.
+        std::function<void(const std::string& group, const std::vector<config::HostPort>& leaders)>
+            leaders_changed;
         // Aborts the group's guarded requests on all workers.
         std::function<void(const std::string& group, AbortScope which)> abort_requests;
         // Calls LeaderPoll::caught_up().
@@ -77,6 +77,7 @@ class Leadership {
   private:
     class Group;
     void check_drained();
+    void publish_leaders(const std::string& group);
     std::vector<Group*> all_groups() const;  // one for each election
 
     uv::Loop& loop_;

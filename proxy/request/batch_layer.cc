@@ -320,7 +320,7 @@ void BatchLayer::Part::queue() {
     if (layer_->stalled_.contains(group)) sink_->on_progress(Progress::kWaiting);
     // The item replaces the body. A guarded request keeps its body, because it may have to go to another
     // leader.
-    if (!request->lease_guard) request->body.release_copy();
+    if (request->branch != Request::Branch::kLeader) request->body.release_copy();
 }
 
 void BatchLayer::Part::enter(const Ref<Batch>& batch) {
@@ -431,7 +431,7 @@ void BatchLayer::Batch::begin(std::optional<policy::CallId> queued) {
                      f.id == http::FieldId::kExpect || iequals(name, "Accept-Encoding") ||
                      (idempotency && iequals(name, idempotency->header));
     }
-    request_->context.request_fields.add("Content-Type", policy::batch_content_type(layer_->format_));
+    request_->context.edits.added.add("Content-Type", policy::batch_content_type(layer_->format_));
     request_->context.target = layer_->settings_.path;
     request_->no_implicit_retry = true;
     compose();

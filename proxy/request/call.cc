@@ -17,10 +17,6 @@ namespace {
 // connection or a new one.
 constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
 
-// A body for the leader's sidecar is kept up to this size until the response, because the leader may have
-// changed.
-constexpr std::size_t kForwardedBodyMax = 64 * 1024;
-
 // A mirrored copy may take this long if its route has no timeout.
 constexpr Duration kMirrorTime = std::chrono::minutes(5);
 
@@ -32,7 +28,7 @@ ResponseHandle CallLayer::handle(const Ref<Request>& request, ResponseSink& sink
 }
 
 Call::Call(Worker& worker, const Ref<Request>& request, ResponseSink& sink)
-    : worker_(worker), request_(request), sink_(sink), first_(*this) {}
+    : worker_(worker), request_(request), hooks_(request->hooks), sink_(sink), first_(*this) {}
 
 Call::~Call() {
     worker_.guarded().erase(this);
@@ -50,13 +46,9 @@ void Call::leave() {
 
 void Call::start() {
     request_->body.set_reader(this);
-    if (guarded()) worker_.guarded().insert(this);
+    if (hooks_) worker_.guarded().insert(this);
     filters::Context& context = request_->context;
-    if (forwards()) {
-        // See config::tls_leader_cluster().
-        const auto partitions = static_cast<std::uint32_t>(request_->route->leader_states.size());
-        context.choice = request_->partition + (context.secured ? partitions : 0);
-    } else if (request_->route->pick) {
+    if (request_->route->pick) {
         // A tied client always draws the same cluster, where it is logged in.
         Random of_client(context.tie);
         Random& random = context.tie != 0 ? of_client : worker_.random();
@@ -70,11 +62,8 @@ void Call::start() {
     protocol_ = request_->protocol(request_->cluster());
     history_.delivered = request_->sent ? 1 : 0;
     if (!acquire_permit()) return;
-    if (forwards()) {
-        request_->body.keep_up_to(kForwardedBodyMax);
-        held_until_ = request_->began + request_->cluster().limits.hold;
-    } else if (request_->retryable() || request_->no_implicit_retry ||
-               protocol_ == config::Protocol::kHttp2) {
+    if (hooks_) held_until_ = hooks_->hold_until().value_or(Instant{});
+    if (request_->retryable() || request_->no_implicit_retry || protocol_ == config::Protocol::kHttp2) {
         request_->body.keep_up_to(kept_body_max());
     }
     if (request_->route->mirror && worker_.random().unit() * 100 < route().mirror->percent) start_mirror();
@@ -123,6 +112,10 @@ StreamOptions Call::stream_options(const config::ClusterSettings& cluster) const
 }
 
 Admission Call::admit(Ref<Endpoint>& endpoint) {
+    if (const auto pinned = pinned_endpoint()) {
+        endpoint = *pinned;
+        return cluster_->admit_to(endpoint, protocol_, request_->downstream.get());
+    }
     return cluster_->admit(hash_, request_->endpoint.get(), protocol_, request_->downstream.get(), endpoint);
 }
 
@@ -149,12 +142,25 @@ void Call::begin_attempt(AttemptOptions options) {
     try_endpoint(first_, endpoint, options.fresh);
 }
 
-// Returns why the request must not be sent: its idempotency lease has expired, or this process no longer
-// leads.
+// Returns why the request must not be sent: its idempotency lease has expired, or its hooks forbid it.
 std::optional<Failure> Call::forbidden() const {
     if (worker_.loop().now() >= request_->lease_end) return Failure::kRouteTimeout;
-    if (request_->lease_guard.closed()) return request_->sent ? Failure::kLeaderLost : Failure::kNotLeading;
-    return {};
+    return hooks_ ? hooks_->check_start(request_->sent) : std::nullopt;
+}
+
+bool Call::abort_if_revoked() {
+    const std::optional<Failure> why = hooks_ ? hooks_->check_continue(request_->sent) : std::nullopt;
+    if (why) fail(*why);
+    return why.has_value();
+}
+
+void Call::on_leader_change(const LeaderChange& change) {
+    // A response that has begun ends or fails by itself. But no timeout would end a tunnel or a gRPC stream.
+    const bool waits = winner_ == nullptr || tunnel_ || request_->context.grpc;
+    const Attempt* const attempt = running();
+    const Endpoint* const awaited = waits && attempt != nullptr ? attempt->endpoint().get() : nullptr;
+    if (const std::optional<Failure> why = hooks_->check_change(change, {request_->sent, awaited}))
+        fail(*why);
 }
 
 void Call::try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fresh) {
@@ -401,7 +407,7 @@ policy::Step Call::decide(const Attempt& attempt, const policy::AttemptResult& r
         .hold_over = held_until_ == Instant{} ? hold() == Duration(0) : now >= held_until_,
         .time_left = request_->time_left(now),
         .endpoints = cluster_->all().size(),
-        .other_endpoint = cluster_->has_other(avoided),
+        .other_endpoint = !pinned_endpoint() && cluster_->has_other(avoided),
         .panic = cluster_->panic()};
     std::optional<policy::RouteRetry> retry;
     if (route().retry)
@@ -435,6 +441,18 @@ void Call::resend(const policy::Step& step) {
     if (!step.backoff) return begin_attempt({.fresh = step.fresh});
     fresh_ = step.fresh;
     enter(Phase::kBackoff, *step.backoff);
+}
+
+// The hooks have recognized a response which says that the endpoint executed nothing.
+void Call::attempt_refused(Attempt& attempt, int status, Failure why) {
+    attempt.cancel(AttemptOutcome::kDiscarded, false);
+    not_delivered();
+    if (why != Failure::kMisdirected) return fail(why);
+    const policy::Step step = decide(attempt, {.end = policy::AttemptEnd::kMisdirected,
+                                               .delivery = policy::Delivery::kUnprocessed,
+                                               .status = status});
+    if (step.action == policy::Step::Action::kResend) resend(step);
+    if (step.action == policy::Step::Action::kFail) fail(why);
 }
 
 // ---- ends -------------------------------------------------------------------------------------------------
@@ -471,12 +489,6 @@ void Call::expire() {
 void Call::fail(Failure failure, std::string_view detail, Duration retry_after) {
     worker_.guarded().erase(this);
     cancel(false);
-    if (forwards() && failure != Failure::kRouteTimeout && failure != Failure::kHeadTooLarge &&
-        (request_->sent || !is_tls_failure(failure))) {
-        const Failure for_client = request_->sent ? Failure::kLeaderLost : Failure::kNoLeader;
-        if (failure != for_client) detail = {};
-        failure = for_client;
-    }
     debug("fails: {}", problem_for(failure).detail);
     timed_out_ =
         problem_for(failure).status == 504 && !(failure == Failure::kRouteTimeout && client_set_deadline());

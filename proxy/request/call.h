@@ -45,9 +45,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void resume() override;
     void expire() override;
 
-    // Worker::abort_guarded() calls these.
-    bool affected_by(const std::string& group, AbortScope which) const;
-    void on_leader_change();
+    // Worker::abort_guarded() calls this for each call that has hooks.
+    void on_leader_change(const LeaderChange& change);
 
     // The call's attempts call these.
     void attempt_ready(Attempt& attempt);
@@ -78,12 +77,13 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void begin_attempt(AttemptOptions options = {});
     void try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fresh);
     StreamOptions stream_options(const config::ClusterSettings& cluster) const;
+    std::optional<Ref<Endpoint>> pinned_endpoint() const {
+        return hooks_ ? hooks_->pinned_endpoint() : std::nullopt;
+    }
     Admission admit(Ref<Endpoint>& endpoint);
     void wait_for(Admission why);
     std::optional<Failure> forbidden() const;
-    bool abort_if_lease_expired();
-    void read_leader_fields(http::ResponseHead& head) const;
-    bool retry_misdirected(Attempt& attempt, const http::ResponseHead& head);
+    bool abort_if_revoked();
     bool acquire_permit();
     void release_permit();
     void arm_hedge();
@@ -106,6 +106,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     Duration per_try_timeout() const;
     bool can_pipeline(const Attempt& attempt) const;
     void not_delivered() { request_->sent = --history_.delivered != 0; }
+    void attempt_refused(Attempt& attempt, int status, Failure why);
     bool discard_response(Attempt& attempt, const http::ResponseHead& head);
     policy::Step decide(const Attempt& attempt, const policy::AttemptResult& result,
                         std::string_view error = {});
@@ -120,20 +121,18 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
         }
     }
 
-    // A follower read does not wait for an endpoint: the leader serves it instead.
-    Duration hold() const { return request_->min_position ? Duration(0) : request_->cluster().limits.hold; }
+    Duration hold() const { return request_->cluster().limits.hold; }
     // Any client may send grpc-timeout, so its end says nothing about the upstream's health or load.
     bool client_set_deadline() const {
         return request_->context.grpc && request_->context.time_left != route().timeout;
     }
-    bool guarded() const { return request_->lease_guard || forwards(); }
-    bool forwards() const { return !route().forwards.empty(); }
     const config::RouteSettings& route() const { return *request_->route->settings; }
     const PolicyMetrics& metrics() const { return request_->policy_metrics(); }
     const filters::RoutePolicies& policies() const { return *request_->context.policies; }
 
     Worker& worker_;
     const Ref<Request> request_;
+    const Ref<CallHooks> hooks_;  // may be null
     ResponseSink& sink_;
     Ref<WorkerCluster> cluster_;
     Attempt first_;

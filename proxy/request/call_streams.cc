@@ -8,7 +8,7 @@
 namespace outrider::proxy {
 
 namespace {
-// Leaves room for the deadlines, TE, and the fencing token or the password of a member.
+// Leaves room for the deadlines, TE, and the fields of the hooks.
 constexpr std::size_t kOwnFieldsMax = 240;
 
 constexpr const char* kNoGrpcStatus = "the response to a gRPC call has no grpc-status";
@@ -55,21 +55,10 @@ void Call::start_request(http::ClientStream& stream, Duration attempt_time) cons
         authority = named ? std::string_view(endpoint->address.id) : "localhost";
     }
     stream.start_request(request_->head(), context.target, authority,
-                         context.request_fields.bytes() + kOwnFieldsMax, [&](http::HeadWriter& out) {
-                             for (const http::Field& f : context.request_fields.all())
+                         context.edits.added.bytes() + kOwnFieldsMax, [&](http::HeadWriter& out) {
+                             for (const http::Field& f : context.edits.added.all())
                                  out.field(f.name, f.value);
-                             if (request_->lease_guard) {
-                                 out.text("Outrider-Fencing-Token: ");
-                                 out.number(request_->lease_guard.token());
-                                 out.text("\r\n");
-                                 if (request_->route->partition_by != nullptr) {
-                                     out.text("Outrider-Partition: ");
-                                     out.number(request_->partition);
-                                     out.text("\r\n");
-                                 }
-                             } else if (forwards()) {
-                                 out.field("Outrider-Member", request_->leader_state().password());
-                             }
+                             if (hooks_) hooks_->write_fields(out);
                              if (context.grpc) out.field("te", "trailers");
                              if (!context.time_left) return;
                              Duration left = *request_->time_left(worker_.loop().now());
@@ -93,7 +82,7 @@ void Call::finish_request(Attempt& attempt) const {
 
 void Call::on_request_body(std::span<const std::string_view> slices) {
     if (mirror_ != nullptr) mirror_->body(slices);
-    if (request_->body.dropped() || abort_if_lease_expired()) return;
+    if (request_->body.dropped() || abort_if_revoked()) return;
     Attempt* const attempt = running();
     if (tunnel_) {
         if (attempt != nullptr) attempt->stream().write_body(slices, true);
@@ -108,7 +97,7 @@ void Call::on_request_body(std::span<const std::string_view> slices) {
 
 void Call::on_request_end() {
     if (mirror_ != nullptr) std::exchange(mirror_, nullptr)->finish();
-    if (request_->body.dropped() || abort_if_lease_expired()) return;
+    if (request_->body.dropped() || abort_if_revoked()) return;
     Attempt* const attempt = running();
     if (tunnel_) {
         if (attempt != nullptr) attempt->stream().finish({});
@@ -128,7 +117,7 @@ std::size_t Call::request_limit() const {
 // ---- the response -----------------------------------------------------------------------------------------
 
 void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
-    if (abort_if_lease_expired() || retry_misdirected(attempt, head)) return;
+    if (abort_if_revoked()) return;
     if (head.status == 101) {
         begin_tunnel(attempt, head);
         return;
@@ -137,7 +126,8 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
         if (!second_ || !second_->active()) sink_.on_informational(head);
         return;
     }
-    if (request_->route->to_leader != nullptr) read_leader_fields(head);
+    if (const auto refusal = hooks_ ? hooks_->on_head(head, *attempt.endpoint()) : std::nullopt)
+        return attempt_refused(attempt, head.status, *refusal);
     if (!expect(winner_ == nullptr && history_.delivered != 0,
                 "a call accepts one response, to a sent request"))
         return fail(Failure::kInternal);

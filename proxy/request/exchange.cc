@@ -4,8 +4,11 @@
 #include <cmath>
 
 #include "base/bytes.h"
+#include "base/debug_log.h"
+#include "base/log.h"
 #include "base/tls/caller.h"
 #include "base/url_path.h"
+#include "proxy/request/members.h"
 #include "proxy/worker.h"
 
 namespace outrider::proxy {
@@ -51,22 +54,10 @@ bool matches(const config::MatchSettings& match, const http::RequestHead& reques
 // Returns the first matching route in file order, or null.
 const RouteEntry* find_route(const ListenerEntry& listener, const http::RequestHead& request) {
     for (const RouteEntry& route : listener.routes) {
-        if (!route.settings->forwards.empty()) break;  // forwarding routes come last
+        if (route.forwards) break;  // forwarding routes come last
         if (matches(route.settings->match, request)) return &route;
     }
     return nullptr;
-}
-
-// True if the upstream gets an idempotency key with this request. The filters must have run.
-bool passes_key_on(const filters::Context& context) {
-    const http::RequestHead& head = *context.request;
-    const bool writes = head.method_text() == "POST" || head.method_text() == "PATCH";
-    if (context.key == nullptr && !writes) return false;
-    const auto& keys = context.route->idempotency;
-    const std::string_view name = keys ? std::string_view(keys->header) : "Idempotency-Key";
-    return std::any_of(head.all().begin(), head.all().end(), [&](const http::FieldRef& f) {
-        return !f.dropped && iequals(head.name(f), name) && !head.value(f).empty();
-    });
 }
 
 }  // namespace
@@ -79,7 +70,7 @@ void Exchange::begin(http::ServerStream& client, Ref<Downstream> downstream,
     request_->downstream = std::move(downstream);
     request_->configuration = configuration;
     request_->listener = &listener;
-    request_->context.request = &client.request();
+    request_->context.request = &client.request();  // until prepare_context()
     worker_.request_began();
 }
 
@@ -87,18 +78,18 @@ void Exchange::begin(http::ServerStream& client, Ref<Downstream> downstream,
 
 void Exchange::prepare_context() {
     filters::Context& context = request_->context;
+    context.edits.begin(client_->request());
+    context.request = &context.edits.head();
     context.listener = request_->listener->settings;
     context.node = &request_->configuration->shared->settings.node;
     if (const auto& trace = request_->configuration->shared->settings.trace) context.tracing = &*trace;
     context.from_member = is_from_member(*request_->listener, request_->head());
     context.grpc = grpc::is_call(request_->head());
     context.tie = request_->downstream->tie();
-    if (!detached()) {
-        // The address is copied, because the request may outlive the connection.
-        context.peer_ip = request_->arena.copy(context.from_member ? forwarded_client(request_->head())
-                                                                   : client_->peer_ip());
-        if (context.listener->tls != tls::Mode::kOff) identify_caller();
-    }
+    // The address is copied, because the request may outlive the connection.
+    context.peer_ip =
+        request_->arena.copy(context.from_member ? forwarded_client(request_->head()) : client_->peer_ip());
+    if (context.listener->tls != tls::Mode::kOff) identify_caller();
     context.received = worker_.loop().wall();
     context.random = &worker_.random();
     context.arena = &request_->arena;
@@ -118,147 +109,94 @@ void Exchange::identify_caller() {
                                                       : std::string_view(session->caller()));
 }
 
-// The connection may be older than the listener's `tls`. False: the request was refused, and this exchange
-// may be gone.
-bool Exchange::check_transport() {
+void Exchange::on_request() {
+    request_->began = worker_.loop().now();
+    request_->body.open(*client_);
+    prepare_context();
+    if (const std::optional<Failed> refusal = check_transport()) return fail(*refusal);
+    if (context().from_member) {
+        if (const std::optional<int> status = serve_member_poll(*request_))
+            return send_local_response(*status, {});
+    }
+    if (const std::optional<Failed> refusal = check_head()) return fail(*refusal);
+    if (const std::optional<Failed> refusal = normalize_path()) return fail(*refusal);
+    route_request();
+}
+
+// The connection may be older than the listener's `tls`.
+std::optional<Failed> Exchange::check_transport() {
     const tls::Mode mode = context().listener->tls;
+    if (mode == tls::Mode::kOff) return {};
     const tls::Session* const session = client_->transport().tls_session();
     if (session == nullptr) request_->listener->plaintext_requests[worker_.index()]->add();
     if (mode == tls::Mode::kOptional ||
         (session != nullptr && (mode == tls::Mode::kPublic || session->peer_verified())))
-        return true;
+        return {};
     client_->close_after();
-    fail(Failure::kBadRequest, session == nullptr ? "this port speaks TLS, and the client sent plain text"
-                                                  : "this port requires a client certificate; connect again");
-    return false;
+    return Failed{Failure::kBadRequest, session == nullptr
+                                            ? "this port speaks TLS, and the client sent plain text"
+                                            : "this port requires a client certificate; connect again"};
 }
 
-void Exchange::on_request() {
-    request_->began = worker_.loop().now();
-    request_->body.open(*client_);
-    for (http::FieldRef& f : request_->head().all())
-        f.came_dropped = f.dropped;
-    prepare_context();
-    if (context().listener->tls != tls::Mode::kOff && !check_transport()) return;
-    if (request_->head().method == http::Method::kConnect) {
-        if (!request_->head().http2) client_->close_after();  // the rest is tunnel data
-        fail(Failure::kConnectMethod);
-        return;
+std::optional<Failed> Exchange::check_head() {
+    const http::RequestHead& head = request_->head();
+    if (head.method == http::Method::kConnect) {
+        if (!head.http2) client_->close_after();  // the rest is tunnel data
+        return Failed{Failure::kConnectMethod};
     }
-    if (context().from_member && serve_member_poll()) return;
-    if (!context().from_member && request_->head().find("Outrider-Member") != nullptr)
-        return refuse_wrong_member();
-    if (context().grpc && grpc::has_bad_binary_field(request_->head()))
-        return fail(Failure::kBadRequest, "Metadata whose name ends in -bin must be base64.");
-    if (!normalize_path()) return;
-    const RouteEntry* const route = find_route(*request_->listener, request_->head());
-    if (route == nullptr) {
-        fail(Failure::kNoRoute);
-        return;
-    }
-    set_route(*route);
-    if (const auto& callers = route->settings->callers;
-        !callers.empty() && !tls::is_listed(callers, context().caller)) {
-        fail(Failure::kCallerNotAllowed);
-        return;
-    }
-    route->to_leader != nullptr ? guard() : run_filters();
+    if (!context().from_member && head.find("Outrider-Member") != nullptr)
+        return refuse_wrong_member(context(), worker_.loop().now());
+    if (context().grpc && grpc::has_bad_binary_field(head))
+        return Failed{Failure::kBadRequest, "Metadata whose name ends in -bin must be base64."};
+    return {};
 }
 
-void Exchange::set_route(const RouteEntry& route) {
-    if (!route.settings->forwards.empty()) {
-        const auto& keys = request_->route->settings->idempotency;  // of the guarded route
-        delivery_.forwards_key = keys && request_->head().find(keys->header) != nullptr;
-    }
-    request_->route = &route;
-    context().route = route.settings;
-    if (route.settings->safe) request_->repeatable = true;
-    context().filters = route.filters;
-    context().rate_limiter = route.rate_limiter.get();
-    context().policies = &request_->configuration->routes[route.index].policies;
-}
-
-// Gives routes, keys and the application the same path. False: the path was refused, and this exchange may be
-// gone.
-bool Exchange::normalize_path() {
+// Gives routes, keys and the application the same path.
+std::optional<Failed> Exchange::normalize_path() {
     const std::string_view path = request_->head().path();
-    if (!request_->listener->settings->normalize_path || is_plain_path(path)) return true;
+    if (!request_->listener->settings->normalize_path || is_plain_path(path)) return {};
     const Result<std::string> normal = normal_path(path);
     if (!normal) {
         if (!request_->head().http2) client_->close_after();  // as for every invalid request
-        fail(Failure::kBadRequest, normal.error());
-        return false;
+        return Failed{Failure::kBadRequest, normal.error()};
     }
     request_->head().replace_path(
         request_->arena.join({*normal, request_->head().path_and_query().substr(path.size())}));
     context().target = request_->head().path_and_query();
-    return true;
+    return {};
 }
 
-void Exchange::run_filters() {
-    context().now = worker_.loop().now();
-    const filters::FilterStatus filter_status = worker_.chain().on_request(context());
-    if (const auto* local = std::get_if<filters::LocalResponse>(&filter_status)) {
-        respond_locally(*local);
-        return;
+void Exchange::route_request() {
+    const RouteEntry* const route = find_route(*request_->listener, request_->head());
+    if (route == nullptr) {
+        if (debug_log_enabled())
+            log_debug("request {}: no route of listener {} matches", context().request_id,
+                      context().listener->name);
+        return fail({Failure::kNoRoute});
     }
-    if (const auto* refusal = std::get_if<filters::Refuse>(&filter_status)) {
-        refuse(*refusal);
-        return;
-    }
-    if (const auto* pause = std::get_if<filters::Pause>(&filter_status)) {
-        request_->policy_metrics().fault_delays->add();
-        paused_ = true;
-        worker_.loop().schedule(*this, pause->time);
-        return;
-    }
-    // The timeout runs from the request head, so a filter's pause counts too.
+    if (debug_log_enabled())
+        log_debug("request {}: route {} matches", context().request_id, route->settings->name);
+    request_->set_route(*route);
+    if (const auto& callers = route->settings->callers;
+        !callers.empty() && !tls::is_listed(callers, context().caller))
+        return fail({Failure::kCallerNotAllowed});
+    response_ = request_->configuration->routes[route->index].stack->handle(request_, *this);
+    response_->start();
+}
+
+// A request that changes its branch in a LeaderLayer passes filters twice, and gets a new time limit.
+void Exchange::on_filters_passed() {
+    delivery_.filters_passed = true;
     if (const std::optional<Duration> left = request_->time_left(context().now)) {
-        if (*left <= Duration(0)) {
-            fail(Failure::kRouteTimeout);
-            return;
-        }
         worker_.loop().schedule(*this, *left);
+    } else {
+        worker_.loop().cancel(*this);
     }
     if (context().skips_default_timeouts() && !detached()) {
         const config::ListenerSettings& listener = *context().listener;
         client_->disable_body_timeouts({.request_idle = !listener.body_idle_timeout_given,
                                         .request_rate = !listener.min_body_rate_given,
                                         .response_idle = !listener.body_idle_timeout_given});
-    }
-    if (context().route->upstream_deduplicates && passes_key_on(context())) request_->repeatable = true;
-    response_ = request_->configuration->routes[request_->route->index].stack->handle(request_, *this);
-    response_->start();  // last: may release this exchange
-}
-
-void Exchange::refuse(const filters::Refuse& refusal) {
-    switch (refusal.why) {
-        case filters::Refusal::kNoRangesKey:
-            fail(Failure::kNoRangesKey, refusal.detail);
-            break;
-        case filters::Refusal::kRateLimited:
-            request_->policy_metrics().rate_limited->add();
-            fail(Failure::kRateLimited, {}, refusal.retry_after);
-            break;
-        case filters::Refusal::kKeyMissing:
-            fail(Failure::kKeyMissing);
-            break;
-        case filters::Refusal::kKeyMalformed:
-            fail(Failure::kKeyMalformed, refusal.detail);
-            break;
-        case filters::Refusal::kLoop:
-            fail(Failure::kLoop);
-            break;
-        case filters::Refusal::kDeadlinePassed:
-            fail(Failure::kDeadlinePassed);
-            break;
-        case filters::Refusal::kFault: {
-            request_->policy_metrics().fault_aborts->add();
-            const Problem problem = problem_for(Failure::kFaultInjected);
-            context().flags |= problem.flags;
-            respond_with_problem(problem, refusal.status, problem.detail);
-            break;
-        }
     }
 }
 
@@ -270,10 +208,6 @@ void Exchange::on_informational(http::ResponseHead& head) {
 
 void Exchange::on_head(http::ResponseHead& head) {
     if (detached()) return discard_response();
-    if (request_->route->to_leader != nullptr && !accept_position(head)) {
-        send_to_leader();
-        return;
-    }
     if (context().grpc) begin_grpc_response(head);
     const bool tunnel = head.status == 101;
     if (tunnel) worker_.loop().cancel(*this);
@@ -311,37 +245,21 @@ void Exchange::on_end(std::span<const http::Field> trailers) {
 }
 
 void Exchange::on_failed(const Failed& failed) {
-    const bool lost_lead_first = failed.failure == Failure::kNotLeading && !failed.may_have_executed;
-    if (detached()) {
-        const bool goes_on =
-            lost_lead_first && context().key && !context().from_member && !request_->body.lost();
-        return goes_on ? send_to_leader() : discard_response();
-    }
-    const bool not_begun = lost_lead_first && !client_->response_started();
-    const bool no_upstream = failed.failure == Failure::kNoEndpoint ||
-                             failed.failure == Failure::kConnectRefused ||
-                             failed.failure == Failure::kUpstreamReset ||
-                             failed.failure == Failure::kConnectTimeout || is_tls_failure(failed.failure);
-    if (request_->min_position && no_upstream && !client_->response_started()) {
-        send_to_leader();
-    } else if (not_begun && context().from_member) {
-        refuse_member();
-    } else if (not_begun && !request_->body.lost()) {
-        send_to_leader();
-    } else if (failed.may_have_executed && says_not_executed(failed.failure) && !request_->is_read_only()) {
+    if (detached()) return discard_response();
+    if (failed.may_have_executed && says_not_executed(failed.failure) && !request_->is_read_only()) {
         // The failure is true of the last attempt only.
-        const bool lead_lost = failed.failure == Failure::kNotLeading;
-        if (!lead_lost) context().flags |= problem_for(failed.failure).flags;
-        fail(lead_lost ? Failure::kLeaderLost : Failure::kRetryRefused);
-    } else {
-        fail(failed.failure, failed.detail, failed.retry_after);
+        context().flags |= problem_for(failed.failure).flags;
+        return fail({Failure::kRetryRefused});
     }
+    fail(failed);
 }
 
-void Exchange::fail(Failure failure, std::string_view detail, Duration retry_after) {
-    const Problem problem = problem_for(failure);
+void Exchange::fail(const Failed& failed) {
+    const Problem problem = problem_for(failed.failure);
     context().flags |= problem.flags;
-    respond_with_problem(problem, problem.status, detail.empty() ? problem.detail : detail, retry_after);
+    respond_with_problem(problem, failed.status != 0 ? failed.status : problem.status,
+                         failed.detail.empty() ? problem.detail : std::string_view(failed.detail),
+                         failed.retry_after);
 }
 
 void Exchange::respond_with_problem(const Problem& problem, int status, std::string_view detail,
@@ -373,7 +291,7 @@ void Exchange::respond_with_problem(const Problem& problem, int status, std::str
     send_local_response(status, body);
 }
 
-void Exchange::respond_locally(const filters::LocalResponse& response) {
+void Exchange::on_local_response(const filters::LocalResponse& response) {
     if (detached()) return discard_response();
     if (response.status >= 400) request_->own_error = "the route's `respond`";
     const std::string via = proxy_status(context().node->name, {}, {});
@@ -405,11 +323,7 @@ void Exchange::send_local_response(int status, std::string_view body, http::Fram
 void Exchange::on_timeout(Instant) {
     const uv::Loop::Event event(worker_.loop());
     if (!detached() && client_->response_finished()) return;  // queued behind earlier responses
-    if (std::exchange(paused_, false)) {
-        run_filters();
-    } else {
-        response_->expire();
-    }
+    response_->expire();
 }
 
 void Exchange::on_bad_request(int status, const char* reason) {
@@ -430,7 +344,6 @@ void Exchange::on_aborted(http::AbortReason reason) {
 }
 
 void Exchange::on_closed() {
-    paused_ = false;
     ClientOutcome& client = request_->client.emplace();
     client.head_status = client_->response_status();
     if (context().grpc) count_grpc(client);
@@ -444,7 +357,6 @@ void Exchange::on_closed() {
     if (response_ || !request_.is_unique()) {  // the request outlives its client
         request_->stream_slot = client_->hold_stream_slot();
         client_->release_head(request_->own_head(), request_->own_storage());
-        context().request = &request_->own_head();
     }
     client_ = nullptr;
     if (!response_) return release();

@@ -1,5 +1,5 @@
-// An exchange is the client's end of a request. It finds the route, runs the filters, passes the request to
-// the route's layers, and writes the response to the client. Exchanges come from their worker's pool.
+// An exchange is the client's end of a request. It finds the route, passes the request to the route's
+// layers, and writes the response to the client. Exchanges come from their worker's pool.
 //
 // When the client closes its connection after a whole request, the exchange is detached: it outlives its
 // stream until the request is delivered (exchange_delivery.cc).
@@ -8,6 +8,8 @@
 // reference to its Request is released, which may be later.
 #pragma once
 
+#include <optional>
+
 #include "base/http/server_stream.h"
 #include "base/timer_wheel.h"
 #include "proxy/request/problem.h"
@@ -15,11 +17,6 @@
 #include "proxy/request/response.h"
 
 namespace outrider::proxy {
-
-// True when another member of a group of [leadership] forwarded the request.
-bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head);
-// Returns the address of a forwarded request's client, as the other member saw it.
-std::string_view forwarded_client(const http::RequestHead& head);
 
 // Linked puts an exchange into Worker::detached_exchanges().
 class Exchange final : public http::RequestHandler, public Linked, private ResponseSink, private Timer {
@@ -50,10 +47,12 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     void on_response_drained() override {
         if (response_) response_->resume();
     }
-    // Fires at the route's timeout, or at the end of a filter's pause.
+    // Fires at the route's timeout.
     void on_timeout(Instant now) override;
 
     // The response.
+    void on_filters_passed() override;
+    void on_local_response(const filters::LocalResponse& response) override;
     void on_progress(Progress progress) override;
     void on_informational(http::ResponseHead& head) override;
     void on_head(http::ResponseHead& head) override;
@@ -68,22 +67,14 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     filters::Context& context() { return request_->context; }
     void prepare_context();
     void identify_caller();
-    bool check_transport();
-    bool normalize_path();
-    void set_route(const RouteEntry& route);
-    void guard();
-    void refuse_member();
-    void refuse_wrong_member();
-    bool serve_member_poll();
-    bool can_read_locally();
-    bool accept_position(http::ResponseHead& head);
-    void send_to_leader();
-    void run_filters();
-    void refuse(const filters::Refuse& refusal);
-    void fail(Failure failure, std::string_view detail = {}, Duration retry_after = {});
+    // These three return why the request is refused.
+    std::optional<Failed> check_transport();
+    std::optional<Failed> check_head();
+    std::optional<Failed> normalize_path();
+    void route_request();
+    void fail(const Failed& failed);
     void respond_with_problem(const Problem& problem, int status, std::string_view detail,
                               Duration retry_after = {});
-    void respond_locally(const filters::LocalResponse& response);
     void send_local_response(int status, std::string_view body,
                              http::Framing framing = http::Framing::kLength);
 
@@ -102,7 +93,7 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     struct Delivery {
         Progress progress = Progress::kSending;
         Instant sent_at{};
-        bool forwards_key = false;  // the leader checks the key
+        bool filters_passed = false;
         bool client_ended = false;  // it sent a FIN
         bool client_gone = false;
         bool response_discarded = false;  // while detached
@@ -119,8 +110,7 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     Delivery delivery_;
     DropTimer drop_timer_{*this};
     Ref<Request> request_;
-    ResponseHandle response_;  // set after the last filter
-    bool paused_ = false;      // a filter wanted a pause
+    ResponseHandle response_;
 };
 
 }  // namespace outrider::proxy

@@ -30,7 +30,7 @@ void Exchange::on_progress(Progress progress) {
 Instant Exchange::drop_time() const {
     const Instant now = worker_.loop().now();
     if (delivery_.response_discarded) return now;
-    if (request_->context.key || delivery_.forwards_key) return Instant::max();
+    if (request_->context.key || request_->forwards_key) return Instant::max();
     if (delivery_.progress == Progress::kWaiting) return now;
     // Until the client is gone, its connection decides how long a response may take.
     const bool expires = delivery_.progress == Progress::kSent && delivery_.client_gone;
@@ -39,8 +39,8 @@ Instant Exchange::drop_time() const {
 
 // Called when the stream has closed.
 bool Exchange::must_deliver() const {
-    return delivery_.client_gone && response_ && request_->body.complete() && !client_->response_started() &&
-           drop_time() > worker_.loop().now();
+    return delivery_.client_gone && response_ && delivery_.filters_passed && request_->body.complete() &&
+           !client_->response_started() && drop_time() > worker_.loop().now();
 }
 
 // The timer makes sure that no source is destroyed from within its own call to this exchange.

@@ -1,23 +1,7 @@
 // Handles the gRPC calls of an exchange. Their result is grpc-status, not the HTTP status (docs/grpc.md).
-#include <algorithm>
-
 #include "proxy/request/exchange.h"
 
 namespace outrider::proxy {
-
-namespace {
-// A follower passes a key on without claiming it. Every leader looks it up in the store that the group
-// shares.
-bool leader_keeps_key(const Request& request) {
-    for (const RouteEntry& guarded : request.listener->routes) {
-        const auto& keys = guarded.settings->idempotency;
-        if (guarded.to_leader != request.route || !keys) continue;
-        return request.head().find(keys->header) != nullptr &&
-               std::count(keys->methods.begin(), keys->methods.end(), "POST") != 0;
-    }
-    return false;
-}
-}  // namespace
 
 void Exchange::begin_grpc_response(http::ResponseHead& head) {
     record_grpc_code(grpc::code_of(head));
@@ -33,7 +17,7 @@ void Exchange::fail_grpc(const Problem& problem, int status, std::string_view de
     grpc::Code code = problem.code.value_or(grpc::code_for(status));
     // Clients retry a call that was UNAVAILABLE.
     if (code == grpc::Code::kUnavailable && request_->sent && !request_->retryable() &&
-        !request_->owns_key() && !leader_keeps_key(*request_))
+        !request_->owns_key() && !request_->forwards_key)
         code = grpc::Code::kInternal;
     if (client_->response_finished()) return client_->abort();
     request_->grpc_result = Request::GrpcResult{code, status};

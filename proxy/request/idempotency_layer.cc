@@ -4,6 +4,8 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/debug_log.h"
+#include "base/log.h"
 #include "base/overloaded.h"
 #include "base/units.h"
 #include "filters/idempotency/rules/not_executed.h"
@@ -33,6 +35,23 @@ idempotency::Fingerprint fingerprint_of(const filters::Context& context, std::st
     // No target has a line break.
     if (!range_key.empty()) target = context.arena->join({target, "\n", range_key});
     return {head.method_text(), target, content_type};
+}
+
+std::string_view claim_text(const idempotency::ClaimResult& result) {
+    return std::visit(
+        Overloaded{
+            [](const idempotency::Forward&) { return "claimed; this request executes"; },
+            [](const idempotency::Replay&) { return "completed earlier; replaying the response"; },
+            [](const idempotency::Wait&) { return "in flight; waiting"; },
+            [](const idempotency::Conflict&) { return "in flight, or completed without a stored response"; },
+            [](const idempotency::Mismatch&) { return "used for another request"; },
+            [](const idempotency::OutcomeUnknown&) { return "the first request's outcome is unknown"; },
+            [](const idempotency::OtherCredentials&) { return "used with other credentials"; },
+            [](const idempotency::StoreFull&) { return "the store is full"; },
+            [](const idempotency::StoreFailed&) { return "the store failed"; },
+            [](const idempotency::Unprotected&) { return "the store cannot protect the key"; },
+        },
+        result);
 }
 
 }  // namespace
@@ -176,6 +195,8 @@ void IdempotencyLayer::IdempotentRequest::fail_sink(const Failed& failed) {
 void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::ClaimResult& result) {
     const Ref<IdempotentRequest> self = std::move(held_by_store_);
     stage_ = Stage::kDone;
+    if (debug_log_enabled())
+        log_debug("request {}: idempotency key: {}", request_->context.request_id, claim_text(result));
     if (sink_ == nullptr) {
         if (const auto* forward = std::get_if<idempotency::Forward>(&result)) {
             owner_ = forward->owner;

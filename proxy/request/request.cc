@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/grpc_code_names.h"
-#include "base/tls/caller.h"
 #include "filters/idempotency/rules/not_executed.h"
 #include "proxy/telemetry/trace_spans.h"
 #include "proxy/worker.h"
@@ -52,6 +51,28 @@ void RequestBody::clear() {
 Request::Request(Worker& worker) : worker_(worker) {}
 Request::~Request() = default;
 
+void Request::set_route(const RouteEntry& entry) {
+    route = &entry;
+    if (entry.settings->safe) repeatable = true;
+    context.route = entry.settings;
+    context.filters = entry.filters;
+    context.rate_limiter = entry.rate_limiter.get();
+    context.policies = &configuration->routes[entry.index].policies;
+}
+
+void Request::restart_from(const filters::Context& earlier) {
+    context = earlier;
+    context.request = &context.edits.head();
+    forget_calls();
+}
+
+void Request::forget_calls() {
+    no_implicit_retry = sent = other_attempt_sent = false;
+    repeatable.reset();
+    lease_end = Instant::max();
+    hooks.reset();
+}
+
 const config::ClusterSettings& Request::cluster() const {
     return *configuration->shared->clusters[route->clusters[context.choice]].settings;
 }
@@ -76,11 +97,7 @@ void Request::copy_head(const Request& other) {
     listener = other.listener;
     route = other.route;
     began = other.began;
-    partition = other.partition;
-    lease_guard = other.lease_guard;
-    min_position = other.min_position;
-    head_ = other.head();
-    storage_.keep(head_);
+    hooks = other.hooks;
     const filters::Context& from = other.context;
     context.listener = from.listener;
     context.route = from.route;
@@ -92,14 +109,13 @@ void Request::copy_head(const Request& other) {
     context.random = from.random;
     context.trace = from.trace;
     context.arena = &arena;
-    context.request = &head_;
+    context.edits = from.edits;
+    context.request = &context.edits.head();
     context.target = from.target;
     context.authority = from.authority;
     context.choice = from.choice;
     context.request_id = from.request_id;
     context.time_left = from.time_left;
-    for (const http::Field& f : from.request_fields.all())
-        context.request_fields.add(f.name, f.value);
 }
 
 bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const {
@@ -120,15 +136,13 @@ void Request::on_unused() {
     arena.reset();
     listener = nullptr;
     route = nullptr;
-    no_implicit_retry = sent = other_attempt_sent = is_member_poll = false;
+    forget_calls();
+    is_member_poll = forwards_key = false;
     own_error = {};
     partition = 0;
-    lease_guard.reset();
-    min_position.reset();
+    branch = Branch::kNone;
     stream_slot.reset();
     downstream.reset();
-    repeatable.reset();
-    lease_end = Instant::max();
     endpoint.reset();
     attempts = 0;
     upstream_time = Duration(-1);
@@ -146,14 +160,12 @@ void Request::count() {
     const unsigned worker = worker_.index();
     if (context.key_outcome != filters::KeyOutcome::kNone)
         route->idempotency->metrics[worker][static_cast<std::size_t>(context.key_outcome)]->add();
-    // A caller that the route refuses never meets the guard.
-    if (route != nullptr && !route->guard.empty() &&
-        (route->settings->callers.empty() || tls::is_listed(route->settings->callers, context.caller))) {
+    if (branch != Branch::kNone) {
         const GuardMetrics& guard = route->guard[worker];
         Counter* const outcome = context.flags.has(filters::Flag::kNL)   ? guard.no_leader
                                  : context.flags.has(filters::Flag::kLL) ? guard.lost
-                                 : lease_guard                           ? guard.passed
-                                 : min_position                          ? guard.follower
+                                 : branch == Branch::kLeader             ? guard.passed
+                                 : branch == Branch::kFollower           ? guard.follower
                                                                          : guard.forwarded;
         outcome->add();
     }

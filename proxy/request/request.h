@@ -18,7 +18,7 @@
 #include "base/http/server_stream.h"
 #include "base/ref.h"
 #include "filters/filter.h"
-#include "proxy/leadership/leader_state.h"
+#include "proxy/request/call_hooks.h"
 #include "proxy/snapshot.h"
 #include "proxy/upstream/downstream.h"
 
@@ -169,10 +169,12 @@ class Request final : public RefCounted {
     bool other_attempt_sent = false;
     // On a guarded route, this indexes route->leader_states.
     std::uint32_t partition = 0;
-    // On a guarded route, this is set while this process leads.
-    LeaseGuard lease_guard;
-    // Set for a follower read: the local application may serve the read if it has reached this position.
-    std::optional<leadership::Position> min_position;
+    // Records the branch that a LeaderLayer chose.
+    enum class Branch : std::uint8_t { kNone, kLeader, kFollower, kForward };
+    Branch branch = Branch::kNone;
+    // True if the request goes to the leader's sidecar, which will claim its idempotency key.
+    bool forwards_key = false;
+    Ref<CallHooks> hooks;  // null for most requests
     // True for another member's poll, which is neither counted nor logged.
     bool is_member_poll = false;
     Ref<RefCounted> stream_slot;  // see ServerStream::hold_stream_slot()
@@ -193,6 +195,9 @@ class Request final : public RefCounted {
 
     http::RequestHead& head() { return *context.request; }
     const http::RequestHead& head() const { return *context.request; }
+    void set_route(const RouteEntry& entry);
+    // Returns to an earlier context, and forgets all calls since. None of them may have had an effect.
+    void restart_from(const filters::Context& earlier);
     const config::ClusterSettings& cluster() const;
     // The protocol in which the request goes to a cluster. gRPC needs HTTP/2, and an upgrade needs HTTP/1.1.
     config::Protocol protocol(const config::ClusterSettings& to) const {
@@ -203,8 +208,6 @@ class Request final : public RefCounted {
     Duration read_timeout(const config::ClusterSettings& to) const {
         return context.skips_default_timeouts() && !to.read_timeout_given ? Duration(0) : to.read_timeout;
     }
-    // Only guarded routes and forwarding routes have a leader state.
-    LeaderState& leader_state() const { return *route->leader_states[partition]; }
     // The counters of the route's policies. The request must have a route.
     const PolicyMetrics& policy_metrics() const;
     // Returns the time until the response must have ended, or no value without a limit.
@@ -232,16 +235,17 @@ class Request final : public RefCounted {
     bool reserve_bytes(std::size_t bytes);
     void release_bytes(std::size_t bytes);
     std::size_t reserved_bytes() const { return reserved_; }
-    // Copies head, route and deadline. The texts that filters added are not copied, so `other` must outlive
+    // Copies head, route and deadline. The texts of the head are not copied, so `other` must outlive
     // this request.
     void copy_head(const Request& other);
 
-    // An exchange that ends before its request moves the head into these.
+    // An exchange that ends before its request moves the received head into these.
     http::RequestHead& own_head() { return head_; }
     http::HeadStorage& own_storage() { return storage_; }
 
   private:
     void on_unused() override;
+    void forget_calls();
     void count();
     void log_line() const;
     void remember_failure() const;

@@ -1,7 +1,7 @@
 // The interfaces between an exchange, the layers of its route, and the call. A layer passes a request to the
 // next layer, and may store, share or replace the response:
 //
-//     Exchange (sink) <- IdempotencyLayer <- CollapseLayer <- BatchLayer <- Call (source)
+//     Exchange <- LeaderLayer <- FilterLayer <- IdempotencyLayer <- CollapseLayer <- BatchLayer <- Call
 #pragma once
 
 #include <memory>
@@ -13,6 +13,10 @@
 #include "base/ref.h"
 #include "proxy/request/problem.h"
 
+namespace outrider::filters {
+struct LocalResponse;
+}
+
 namespace outrider::proxy {
 
 class Request;
@@ -22,6 +26,7 @@ struct Failed {
     std::string detail{};            // empty: the default in problem.h
     Duration retry_after{};          // 0 = not known
     bool may_have_executed = false;  // request bytes were possibly sent
+    int status = 0;                  // 0: the default in problem.h
 };
 
 // How long the pieces of a body stay valid: until the current event ends, or only until the function returns.
@@ -41,8 +46,13 @@ enum class Progress : std::uint8_t {
 // calls them last, or keeps itself alive meanwhile.
 class ResponseSink {
   public:
-    // Unlike the other functions, this one must not release the source.
+    // Unlike the other functions, these two must not release the source.
     virtual void on_progress(Progress) {}
+    // Reports that the request's time limit is known. Only a sink above a FilterLayer gets this call.
+    virtual void on_filters_passed() {}
+
+    // A filter responds instead of an upstream. Only a sink above a FilterLayer gets this call.
+    virtual void on_local_response(const filters::LocalResponse&) {}
     virtual void on_informational(http::ResponseHead& head) = 0;
     // With status 101 a tunnel begins: on_body() brings bytes until on_end().
     virtual void on_head(http::ResponseHead& head) = 0;
@@ -87,7 +97,7 @@ using ResponseHandle = std::unique_ptr<ResponseSource, ResponseSource::Leave>;
 // A layer implements one feature of a route. There is one object for each route, worker and configuration.
 class Layer : public RefCounted {
   public:
-    // The sink must outlive the source that this returns. Nothing happens before start().
+    // The sink must outlive the source that this returns. Nothing is sent or delivered before start().
     virtual ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) = 0;
 };
 

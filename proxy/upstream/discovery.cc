@@ -99,8 +99,6 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
             sources_.push_back({settings_.discover->name, settings_.discover->port,
                                 settings_.discover->kind == config::DiscoverKind::kDnsSrv});
         }
-        if (const auto it = owner_->given_.find(settings_.name); it != owner_->given_.end())
-            take_given(it->second);
         take_instances();
         rebuild();
         if (inherited_ && !inherited_->empty()) warn_if_still_inherited();
@@ -116,8 +114,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         rebuild();
     }
     void stop() { owner_ = nullptr; }
-    void set_endpoint(const std::optional<config::HostPort>& endpoint) {
-        take_given(endpoint);
+    void refresh_leaders() {
         rebuild();
         owner_->on_change_(settings_.name, set_);
     }
@@ -154,11 +151,18 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         std::string failure{};
     };
 
-    void take_given(const std::optional<config::HostPort>& endpoint) {
-        literals_.clear();
-        if (!endpoint) return;
-        if (const auto address = uv::SocketAddress::parse(endpoint->host, endpoint->port))
-            literals_.push_back({endpoint_id(endpoint->host, endpoint->port), 1, *address, nullptr});
+    // A request is forwarded over the transport that its client used, so with TLS each leader appears twice.
+    void add_leaders(std::vector<EndpointAddress>& endpoints) const {
+        const auto leaders = owner_->leaders_.find(settings_.name);
+        if (leaders == owner_->leaders_.end()) return;
+        for (const config::HostPort& leader : leaders->second) {
+            if (const auto address = uv::SocketAddress::parse(leader.host, leader.port))
+                endpoints.push_back({endpoint_id(leader.host, leader.port), 1, *address, nullptr});
+        }
+        if (settings_.tls == tls::Mode::kOff) return;
+        std::vector<EndpointAddress> secured = endpoints;
+        add_tls(secured);
+        endpoints.insert(endpoints.end(), secured.begin(), secured.end());
     }
 
     // Returns whether the endpoints have changed.
@@ -270,6 +274,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         if (!set->empty()) inherited_.reset();
         if (inherited_) *set = *inherited_;
         add_tls(*set);
+        add_leaders(*set);
         set_ = std::move(set);
     }
 
@@ -430,9 +435,9 @@ void Discovery::health_changed(const std::string& cluster) {
     if (const auto it = clusters_.find(cluster); it != clusters_.end()) it->second->refresh_instances();
 }
 
-void Discovery::set_endpoint(const std::string& cluster, const std::optional<config::HostPort>& endpoint) {
-    given_[cluster] = endpoint;
-    if (const auto it = clusters_.find(cluster); it != clusters_.end()) it->second->set_endpoint(endpoint);
+void Discovery::set_leaders(const std::string& cluster, const std::vector<config::HostPort>& leaders) {
+    leaders_[cluster] = leaders;
+    if (const auto it = clusters_.find(cluster); it != clusters_.end()) it->second->refresh_leaders();
 }
 
 std::unordered_map<std::string, EndpointSet> Discovery::endpoints() const {

@@ -57,9 +57,8 @@ class Discovery {
     // The last failure of a cluster's names; empty when there is none.
     std::string failure(const std::string& cluster) const;
 
-    // For a cluster without sources: its only endpoint, or none. `endpoint` has a literal address. A reload
-    // may add the cluster later.
-    void set_endpoint(const std::string& cluster, const std::optional<config::HostPort>& endpoint);
+    // Sets the endpoints of a leader_cluster(), as literal addresses. The cluster may be configured later.
+    void set_leaders(const std::string& cluster, const std::vector<config::HostPort>& leaders);
 
     // --- for the registry and for gossip
     // Each configure() first tells `on_wanted` which services the clusters of this kind name. The callback
@@ -108,7 +107,7 @@ class Discovery {
     uv::Loop& loop_;
     const HealthChecker& health_;
     const std::shared_ptr<const tls::Identity> identity_;
-    std::map<std::string, std::optional<config::HostPort>> given_;  // by set_endpoint()
+    std::map<std::string, std::vector<config::HostPort>> leaders_;  // by cluster
     std::map<config::DiscoverKind, Provider> providers_;
     OnChange on_change_;
     std::vector<config::ClusterSettings> configured_;

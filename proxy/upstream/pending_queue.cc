@@ -32,6 +32,20 @@ void PendingQueue::remove(Waiter& waiter) {
     if (size() == 0) recovery_.end();
 }
 
+bool PendingQueue::reserve() {
+    if (count_.has_reached(count_max_)) return false;
+    ++reserved_;
+    count_.increment();
+    gauge_->add(1);
+    return true;
+}
+
+void PendingQueue::unreserve() {
+    --reserved_;
+    count_.decrement();
+    gauge_->add(-1);
+}
+
 void PendingQueue::release() {
     const Ref<ClusterCapacity> keep_alive(&capacity_);
     // When the last endpoint goes, all waiters are released once. They rejoin the queue in order, or are

@@ -50,7 +50,13 @@ class PendingQueue final : private Timer {
     // connection.
     bool push(Waiter& waiter, bool for_connection);
     void remove(Waiter& waiter);
-    std::size_t size() const { return count_.own(); }
+    std::size_t size() const { return count_.own() - reserved_; }
+
+    // Counts a request that waits outside the queue, so that it holds up no other. Returns false at
+    // max_pending.
+    bool reserve();
+    void unreserve();
+    std::size_t reserved() const { return reserved_; }
 
     // Releases the waiters that can start now, a few at a time after an outage. When no endpoint is left,
     // those that waited for a connection are released once, too. Each then decides how long to wait for an
@@ -81,6 +87,7 @@ class PendingQueue final : private Timer {
     SharedCount count_;
     std::uint32_t count_max_ = 0;
     std::size_t waiting_for_connection_ = 0;
+    std::size_t reserved_ = 0;
     Gauge* gauge_ = nullptr;
     policy::Recovery recovery_;  // active until all waiters start
 };

@@ -83,10 +83,16 @@ Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config
             is_http2 ? http2_.tied_endpoint(*client, avoid) : http1_.tied_endpoint(*client, avoid);
         if (tied != nullptr) endpoint = Ref<Endpoint>(tied);
     }
+    return check_limits(endpoint, protocol, client, hash == 0);
+}
+
+Admission WorkerCluster::check_limits(Ref<Endpoint>& endpoint, config::Protocol protocol, Downstream* client,
+                                      bool any_endpoint) {
     if (requests_.has_reached(context_.settings.limits.max_requests)) return Admission::kRequestsBusy;
     const bool room =
-        is_http2 ? find_stream(endpoint, client, hash == 0)
-                 : context_.has_slot() || endpoint->http1.idle_count != 0 || free_slot_for(*endpoint);
+        protocol == config::Protocol::kHttp2
+            ? find_stream(endpoint, client, any_endpoint)
+            : context_.has_slot() || endpoint->http1.idle_count != 0 || free_slot_for(*endpoint);
     return room ? Admission::kYes : Admission::kConnectionsBusy;
 }
 
@@ -153,7 +159,7 @@ void WorkerCluster::end(Endpoint& endpoint, Duration latency, Instant now, bool 
 ClusterReport WorkerCluster::report() const {
     ClusterReport out;
     out.name = name();
-    out.pending = pending_.size();
+    out.pending = pending_.size() + pending_.reserved();
     out.panic = picker_.panic();
     out.pipelined = context_.settings.channel.mode == config::ChannelMode::kPipelined;
     for (const Ref<Endpoint>& endpoint : all()) {

@@ -81,6 +81,10 @@ class WorkerCluster final : public ClusterCapacity {
     // After kYes the caller must start at once, since nothing is reserved.
     Admission admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol, Downstream* client,
                     Ref<Endpoint>& endpoint);
+    // Works like admit(), but the caller has chosen the endpoint. A null endpoint gives kNoEndpoint.
+    Admission admit_to(Ref<Endpoint> endpoint, config::Protocol protocol, Downstream* client) {
+        return endpoint ? check_limits(endpoint, protocol, client, false) : Admission::kNoEndpoint;
+    }
     // Begins a request with this head: on an idle connection, a new one that is connecting, or one that is
     // shared.
     http::ClientStream& begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
@@ -95,6 +99,8 @@ class WorkerCluster final : public ClusterCapacity {
     // Returns false at max_pending. `why` is the result of admit().
     bool wait(Waiter& waiter, Admission why);
     void stop_waiting(Waiter& waiter) { pending_.remove(waiter); }
+    bool reserve_pending() { return pending_.reserve(); }
+    void release_pending() { pending_.unreserve(); }
     void release_waiting() { pending_.release(); }
     void release_soon() { pending_.release_soon(); }
     std::size_t waiting() const { return pending_.size(); }
@@ -128,6 +134,8 @@ class WorkerCluster final : public ClusterCapacity {
     bool within_unproven_connections(std::size_t max) const override {
         return http1_.has_shared_idle() || http1_.unproven() < max;
     }
+    Admission check_limits(Ref<Endpoint>& endpoint, config::Protocol protocol, Downstream* client,
+                           bool any_endpoint);
     bool find_stream(Ref<Endpoint>& endpoint, Downstream* client, bool any_endpoint);
     bool free_slot_for(const Endpoint& wanted);
 

@@ -39,7 +39,7 @@ std::string but(std::string_view text, std::string_view by) {
     return file;
 }
 
-TEST(ConfigLeadership, AGuardedRouteGetsOneThatForwardsToTheLeader) {
+TEST(ConfigLeadership, TheSettingsHoldOnlyWhatTheFileSays) {
     const LoadResult result = parse_text(kRight);
     ASSERT_TRUE(result.settings) << testing::PrintToString(lines_of(result));
     EXPECT_THAT(lines_of(result), testing::IsEmpty());
@@ -48,17 +48,14 @@ TEST(ConfigLeadership, AGuardedRouteGetsOneThatForwardsToTheLeader) {
     EXPECT_EQ(settings.leadership[0].members.at(2).address, (HostPort{"c.ledger", 7946}));
     EXPECT_EQ(settings.leadership[0].reads, Reads::kFollowers);
     EXPECT_EQ(settings.leadership[0].max_staleness, Duration(std::chrono::milliseconds(500)));
-    ASSERT_EQ(settings.routes.size(), 2u);
-    EXPECT_EQ(settings.routes[1].forwards, "ledger");
-    EXPECT_EQ(settings.routes[1].clusters.at(0).name, settings.clusters.at(1).name);
-    EXPECT_EQ(settings.clusters[1].limits.hold, settings.leadership[0].hold);
+    EXPECT_EQ(settings.routes.size(), 1u);
+    EXPECT_EQ(settings.clusters.size(), 1u);
 }
 
-TEST(ConfigLeadership, WhatWasMadeIsNotWrittenAndTheSecretIsHidden) {
+TEST(ConfigLeadership, TheSecretIsHidden) {
     const LoadResult result = parse_text(kRight);
     ASSERT_TRUE(result.settings);
     const std::string hidden = to_toml(*result.settings);
-    EXPECT_THAT(hidden, testing::Not(HasSubstr("@leader")));
     EXPECT_THAT(hidden, testing::Not(HasSubstr("0123456789abcdef")));
     const LoadResult again = parse_text(to_toml(*result.settings, Secrets::kShow));
     ASSERT_TRUE(again.settings) << testing::PrintToString(lines_of(again));

@@ -35,9 +35,8 @@ class OneRequest {
         context.arena = &arena_;
         context.random = &random_;
         if (tracing) context.tracing = &*tracing;
-        context.request = &parser_->request();
-        for (http::FieldRef& f : context.request->all())
-            f.came_dropped = f.dropped;
+        context.edits.begin(parser_->request());
+        context.request = &context.edits.head();
         if (keyed) context.key = &key_;
         return filter.on_request(context);
     }

@@ -25,7 +25,7 @@ class Traces : public testing::Test {
         std::string head = "GET / HTTP/1.1\r\nHost: h\r\n";
         if (!flags.empty()) head += "traceparent: 00-" + kTrace + "-" + kCaller + "-" + flags + "\r\n";
         one_.ask(*filter_, head);
-        for (const http::Field& f : one_.context.request_fields.all()) {
+        for (const http::Field& f : one_.context.edits.added.all()) {
             if (f.name == "traceparent") return std::string(f.value);
         }
         return {};
@@ -87,7 +87,7 @@ TEST_F(Traces, AnAttemptIsTheParentOfWhatTheUpstreamDoes) {
     Random random(2);
     const SpanId attempt = new_span_id(random);
     one_.context.trace->set_parent(attempt);
-    EXPECT_EQ(one_.context.request_fields.all().back().value, "00-" + kTrace + "-" + text(attempt) + "-01");
+    EXPECT_EQ(one_.context.edits.added.all().back().value, "00-" + kTrace + "-" + text(attempt) + "-01");
 }
 
 }  // namespace

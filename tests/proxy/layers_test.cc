@@ -209,7 +209,8 @@ class Layers : public testing::Test, private Timer {
         head.method = method_ == "GET" ? http::Method::kGet : http::Method::kPost;
         made->own_storage().keep(head);
         filters::Context& context = made->context;
-        context.request = &head;
+        context.edits.begin(head);
+        context.request = &context.edits.head();
         context.route = &settings_;
         context.arena = &made->arena;
         const std::uint64_t kind = random_.below(3);

@@ -1,0 +1,67 @@
+#include "proxy/request/members.h"
+
+#include <algorithm>
+#include <memory>
+#include <string>
+
+#include <openssl/crypto.h>
+
+#include "base/bytes.h"
+#include "base/log.h"
+#include "base/log_throttle.h"
+#include "proxy/leadership/leader_state.h"
+
+namespace outrider::proxy {
+
+bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head) {
+    if (listener.leader_states.empty()) return false;
+    const http::FieldRef* const field = head.find("Outrider-Member");
+    if (field == nullptr) return false;
+    const std::string_view said = head.value(*field);
+    return std::any_of(listener.leader_states.begin(), listener.leader_states.end(),
+                       [&](const std::shared_ptr<LeaderState>& leader_state) {
+                           const std::string& password = leader_state->password();
+                           return said.size() == password.size() &&
+                                  CRYPTO_memcmp(said.data(), password.data(), said.size()) == 0;
+                       });
+}
+
+std::string_view forwarded_client(const http::RequestHead& head) {
+    const std::string_view clients = head.value_of(http::FieldId::kXForwardedFor);
+    return trim_ows(clients.substr(clients.rfind(',') + 1));
+}
+
+std::optional<int> serve_member_poll(Request& request) {
+    constexpr std::string_view kPath = "/leader/";
+    const http::RequestHead& head = request.head();
+    // Unlike a poll, a forwarded request has X-Forwarded-For.
+    if (!head.path().starts_with(kPath) || head.find(http::FieldId::kXForwardedFor) != nullptr) return {};
+    for (const std::shared_ptr<LeaderState>& leader_state : request.listener->leader_states) {
+        if (leader_state->group() != head.path().substr(kPath.size())) continue;
+        request.is_member_poll = true;
+        const LeaseGuard lease_guard(*leader_state);
+        const bool leads = static_cast<bool>(lease_guard);
+        const bool complete = !leads || lease_guard.reported();
+        const leadership::Position last = leader_state->reads.newest();
+        if (complete && last.token != 0)
+            request.context.response_fields.add("Outrider-Applied",
+                                                request.arena.copy(leadership::to_text(last)));
+        return leads ? 200 : 503;
+    }
+    return {};
+}
+
+Failed refuse_wrong_member(filters::Context& context, Instant now) {
+    static LogThrottle throttle;
+    if (throttle.allows(now)) {
+        log_warning(
+            "listener {}: refused a request from {} with a wrong Outrider-Member: the sender has another "
+            "secret or belongs to another service. Give each service its own group name, and all members of "
+            "a group the same secret",
+            context.listener->name, context.peer_ip);
+    }
+    context.response_fields.add("Outrider-Member", "refused");
+    return {Failure::kWrongMember};
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,27 @@
+// Recognizes the requests of other members of a [leadership] group. These checks precede routing, because
+// they decide whose address and forwarding fields count.
+#pragma once
+
+#include <optional>
+#include <string_view>
+
+#include "proxy/request/request.h"
+#include "proxy/request/response.h"
+
+namespace outrider::proxy {
+
+// True when another member of one of the listener's groups sent the request.
+bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head);
+
+// Returns the address of a forwarded request's client, as the other member saw it.
+std::string_view forwarded_client(const http::RequestHead& head);
+
+// Serves another member's LeaderPoll, which asks for the last position. Adds the response's fields and
+// returns its status. Returns no value for any other request of a member.
+std::optional<int> serve_member_poll(Request& request);
+
+// Refuses a request whose Outrider-Member matches no group. Its sender is a sidecar of another group, which
+// takes this one for its leader.
+Failed refuse_wrong_member(filters::Context& context, Instant now);
+
+}  // namespace outrider::proxy
