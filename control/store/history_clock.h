@@ -74,7 +74,7 @@ class HistoryClock {
         const std::uint64_t free = store_bytes_max_ - std::min(newest_bytes, store_bytes_max_);
         const std::uint64_t bound = std::min(free / 2, kHistoryBytesMax);
         if (usage.history_bytes <= bound) return {};
-        const double kept = static_cast<double>(bound / 2) / static_cast<double>(usage.history_bytes);
+        const double kept = static_cast<double>(bound) / 2 / static_cast<double>(usage.history_bytes);
         const auto revisions = static_cast<double>(usage.revision.value - usage.compacted.value);
         return {usage.revision.value - static_cast<std::int64_t>(revisions * kept)};
     }

@@ -200,9 +200,8 @@ void RedisClient::leave(Claimant& claimant) {
     if (!slot->waiter) return;  // a reply is already pending
     const auto found = pending_claims_.find(std::shared_ptr<PendingClaim>(std::shared_ptr<void>(), slot));
     if (found == pending_claims_.end()) return;
-    const PendingClaimRef pending = *found;
-    parts_->waiting.remove(*pending);
-    later([this, pending] { deliver(*pending, Conflict{ConflictReason::kInFlight, 0}); });
+    parts_->waiting.remove(*slot);
+    later([this, pending = *found] { deliver(*pending, Conflict{ConflictReason::kInFlight, 0}); });
 }
 
 void RedisClient::settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) {

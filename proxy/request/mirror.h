@@ -54,7 +54,7 @@ class Mirror final : public Linked, private http::ClientHandler, private Timer {
   private:
     Mirror(Mirrors& mirrors, const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endpoint,
            const Options& options);
-    ~Mirror();
+    ~Mirror() override;
 
     void on_connected() override {}
     void on_response_head(http::ResponseHead&) override {}

@@ -38,7 +38,7 @@ struct ServerOptions {
 class LedgerServer final : public http2::Server {
   public:
     LedgerServer(uv::Loop& loop, LedgerApi& api, const ServerOptions& options, std::uint64_t random_seed);
-    ~LedgerServer();
+    ~LedgerServer() override;
 
   private:
     friend class LedgerExchange;
