@@ -1,6 +1,7 @@
 // Checks [tls] together with its users and the routes' callers.
 #include <algorithm>
 
+#include "base/bytes.h"
 #include "base/cgi_name.h"
 #include "config/syntax.h"
 #include "config/tls_modes.h"
@@ -21,6 +22,16 @@ bool has_host_names(const ClusterSettings& cluster) {
 
 bool names_callers(tls::Mode listener) {
     return listener == tls::Mode::kMutual || listener == tls::Mode::kOptional;
+}
+
+// True for a forwarding field that has no verified value, such as X-Forwarded-User (filters/selector.h).
+bool needs_trust(const Selector& selector) {
+    constexpr std::string_view kPrefix = "X-Forwarded-";
+    const std::string_view name = selector.name;
+    if (selector.kind != Selector::Kind::kHeader || !iequals(name.substr(0, kPrefix.size()), kPrefix))
+        return false;
+    const std::string_view rest = name.substr(kPrefix.size());
+    return !iequals(rest, "For") && !iequals(rest, "Host") && !iequals(rest, "Proto");
 }
 
 bool scoped_by_caller_alone(const RouteSettings& route) {
@@ -102,6 +113,11 @@ void warn_about_tls(const Settings& settings, Diagnostics& diagnostics) {
             !names_callers(listener->tls))
             warn("rate_limit.key",
                  "all clients share one bucket, because the listener asks for no certificate");
+        if (!listener->trust_forwarded && route.idempotency &&
+            std::any_of(route.idempotency->scope.begin(), route.idempotency->scope.end(), needs_trust))
+            warn("idempotency.scope",
+                 "the listener drops this field, so the field keeps no keys apart; add \"credentials\", or "
+                 "set trust_forwarded = true if a proxy in front writes the field");
         if (route.callers.empty()) {
             if (scoped_by_caller_alone(route) && listener->tls == tls::Mode::kOptional)
                 warn("idempotency.scope",

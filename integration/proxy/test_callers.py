@@ -16,7 +16,7 @@ from harness.keyed import problem_of
 from harness.ledger_group import SECRET, Group
 from harness.pki import ADMIN, DOMAIN, LEDGER, ROOT, WEB, TlsClient, TlsSidecar, get_as, tls_section
 from harness.sidecar import app, apps, ask, cluster, request_bytes, route, wait_until
-from test_reads import SharedLedger, by_itself, followers
+from leadership.test_reads import SharedLedger, by_itself, followers
 
 PASSWORD = hmac.new(SECRET.encode(), b"outrider member ledger", "sha256").hexdigest()
 FORGED = [("Outrider-Caller", ADMIN.name), ("outrider_caller", ADMIN.name)]

@@ -512,6 +512,13 @@ TEST(ConfigIdempotency, WhatIsWrittenReadsBackEqual) {
     }
 }
 
+TEST(ConfigIdempotency, AScopeOfAFieldThatTheListenerDropsGetsAWarning) {
+    EXPECT_THAT(lines_of(parse_text(keyed(R"(scope = ["credentials", "header:x-forwarded-user"])"))),
+                testing::Contains(testing::HasSubstr("the listener drops this field")));
+    EXPECT_THAT(lines_of(parse_text(keyed(R"(scope = ["credentials", "header:X-Forwarded-For"])"))),
+                testing::Not(testing::Contains(testing::HasSubstr("the listener drops this field"))));
+}
+
 TEST(ConfigIdempotency, TheExampleIsRightWithoutAWarning) {
     const LoadResult result = load_file(OUTRIDER_EXAMPLES "/idempotent.toml");
     EXPECT_THAT(lines_of(result), IsEmpty());
