@@ -90,7 +90,7 @@ int unix_bind_error(const SocketAddress& address) {
     struct stat file{};
     if (::lstat(path.c_str(), &file) == 0 && !is_stale(address, false)) return EADDRINUSE;
     const std::string directory = path.substr(0, path.rfind('/') + 1) + ".";
-    return ::access(directory.c_str(), W_OK | X_OK) == 0 ? 0 : errno;
+    return ::faccessat(AT_FDCWD, directory.c_str(), W_OK | X_OK, AT_EACCESS) == 0 ? 0 : errno;
 }
 
 // A socket without SO_REUSEPORT cannot bind to a port on which any other socket listens.
