@@ -1,5 +1,7 @@
 #include "base/bytes.h"
 
+#include "base/hex.h"
+
 namespace outrider {
 
 std::size_t utf8_sequence(std::string_view s) {
@@ -53,7 +55,6 @@ std::string to_lower(std::string_view s) {
 }
 
 void append_json_escaped(std::string& out, std::string_view s) {
-    static constexpr char kHex[] = "0123456789abcdef";
     while (!s.empty()) {
         const auto c = static_cast<unsigned char>(s.front());
         if (c == '"' || c == '\\') {
@@ -61,8 +62,8 @@ void append_json_escaped(std::string& out, std::string_view s) {
             out += s.front();
         } else if (c < 0x20 || c == 0x7F) {
             out += "\\u00";
-            out += kHex[c >> 4];
-            out += kHex[c & 15];
+            out += kHexLower[c >> 4];
+            out += kHexLower[c & 15];
         } else if (c < 0x80) {
             out += s.front();
         } else if (const std::size_t n = utf8_sequence(s); n != 0) {

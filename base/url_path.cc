@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/bytes.h"
+#include "base/hex.h"
 
 namespace outrider {
 namespace {
@@ -14,7 +15,6 @@ bool needs_no_escape(char c) {
 }
 
 Result<std::string> normalize_escapes(std::string_view path) {
-    constexpr std::string_view kDigits = "0123456789ABCDEF";
     std::string out;
     out.reserve(path.size());
     for (std::size_t i = 0; i < path.size(); ++i) {
@@ -33,7 +33,7 @@ Result<std::string> normalize_escapes(std::string_view path) {
             out += c;
         } else {
             const auto value = static_cast<unsigned char>(c);
-            out += {'%', kDigits[value >> 4], kDigits[value & 15]};
+            out += {'%', kHexUpper[value >> 4], kHexUpper[value & 15]};
         }
         i += 2;
     }

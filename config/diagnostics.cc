@@ -4,6 +4,7 @@
 #include <tuple>
 
 #include "base/bytes.h"
+#include "base/hex.h"
 
 namespace outrider::config {
 namespace {
@@ -11,7 +12,6 @@ namespace {
 constexpr std::size_t kQuotedMax = 80;
 
 std::string escape_controls(std::string_view text) {
-    constexpr std::string_view kHex = "0123456789abcdef";
     std::string out;
     out.reserve(text.size());
     for (const char c : text) {
@@ -21,7 +21,7 @@ std::string escape_controls(std::string_view text) {
         } else if (c == '\n') {
             out += "\\n";
         } else {
-            out += {'\\', 'x', kHex[byte >> 4], kHex[byte & 15]};
+            out += {'\\', 'x', kHexLower[byte >> 4], kHexLower[byte & 15]};
         }
     }
     return out;

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/bytes.h"
+#include "base/hex.h"
 #include "config/syntax.h"
 
 namespace outrider::config {
@@ -49,14 +50,13 @@ Result<std::string> decode(std::string_view text) {
 
 // Escapes all but the unreserved characters of RFC 3986 section 2.3, so the result is also safe in TOML.
 std::string encode(std::string_view text) {
-    constexpr std::string_view kHex = "0123456789ABCDEF";
     std::string out;
     for (const char c : text) {
         const auto byte = static_cast<unsigned char>(c);
         if (letter_or_digit(c) || std::string_view("-._~").find(c) != std::string_view::npos) {
             out += c;
         } else {
-            out += {'%', kHex[byte >> 4], kHex[byte & 15]};
+            out += {'%', kHexUpper[byte >> 4], kHexUpper[byte & 15]};
         }
     }
     return out;

@@ -7,6 +7,7 @@
 #include <string>
 
 #include "base/bytes.h"
+#include "base/http/field_names.h"
 #include "filters/filter.h"
 #include "filters/request_identity.h"
 
@@ -46,7 +47,7 @@ bool is_per_request_field(const Context& c, const http::FieldRef& f) {
         case http::FieldId::kXForwardedProto:
             return !c.trusted();  // not passed on
         case http::FieldId::kOutrider:
-            return !c.trusted() || iequals(c.request->name(f), "Outrider-Deadline-Ms");
+            return !c.trusted() || iequals(c.request->name(f), http::kDeadlineField);
         default:
             return iequals(c.request->name(f), "Accept-Encoding") ||
                    (c.key && is_key_header(c, c.request->name(f)));

@@ -5,6 +5,7 @@
 #include <algorithm>
 
 #include "base/bytes.h"
+#include "base/http/field_names.h"
 #include "base/http/grpc.h"
 #include "filters/filter.h"
 
@@ -12,7 +13,7 @@ namespace outrider::filters {
 namespace {
 
 bool is_deadline_field(const Context& c, const http::FieldRef& field) {
-    return field.id == http::FieldId::kOutrider && iequals(c.request->name(field), "Outrider-Deadline-Ms");
+    return field.id == http::FieldId::kOutrider && iequals(c.request->name(field), http::kDeadlineField);
 }
 
 // Removes grpc-timeout from a call and returns its value. Every client is trusted with this field, since gRPC

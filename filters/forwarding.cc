@@ -8,6 +8,7 @@
 
 #include "base/bytes.h"
 #include "base/http/date.h"
+#include "base/http/field_names.h"
 #include "filters/filter.h"
 
 namespace outrider::filters {
@@ -34,9 +35,9 @@ class Forwarding final : public Filter {
                     break;
                 case http::FieldId::kOutrider:
                     // The leader must see the session, so that this read is not collapsed into an older call.
-                    if (c.to_member && iequals(c.request->name(f), "Outrider-Session")) break;
+                    if (c.to_member && iequals(c.request->name(f), http::kSessionField)) break;
                     f.dropped |= !c.trusted() || is_guard_field(c, f) ||
-                                 iequals(c.request->name(f), "Outrider-Caller");
+                                 iequals(c.request->name(f), http::kCallerField);
                     break;
                 case http::FieldId::kXForwardedFor:
                     if (c.from_member) break;  // the member appended the client
@@ -66,7 +67,7 @@ class Forwarding final : public Filter {
                               forwarded_for == 0 ? c.peer_ip : joined_forwarded_for(c, forwarded_for));
         }
         if (!has_proto) c.edits.added.add("X-Forwarded-Proto", own_scheme(c));
-        if (!c.caller.empty()) c.edits.added.add("Outrider-Caller", c.caller);
+        if (!c.caller.empty()) c.edits.added.add(http::kCallerField, c.caller);
         if (!has_host && !c.request->authority().empty()) {
             c.edits.added.add("X-Forwarded-Host", c.request->authority());
         }
@@ -134,10 +135,10 @@ class Forwarding final : public Filter {
     // Only a leader guard may set these fields on a guarded route.
     static bool is_guard_field(const Context& c, const http::FieldRef& f) {
         const std::string_view name = c.request->name(f);
-        return iequals(name, "Outrider-Member") ||
+        return iequals(name, http::kMemberField) ||
                (!c.route->leader_guard.empty() &&
-                (iequals(name, "Outrider-Fencing-Token") || iequals(name, "Outrider-Partition") ||
-                 iequals(name, "Outrider-Session")));
+                (iequals(name, http::kFencingTokenField) || iequals(name, http::kPartitionField) ||
+                 iequals(name, http::kSessionField)));
     }
 
     static bool keep_if_trusted(const Context& c, http::FieldRef& f) {

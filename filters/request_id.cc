@@ -8,6 +8,7 @@
 #include <cstring>
 #include <new>
 
+#include "base/hex.h"
 #include "filters/filter.h"
 
 namespace outrider::filters {
@@ -18,9 +19,8 @@ constexpr std::size_t kIdMax = 128;  // longer incoming ids are replaced
 // Maps a byte to its two hex digits, packed in memory order.
 constexpr auto kHexPairs = [] {
     std::array<std::uint16_t, 256> pairs{};
-    constexpr std::string_view kDigits = "0123456789abcdef";
     for (std::size_t i = 0; i < pairs.size(); ++i)
-        pairs[i] = std::bit_cast<std::uint16_t>(std::array<char, 2>{kDigits[i / 16], kDigits[i % 16]});
+        pairs[i] = std::bit_cast<std::uint16_t>(std::array<char, 2>{kHexLower[i / 16], kHexLower[i % 16]});
     return pairs;
 }();
 

@@ -6,6 +6,7 @@
 
 #include "base/bytes.h"
 #include "base/cgi_name.h"
+#include "base/http/field_names.h"
 #include "config/credentials.h"
 
 namespace outrider::filters {
@@ -81,7 +82,7 @@ std::optional<std::string_view> credentials(const Context& c) {
         const std::string_view name = c.request->name(f);
         if (f.dropped || !config::identifies_caller(name) || config::varies_per_request(name)) continue;
         // A retry may carry a newer session.
-        if (!c.route->leader_guard.empty() && iequals(name, "Outrider-Session")) continue;
+        if (!c.route->leader_guard.empty() && iequals(name, http::kSessionField)) continue;
         // A member that forwards the request drops these fields, and a retry may pass through a member.
         if (!c.route->leader_guard.empty() && !c.trusted() && http::is_forwarding_field(name)) continue;
         if (iequals(name, c.route->idempotency->header) || iequals(name, "Idempotency-Key")) continue;

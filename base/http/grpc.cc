@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/hex.h"
 
 namespace outrider::grpc {
 
@@ -94,7 +95,6 @@ Code code_seen_for(int status) {
 }
 
 std::string percent_encoded(std::string_view text) {
-    constexpr std::string_view kHex = "0123456789ABCDEF";
     std::string out;
     // HTTP/2 forbids white space at the ends of a value (RFC 9113 section 8.2.1).
     for (const char c : trim_ows(text)) {
@@ -102,7 +102,7 @@ std::string percent_encoded(std::string_view text) {
         if (byte >= 0x20 && byte <= 0x7E && c != '%') {
             out += c;
         } else {
-            out += {'%', kHex[byte >> 4], kHex[byte & 15]};
+            out += {'%', kHexUpper[byte >> 4], kHexUpper[byte & 15]};
         }
     }
     return out;

@@ -6,6 +6,7 @@
 #include <cstdio>
 
 #include "base/bytes.h"
+#include "base/hex.h"
 
 namespace outrider::cli {
 namespace {
@@ -130,13 +131,12 @@ std::string Table::text() const {
 }
 
 std::string printable(std::string_view bytes) {
-    static constexpr char kDigits[] = "0123456789abcdef";
     std::string out;
     while (!bytes.empty()) {
         const auto byte = static_cast<unsigned char>(bytes.front());
         const std::size_t size = byte < 0x20 || byte == 0x7f ? 0 : utf8_sequence(bytes);
         if (size == 0) {
-            out += {'\\', 'x', kDigits[byte >> 4], kDigits[byte & 15]};
+            out += {'\\', 'x', kHexLower[byte >> 4], kHexLower[byte & 15]};
             bytes.remove_prefix(1);
             continue;
         }

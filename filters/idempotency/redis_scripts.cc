@@ -7,6 +7,8 @@
 
 #include <openssl/evp.h>
 
+#include "base/hex.h"
+
 namespace outrider::idempotency {
 namespace {
 
@@ -173,10 +175,9 @@ std::string sha1_hex(std::string_view text) {
     unsigned size = 0;
     EVP_Digest(text.data(), text.size(), digest.data(), &size, EVP_sha1(), nullptr);
     std::string out;
-    constexpr std::string_view kDigits = "0123456789abcdef";
     for (const unsigned char byte : std::span(digest).first(size)) {
-        out.push_back(kDigits[byte >> 4]);
-        out.push_back(kDigits[byte & 15]);
+        out.push_back(kHexLower[byte >> 4]);
+        out.push_back(kHexLower[byte & 15]);
     }
     return out;
 }

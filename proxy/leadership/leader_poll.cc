@@ -4,6 +4,7 @@
 #include <set>
 #include <utility>
 
+#include "base/http/field_names.h"
 #include "base/http2/fetch.h"
 #include "config/tls_modes.h"
 #include "proxy/leadership/leader_cluster.h"
@@ -79,7 +80,7 @@ class LeaderPoll::Group final : private Timer {
             if (result.failure && result.failure->connection.is_tls_error() && may_fall_back_)
                 return poll_position(sidecar, done, true);
             done(!result.failure && result.head.status < 300,
-                 leadership::parse_position(result.head.value_of("Outrider-Applied")));
+                 leadership::parse_position(result.head.value_of(http::kAppliedField)));
         };
         poll_ = http::fetch(owner_.loop_, {sidecar.address, plain ? tls::Options{} : tls_},
                             std::move(request), {.on_done = on_done});

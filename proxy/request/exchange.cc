@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/debug_log.h"
+#include "base/http/field_names.h"
 #include "base/log.h"
 #include "base/tls/caller.h"
 #include "base/url_path.h"
@@ -105,7 +106,7 @@ void Exchange::identify_caller() {
     // A member speaks for its client. The password alone is not enough for that, since it may have travelled
     // in plain text.
     const bool forwarded = context().from_member && session->peer_has_own_identity();
-    context().caller = request_->arena.copy(forwarded ? request_->head().value_of("Outrider-Caller")
+    context().caller = request_->arena.copy(forwarded ? request_->head().value_of(http::kCallerField)
                                                       : std::string_view(session->caller()));
 }
 
@@ -144,7 +145,7 @@ std::optional<Failed> Exchange::check_head() {
         if (!head.http2) client_->close_after();  // the rest is tunnel data
         return Failed{Failure::kConnectMethod};
     }
-    if (!context().from_member && head.find("Outrider-Member") != nullptr)
+    if (!context().from_member && head.find(http::kMemberField) != nullptr)
         return refuse_wrong_member(context(), worker_.loop().now());
     if (context().grpc && grpc::has_bad_binary_field(head))
         return Failed{Failure::kBadRequest, "Metadata whose name ends in -bin must be base64."};

@@ -5,6 +5,7 @@
 #include <string>
 
 #include "base/debug_log.h"
+#include "base/http/field_names.h"
 #include "base/log.h"
 #include "proxy/leadership/leader_state.h"
 #include "proxy/request/call_hooks.h"
@@ -50,13 +51,13 @@ class ForwardLayer::Hooks final : public CallHooks {
     std::optional<Instant> hold_until() const override { return hold_until_; }
 
     void write_fields(http::HeadWriter& out) const override {
-        out.field("Outrider-Member", state_.password());
+        out.field(http::kMemberField, state_.password());
     }
 
     // The other sidecar responds with 421 if it does not lead, or if it has another secret.
     std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint& from) override {
-        if (head.status != 421 || head.find("Outrider-Member") == nullptr) return {};
-        if (head.value_of("Outrider-Member") != "refused") return Failure::kMisdirected;
+        if (head.status != 421 || head.find(http::kMemberField) == nullptr) return {};
+        if (head.value_of(http::kMemberField) != "refused") return Failure::kMisdirected;
         if (state_.refusal_log.allows(cluster_.loop().now())) {
             log_error(
                 "{}: the leader at {} refused this sidecar's Outrider-Member: the leader has another secret "

@@ -6,6 +6,7 @@
 #include <string>
 
 #include "base/debug_log.h"
+#include "base/http/field_names.h"
 #include "base/log.h"
 #include "filters/policy/balancer.h"
 #include "filters/selector.h"
@@ -57,11 +58,11 @@ class LocalHooks final : public CallHooks {
     // above the current one makes the sidecar acquire the leadership again.
     std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint&) override {
         if (state_.reads.by_followers()) {
-            const std::string_view applied = head.value_of("Outrider-Applied");
+            const std::string_view applied = head.value_of(http::kAppliedField);
             state_.reads.on_applied(applied, state_.group());
             if (guard_ && !guard_.reported() && leadership::parse_position(applied)) guard_.on_reported();
         }
-        if (http::FieldRef* const field = head.find("Outrider-Fencing-Token")) {
+        if (http::FieldRef* const field = head.find(http::kFencingTokenField)) {
             field->dropped = true;
             const std::string_view text = head.value(*field);
             std::uint64_t token = 0;
@@ -98,7 +99,7 @@ std::optional<leadership::Position> follower_read_position(const Request& reques
         const auto is_read = [](const std::string& method) { return method == "GET" || method == "HEAD"; };
         if (std::any_of(keys->methods.begin(), keys->methods.end(), is_read)) return {};
     }
-    const http::FieldRef* const field = head.find("Outrider-Session");
+    const http::FieldRef* const field = head.find(http::kSessionField);
     const std::string_view session = field != nullptr ? head.value(*field) : std::string_view();
     return reads.min_position(field != nullptr ? &session : nullptr);
 }
@@ -191,20 +192,20 @@ void LeaderLayer::GuardedRequest::serve_locally(Request::Branch branch, const Le
 void LeaderLayer::GuardedRequest::refuse_member() {
     log_decision("this sidecar does not lead, and returns the request to the member that forwarded it");
     request_->branch = Request::Branch::kForward;
-    request_->context.response_fields.add("Outrider-Member", "aside");
+    request_->context.response_fields.add(http::kMemberField, "aside");
     sink_.on_failed({Failure::kMisdirected});
 }
 
 // The position that the application reports becomes the client's session.
 void LeaderLayer::GuardedRequest::on_head(http::ResponseHead& head) {
     if (unfiltered_ && state().reads.by_followers() && !request_->client) {
-        http::FieldRef* const field = head.find("Outrider-Applied");
+        http::FieldRef* const field = head.find(http::kAppliedField);
         const std::string_view text = field != nullptr ? head.value(*field) : std::string_view();
         const std::optional<leadership::Position> applied = leadership::parse_position(text);
         if (min_position_ && (!applied || *applied < *min_position_))
             return leave_local_branch("the application lags, so the leader serves the read");
         if (field != nullptr) field->dropped = true;
-        if (applied) request_->context.response_fields.add("Outrider-Session", request_->arena.copy(text));
+        if (applied) request_->context.response_fields.add(http::kSessionField, request_->arena.copy(text));
     }
     response_began_ = true;
     sink_.on_head(head);

@@ -7,6 +7,7 @@
 #include <openssl/crypto.h>
 
 #include "base/bytes.h"
+#include "base/http/field_names.h"
 #include "base/log.h"
 #include "base/log_throttle.h"
 #include "proxy/leadership/leader_state.h"
@@ -15,7 +16,7 @@ namespace outrider::proxy {
 
 bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head) {
     if (listener.leader_states.empty()) return false;
-    const http::FieldRef* const field = head.find("Outrider-Member");
+    const http::FieldRef* const field = head.find(http::kMemberField);
     if (field == nullptr) return false;
     const std::string_view said = head.value(*field);
     return std::any_of(listener.leader_states.begin(), listener.leader_states.end(),
@@ -44,7 +45,7 @@ std::optional<int> serve_member_poll(Request& request) {
         const bool complete = !leads || lease_guard.reported();
         const leadership::Position last = leader_state->reads.newest();
         if (complete && last.token != 0)
-            request.context.response_fields.add("Outrider-Applied",
+            request.context.response_fields.add(http::kAppliedField,
                                                 request.arena.copy(leadership::to_text(last)));
         return leads ? 200 : 503;
     }
@@ -60,7 +61,7 @@ Failed refuse_wrong_member(filters::Context& context, Instant now) {
             "a group the same secret",
             context.listener->name, context.peer_ip);
     }
-    context.response_fields.add("Outrider-Member", "refused");
+    context.response_fields.add(http::kMemberField, "refused");
     return {Failure::kWrongMember};
 }
 

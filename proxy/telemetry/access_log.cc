@@ -9,11 +9,11 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/hex.h"
 
 namespace outrider::proxy {
 namespace {
 
-constexpr char kHex[] = "0123456789abcdef";
 constexpr std::string_view kEllipsis = "\xE2\x80\xA6";  // …
 
 // The longest line has nine short strings and the path, each with quotes and an ellipsis, six numbers of 20
@@ -93,14 +93,14 @@ Escaped escape(std::string_view s) {
         return {1, 1, {s.front()}};
     }
     if constexpr (style == Style::kJson) {
-        if (c < 0x80) return {1, 6, {'\\', 'u', '0', '0', kHex[c >> 4], kHex[c & 15]}};
+        if (c < 0x80) return {1, 6, {'\\', 'u', '0', '0', kHexLower[c >> 4], kHexLower[c & 15]}};
         const std::size_t n = utf8_sequence(s);
         if (n == 0) return {1, 6, {'\\', 'u', 'f', 'f', 'f', 'd'}};
         Escaped whole{n, n, {}};
         std::memcpy(whole.form.data(), s.data(), n);
         return whole;
     }
-    return {1, 4, {'\\', 'x', kHex[c >> 4], kHex[c & 15]}};
+    return {1, 4, {'\\', 'x', kHexLower[c >> 4], kHexLower[c & 15]}};
 }
 
 template <Style style>

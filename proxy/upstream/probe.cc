@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "base/http/field_names.h"
 #include "base/http/grpc.h"
 
 namespace outrider::proxy {
@@ -120,7 +121,7 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
     };
     sink.on_done = [kind = settings.kind, report = std::move(done)](const http::FetchResult& response) {
         const ProbeOutcome outcome = judge_probe(response, kind);
-        report(outcome.result, outcome.reason, std::string(response.head.value_of("Outrider-Applied")));
+        report(outcome.result, outcome.reason, std::string(response.head.value_of(http::kAppliedField)));
     };
     return http::fetch(loop, std::move(target), std::move(request), std::move(sink));
 }

@@ -8,6 +8,7 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/hex.h"
 #include "base/random.h"
 
 namespace outrider::idempotency {
@@ -200,12 +201,11 @@ bool operator==(const Digest& a, const Digest& b) {
 }
 
 std::string Digest::hex() const {
-    constexpr char kDigits[] = "0123456789abcdef";
     std::string out;
     out.reserve(2 * kSize);
     for (const std::uint8_t byte : bytes) {
-        out += kDigits[byte >> 4];
-        out += kDigits[byte & 15];
+        out += kHexLower[byte >> 4];
+        out += kHexLower[byte & 15];
     }
     return out;
 }

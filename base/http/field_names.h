@@ -1,0 +1,17 @@
+// The names of outrider's own header fields. Applications and other sidecars depend on them.
+#pragma once
+
+#include <string_view>
+
+namespace outrider::http {
+
+inline constexpr std::string_view kAppliedField = "Outrider-Applied";
+inline constexpr std::string_view kCallerField = "Outrider-Caller";
+inline constexpr std::string_view kDeadlineField = "Outrider-Deadline-Ms";
+inline constexpr std::string_view kFencingTokenField = "Outrider-Fencing-Token";
+inline constexpr std::string_view kKeyField = "Outrider-Key";
+inline constexpr std::string_view kMemberField = "Outrider-Member";
+inline constexpr std::string_view kPartitionField = "Outrider-Partition";
+inline constexpr std::string_view kSessionField = "Outrider-Session";
+
+}  // namespace outrider::http
