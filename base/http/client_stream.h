@@ -86,8 +86,6 @@ class ClientStream {
   public:
     // While this is false, writes are buffered, and on_connected() or on_failed() follows.
     virtual bool connected() const = 0;
-    // The request shares its connection with others.
-    virtual bool shared() const = 0;
 
     // Sends the head: `target`, `authority` instead of Host, and the fields of `head` that are not dropped.
     // `more(HeadWriter&)` adds at most `more_bound` bytes of fields.

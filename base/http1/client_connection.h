@@ -70,7 +70,6 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     bool leave();
 
     bool connected() const override { return connected_; }
-    bool shared() const override { return false; }
     std::size_t request_room() const override { return read_limit_for_sink(); }
     std::size_t queued() const override { return TcpStream::queued(); }
     bool reused() const { return uses_ > 1; }

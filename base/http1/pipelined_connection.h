@@ -109,7 +109,6 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
             : connection(on), id(its_id), handler(&its_handler), head(is_head) {}
 
         bool connected() const override { return true; }
-        bool shared() const override { return true; }
         std::size_t request_room() const override { return kRead; }
         std::size_t queued() const override { return 0; }
         void pause_response() override { connection.pause(id); }

@@ -96,9 +96,6 @@ class Loop {
 
     // Counts the turns. What is read in a turn was there when the turn's poll returned.
     std::uint64_t turn() const { return turn_; }
-    // Returns how long a request waits for this loop itself. It is the mean busy time, from a poll's return
-    // to the next poll, over about eight turns.
-    Duration turn_length() const { return turn_length_; }
 
     TimerWheel& timers() { return timers_; }
     void schedule(Timer& timer, Duration after) { timers_.schedule(timer, now() + after); }
@@ -170,7 +167,6 @@ class Loop {
     Instant now_{};
     WallTime wall_{};
     bool now_valid_ = false;
-    Duration turn_length_{};
     std::uint64_t turn_ = 0;
     std::int64_t wall_offset_nanos_ = 0;
     Instant wall_checked_{};
