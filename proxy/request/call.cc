@@ -61,6 +61,8 @@ void Call::start() {
     }
     protocol_ = request_->protocol(request_->cluster());
     history_.delivered = request_->sent ? 1 : 0;
+    // An earlier call has forwarded this request, so the implicit retry must not start counting again.
+    if (request_->sent && hooks_ && hooks_->pinned_endpoint().has_value()) history_.attempts = 1;
     if (!acquire_permit()) return;
     if (hooks_) held_until_ = hooks_->hold_until().value_or(Instant{});
     if (request_->retryable() || request_->no_implicit_retry || protocol_ == config::Protocol::kHttp2) {

@@ -61,10 +61,8 @@ class ForwardLayer::Hooks final : public CallHooks {
         if (state_.refusal_log.allows(cluster_.loop().now())) {
             log_error(
                 "{}: the leader at {} refused this sidecar's Outrider-Member: the leader has another secret "
-                "or "
-                "belongs to another service. Give each service its own group name, and all members of a "
-                "group "
-                "the same secret",
+                "or belongs to another service. Give each service its own group name, and all members of a "
+                "group the same secret",
                 state_.group(), from.address.id);
         }
         return Failure::kWrongMember;

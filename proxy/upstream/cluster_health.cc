@@ -6,6 +6,7 @@
 #include <unordered_set>
 
 #include "base/log.h"
+#include "proxy/leadership/leader_cluster.h"
 
 namespace outrider::proxy {
 
@@ -96,6 +97,8 @@ void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::st
 }
 
 void ClusterHealth::avoid(const std::vector<std::string>& marked, Instant now) {
+    // No other member can serve a leader's partitions, so avoiding the leader would only fail their requests.
+    if (name_.ends_with(kLeaderSuffix)) return;
     {
         const std::lock_guard lock(mutex_);
         std::unordered_map<std::string_view, EndpointHealth*> all;

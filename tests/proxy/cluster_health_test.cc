@@ -31,6 +31,18 @@ struct ClusterHealthTest : testing::Test {
     }
 };
 
+TEST_F(ClusterHealthTest, AMarkAvoidsAnEndpointButNeverALeader) {
+    configure(false, 0s);
+    health.avoid({"a"}, t0);
+    EXPECT_EQ(usable(), "nyy");
+
+    ClusterHealth leaders{"ledger@leader", [](const std::string&) {}};
+    leaders.configure(config::ClusterSettings{});
+    members = leaders.set_members({"a", "b", "c"});
+    leaders.avoid({"a"}, t0);
+    EXPECT_EQ(usable(), "yyy");
+}
+
 TEST_F(ClusterHealthTest, ANewEndpointIsUsedWhenItHasPassedACheckIfRequestsCanWait) {
     configure(true, 5s);
     EXPECT_EQ(usable(), "nnn");
