@@ -86,6 +86,8 @@ class ClientStream {
   public:
     // While this is false, writes are buffered, and on_connected() or on_failed() follows.
     virtual bool connected() const = 0;
+    // True while a pipelined request waits behind an earlier one. Its delay says nothing about the endpoint.
+    virtual bool behind_another() const { return false; }
 
     // Sends the head: `target`, `authority` instead of Host, and the fields of `head` that are not dropped.
     // `more(HeadWriter&)` adds at most `more_bound` bytes of fields.

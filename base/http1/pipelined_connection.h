@@ -109,6 +109,7 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
             : connection(on), id(its_id), handler(&its_handler), head(is_head) {}
 
         bool connected() const override { return true; }
+        bool behind_another() const override { return connection.queue_.front().id != id; }
         std::size_t request_room() const override { return kRead; }
         std::size_t queued() const override { return 0; }
         void pause_response() override { connection.pause(id); }

@@ -362,6 +362,25 @@ def test_after_a_stall_reads_are_sent_once_more_and_writes_are_not():
                                      "/DELETE": 1, "/new": 1}
 
 
+@pytest.mark.parametrize("limit", [{"timeout": "300ms"},
+                                   {"retry": {"attempts": 1, "per_try_timeout": "300ms"}}])
+def test_timeouts_behind_a_slow_response_do_not_count_against_the_endpoint(limit):
+    gate = threading.Event()
+    with PipeliningUpstream(lambda _, target: gate if target == "/slow" else None) as upstream:
+        text = (route(name="behind", cluster="app", match={"path": "/behind"}, **limit)
+                + route(name="others", cluster="app")
+                + cluster("app", upstream.port, outlier={"consecutive_failures": 1},
+                          channel={"mode": "pipelined", "connections": 1, "stall_timeout": "1h"}))
+        with Sidecar(text) as sidecar, Waiting(sidecar.port) as waiting:
+            assert sidecar.get("/first").status == 200
+            slow = waiting.send("/slow")
+            wait_until(lambda: upstream.times_seen()["/slow"] == 1)
+            assert sidecar.get("/behind").status == 504
+            assert counted(sidecar, "outlier_ejections") == 0
+            gate.set()
+            assert waiting.response(slow).body == b"/slow"
+
+
 def test_who_leaves_costs_the_others_nothing():
     upstream = PipeliningUpstream()
     with pipelining(upstream, 100) as (sidecar, clients):

@@ -216,7 +216,8 @@ void Attempt::on_timeout(Instant) {
     failure.request_sent = head_sent_;
     if (head_sent_) {
         failure.error = http::ClientError::kReadTimeout;
-        cluster_->record_failure(*endpoint_, "no response within per_try_timeout", wall);
+        if (!stream_->behind_another())
+            cluster_->record_failure(*endpoint_, "no response within per_try_timeout", wall);
     } else {
         failure.error = http::ClientError::kConnectTimeout;
         cluster_->record_refusal(*endpoint_, "no connection within per_try_timeout", wall);

@@ -479,7 +479,7 @@ void Call::expire() {
     for (const Attempt* attempt : {&first_, second_ ? &*second_ : nullptr}) {
         if (winner_ == nullptr && attempt != nullptr && attempt->active() && request_->body.complete() &&
             attempt->head_sent() && loop.now() - attempt->began() >= route().timeout / 2 &&
-            !client_set_deadline())
+            !client_set_deadline() && !attempt->stream().behind_another())
             cluster_->record_failure(*attempt->endpoint(), "no response within the route's timeout",
                                      loop.wall());
     }
