@@ -5,7 +5,8 @@
 // partitions have one, the request waits in this layer, so that it does not hold up their requests. The
 // cluster's max_pending bounds both kinds of waiting together.
 //
-// Invariant: the layer makes another call only in place of an attempt that the last call was about to send.
+// Invariant: the layer never decides to resend a request. It starts a new call only when the last call had
+// an attempt to make, and could not send that attempt because the leader had changed.
 #pragma once
 
 #include <utility>

@@ -190,7 +190,8 @@ void LeaderLayer::GuardedRequest::serve_locally(Request::Branch branch, const Le
 
 // The member that forwarded the request looks for the leader again.
 void LeaderLayer::GuardedRequest::refuse_member() {
-    log_decision("this sidecar does not lead, and returns the request to the member that forwarded it");
+    log_decision(
+        "this sidecar does not lead, and responds with 421 to the member that forwarded the request");
     request_->branch = Request::Branch::kForward;
     request_->context.response_fields.add(http::kMemberField, "aside");
     sink_.on_failed({Failure::kMisdirected});
