@@ -13,6 +13,7 @@
 #include "cli/inject/inject.h"
 #include "config/control_settings.h"
 #include "config/load.h"
+#include "config/schema.h"
 #include "config/source.h"
 #include "control/node/control_process.h"
 #include "proxy/server.h"
@@ -69,6 +70,11 @@ int run_control(const std::string& config_path) {
     if (!loaded.settings) return 1;
     if (const auto level = set_log_level(loaded.settings->log_level); !level) return failed(level.error());
     return node::run_control(*loaded.settings);
+}
+
+int print_config_schema() {
+    if (std::fputs(config::json_schema().c_str(), stdout) >= 0 && std::fflush(stdout) == 0) return 0;
+    return failed(std::string("cannot write the schema: ") + std::strerror(errno));
 }
 
 int validate(const std::string& config_path) {

@@ -17,6 +17,8 @@ int run_control(const std::string& config_path);
 // control-plane node's.
 int validate(const std::string& config_path);
 
+int print_config_schema();
+
 // Prints the manifests in the file ("-": standard input) with the sidecar added to their workloads. Prints
 // nothing if a manifest is invalid.
 int inject_manifests(const std::string& path, const std::string& image);

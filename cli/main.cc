@@ -70,6 +70,12 @@ int main(int argc, char** argv) {
     validate->add_option("-c,--config,file", config_path, "Configuration file (TOML)")->required();
     validate->callback([&] { code = cli::validate(config_path); });
 
+    auto* schema = app.add_subcommand("schema", "Print a JSON Schema, for editors");
+    schema->require_subcommand(1);
+    schema->add_subcommand("config", "The schema of a sidecar's configuration file")->callback([&] {
+        code = cli::print_config_schema();
+    });
+
     std::string manifests, image;
     auto* inject =
         app.add_subcommand("inject", "Add the sidecar to Kubernetes workloads; prints the manifests");

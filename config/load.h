@@ -46,12 +46,11 @@ LoadResult parse(std::string_view text, const std::string& file_name, const EnvL
 // Reads the file (at most 4 MiB) and parses it with the process's environment and memory limit.
 LoadResult load_file(const std::string& path);
 
-// kHide writes "***" for the values of header rules and header matches that carry credentials
-// (credentials.h), and for the password in a Redis URL.
-enum class Secrets : std::uint8_t { kHide, kShow };
-
 // Writes the settings as TOML with every default spelled out, as /config shows them. With kShow, parse()
 // returns the same settings.
 std::string to_toml(const Settings& settings, Secrets secrets = Secrets::kHide);
+
+// Lists the keys and tables ("runtime.workers", "admin") that differ and are declared with `restart`.
+std::vector<std::string> changes_needing_restart(const Settings& running, const Settings& next);
 
 }  // namespace outrider::config

@@ -5,9 +5,10 @@
 #include "config/control_settings.h"
 #include "config/diagnostics.h"
 #include "config/document.h"
+#include "config/field_reader.h"
 #include "config/reader.h"
 #include "config/resources.h"
-#include "config/sections.h"
+#include "config/settings.h"
 #include "config/source.h"
 #include "config/syntax.h"
 
@@ -68,15 +69,14 @@ void check(TableReader& control, const ControlSettings& out) {
 }
 
 void read_node_tls(TableReader& control, const std::optional<tls::Files>& files, ControlSettings& out) {
-    control.choice<tls::Mode>("tls", kTlsModes, out.tls);
-    read_callers(control, "operators", out.operators);
+    FieldReader(control).field("tls", out.tls, kTlsModes, {});
+    control.list("operators", out.operators, tls::parse_caller_pattern, kCallersCount);
     constexpr std::size_t kPrefixesMax = 64;
-    const auto as_it_is = [](std::string_view text) { return Result<std::string>(std::string(text)); };
-    if (std::vector<std::string> given; control.list("prefixes", given, +as_it_is, {1, kPrefixesMax}))
+    if (std::vector<std::string> given; control.list("prefixes", given, parse_any_text, {1, kPrefixesMax}))
         out.prefixes = std::move(given);
     constexpr std::size_t kServicesMax = 4096;
     control.for_each_key("services", kServicesMax, [&](TableReader& services, const std::string& name) {
-        read_callers(services, name, out.services[name]);
+        services.list(name, out.services[name], tls::parse_caller_pattern, kCallersCount);
         if (const auto ok = parse_node_name(name); !ok) services.error(name, ok.error());
     });
     if (control.has("services") && out.services.empty())
@@ -135,11 +135,7 @@ void read_node_admin(TableReader& root, ControlNodeSettings& out) {
 void read_node_log(TableReader& root, ControlNodeSettings& out) {
     auto log = root.table("log");
     if (!log) return;
-    struct Level {};
-    static constexpr Choice<Level> kLevels[] = {{"trace", {}},   {"debug", {}}, {"info", {}},
-                                                {"warning", {}}, {"error", {}}, {"off", {}}};
-    Level level;
-    if (log->choice<Level>("level", kLevels, level)) log->text("level", out.log_level);
+    FieldReader(*log).field("level", out.log_level, kLogLevels, {});
     log->finish();
 }
 
@@ -161,7 +157,8 @@ ControlLoadResult parse_control(std::string_view text, const std::string& file_n
             TableReader root(context, document, "");
             ControlNodeSettings settings;
             settings.control.max_store = fit_max_store(settings.control.max_store, memory_limit);
-            read_tls(root, settings.tls);
+            FieldReader fields(root);
+            describe_tls(fields, settings.tls);
             read_control(root, host, settings.tls, settings.control);
             read_node_admin(root, settings);
             read_node_log(root, settings);

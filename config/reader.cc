@@ -25,18 +25,6 @@ std::string type_hint(std::string_view wanted, const Value& found) {
     return "";
 }
 
-// "route[1].retry" is written [route.retry], "listener[2]" [[listener]].
-std::string header_of(std::string_view path) {
-    const bool several = path.ends_with(']');
-    std::string name;
-    while (!path.empty()) {
-        const std::size_t index = std::min(path.find('['), path.size());
-        name += path.substr(0, index);
-        path.remove_prefix(std::min(path.find(']', index), path.size() - 1) + 1);
-    }
-    return several ? "[[" + name + "]]" : "[" + name + "]";
-}
-
 // A key that belongs to more tables than this gives no useful hint.
 constexpr std::size_t kTablesNamedMax = 3;
 
@@ -209,9 +197,8 @@ std::optional<std::size_t> TableReader::word_index(std::string_view key,
     return std::nullopt;
 }
 
-bool TableReader::for_each_text(
-    std::string_view key, Range<std::size_t> count, Integers integers,
-    const std::function<bool(const std::string&, Position, const std::string&)>& f) {
+bool TableReader::for_each_text(std::string_view key, Range<std::size_t> count, Integers integers,
+                                FunctionRef<Result<void>(std::string_view)> take) {
     const Member* member = find(key);
     if (member == nullptr || !expect(*member, Value::Kind::kArray, "an array of strings")) {
         return false;
@@ -225,23 +212,29 @@ bool TableReader::for_each_text(
         error(key, "has more than " + std::to_string(count.max) + " elements");
         return false;
     }
-    bool valid = true;
+    bool all_valid = true;
     for (std::size_t i = 0; i < elements.size(); ++i) {
         const Value& element = elements[i];
         const std::string path = indexed(path_of(key), i);
         context_.diagnostics.locate(path, element.at);
         std::string raw;
         if (element.kind == Value::Kind::kInteger && integers == Integers::kAsText) {
-            valid &= f(path, element.at, std::to_string(element.integer));
+            raw = std::to_string(element.integer);
         } else if (element.kind != Value::Kind::kString) {
             context_.diagnostics.error(element.at, path,
                                        "expected a string, found " + std::string(kind_name(element.kind)));
-            valid = false;
-        } else if (!expand(element, path, raw) || !f(path, element.at, raw)) {
-            valid = false;
+            all_valid = false;
+            continue;
+        } else if (!expand(element, path, raw)) {
+            all_valid = false;
+            continue;
+        }
+        if (const Result<void> taken = take(raw); !taken) {
+            context_.diagnostics.error(element.at, path, taken.error());
+            all_valid = false;
         }
     }
-    return valid;
+    return all_valid;
 }
 
 std::optional<TableReader> TableReader::table(std::string_view key) {
@@ -304,11 +297,7 @@ bool TableReader::texts(std::string_view key, std::size_t max, std::vector<std::
     const Member* member = find(key);
     if (member == nullptr) return false;
     if (member->value.kind == Value::Kind::kArray) {
-        return for_each_text(key, {1, max}, Integers::kRefused,
-                             [&](const std::string&, Position, const std::string& value) {
-                                 out.push_back(value);
-                                 return true;
-                             });
+        return list(key, out, parse_any_text, {1, max});
     }
     std::string value;
     if (!expect(*member, Value::Kind::kString, "a string or an array of strings") ||
@@ -317,6 +306,21 @@ bool TableReader::texts(std::string_view key, std::size_t max, std::vector<std::
     }
     out.push_back(std::move(value));
     return true;
+}
+
+void TableReader::adopt(std::string_view key, TableReader inner) {
+    children_[std::string(key)].push_back(std::move(inner));
+}
+
+std::span<TableReader> TableReader::children(std::string_view key) {
+    const auto found = children_.find(key);
+    if (found == children_.end()) return {};
+    return found->second;
+}
+
+TableReader* TableReader::child(std::string_view key) {
+    const std::span<TableReader> all = children(key);
+    return all.empty() ? nullptr : &all.front();
 }
 
 void TableReader::error(std::string_view key, std::string_view reason) {
@@ -349,10 +353,6 @@ void TableReader::removed(std::string_view key, std::string_view advice) {
 }
 
 void TableReader::finish() {
-    if (context_.index != nullptr && !path_.empty()) {
-        for (const std::string& key : known_)
-            (*context_.index)[key].insert(header_of(path_));
-    }
     std::size_t unknown = 0;
     for (const Member& member : table_->members) {
         if (std::find(known_.begin(), known_.end(), member.key) != known_.end()) continue;

@@ -21,6 +21,7 @@
 #include "base/units.h"
 #include "config/diagnostics.h"
 #include "config/document.h"
+#include "config/fields.h"
 #include "config/load.h"
 
 namespace outrider::config {
@@ -31,22 +32,8 @@ using KeyIndex = std::map<std::string, std::set<std::string>, std::less<>>;
 struct ReadContext {
     Diagnostics& diagnostics;
     const EnvLookup& env;
-    // When set, finish() adds the keys of its table.
-    KeyIndex* index = nullptr;
     // Says where an unknown key belongs. Called only for such a key.
     const KeyIndex& (*all_keys)() = nullptr;
-};
-
-template <typename T>
-struct Range {
-    T min;
-    T max;
-};
-
-template <typename E>
-struct Choice {
-    std::string_view word;
-    E value;
 };
 
 class TableReader {
@@ -76,17 +63,8 @@ class TableReader {
         return value.has_value();
     }
 
-    // Reads one word of a closed set.
-    template <typename E>
-    bool choice(std::string_view key, std::span<const Choice<E>> choices, E& out) {
-        std::vector<std::string> words;
-        words.reserve(choices.size());
-        for (const Choice<E>& c : choices)
-            words.emplace_back(c.word);
-        const auto index = word_index(key, words);
-        if (index) out = choices[*index].value;
-        return index.has_value();
-    }
+    // Reads one word of a closed set, and returns its index.
+    std::optional<std::size_t> word_index(std::string_view key, const std::vector<std::string>& words);
 
     // Reads a string that has its own grammar (syntax.h).
     template <typename T, typename Out>
@@ -103,22 +81,21 @@ class TableReader {
     }
 
     // list() reads an array of `count` strings with a grammar. Invalid elements are reported and skipped.
-    // With Integers::kAsText an element may also be an integer, which `parse` gets in decimal.
-    enum class Integers : std::uint8_t { kRefused, kAsText };
     template <typename T>
     bool list(std::string_view key, std::vector<T>& out, Result<T> (*parse)(std::string_view),
-              Range<std::size_t> count, Integers integers = Integers::kRefused) {
-        return for_each_text(key, count, integers,
-                             [&](const std::string& path, Position at, const std::string& raw) {
-                                 Result<T> value = parse(raw);
-                                 if (!value) {
-                                     context_.diagnostics.error(at, path, value.error());
-                                     return false;
-                                 }
-                                 out.push_back(std::move(*value));
-                                 return true;
-                             });
+              Range<std::size_t> count) {
+        return for_each_text(key, count, Integers::kRefused, [&](std::string_view raw) -> Result<void> {
+            Result<T> value = parse(raw);
+            if (!value) return Error{value.error()};
+            out.push_back(std::move(*value));
+            return {};
+        });
     }
+    // Passes each string of an array to `take`, and reports its errors. With Integers::kAsText an element may
+    // also be an integer, which `take` gets in decimal.
+    enum class Integers : std::uint8_t { kRefused, kAsText };
+    bool for_each_text(std::string_view key, Range<std::size_t> count, Integers integers,
+                       FunctionRef<Result<void>(std::string_view)> take);
 
     // Returns a sub-table, or nothing when the key is absent or has another type (which is reported).
     std::optional<TableReader> table(std::string_view key);
@@ -130,6 +107,16 @@ class TableReader {
                       const std::function<void(TableReader&, const std::string&)>& f);
     // Reads a string or an array of strings, and appends the values to `out`.
     bool texts(std::string_view key, std::size_t max, std::vector<std::string>& out);
+
+    // FieldReader records its results with these two, for the rules that run after it.
+    void mark_invalid(std::string_view key) { invalid_.emplace(key); }
+    void adopt(std::string_view key, TableReader inner);
+    // An absent key is neither valid nor invalid.
+    bool valid(std::string_view key) { return has(key) && !invalid(key); }
+    bool invalid(std::string_view key) const { return invalid_.contains(key); }
+    // These return the adopted readers of the tables under a key, in file order. child() is null without one.
+    std::span<TableReader> children(std::string_view key);
+    TableReader* child(std::string_view key);
 
     void error(std::string_view key, std::string_view reason);
     void error_here(std::string_view reason);
@@ -151,14 +138,13 @@ class TableReader {
     bool expect(const Member& member, Value::Kind kind, std::string_view wanted);
     bool expand(const Value& value, const std::string& path, std::string& out);
     std::optional<std::int64_t> integer_within(std::string_view key, std::int64_t min, std::int64_t max);
-    std::optional<std::size_t> word_index(std::string_view key, const std::vector<std::string>& words);
-    bool for_each_text(std::string_view key, Range<std::size_t> count, Integers integers,
-                       const std::function<bool(const std::string&, Position, const std::string&)>& f);
 
     ReadContext& context_;
     const Value* table_;
     std::string path_;
     std::vector<std::string> known_;
+    std::set<std::string, std::less<>> invalid_;
+    std::map<std::string, std::vector<TableReader>, std::less<>> children_;
 };
 
 }  // namespace outrider::config

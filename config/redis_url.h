@@ -13,8 +13,7 @@
 #include <string_view>
 
 #include "base/result.h"
-#include "config/load.h"
-#include "config/settings.h"
+#include "config/values.h"
 
 namespace outrider::config {
 
@@ -22,9 +21,5 @@ inline constexpr std::size_t kRedisUrlMax = 4096;
 inline constexpr std::size_t kSentinelsMax = 16;
 
 Result<RedisUrl> parse_redis_url(std::string_view text);
-
-// Spells out ports and database. kShow parses back to the same settings. kHide writes "***" for the password,
-// and also parses.
-std::string to_string(const RedisUrl& url, Secrets secrets);
 
 }  // namespace outrider::config

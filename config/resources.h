@@ -13,8 +13,6 @@
 
 namespace outrider::config {
 
-inline constexpr unsigned kWorkersMax = 256;
-
 unsigned worker_count(const RuntimeSettings& runtime, unsigned processors);
 
 // Bounds the bodies that all workers hold for idempotency keys, batches and slow readers.

@@ -10,6 +10,7 @@
 #include "base/bytes.h"
 #include "base/units.h"
 #include "config/diagnostics.h"
+#include "config/settings.h"
 #include "config/suggest.h"
 
 namespace outrider::config {
@@ -252,7 +253,7 @@ std::string to_string(const Selector& selector) {
 }
 
 bool is_loopback(std::string_view host) {
-    return host == "localhost" || host == "::1" || host.starts_with("127.");
+    return host == "localhost" || host == "::1" || (host.starts_with("127.") && is_ip_literal(host));
 }
 
 Result<Discover> parse_discover(std::string_view text) {
@@ -353,7 +354,7 @@ Result<HedgeSettings> parse_hedge_after(std::string_view text) {
     return out;
 }
 
-std::string hedge_after(const HedgeSettings& hedge) {
+std::string to_string(const HedgeSettings& hedge) {
     return hedge.percentile > 0 ? "p" + number_text(hedge.percentile) : outrider::to_string(hedge.after);
 }
 

@@ -7,9 +7,11 @@
 #include <vector>
 
 #include "base/result.h"
-#include "config/settings.h"
+#include "config/values.h"
 
 namespace outrider::config {
+
+struct HedgeSettings;
 
 // Listeners, routes and clusters are named [A-Za-z0-9_.-]{1,64}. A node's name may have 253 characters.
 Result<std::string> parse_name(std::string_view text);
@@ -32,6 +34,7 @@ Result<std::string> parse_method(std::string_view text);
 // Accepts a host without a port: IPv4, IPv6 or a DNS name. Optional IPv6 brackets are removed.
 Result<std::string> parse_host(std::string_view text);
 bool is_ip_literal(std::string_view host);  // without brackets
+// Accepts "localhost", "::1" and the IPv4 addresses of 127.0.0.0/8.
 bool is_loopback(std::string_view host);
 // Accepts "host:port", with a port from 1 to 65535.
 Result<HostPort> parse_host_port(std::string_view text);
@@ -75,7 +78,23 @@ std::vector<std::string> conditions_of(const RetryOn& on);
 
 // Accepts hedge.after, "p95" or "20ms". Sets only `after` and `percentile` of the result.
 Result<HedgeSettings> parse_hedge_after(std::string_view text);
-std::string hedge_after(const HedgeSettings& hedge);
+std::string to_string(const HedgeSettings& hedge);
+
+// Each of these grammars belongs to one key, whose declaration in config/settings/ says what is accepted.
+Result<std::string> parse_any_text(std::string_view text);
+Result<std::string> parse_optional_node_name(std::string_view text);
+Result<std::string> parse_access_log(std::string_view text);
+Result<std::string> parse_pem_path(std::string_view text);
+Result<std::string> parse_scheme(std::string_view text);
+Result<std::string> parse_vary(std::string_view text);
+Result<std::string> parse_key_header(std::string_view text);
+Result<std::string> parse_keyed_method(std::string_view text);
+Result<std::string> parse_not_executed(std::string_view text);
+Result<std::string> parse_policy_url(std::string_view text);
+Result<std::string> parse_key_prefix(std::string_view text);
+Result<std::string> parse_grpc_service(std::string_view text);
+Result<std::string> parse_secret(std::string_view text);
+Result<std::string> parse_quorum_prefix(std::string_view text);
 
 // Returns the shortest text that parses back to the same number. Everyday magnitudes get no exponent.
 std::string number_text(double value);

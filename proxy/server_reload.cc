@@ -17,21 +17,15 @@ std::string listener_key(const config::ListenerSettings& l) {
 
 // Lists the changed settings that need a restart.
 std::vector<std::string> needs_restart(const config::Settings& now, const config::Settings& next) {
+    std::vector<std::string> keys = config::changes_needing_restart(now, next);
+    // [node] needs a restart only if other processes know this sidecar by it.
+    if (now.gossip && now.node != next.node) keys.emplace_back("node");
+    if (now.control && std::tie(now.node.name, now.node.service, now.node.state) !=
+                           std::tie(next.node.name, next.node.service, next.node.state))
+        keys.emplace_back("node, as the quorum knows it,");
     std::vector<std::string> out;
-    const auto note = [&](bool differs, const char* key) {
-        if (differs)
-            out.push_back(std::string("warning: ") + key + " changed; it takes effect at the next start");
-    };
-    note(now.runtime.workers != next.runtime.workers, "runtime.workers");
-    note(now.gossip != next.gossip, "gossip");
-    note(now.gossip && now.node != next.node, "node");
-    note(now.admin != next.admin, "admin");
-    note(now.control != next.control, "control");
-    note(now.control && std::tie(now.node.name, now.node.service, now.node.state) !=
-                            std::tie(next.node.name, next.node.service, next.node.state),
-         "node, as the quorum knows it,");
-    note(now.log.access != next.log.access, "log.access");
-    note(now.log.access_format != next.log.access_format, "log.access_format");
+    for (const std::string& key : keys)
+        out.push_back("warning: " + key + " changed; it takes effect at the next start");
     return out;
 }
 

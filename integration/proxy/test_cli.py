@@ -1,5 +1,7 @@
 """The commands: exit codes, outputs, and that validate opens no socket."""
+import json
 import os
+import pathlib
 import re
 import shutil
 import signal
@@ -7,7 +9,9 @@ import socket
 import subprocess
 import threading
 import time
+import tomllib
 
+import jsonschema
 import pytest
 
 from harness import free_port
@@ -355,3 +359,40 @@ def test_run_with_port_0_says_which_port_it_took(written):
     finally:
         child.kill()
         child.wait()
+
+
+# ---- schema ------------------------------------------------------------------------------------------------
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+
+
+@pytest.fixture(scope="module")
+def schema():
+    result = run("schema", "config")
+    assert result.returncode == 0, result
+    printed = json.loads(result.stdout)
+    jsonschema.Draft7Validator.check_schema(printed)
+    return jsonschema.Draft7Validator(printed)
+
+
+def test_the_schema_accepts_every_example(schema):
+    files = [*ROOT.glob("examples/*.toml"), ROOT / "tests/fuzz/corpus/config/full.toml"]
+    assert len(files) > 5
+    for file in files:
+        assert [error.message for error in schema.iter_errors(tomllib.loads(file.read_text()))] == [], file
+
+
+def test_the_schema_accepts_a_word_from_the_environment(schema):
+    assert schema.is_valid({"log": {"level": "${LEVEL:-info}"}})
+
+
+@pytest.mark.parametrize("text, keyword", [
+    ('[[route]]\nlistener = "in"\nretry = { atempts = 2 }', "additionalProperties"),
+    ('[store.local]\nkind = "log"\npaht = "/keys"', "additionalProperties"),
+    ('[[route]]\nlistener = "in"\nretry = { attempts = 11 }', "maximum"),
+    ('[[listener]]\nname = "in"', "required"),
+    ('[log]\nlevel = "loud"', "anyOf"),
+    ('[drain]\ndelay = 5', "type"),
+])
+def test_the_schema_refuses_a_mistake(schema, text, keyword):
+    assert [error.validator for error in schema.iter_errors(tomllib.loads(text))] == [keyword]

@@ -155,7 +155,7 @@ void add_policies(Json& entry, const RouteEntry& route) {
             {"budget_exhausted", total(workers, [](const PolicyMetrics& c) { return c.budget_exhausted; })}};
     }
     if (route.hedge) {
-        Json hedge = {{"after", config::hedge_after(*s.hedge)},
+        Json hedge = {{"after", config::to_string(*s.hedge)},
                       {"hedges", total(workers, [](const PolicyMetrics& c) { return c.hedges; })},
                       {"won", total(workers, [](const PolicyMetrics& c) { return c.hedges_won; })}};
         std::int64_t wait = 0;

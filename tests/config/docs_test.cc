@@ -1,10 +1,13 @@
 // docs/configuration.md tells the truth: its files and outputs are real, and no key is missing.
+#include <cstdlib>
 #include <fstream>
+#include <map>
 #include <sstream>
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include "config/schema.h"
 #include "config_helpers.h"
 
 namespace outrider::config::docs_test {
@@ -64,6 +67,36 @@ TEST(ConfigDocs, TheExamplesOfSharedCallsAreOneValidFile) {
     }
     EXPECT_EQ(found, 3);
     EXPECT_EQ(printed(file), "");
+}
+
+constexpr std::string_view kRegenerate =
+    "OUTRIDER_UPDATE_DOCS=1 BUILD/tests/config/config_test --gtest_filter='ConfigDocs.*'";
+
+// Returns the page with the current table after each "<!-- keys: PATH -->".
+std::string with_current_tables(std::string page) {
+    for (const auto& [path, table] : reference_tables()) {
+        const std::string marker = "<!-- keys: " + path + " -->\n";
+        const std::size_t at = page.find(marker);
+        if (at == std::string::npos) continue;
+        const std::size_t begin = at + marker.size();
+        page.replace(begin, page.find("<!-- end of keys -->", begin) - begin, "\n" + table + "\n");
+    }
+    return page;
+}
+
+TEST(ConfigDocs, TheKeyTablesAreThoseOfTheDeclarations) {
+    const std::string current = with_current_tables(reference());
+    if (std::getenv("OUTRIDER_UPDATE_DOCS") != nullptr)
+        std::ofstream(std::string(OUTRIDER_DOCS) + "/configuration.md") << current;
+    EXPECT_TRUE(reference() == current) << "docs/configuration.md is stale. Edit config/settings/, not the "
+                                           "tables, and run this in the top folder:\n"
+                                        << kRegenerate;
+    // Tables with the same keys need only one marker.
+    for (const auto& [path, table] : reference_tables()) {
+        EXPECT_NE(current.find(table), std::string::npos)
+            << "docs/configuration.md needs <!-- keys: " << path << " --> and <!-- end of keys -->";
+        EXPECT_THAT(table, testing::Not(HasSubstr("|  |\n"))) << "a key of " << path << " has no doc";
+    }
 }
 
 TEST(ConfigDocs, EveryKeyThatSettingsHaveIsExplained) {

@@ -162,8 +162,9 @@ TEST(ConfigLoad, AnUnknownKeyIsToldWhereItBelongs) {
         const LoadResult result = parse_text(text);
         return result.diagnostics.empty() ? "" : result.diagnostics.front().reason;
     };
-    EXPECT_EQ(reason("listen = \"127.0.0.1:1\"\n" + smallest_file()),
-              "unknown key (did you mean 'listener'?); 'listen' belongs in [[listener]] or [admin]");
+    EXPECT_EQ(
+        reason("listen = \"127.0.0.1:1\"\n" + smallest_file()),
+        "unknown key (did you mean 'listener'?); 'listen' belongs in [[listener]] or [admin] or [gossip]");
     EXPECT_EQ(reason(file_with_listener("endpoints = [\"a:1\"]")),
               "unknown key; 'endpoints' belongs in [[cluster]] or [control]");
     EXPECT_EQ(reason(file_with_cluster("endpoints = [\"a:1\"]\nretry = {}")),

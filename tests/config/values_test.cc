@@ -2,6 +2,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include "config/syntax.h"
 #include "config_helpers.h"
 
 namespace outrider::config::values_test {
@@ -269,6 +270,18 @@ TEST(ConfigValues, AHashKeyWithoutAHashingBalancerIsWarnedAbout) {
     const LoadResult result = parse_text(file_with_cluster("endpoints = [\"a:80\"]\nhash_key = \"source\""));
     EXPECT_TRUE(result.settings);
     EXPECT_THAT(lines_of(result), ElementsAre(HasSubstr("warning: cluster[1].hash_key: has no effect")));
+}
+
+TEST(ConfigValues, ANameThatBeginsWith127IsNotLoopback) {
+    for (const char* host : {"127.0.0.1", "127.9.8.7", "::1", "localhost"})
+        EXPECT_TRUE(is_loopback(host)) << host;
+    for (const char* host : {"127.example.com", "127.0.0.1.example.com", "128.0.0.1"})
+        EXPECT_FALSE(is_loopback(host)) << host;
+}
+
+TEST(ConfigValues, AMisplacedKeyOfGossipOrRangesIsToldItsTable) {
+    check(file_with_listener,
+          {{"join = []", "'join' belongs in [gossip]"}, {"from = {}", "'from' belongs in [route.ranges]"}});
 }
 
 }  // namespace

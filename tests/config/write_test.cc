@@ -199,5 +199,31 @@ TEST(ConfigWrite, CredentialsAreHiddenUnlessAskedFor) {
     EXPECT_THAT(to_toml(*result.settings, Secrets::kShow), HasSubstr("Bearer hunter2"));
 }
 
+TEST(ConfigWrite, OnlyChangesOfKeysDeclaredWithRestartNeedOne) {
+    const Settings running = unusual_settings();
+    Settings next = running;
+    next.log.level = "debug";
+    next.runtime.max_connections = 5;
+    next.routes.clear();
+    EXPECT_THAT(changes_needing_restart(running, next), ElementsAre());
+    next.runtime.workers = 4;
+    next.admin.status_listen.reset();
+    next.log.access = "off";
+    next.log.access_format = AccessFormat::kText;
+    next.control.emplace();
+    const auto expected =
+        ElementsAre("admin", "control", "log.access", "log.access_format", "runtime.workers");
+    EXPECT_THAT(changes_needing_restart(running, next), expected);
+    EXPECT_THAT(changes_needing_restart(next, running), expected);
+}
+
+TEST(ConfigWrite, AChangeOfAHiddenValueNeedsARestartToo) {
+    Settings running;
+    running.gossip.emplace().keys = {"old"};
+    Settings next = running;
+    next.gossip->keys = {"new"};
+    EXPECT_THAT(changes_needing_restart(running, next), ElementsAre("gossip"));
+}
+
 }  // namespace
 }  // namespace outrider::config::write_test

@@ -1,0 +1,128 @@
+// Implements the rules of [route.idempotency] and [store.NAME].
+#include <algorithm>
+#include <initializer_list>
+#include <string>
+#include <vector>
+
+#include "base/bytes.h"
+#include "config/rules/rules.h"
+
+namespace outrider::config {
+namespace {
+
+// RFC 9110 section 9.2.1.
+bool is_safe_method(std::string_view method) {
+    return method == "GET" || method == "HEAD" || method == "OPTIONS" || method == "TRACE";
+}
+
+void check_methods(TableReader& table, const std::vector<std::string>& methods) {
+    for (std::size_t i = 0; i < methods.size(); ++i) {
+        const auto before = methods.begin() + static_cast<std::ptrdiff_t>(i);
+        if (std::find(methods.begin(), before, methods[i]) != before) {
+            table.warning("methods", in_quotes(methods[i]) + " is listed twice");
+        } else if (is_safe_method(methods[i])) {
+            table.warning(
+                "methods",
+                methods[i] + " is safe to retry without a key; storing its responses only fills the store");
+        }
+    }
+}
+
+void check_scope(TableReader& table, const std::vector<Selector>& scope) {
+    if (scope.empty()) {
+        table.warning("scope",
+                      "is empty: all callers share their keys, so a caller that sends another caller's key "
+                      "and request gets that caller's response");
+    }
+    for (std::size_t i = 0; i < scope.size(); ++i) {
+        const auto same = [&](const Selector& other) {
+            return other.kind == scope[i].kind &&
+                   (other.kind == Selector::Kind::kHeader ? iequals(other.name, scope[i].name)
+                                                          : other.name == scope[i].name);
+        };
+        const auto before = scope.begin() + static_cast<std::ptrdiff_t>(i);
+        if (std::find_if(scope.begin(), before, same) != before) {
+            table.warning("scope", in_quotes(to_string(scope[i])) + " is listed twice");
+        }
+    }
+}
+
+// Servers and their libraries send these statuses while a handler is at work, or after it has failed.
+bool may_follow_an_effect(const std::string& status) {
+    constexpr std::string_view kRisky[] = {"4xx",
+                                           "408",
+                                           "409",
+                                           "5xx",
+                                           "500",
+                                           "502",
+                                           "503",
+                                           "504",
+                                           "CANCELLED",
+                                           "UNKNOWN",
+                                           "DEADLINE_EXCEEDED",
+                                           "ALREADY_EXISTS",
+                                           "INTERNAL",
+                                           "UNAVAILABLE",
+                                           "DATA_LOSS"};
+    return std::find(std::begin(kRisky), std::end(kRisky), status) != std::end(kRisky);
+}
+
+// Warns when a setting weakens the promise of at most one execution for each key.
+void warn_about_guarantees(TableReader& table, const IdempotencySettings& s) {
+    if (s.on_store_error == OnStoreError::kForward) {
+        table.warning(
+            "on_store_error",
+            "with \"forward\" keys do not protect while the store fails: a retry may then be executed again");
+    }
+    if (s.on_unknown == OnUnknown::kReexecute) {
+        table.warning("on_unknown",
+                      "with \"reexecute\" a request may be executed twice: if the first outcome is lost, the "
+                      "next retry is executed again");
+    }
+    const auto risky = std::find_if(s.not_executed.begin(), s.not_executed.end(), may_follow_an_effect);
+    if (risky != s.not_executed.end()) {
+        table.warning("not_executed",
+                      "with " + in_quotes(*risky) +
+                          " a request may be executed twice: such a response can come after the request took "
+                          "effect, and the next retry is executed again");
+    }
+}
+
+// A key of another kind has no effect, so the file would not do what its author meant.
+void refuse_foreign(TableReader& table, StoreKind kind) {
+    const auto refuse = [&](const char* kinds, std::initializer_list<const char*> keys) {
+        for (const char* key : keys) {
+            if (table.has(key)) table.error(key, "only for kind = " + std::string(kinds));
+        }
+    };
+    if (kind == StoreKind::kRedis) refuse("\"memory\" or \"log\"", {"max_memory"});
+    if (kind != StoreKind::kLog) refuse("\"log\"", {"path", "sync", "segment_bytes"});
+    if (kind != StoreKind::kRedis) {
+        refuse("\"redis\"", {"url", "operation_timeout", "connect_timeout", "prefix"});
+    }
+}
+
+}  // namespace
+
+void check_idempotency(TableReader& table, const IdempotencySettings& s) {
+    check_methods(table, s.methods);
+    check_scope(table, s.scope);
+    if (s.in_flight == InFlight::kConflict && table.has("wait_timeout")) {
+        table.warning("wait_timeout", "has no effect: with in_flight = \"conflict\" no request waits");
+    }
+    warn_about_guarantees(table, s);
+}
+
+void apply_rules(TableReader& table, StoreSettings& s) {
+    if (!table.valid("kind")) return;
+    refuse_foreign(table, s.kind);
+    if (s.kind == StoreKind::kLog) table.require_key("path", "path = \"/var/lib/outrider/keys\"");
+    if (s.kind == StoreKind::kRedis) table.require_key("url", "url = \"redis://redis:6379\"");
+    if (s.kind == StoreKind::kLog && s.sync == SyncMode::kNone) {
+        table.warning("sync",
+                      "with \"none\" the newest keys are lost when the machine crashes or loses power: "
+                      "retries of these requests may then be executed again");
+    }
+}
+
+}  // namespace outrider::config

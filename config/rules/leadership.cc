@@ -1,0 +1,45 @@
+// Implements the rules of [leadership.NAME].
+#include <algorithm>
+#include <string>
+#include <vector>
+
+#include "config/rules/rules.h"
+
+namespace outrider::config {
+namespace {
+
+constexpr std::size_t kMembersMax = 5;
+
+void read_group_members(TableReader& table, std::vector<LeadershipSettings::Member>& out) {
+    table.for_each_key("members", kMembersMax, [&](TableReader& members, const std::string& node) {
+        if (const Result<std::string> valid = parse_name(node); !valid) members.error(node, valid.error());
+        LeadershipSettings::Member member{node, {}};
+        members.parsed(node, member.address, parse_host_port);
+        out.push_back(std::move(member));
+    });
+    if (out.size() != 3 && out.size() != 5)
+        table.error("members", "a group has three or five members, not " + std::to_string(out.size()) +
+                                   "; with backend = \"control\" it may have any number");
+    std::sort(out.begin(), out.end(), [](const auto& a, const auto& b) { return a.name < b.name; });
+}
+
+void check_partitions(TableReader& table) {
+    if (table.has("partitions") == table.has("partition_by")) return;
+    table.error(table.has("partitions") ? "partitions" : "partition_by",
+                "partitions = 64 and partition_by = \"header:X-Account\" belong together");
+}
+
+}  // namespace
+
+void apply_rules(TableReader& table, LeadershipSettings& s) {
+    if (s.backend == LeadershipBackend::kControl) {
+        if (table.has("members"))
+            table.error("members",
+                        "is not used with backend = \"control\": every sidecar with this file is a member");
+        check_partitions(table);
+    } else if (table.require_key("members", "members = { ledger-0 = \"ledger-0.ledger:7946\", … }")) {
+        read_group_members(table, s.members);
+    }
+}
+
+}  // namespace outrider::config

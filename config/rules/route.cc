@@ -1,0 +1,196 @@
+// Implements the rules about what a route matches, where it sends requests, and how it changes them.
+#include <algorithm>
+#include <array>
+#include <map>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/bytes.h"
+#include "config/rules/rules.h"
+
+namespace outrider::config {
+namespace {
+
+constexpr std::size_t kRangesMax = 256;
+constexpr std::size_t kRangeStartMax = 256;  // bytes
+
+void read_match_headers(TableReader& match, MatchSettings& out) {
+    match.for_each_key("headers", kHeaderRulesMax, [&](TableReader& headers, const std::string& key) {
+        HeaderMatch header;
+        headers.parsed(key, header.value, parse_header_value);
+        const Result<std::string> name = parse_header_name(key);
+        if (!name) {
+            headers.error(key, name.error());
+            return;
+        }
+        if (std::any_of(out.headers.begin(), out.headers.end(),
+                        [&](const HeaderMatch& other) { return iequals(other.name, key); })) {
+            headers.error(key, "is listed twice; upper and lower case make no difference in header names");
+        }
+        if (iequals(key, "host")) {
+            headers.error(key, "cannot be matched here; use match.host");
+        }
+        header.name = key;
+        out.headers.push_back(std::move(header));
+    });
+}
+
+void apply_match_rules(TableReader& match, MatchSettings& s) {
+    if (match.has("path") && match.has("path_prefix")) {
+        match.error("path_prefix", "path and path_prefix exclude each other; keep one");
+    }
+    read_match_headers(match, s);
+}
+
+// The entries of `clusters` follow that of `cluster`, if the file wrongly has both keys.
+void apply_weight_rules(TableReader& route, std::vector<WeightedCluster>& clusters) {
+    const std::span<TableReader> tables = route.children("clusters");
+    const auto first = clusters.end() - static_cast<std::ptrdiff_t>(tables.size());
+    bool valid = true;
+    std::uint64_t total = 0;
+    auto cluster = first;
+    for (TableReader& table : tables) {
+        valid = valid && table.valid("name") && !table.invalid("weight");
+        total += cluster->weight;
+        const auto same = [&](const WeightedCluster& other) { return other.name == cluster->name; };
+        if (table.valid("name") && std::any_of(first, cluster, same))
+            table.error("name", "cluster " + in_quotes(cluster->name) + " is listed twice");
+        ++cluster;
+    }
+    if (!tables.empty() && valid && total == 0)
+        route.error("clusters", "at least one weight must be above 0");
+    if (route.valid("cluster")) clusters.resize(1);
+}
+
+void read_range_starts(TableReader& table, RangesSettings& ranges, std::vector<WeightedCluster>& clusters) {
+    std::map<std::string, std::string> from;  // in byte order
+    if (auto starts = table.table("from")) {
+        if (!starts->has(""))
+            starts->error_here("lacks the start \"\"; without it, low keys have no cluster");
+        table.for_each_key("from", kRangesMax, [&](TableReader& reader, const std::string& start) {
+            reader.parsed(start, from[start], parse_name);
+            if (start.size() > kRangeStartMax)
+                reader.error(start, "is longer than " + std::to_string(kRangeStartMax) + " bytes");
+        });
+    }
+    for (const auto& entry : from) {
+        const std::string& name = entry.second;
+        const auto same = std::find_if(clusters.begin(), clusters.end(),
+                                       [&](const WeightedCluster& cluster) { return cluster.name == name; });
+        ranges.starts.push_back(entry.first);
+        ranges.clusters.push_back(static_cast<std::uint32_t>(same - clusters.begin()));
+        if (same == clusters.end()) clusters.push_back({name});
+    }
+}
+
+void check_respond(TableReader& table, const RespondSettings& s) {
+    if (s.content_type.empty()) table.error("content_type", "must not be empty");
+    // RFC 9110 sections 15.3.5, 15.3.6 and 15.4.5.
+    const bool bodiless = s.status == 204 || s.status == 205 || s.status == 304;
+    if (bodiless && !s.body.empty()) {
+        table.error("body", "a response with status " + std::to_string(s.status) + " has no body");
+    }
+}
+
+void check_redirect(TableReader& table, const RedirectSettings& s) {
+    constexpr std::array<int, 5> kStatuses{301, 302, 303, 307, 308};
+    if (std::find(kStatuses.begin(), kStatuses.end(), s.status) == kStatuses.end()) {
+        table.error("status", std::to_string(s.status) + " is not a redirect (301, 302, 303, 307 or 308)");
+    }
+    if (table.has("path") && table.has("prefix")) {
+        table.error("prefix", "path and prefix exclude each other; keep one");
+    }
+    if (!table.has("scheme") && !table.has("host") && !table.has("path") && !table.has("prefix")) {
+        table.error_here("would redirect to the same place; give scheme, host, path or prefix");
+    }
+}
+
+void apply_target_rules(TableReader& route, RouteSettings& s) {
+    std::vector<std::string> given;
+    for (const char* key : {"cluster", "clusters", "ranges", "respond", "redirect"}) {
+        if (route.has(key)) given.emplace_back(key);
+    }
+    if (given.empty()) {
+        route.error_here("a route needs one of cluster, clusters, ranges, respond or redirect");
+    } else if (given.size() > 1) {
+        std::string all;
+        for (const std::string& key : given)
+            all += (all.empty() ? "" : ", ") + key;
+        route.error(given[1],
+                    "only one of cluster, clusters, ranges, respond and redirect may be given "
+                    "(there are: " +
+                        all + ")");
+    }
+    apply_weight_rules(route, s.clusters);
+    if (!s.clusters.empty()) s.ranges.reset();
+    if (s.ranges) read_range_starts(*route.child("ranges"), *s.ranges, s.clusters);
+    if (TableReader* respond = route.child("respond")) check_respond(*respond, *s.respond);
+    if (TableReader* redirect = route.child("redirect")) check_redirect(*redirect, *s.redirect);
+}
+
+// With `several`, a value may be an array, which gives one header line for each element.
+void read_lines(TableReader& rules, std::string_view key, bool several,
+                std::vector<std::pair<std::string, std::string>>& out) {
+    std::vector<std::string> names;
+    rules.for_each_key(key, kHeaderRulesMax, [&](TableReader& table, const std::string& name) {
+        std::vector<std::string> values;
+        if (several) {
+            table.texts(name, kHeaderRulesMax, values);
+        } else if (std::string value; table.text(name, value)) {
+            values.push_back(std::move(value));
+        }
+        if (const Result<std::string> allowed = parse_rule_header(name); !allowed) {
+            table.error(name, allowed.error());
+        }
+        if (std::any_of(names.begin(), names.end(),
+                        [&](const std::string& other) { return iequals(other, name); })) {
+            table.error(name, "is listed twice; upper and lower case make no difference in header names");
+        }
+        names.push_back(name);
+        for (const std::string& raw : values) {
+            Result<std::string> value = parse_header_value(raw);
+            if (!value) table.error(name, value.error());
+            out.emplace_back(name, raw);
+        }
+    });
+}
+
+void read_header_rules(TableReader* table, HeaderRules& out) {
+    if (table == nullptr) return;
+    read_lines(*table, "set", false, out.set);
+    read_lines(*table, "add", true, out.add);
+}
+
+// Reports each table that has no effect in a route without a cluster.
+void require_cluster(TableReader& route) {
+    constexpr std::pair<std::string_view, std::string_view> kPurposes[] = {
+        {"rewrite", "changes requests to a cluster"},
+        {"mirror", "copies requests to a cluster"},
+        {"retry", "repeats requests to a cluster"},
+        {"hedge", "repeats requests to a cluster"},
+        {"concurrency", "limits requests to a cluster"},
+        {"idempotency", "stores the responses of a cluster"},
+        {"collapse", "shares the responses of a cluster"},
+        {"batch", "combines requests to a cluster"}};
+    if (route.has("cluster") || route.has("clusters") || route.has("ranges")) return;
+    for (const auto& [key, purpose] : kPurposes) {
+        if (TableReader* table = route.child(key))
+            table->error_here(std::string(purpose) + "; this route has no cluster");
+    }
+}
+
+}  // namespace
+
+void apply_rules(TableReader& table, RouteSettings& s) {
+    if (TableReader* match = table.child("match")) apply_match_rules(*match, s.match);
+    apply_target_rules(table, s);
+    if (TableReader* headers = table.child("headers")) {
+        read_header_rules(headers->child("request"), s.request_headers);
+        read_header_rules(headers->child("response"), s.response_headers);
+    }
+    apply_policy_rules(table, s);
+    require_cluster(table);
+}
+
+}  // namespace outrider::config

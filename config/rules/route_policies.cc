@@ -1,0 +1,140 @@
+// Implements the rules of the tables of a route that deal with failure and load.
+#include <algorithm>
+#include <cmath>
+#include <string>
+#include <vector>
+
+#include "base/bytes.h"
+#include "config/rules/rules.h"
+
+namespace outrider::config {
+namespace {
+
+void read_conditions(TableReader& retry, RetryOn& out) {
+    std::vector<std::string> conditions;
+    if (!retry.list("on", conditions, parse_retry_condition, kRetryConditions)) return;
+    if (conditions.empty()) retry.warning("on", "is empty: no request is retried");
+    if (std::erase(conditions, "connect") != 0) {
+        retry.warning("on",
+                      "'connect' has no effect: a request that got no connection is always retried, for up "
+                      "to the cluster's limits.hold");
+    }
+    out = retry_on(conditions);  // replaces the default
+    std::sort(conditions.begin(), conditions.end());
+    const auto twice = std::adjacent_find(conditions.begin(), conditions.end());
+    if (twice != conditions.end()) retry.warning("on", in_quotes(*twice) + " is listed twice");
+}
+
+// Hedges use the budget too, so a route with a hedge may set one.
+void check_single_attempt(TableReader& retry, bool hedged) {
+    bool wrong = false;
+    const auto refuse = [&](const char* key, const char* what) {
+        if (!retry.has(key)) return;
+        retry.error(key, std::string(what) +
+                             " has no effect without retries; attempts = 1 allows only the first attempt");
+        wrong = true;
+    };
+    refuse("per_try_timeout", "a timeout for each attempt");
+    refuse("backoff", "a backoff");
+    if (!hedged) refuse("budget", "a budget");
+    if (!wrong && !hedged) {
+        retry.warning("attempts", "1 allows only the first attempt, so this [route.retry] has no effect");
+    }
+}
+
+void apply_retry_rules(TableReader& route, TableReader& table, Duration timeout, RetrySettings& s) {
+    read_conditions(table, s.on);
+    TableReader* backoff = table.child("backoff");
+    if (backoff != nullptr && !backoff->invalid("base") && !backoff->invalid("max") &&
+        s.backoff_base > s.backoff_max) {
+        backoff->error_above("base", outrider::to_string(s.backoff_base), "max",
+                             outrider::to_string(s.backoff_max));
+    }
+    if (s.budget_ratio == 0 && s.budget_min_per_second == 0) {
+        table.warning("budget", "allows no retry, because ratio and min_per_second are both 0");
+    }
+    if (timeout > 0s && s.per_try_timeout > timeout) {
+        table.error("per_try_timeout", outrider::to_string(s.per_try_timeout) +
+                                           " is above the route's timeout (" + outrider::to_string(timeout) +
+                                           (route.has("timeout") ? ")" : ", the default)") +
+                                           ", which ends every attempt earlier");
+    }
+    if (s.attempts == 1) check_single_attempt(table, route.has("hedge"));
+}
+
+void apply_hedge_rules(TableReader& table, Duration timeout, const std::optional<RetrySettings>& retry,
+                       HedgeSettings& s) {
+    if (!table.valid("after") || s.percentile > 0) return;
+    s.fallback = HedgeSettings{}.fallback;
+    if (table.has("fallback")) {
+        table.warning("fallback", "has no effect, because after is a duration and not a percentile");
+    }
+    const auto never_starts = [&](Duration limit, const std::string& name) {
+        if (limit == 0s || s.after < limit) return;
+        table.error("after", outrider::to_string(s.after) + " is not below " + name + " (" +
+                                 outrider::to_string(limit) + "): the hedge would never start");
+    };
+    never_starts(timeout, "the route's timeout");
+    if (retry) never_starts(retry->per_try_timeout, "retry.per_try_timeout");
+}
+
+void apply_rate_limit_rules(TableReader& table, RateLimitSettings& s) {
+    if (!table.valid("burst")) s.burst = static_cast<std::uint32_t>(std::ceil(s.rate));
+    if (table.has("key") || !table.has("max_keys")) return;
+    table.warning("max_keys", "has no effect without key: the whole route then shares one limit");
+    s.max_keys = RateLimitSettings{}.max_keys;
+}
+
+void check_concurrency(TableReader& table, const ConcurrencySettings& s) {
+    if (!table.invalid("max") && !table.invalid("min") && s.min > s.max)
+        table.error_above("min", std::to_string(s.min), "max", std::to_string(s.max));
+}
+
+void check_fault(TableReader& route, TableReader& table, const FaultSettings& s) {
+    if (table.invalid("percent") || table.invalid("delay") || table.invalid("abort")) return;
+    if (s.delay == 0s && s.abort == 0) {
+        table.error_here("does nothing; give delay = \"200ms\", abort = 503 or both");
+    } else if (s.percent > 0) {
+        // The table may be left over from a test.
+        route.warning("fault", "injects faults into " + number_text(s.percent) + "% of the requests");
+    }
+}
+
+void check_collapse(TableReader& table, const CollapseSettings& s) {
+    for (std::size_t i = 0; i < s.vary.size(); ++i) {
+        const auto before = s.vary.begin() + static_cast<std::ptrdiff_t>(i);
+        if (std::any_of(s.vary.begin(), before, [&](const std::string& v) { return iequals(v, s.vary[i]); }))
+            table.error("vary", in_quotes(s.vary[i]) + " is listed twice");
+    }
+}
+
+void check_batch(TableReader& route, TableReader& table, const MatchSettings& match, const BatchSettings& s) {
+    if (s.format == BatchFormat::kJsonRpc && s.envelope) {
+        table.error("envelope",
+                    "cannot be used with json-rpc, whose responses already carry a result for each item");
+    }
+    const auto& methods = match.methods;
+    if (!methods.empty() && std::find(methods.begin(), methods.end(), "POST") == methods.end()) {
+        table.error_here("batches POST requests, and match.methods does not list POST");
+    } else if (match.path.empty()) {
+        route.warning("batch",
+                      "all calls go to batch.path, so the upstream does not see the path of each request; "
+                      "give the route an exact match.path");
+    }
+}
+
+}  // namespace
+
+void apply_policy_rules(TableReader& route, RouteSettings& s) {
+    const Duration timeout = route.invalid("timeout") ? Duration(0) : s.timeout;
+    if (TableReader* table = route.child("retry")) apply_retry_rules(route, *table, timeout, *s.retry);
+    if (TableReader* table = route.child("hedge")) apply_hedge_rules(*table, timeout, s.retry, *s.hedge);
+    if (TableReader* table = route.child("rate_limit")) apply_rate_limit_rules(*table, *s.rate_limit);
+    if (TableReader* table = route.child("concurrency")) check_concurrency(*table, *s.concurrency);
+    if (TableReader* table = route.child("fault")) check_fault(route, *table, *s.fault);
+    if (TableReader* table = route.child("idempotency")) check_idempotency(*table, *s.idempotency);
+    if (TableReader* table = route.child("collapse")) check_collapse(*table, *s.collapse);
+    if (TableReader* table = route.child("batch")) check_batch(route, *table, s.match, *s.batch);
+}
+
+}  // namespace outrider::config

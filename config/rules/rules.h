@@ -1,0 +1,29 @@
+// Declares the rules across the keys of one table. validate.h has the rules across sections (references,
+// duplicates, shadowed routes).
+//
+// A rule runs after FieldReader has read the table. It reports contradictions, fills in defaults that depend
+// on other keys, and reads the tables whose keys the user chooses. Rules compare only values that are valid
+// or absent, because an invalid value already has its error.
+#pragma once
+
+#include <string_view>
+
+#include "config/reader.h"
+#include "config/settings.h"
+
+namespace outrider::config {
+
+void apply_rules(TableReader& table, ListenerSettings& s);
+void apply_rules(TableReader& table, RouteSettings& s);
+void apply_rules(TableReader& table, ClusterSettings& s);
+void apply_rules(TableReader& table, StoreSettings& s);
+void apply_rules(TableReader& table, LeadershipSettings& s);
+
+// Checks the keys tls and server_name of a table that describes a server.
+void check_client_tls(TableReader& table, tls::Mode& mode, const std::string& server_name);
+
+// These two are parts of the rules of a route.
+void apply_policy_rules(TableReader& route, RouteSettings& s);
+void check_idempotency(TableReader& table, const IdempotencySettings& s);
+
+}  // namespace outrider::config

@@ -1,0 +1,225 @@
+// Each visitor here starts with empty settings and adds one table under every key, so it sees every default.
+#include "config/schema.h"
+
+#include <vector>
+
+#include "base/bytes.h"
+#include "config/field_printer.h"
+#include "config/settings.h"
+
+namespace outrider::config {
+namespace {
+
+using FieldType = PrintedField::Type;
+
+void visit_defaults(FieldPrinter& printer) {
+    Settings settings;
+    describe(printer, settings);
+}
+
+std::string json_string(std::string_view text) {
+    std::string out = "\"";
+    append_json_escaped(out, text);
+    return out + "\"";
+}
+
+// Builds an indented JSON object from values that are already JSON.
+class JsonObject {
+  public:
+    JsonObject& add(std::string_view name, std::string_view value) {
+        text_ += (text_.empty() ? "\n  " : ",\n  ") + json_string(name) + ": ";
+        for (const char c : value) {
+            text_ += c;
+            if (c == '\n') text_ += "  ";
+        }
+        return *this;
+    }
+    std::string text() const { return "{" + text_ + "\n}"; }
+
+  private:
+    std::string text_;
+};
+
+std::string json_strings(const std::vector<std::string>& texts) {
+    std::vector<std::string> quoted;
+    for (const std::string& text : texts)
+        quoted.push_back(json_string(text));
+    return "[" + joined(quoted, ", ") + "]";
+}
+
+class SchemaWriter final : public FieldPrinter {
+  public:
+    // Adds the keywords that describe the visited table.
+    JsonObject& finish(JsonObject& schema) const {
+        schema.add("type", R"("object")").add("additionalProperties", "false");
+        if (!required_.empty()) schema.add("required", json_strings(required_));
+        return schema.add("properties", properties_.text());
+    }
+
+  private:
+    static void add_type(JsonObject& schema, const PrintedField& value, const Notes& notes) {
+        switch (value.type) {
+            case FieldType::kBoolean:
+                schema.add("type", R"("boolean")");
+                break;
+            case FieldType::kInteger:
+            case FieldType::kNumber:
+                schema.add("type", value.type == FieldType::kInteger ? R"("integer")" : R"("number")");
+                schema.add("minimum", value.min).add("maximum", value.max);
+                break;
+            case FieldType::kString:
+                schema.add("type", R"("string")");
+                // A word may also come from the environment.
+                if (!value.words.empty())
+                    schema.add("anyOf",
+                               R"([{"enum": )" + json_strings(value.words) + R"(}, {"pattern": "\\$\\{"}])");
+                break;
+            case FieldType::kList:
+                schema.add("type", R"("array")").add("minItems", value.min).add("maxItems", value.max);
+                schema.add("items",
+                           notes.numbers ? R"({"type": ["string", "integer"]})" : R"({"type": "string"})");
+                break;
+            case FieldType::kMap:
+                schema.add("type", R"("object")").add("additionalProperties", R"({"type": "string"})");
+                break;
+            case FieldType::kMapOfLists:
+                schema.add("type", R"("object")");
+                schema.add("additionalProperties",
+                           R"({"type": ["string", "array"], "items": {"type": "string"}})");
+                break;
+        }
+    }
+
+    void on_value(Key key, const PrintedField& value, const Notes& notes) override {
+        JsonObject schema;
+        schema.add("description", json_string(notes.doc));
+        add_type(schema, value, notes);
+        if (!notes.required.empty()) {
+            required_.emplace_back(key);
+        } else if (notes.unset.empty() && value.entries.empty()) {
+            schema.add("default", value.literal);
+        }
+        properties_.add(key, schema.text());
+    }
+
+    void on_tables(Key key, const Tables& all, const Notes& notes) override {
+        SchemaWriter inner;
+        all.add(inner, "");
+        JsonObject schema;
+        JsonObject entry;
+        schema.add("description", json_string(notes.doc));
+        if (all.shape == Tables::Shape::kArray) {
+            schema.add("type", R"("array")").add("minItems", std::to_string(all.count.min));
+            schema.add("maxItems", std::to_string(all.count.max)).add("items", inner.finish(entry).text());
+        } else if (all.shape == Tables::Shape::kNamed) {
+            schema.add("type", R"("object")").add("maxProperties", std::to_string(all.count.max));
+            schema.add("additionalProperties", inner.finish(entry).text());
+        } else {
+            inner.finish(schema);
+        }
+        properties_.add(key, schema.text());
+    }
+
+    JsonObject properties_;
+    std::vector<std::string> required_;
+};
+
+class ReferenceWriter final : public FieldPrinter {
+  public:
+    ReferenceWriter(std::map<std::string, std::string>& out, std::string path)
+        : out_(out), path_(std::move(path)) {}
+
+  private:
+    static std::string range_of(const PrintedField& value, const Notes& notes) {
+        const std::string values(notes.values);
+        if (value.type == FieldType::kList)
+            return (value.min == "0" ? "up" : value.min) + " to " + value.max + " of: " + values;
+        if (!values.empty()) return values;
+        if (!value.words.empty()) return "`" + joined(value.words, "` `") + "`";
+        return value.min.empty() ? "" : value.min + " to " + value.max;
+    }
+
+    void add_row(Key key, std::string preset, const std::string& range, const Notes& notes) {
+        if (path_.empty()) return;  // sections have their own headings
+        if (!notes.unset.empty()) preset = notes.unset;
+        if (!notes.required.empty()) preset = "required";
+        std::string& text = out_[path_];
+        if (text.empty())
+            text = "| key | default | range | meaning and trade-off |\n| --- | --- | --- | --- |\n";
+        text += "| `" + std::string(key) + "` | " + preset + " | " + range + (range.empty() ? "| " : " | ");
+        text.append(notes.doc).append(notes.restart ? " A change needs a restart. |\n" : " |\n");
+    }
+
+    void on_value(Key key, const PrintedField& value, const Notes& notes) override {
+        add_row(key, "`" + value.literal + "`", range_of(value, notes), notes);
+    }
+
+    void on_tables(Key key, const Tables& all, const Notes& notes) override {
+        const std::string counted = std::to_string(all.count.min) + " to " + std::to_string(all.count.max);
+        add_row(key, all.shape == Tables::Shape::kFixed ? "below" : "none",
+                all.shape == Tables::Shape::kArray ? counted + " tables, below" : "a table, below", notes);
+        const std::string path = (path_.empty() ? "" : path_ + ".") + std::string(key);
+        ReferenceWriter inner(out_, path);
+        all.add(inner, "");
+        if (notes.restart) out_[path] += "\nA change of this table needs a restart.\n";
+    }
+
+    std::map<std::string, std::string>& out_;
+    std::string path_;
+};
+
+class KeyIndexer final : public FieldPrinter {
+  public:
+    KeyIndexer(KeyIndex& out, std::string path, bool array)
+        : out_(out), path_(std::move(path)), array_(array) {}
+
+  private:
+    void add(Key key, const Notes& notes) {
+        if (path_.empty() || !notes.known) return;
+        out_[std::string(key)].insert(array_ ? "[[" + path_ + "]]" : "[" + path_ + "]");
+    }
+
+    void on_value(Key key, const PrintedField&, const Notes& notes) override { add(key, notes); }
+
+    void on_tables(Key key, const Tables& all, const Notes& notes) override {
+        add(key, notes);
+        std::string path = (path_.empty() ? "" : path_ + ".") + std::string(key);
+        if (all.shape == Tables::Shape::kNamed) path += ".NAME";
+        KeyIndexer inner(out_, path, all.shape == Tables::Shape::kArray);
+        all.add(inner, "");
+    }
+
+    KeyIndex& out_;
+    std::string path_;
+    bool array_;
+};
+
+}  // namespace
+
+std::string json_schema() {
+    SchemaWriter writer;
+    visit_defaults(writer);
+    JsonObject schema;
+    schema.add("$schema", json_string("http://json-schema.org/draft-07/schema#"));
+    schema.add("title", json_string("The configuration of an outrider sidecar"));
+    return writer.finish(schema).text() + "\n";
+}
+
+std::map<std::string, std::string> reference_tables() {
+    std::map<std::string, std::string> tables;
+    ReferenceWriter writer(tables, "");
+    visit_defaults(writer);
+    return tables;
+}
+
+const KeyIndex& all_keys() {
+    static const KeyIndex index = [] {
+        KeyIndex keys;
+        KeyIndexer indexer(keys, "", false);
+        visit_defaults(indexer);
+        return keys;
+    }();
+    return index;
+}
+
+}  // namespace outrider::config

@@ -1,0 +1,145 @@
+// Declares the tables by which sidecars work together: [control], [gossip] and [leadership.NAME].
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "config/fields.h"
+#include "config/settings/tls.h"
+#include "config/syntax.h"
+
+namespace outrider::config {
+
+// [control]: the quorum that keeps leases and settings for sidecars, outrider's or an etcd.
+struct QuorumSettings {
+    std::vector<HostPort> endpoints;
+    std::string prefix = "outrider/";
+    tls::Mode tls = tls::Mode::kOff;  // never kOptional
+    std::string server_name{};
+    friend bool operator==(const QuorumSettings&, const QuorumSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, QuorumSettings& s) {
+    v.list(
+        "endpoints", s.endpoints, parse_host_port, {1, 64},
+        {.required = "endpoints = [\"core-0:2379\", \"core-1:2379\", \"core-2:2379\"]",
+         .values = "`\"host:port\"`",
+         .doc = "The nodes of the quorum. A sidecar uses one at a time, and another one when that fails."});
+    v.field("prefix", s.prefix, parse_quorum_prefix,
+            {.values = "1 to 200 characters",
+             .doc = "The beginning of every key. Two environments in one quorum need different prefixes."});
+    v.field("tls", s.tls, kTlsModes,
+            {.values = "`off` `mutual` `public`",
+             .doc = "Whether connections use [TLS](tls.md). `mutual` trusts `ca` and shows our certificate; "
+                    "`public` trusts the system's roots."});
+    v.field("server_name", s.server_name, tls::parse_server_name,
+            {.unset = "each endpoint's host",
+             .values = "a DNS name, IP address or SPIFFE id",
+             .doc = "The name that a server's certificate must have."});
+}
+
+// [gossip]: sidecars that know each other without a quorum.
+struct GossipSettings {
+    HostPort listen{"0.0.0.0", 7946};
+    std::vector<HostPort> join;
+    std::vector<std::string> keys;
+    friend bool operator==(const GossipSettings&, const GossipSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, GossipSettings& s) {
+    v.field("listen", s.listen, parse_listen,
+            {.values = "`\"ip:port\"`",
+             .doc = "The address for UDP and TCP. With `0.0.0.0` or `[::]`, the other members use `[node] "
+                    "address`."});
+    v.list("join", s.join, parse_host_port, {0, 64},
+           {.values = "`\"host:port\"`",
+            .doc = "Any members; one that responds is enough. A name stands for all its addresses."});
+    v.list(
+        "keys", s.keys, parse_secret, {1, 4},
+        {.required = "keys = [\"${OUTRIDER_KEY}\"]",
+         .values = "32 to 256 characters",
+         .secret = true,
+         .doc = "`outrider ctl gossip keygen` makes a key. The first key encrypts, and all keys decrypt."});
+}
+
+// How a group agrees on its leader.
+enum class LeadershipBackend : std::uint8_t {
+    kMembers,  // its three or five members vote
+    kControl,  // the leader has a lease of [control]
+};
+inline constexpr Choice<LeadershipBackend> kLeadershipBackends[] = {{"members", LeadershipBackend::kMembers},
+                                                                    {"control", LeadershipBackend::kControl}};
+
+// Chooses whose application serves GET and HEAD on guarded routes.
+enum class Reads : std::uint8_t { kLeader, kFollowers };
+inline constexpr Choice<Reads> kReads[] = {{"leader", Reads::kLeader}, {"followers", Reads::kFollowers}};
+
+// [leadership.NAME]: a group of sidecars of which one lets requests through.
+struct LeadershipSettings {
+    struct Member {
+        std::string name;
+        HostPort address;
+        friend bool operator==(const Member&, const Member&) = default;
+    };
+    std::string name;
+    std::string secret;
+    LeadershipBackend backend = LeadershipBackend::kMembers;
+    std::vector<Member> members;  // sorted by name
+    std::uint32_t partitions = 0;
+    std::optional<Selector> partition_by;
+    Duration lease = 5s;
+    Duration hold = 2s;
+    Reads reads = Reads::kLeader;
+    Duration max_staleness = 2s;
+    friend bool operator==(const LeadershipSettings&, const LeadershipSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, LeadershipSettings& s) {
+    Entries members;
+    for (const LeadershipSettings::Member& member : s.members)
+        members.emplace_back(member.name, to_string(member.address));
+    v.field("secret", s.secret, parse_secret,
+            {.required = "secret = \"${LEDGER_SECRET}\"",
+             .values = "32 to 256 characters",
+             .secret = true,
+             .doc = "Encrypts the messages between members. It must be the same in all members."});
+    v.field(
+        "lease", s.lease, {2s, 60s},
+        {.doc = "After this time a dead leader is replaced, and a leader that reaches no other member stops. "
+                "Shorter replaces it sooner, and lets a slow network or machine cost a leader its lead."});
+    v.field("hold", s.hold, {1s, 5min},
+            {.doc = "How long a request waits while the group has no leader, before it gets 503. `\"2s\"` "
+                    "covers an orderly change, `lease` + 2 s also a crash."});
+    v.field(
+        "reads", s.reads, kReads,
+        {.doc =
+             "Whose application serves GET and HEAD on guarded routes. `followers` spreads reads over all "
+             "instances, if the application [reports how far it is](leadership.md#reads-from-followers)."});
+    v.field(
+        "max_staleness", s.max_staleness, {100ms, 5min},
+        {.doc = "With `reads = \"followers\"`: how far behind the leader a response may be. Each follower "
+                "asks the leader four times in this time, so a short time costs more messages."});
+    v.field("backend", s.backend, kLeadershipBackends,
+            {.doc = "Either the members vote, or the quorum of [`[control]`](#control-a-quorum-for-sidecars) "
+                    "decides, for groups of any size."});
+    const bool by_quorum = s.backend == LeadershipBackend::kControl;
+    v.field("partitions", s.partitions, {2, 1024},
+            {.unset = "none",
+             .known = by_quorum,
+             .doc = "Only with `backend = \"control\"`: so many parts have a [leader "
+                    "each](leadership.md#one-leader-for-each-partition). It never changes."});
+    v.field("partition_by", s.partition_by, parse_ranges_key,
+            {.unset = "required with `partitions`",
+             .values = "`header:NAME` `query:NAME` `path:N`",
+             .known = by_quorum,
+             .doc = "Says which partition a request belongs to."});
+    v.map("members", members, MapKind::kStrings,
+          {.unset = "required with `backend = \"members\"`",
+           .values = "three or five of `node.name = \"host:port\"`",
+           .doc = "Where each member's sidecar listens, by UDP. Host names are resolved again every 5 s. The "
+                  "sidecar's own name must be one of them."});
+}
+
+}  // namespace outrider::config

@@ -1,0 +1,216 @@
+// Declares [route.idempotency], and [store.NAME], which keeps its keys.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "config/fields.h"
+#include "config/redis_url.h"
+#include "config/syntax.h"
+
+namespace outrider::config {
+
+enum class KeySyntax : std::uint8_t { kStrict, kLenient };  // strict: RFC 9651 String only
+inline constexpr Choice<KeySyntax> kKeySyntaxes[] = {{"strict", KeySyntax::kStrict},
+                                                     {"lenient", KeySyntax::kLenient}};
+
+enum class InFlight : std::uint8_t { kWait, kConflict };
+inline constexpr Choice<InFlight> kInFlights[] = {{"wait", InFlight::kWait},
+                                                  {"conflict", InFlight::kConflict}};
+
+enum class OnStoreError : std::uint8_t { kReject, kForward };
+inline constexpr Choice<OnStoreError> kOnStoreErrors[] = {{"reject", OnStoreError::kReject},
+                                                          {"forward", OnStoreError::kForward}};
+
+enum class OnUnknown : std::uint8_t { kReject, kReexecute };
+inline constexpr Choice<OnUnknown> kOnUnknowns[] = {{"reject", OnUnknown::kReject},
+                                                    {"reexecute", OnUnknown::kReexecute}};
+
+struct IdempotencySettings {
+    std::string header = "Idempotency-Key";
+    KeySyntax syntax = KeySyntax::kLenient;
+    bool require = false;
+    std::vector<std::string> methods{"POST", "PATCH"};
+    std::vector<Selector> scope{{Selector::Kind::kCredentials}};
+    Duration window = 24h;
+    std::string store;
+    InFlight in_flight = InFlight::kWait;
+    Duration wait_timeout = 10s;
+    Bytes max_request{1024 * 1024};
+    Bytes max_response{256 * 1024};
+    OnStoreError on_store_error = OnStoreError::kReject;
+    OnUnknown on_unknown = OnUnknown::kReject;
+    std::vector<std::string> not_executed{"307",
+                                          "308",
+                                          "401",
+                                          "403",
+                                          "404",
+                                          "405",
+                                          "421",
+                                          "425",
+                                          "429",
+                                          "503+retry-after",
+                                          "UNAUTHENTICATED",
+                                          "PERMISSION_DENIED",
+                                          "UNIMPLEMENTED"};
+    std::string policy_url;
+    friend bool operator==(const IdempotencySettings&, const IdempotencySettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, IdempotencySettings& s) {
+    v.field("header", s.header, parse_key_header,
+            {.values = "a header's name",
+             .doc = "The field with the key, which has 1 to 255 characters. `Host` and fields that frame "
+                    "messages are not allowed."});
+    v.field(
+        "syntax", s.syntax, kKeySyntaxes,
+        {.doc = "`strict` takes only what the standard's draft says, a quoted string (RFC 9651); `lenient` "
+                "also a bare word, as most clients in use send it. A malformed key gets 400 either way."});
+    v.field("require", s.require,
+            {.doc = "`true`: a request without a key gets 400. `false` forwards it, unprotected: friendly to "
+                    "clients that know nothing of keys, and to those that forgot."});
+    v.list("methods", s.methods, parse_keyed_method, {1, 64},
+           {.values = "HTTP methods",
+            .doc = "Requests with other methods are forwarded without protection, with or without a key. PUT "
+                   "and DELETE are idempotent as they are; list them when their responses matter. Safe "
+                   "methods only take room (a warning says so)."});
+    v.list(
+        "scope", s.scope, parse_scope_entry, {0, 8},
+        {.values = "`credentials` `header:NAME` `query:NAME` `source` `caller`",
+         .doc = "**Who the caller is.** A response is replayed only for the same values. `credentials` is "
+                "every field of the request that [tells callers apart](#which-fields-carry-credentials); the "
+                "same key and request with other credentials get 409. Every other entry [separates callers "
+                "fully](idempotency.md#who-shares-a-key), so a retry with another value is executed again. A "
+                "scope in the file replaces the default: `[\"credentials\", \"query:tenant\"]` adds to it, "
+                "and `[\"header:X-User\"]` replays after a token was refreshed. Name what something in front "
+                "has checked. `source` is the client's address, which behind a proxy is the proxy's. `[]`: "
+                "all callers share their keys (a warning says so)."});
+    v.field("window", s.window, {1s, 30 * 24h},
+            {.doc = "How long outrider remembers a key, from its first request on. Make it longer than any "
+                    "client retries, because a later retry is executed again. Memory and disk use grow with "
+                    "it. A key is always kept for at least the route's `timeout` (a warning says so)."});
+    v.field("store", s.store, parse_name,
+            {.required = "store = \"local\", a [store.local]",
+             .values = "a store's name",
+             .doc = "The store for this route's keys."});
+    v.field(
+        "in_flight", s.in_flight, kInFlights,
+        {.doc = "What happens to a retry while the first request is in flight. With `wait` it waits and gets "
+                "the same response. With `conflict` it gets 409 at once, and the client must retry later."});
+    v.field("wait_timeout", s.wait_timeout, {1ms, 5min},
+            {.doc = "Only with `in_flight = \"wait\"`: 409 after so long. The route's `timeout` bounds it "
+                    "too (then 504)."});
+    v.field("max_request", s.max_request, {Bytes{0}, Bytes{16 * kMiB}},
+            {.doc = "The largest body of a request with a key; a larger one gets 413. Outrider buffers the "
+                    "whole body, because the same key with another body gets 422. Memory: up to this for "
+                    "each such request in flight."});
+    v.field("max_response", s.max_response, {Bytes{0}, Bytes{16 * kMiB}},
+            {.doc = "The largest response body that is stored. A larger one is forwarded but not stored: "
+                    "retries get 409, which says that the request completed. At most a quarter of the "
+                    "store's `max_memory`, and 15MiB with `kind = \"log\"`."});
+    v.field(
+        "on_store_error", s.on_store_error, kOnStoreErrors,
+        {.doc = "When the store fails or is full: with `reject` requests get 503. With `forward` they are "
+                "executed **without protection**, so a retry may be executed again (a warning says so)."});
+    v.field("on_unknown", s.on_unknown, kOnUnknowns,
+            {.doc = "When the outcome of the first request is unknown (a broken connection, a crash): with "
+                    "`reject` retries get 409 until the window ends or an operator decides. With `reexecute` "
+                    "the next retry is executed, **perhaps for the second time** (a warning says so)."});
+    v.list(
+        "not_executed", s.not_executed, parse_not_executed, {0, 256},
+        {.values =
+             "statuses from 300 to 599, `\"NNN+retry-after\"`, `\"4xx\"`, `\"5xx\"`, names of gRPC's codes",
+         .numbers = true,
+         .doc = "A response with one of these statuses is not stored: it releases the key, and the next "
+                "retry is executed. `+retry-after` requires the field `Retry-After`. For gRPC calls only the "
+                "names count. A list in the file replaces the default. List a status only if it means that "
+                "**nothing took effect**: frameworks send 408 and a plain 503 while a slow handler still "
+                "runs (a warning says so)."});
+    v.field("policy_url", s.policy_url, parse_policy_url,
+            {.values = "a URL (`http`, `https`)",
+             .doc = "Your published policy for keys. Every error about a key links to it. If empty, the link "
+                    "is `urn:outrider:docs:idempotency`, a name that no browser opens."});
+    v.removed("record",
+              "was replaced by not_executed; remove it. The default of not_executed suits most APIs, and a "
+              "list in the file replaces that default");
+}
+
+enum class StoreKind : std::uint8_t { kMemory, kLog, kRedis };
+inline constexpr Choice<StoreKind> kStoreKinds[] = {
+    {"memory", StoreKind::kMemory}, {"log", StoreKind::kLog}, {"redis", StoreKind::kRedis}};
+
+enum class SyncMode : std::uint8_t { kGroup, kNone };
+inline constexpr Choice<SyncMode> kSyncModes[] = {{"group", SyncMode::kGroup}, {"none", SyncMode::kNone}};
+
+struct StoreSettings {
+    std::string name;
+    StoreKind kind = StoreKind::kMemory;
+    Bytes max_memory{256 << 20};
+    std::uint32_t max_waiting = 10000;
+    std::string path;
+    SyncMode sync = SyncMode::kGroup;
+    Bytes segment_bytes{64 << 20};
+    RedisUrl url;
+    Duration operation_timeout = 50ms;
+    Duration connect_timeout = 1s;
+    std::string prefix = "outrider:";
+    friend bool operator==(const StoreSettings&, const StoreSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, StoreSettings& s) {
+    const bool redis = s.kind == StoreKind::kRedis;
+    const bool log = s.kind == StoreKind::kLog;
+    // The kind has no default, because a store that forgets its keys at a restart must be an explicit choice.
+    v.field("kind", s.kind, kStoreKinds,
+            {.required = "kind = \"log\"; or \"memory\", \"redis\"",
+             .doc = "Decides which failures the keys survive, and which sidecars see them."});
+    v.field("url", s.url, parse_redis_url,
+            {.unset = "required with `redis`",
+             .values = "a Redis URL, below",
+             .shown = redis,
+             .doc = "Only `redis`: the server, or the Sentinels that know the server."});
+    v.field("operation_timeout", s.operation_timeout, {1ms, 10s},
+            {.shown = redis,
+             .doc = "Only `redis`: the time limit for each command. A slower reply counts as a failure of "
+                    "the store (`on_store_error`). Each request with a key may wait this long twice. If it "
+                    "is too short, a slow moment of Redis causes errors."});
+    v.field("connect_timeout", s.connect_timeout, {1ms, 1min},
+            {.shown = redis, .doc = "Only `redis`: the time limit for opening a connection."});
+    v.field("prefix", s.prefix, parse_key_prefix,
+            {.values = "up to 64 printable ASCII characters, no space",
+             .shown = redis,
+             .doc = "Only `redis`: the beginning of every key in Redis. Sidecars with the same prefix and "
+                    "database share their keys, so use another prefix for a test system."});
+    v.field(
+        "path", s.path, parse_directory,
+        {.unset = "required with `log`",
+         .values = "a path with a `/` in it (`\"./keys\"`)",
+         .shown = log,
+         .doc = "Only `log`: the directory of the log, which outrider creates. Each store needs its own."});
+    v.field(
+        "sync", s.sync, kSyncModes,
+        {.shown = log,
+         .doc =
+             "Only `log`: with `group` a request waits until its key is on the disk; concurrent requests "
+             "share this wait. `none` does not wait: this is faster, but **the newest keys are lost** when "
+             "the machine crashes (a warning says so). A crash of the sidecar alone never loses keys."});
+    v.field(
+        "segment_bytes", s.segment_bytes, {Bytes{kMiB}, Bytes{kGiB}},
+        {.shown = log,
+         .doc =
+             "Only `log`: the size of one file of the log. A file is deleted when all its keys have expired, "
+             "so smaller files free the disk sooner. The default is at most an eighth of the memory limit."});
+    v.field("max_memory", s.max_memory, {Bytes{kMiB}, Bytes{1024 * kGiB}},
+            {.shown = !redis,
+             .doc = "Only `memory` and `log`: the memory for all keys and responses. The default is lower "
+                    "[under a memory limit](operations.md#memory-limits). When the memory is full, "
+                    "`on_store_error` decides about new keys until old ones expire. You need the rate of "
+                    "requests with a key × `window` × (the size of a response + 400 bytes), and at least "
+                    "four times the largest `max_response` of the store's routes."});
+    v.field("max_waiting", s.max_waiting, {0, 1'000'000},
+            {.doc = "How many retries may wait for a first request (`in_flight = \"wait\"`), in the whole "
+                    "process. A further one gets 409 at once."});
+}
+
+}  // namespace outrider::config

@@ -1,0 +1,101 @@
+// Declares [[listener]].
+#pragma once
+
+#include <cstdint>
+#include <string>
+
+#include "config/fields.h"
+#include "config/settings/tls.h"
+#include "config/syntax.h"
+
+namespace outrider::config {
+
+struct ListenerSettings {
+    std::string name;
+    HostPort listen;
+    Duration header_timeout = 10s;
+    Duration idle_timeout = 75s;
+    Duration body_idle_timeout = 30s;
+    Bytes min_body_rate{500};
+    Bytes min_read_rate{500};
+    Bytes max_header_bytes{32 * 1024};
+    std::uint32_t max_headers = 100;
+    Bytes max_target_bytes{8 * 1024};
+    Bytes max_body_bytes{0};
+    std::uint32_t max_pipelined = 16;
+    bool trust_forwarded = false;
+    bool normalize_path = true;
+    bool half_close = false;
+    // The file has these keys, so their limits hold for gRPC calls, too.
+    bool body_idle_timeout_given = false;
+    bool min_body_rate_given = false;
+    tls::Mode tls = tls::Mode::kOff;
+    friend bool operator==(const ListenerSettings&, const ListenerSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, ListenerSettings& s) {
+    // A shorter timeout is a mistyped unit, not a limit that a client could keep.
+    constexpr Range<Duration> kClientTimeout{10ms, 24h};
+    v.field("name", s.name, parse_name,
+            {.required = "name = \"inbound\"",
+             .values = "a name",
+             .doc = "Routes and metrics refer to the listener by this name."});
+    v.field("listen", s.listen, parse_listen_or_unix,
+            {.required = "listen = \"0.0.0.0:8080\"",
+             .values = "an address to listen on, or a Unix socket",
+             .doc = "The process' umask sets the permissions of a socket's file. A file that a killed "
+                    "process left is replaced. Clients of a Unix socket have no address: logs and "
+                    "`X-Forwarded-For` say `unix:`."});
+    v.field("header_timeout", s.header_timeout, kClientTimeout,
+            {.doc = "The time from a request's first byte to the end of its head; slower clients get 408. "
+                    "This guards against slow-header attacks."});
+    v.field("idle_timeout", s.idle_timeout, kClientTimeout,
+            {.doc = "A keep-alive connection without a request is closed after this. Longer saves "
+                    "handshakes, shorter saves memory. Keep it above that of a load balancer in front, or it "
+                    "will reuse a connection that is just being closed."});
+    v.field("body_idle_timeout", s.body_idle_timeout, kClientTimeout,
+            {.given = &s.body_idle_timeout_given,
+             .doc = "A client that sends no byte of the request body for this long gets 408. The default "
+                    "does not apply to [gRPC calls](grpc.md#time), nor does that of `min_body_rate`."});
+    v.field("min_body_rate", s.min_body_rate, {Bytes{0}, Bytes{kGiB}},
+            {.given = &s.min_body_rate_given,
+             .doc = "Per second, after 5 s of grace: clients that send a body more slowly are closed, but "
+                    "only while more than half of `runtime.max_connections` is in use. So a slow phone may "
+                    "take its time, and an attack cannot take all connections. `\"0\"` is off."});
+    v.field(
+        "min_read_rate", s.min_read_rate, {Bytes{0}, Bytes{kGiB}},
+        {.doc =
+             "Like `min_body_rate`, for clients that read a response too slowly while data waits for them."});
+    v.field("max_header_bytes", s.max_header_bytes, {Bytes{kKiB}, Bytes{kMiB}},
+            {.doc = "A larger request head gets 431. Each client can claim this much memory."});
+    v.field("max_headers", s.max_headers, {1, 1000}, {.doc = "A request with more header lines gets 431."});
+    v.field("max_target_bytes", s.max_target_bytes, {Bytes{64}, Bytes{kMiB}},
+            {.doc = "A longer request target (path and query) gets 414. A value above `max_header_bytes` has "
+                    "no effect."});
+    v.field("max_body_bytes", s.max_body_bytes, {Bytes{0}, Bytes{1ull << 62}},
+            {.values = "0 to 2^62 bytes",
+             .doc = "A longer request body is 413. 0 is no limit: bodies stream and are never held whole, so "
+                    "none is needed for outrider's sake."});
+    v.field("max_pipelined", s.max_pipelined, {1, 256},
+            {.doc = "Requests taken from one connection before the first of them has its response; the rest "
+                    "waits in the socket. A connection begins with one, and each response that the client "
+                    "reads at once allows one more."});
+    v.field("trust_forwarded", s.trust_forwarded,
+            {.doc = "`false`: `X-Forwarded-*`, `Outrider-*` and `traceparent` from outside are dropped or "
+                    "rewritten. `true` only where every client is a trusted proxy: others could claim any "
+                    "address."});
+    v.field("normalize_path", s.normalize_path,
+            {.doc = "Routes, keys and the application get [one spelling of each path](http.md#paths): "
+                    "`/public/../admin` is `/admin`. `false` passes paths on as they come, for applications "
+                    "that take escaped slashes (`/projects/group%2Fname`) or sign the raw path. Such a "
+                    "listener must not have a route that refuses a path, since another spelling passes it."});
+    v.field("half_close", s.half_close,
+            {.doc = "`true`: a client that closes only its sending direction (`shutdown(SHUT_WR)`, `nc -N`) "
+                    "still gets its responses. `false`: only if the response begins within 1 s, because [a "
+                    "client that gives up looks the same](http.md#clients-that-disconnect)."});
+    v.field("tls", s.tls, kTlsModes,
+            {.doc = "Whether clients speak [TLS](tls.md), and show a certificate. `optional` also takes "
+                    "plain text, while a fleet moves."});
+}
+
+}  // namespace outrider::config

@@ -1,0 +1,331 @@
+// Declares [[route]]: which requests it matches, where they go, and how they are changed.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "config/fields.h"
+#include "config/settings/idempotency.h"
+#include "config/settings/route_policies.h"
+#include "config/settings/tls.h"
+#include "config/syntax.h"
+
+namespace outrider::config {
+
+inline constexpr std::size_t kHeaderRulesMax = 256;  // in each table or list
+
+struct HeaderMatch {
+    std::string name;
+    std::string value;  // exact
+    friend bool operator==(const HeaderMatch&, const HeaderMatch&) = default;
+};
+
+// A request must meet every condition that is not empty.
+struct MatchSettings {
+    std::string host;
+    std::string path;
+    std::string path_prefix;
+    std::vector<std::string> methods;
+    std::vector<HeaderMatch> headers;
+    friend bool operator==(const MatchSettings&, const MatchSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, MatchSettings& s) {
+    Entries headers;
+    for (const HeaderMatch& header : s.headers)
+        headers.emplace_back(header.name, header.value);
+    v.field("host", s.host, parse_host_pattern,
+            {.unset = "any",
+             .doc = "The request's host, without port, in any letter case. `\"*.example.com\"` matches every "
+                    "sub-domain at any depth, not `example.com` itself."});
+    v.field(
+        "path", s.path, parse_path,
+        {.unset = "any",
+         .values = "a path",
+         .doc =
+             "The whole path, without the query, as [normalised](http.md#paths). There are no wildcards."});
+    v.field("path_prefix", s.path_prefix, parse_path,
+            {.unset = "any",
+             .values = "a path",
+             .doc = "Whole segments: `\"/pay\"` matches `/pay`, `/pay/x` and `/pay?q`, not `/payments`. "
+                    "`\"/pay/\"` matches only what is below. Excludes `path`."});
+    v.list("methods", s.methods, parse_method, {1, 64},
+           {.unset = "any",
+            .values = "HTTP methods in upper case",
+            .doc = "The request must have one of these methods."});
+    v.map("headers", headers, MapKind::kHeaders,
+          {.unset = "any",
+           .values = "a table of header = value",
+           .doc = "The request must have each header with exactly this value. The name may have any letter "
+                  "case."});
+}
+
+struct WeightedCluster {
+    std::string name;
+    std::uint32_t weight = 1;
+    friend bool operator==(const WeightedCluster&, const WeightedCluster&) = default;
+};
+
+inline void describe(FieldVisitor& v, WeightedCluster& s) {
+    v.field("name", s.name, parse_name,
+            {.required = "name = \"app\"",
+             .values = "a cluster's name",
+             .doc = "A cluster that gets a share of the requests."});
+    v.field("weight", s.weight, {0, 1'000'000},
+            {.doc = "The cluster's share is its weight over the sum of all. 0 gets nothing; at least one "
+                    "must be above 0."});
+}
+
+// The key `cluster` is the short form of `clusters` with one entry.
+Result<std::vector<WeightedCluster>> parse_single_cluster(std::string_view text);
+inline std::string to_string(const std::vector<WeightedCluster>& single) {
+    return single.empty() ? std::string() : single.front().name;
+}
+
+// [route.ranges]: a request's key decides which of the route's clusters gets it.
+struct RangesSettings {
+    Selector key;
+    std::vector<std::string> starts;      // sorted; begins with ""
+    std::vector<std::uint32_t> clusters;  // indexes into RouteSettings::clusters
+    friend bool operator==(const RangesSettings&, const RangesSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, RangesSettings& s, const std::vector<WeightedCluster>& clusters) {
+    Entries from;
+    for (std::size_t i = 0; i < s.starts.size(); ++i)
+        from.emplace_back(s.starts[i], clusters[s.clusters[i]].name);
+    v.field(
+        "key", s.key, parse_ranges_key,
+        {.required = "key = \"header:X-Account\"",
+         .values = "`header:NAME` `query:NAME` `path:N`",
+         .doc = "The place of the key. `path:2` is the second segment of the path: `7` in `/accounts/7`."});
+    v.map("from", from, MapKind::kStrings,
+          {.required = "from = { \"\" = \"accounts-a\", \"m\" = \"accounts-m\" }",
+           .values = "1 to 256 of `\"start\" = \"cluster\"`",
+           .doc = "The cluster for keys from this start to the next one. The start `\"\"` must be there. A "
+                  "start has at most 256 bytes."});
+}
+
+struct RespondSettings {
+    int status = 200;
+    std::string body;
+    std::string content_type = "text/plain; charset=utf-8";
+    friend bool operator==(const RespondSettings&, const RespondSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, RespondSettings& s) {
+    v.field("status", s.status, {200, 599}, {.doc = "The status of the response."});
+    v.field("body", s.body, parse_any_text,
+            {.doc = "The body of the response. It must be empty with status 204, 205 or 304."});
+    v.field("content_type", s.content_type, parse_header_value,
+            {.doc = "The `Content-Type` of the response."});
+}
+
+// A part that is empty is taken from the request.
+struct RedirectSettings {
+    int status = 308;
+    std::string scheme;
+    std::string host;
+    std::string path;
+    std::optional<std::string> prefix;
+    bool keep_query = true;
+    friend bool operator==(const RedirectSettings&, const RedirectSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, RedirectSettings& s) {
+    v.field("status", s.status, {300, 399},
+            {.values = "301 302 303 307 308",
+             .doc = "307 and 308 keep the method and body, the others may turn POST into GET. 301 and 308 "
+                    "are cached by browsers, hard to take back."});
+    v.field("scheme", s.scheme, parse_scheme,
+            {.unset = "the request's", .values = "`http` `https`", .doc = "The new scheme."});
+    v.field("host", s.host, parse_authority,
+            {.unset = "the request's", .values = "host or host:port", .doc = "The new host."});
+    v.field("path", s.path, parse_path,
+            {.unset = "the request's", .values = "a path", .doc = "The whole new path."});
+    v.field("prefix", s.prefix, parse_path,
+            {.unset = "none",
+             .values = "a path",
+             .doc = "Replaces `match.path_prefix` (or `/` when the route has none) and keeps what follows. "
+                    "Excludes `path`. A `Location` without a host begins with one slash, whatever follows "
+                    "the prefix in the request (`/old//evil.example` must not lead to another host)."});
+    v.field("keep_query", s.keep_query, {.doc = "Whether the new location has the request's query."});
+}
+
+struct RewriteSettings {
+    std::optional<std::string> prefix;
+    std::string host;
+    friend bool operator==(const RewriteSettings&, const RewriteSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, RewriteSettings& s) {
+    v.field("prefix", s.prefix, parse_path,
+            {.unset = "none",
+             .values = "a path",
+             .doc = "Replaces `match.path_prefix` (or `/` when the route has none) on the way to the "
+                    "cluster: with `path_prefix = \"/pay\"` and `prefix = \"/v2\"`, `/pay/x` becomes "
+                    "`/v2/x`. With `prefix = \"/\"` the slashes that follow become one."});
+    v.field("host", s.host, parse_authority,
+            {.unset = "the request's",
+             .values = "host or host:port",
+             .doc = "The `Host` that the cluster gets."});
+}
+
+// `remove` is applied first, then `set`, then `add`.
+struct HeaderRules {
+    std::vector<std::pair<std::string, std::string>> set;
+    std::vector<std::pair<std::string, std::string>> add;
+    std::vector<std::string> remove;
+    bool empty() const { return set.empty() && add.empty() && remove.empty(); }
+    friend bool operator==(const HeaderRules&, const HeaderRules&) = default;
+};
+
+inline void describe(FieldVisitor& v, HeaderRules& s) {
+    v.map("set", s.set, MapKind::kHeaders,
+          {.values = "a table of header = value", .doc = "Replaces every line of that name."});
+    v.map("add", s.add, MapKind::kHeaderLists,
+          {.values = "a table of header = value or array of values",
+           .doc = "Adds lines and keeps the existing ones."});
+    v.list("remove", s.remove, parse_rule_header, {0, kHeaderRulesMax},
+           {.values = "header names", .doc = "Removes every line of that name."});
+}
+
+struct MirrorSettings {
+    std::string cluster;
+    double percent = 100;
+    Bytes max_lag{1024 * 1024};
+    friend bool operator==(const MirrorSettings&, const MirrorSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, MirrorSettings& s) {
+    v.field("cluster", s.cluster, parse_name,
+            {.required = "cluster = \"shadow\"",
+             .values = "a cluster's name",
+             .doc = "This cluster gets a copy of the request. Its response is discarded and never delays the "
+                    "client."});
+    v.field("percent", s.percent, {0, 100},
+            {.doc = "The share of requests that are copied; fractions are fine."});
+    v.field("max_lag", s.max_lag, {Bytes{64 * kKiB}, Bytes{64 * kMiB}},
+            {.doc = "How far the shadow may be behind with a request's body, beside what its socket holds. A "
+                    "copy that is further behind is abandoned and counted in `outrider_mirror_lost_total`. "
+                    "Memory: up to this for each copy under way, of which a worker has at most 256."});
+}
+
+struct RouteSettings {
+    std::string name;
+    std::string listener;
+    MatchSettings match;
+    // Exactly one of these: clusters (one entry for `cluster = "…"`), respond, redirect.
+    std::vector<WeightedCluster> clusters;
+    std::optional<RangesSettings> ranges;  // chooses among `clusters`
+    std::optional<RespondSettings> respond;
+    std::optional<RedirectSettings> redirect;
+    Duration timeout = 5min;
+    bool timeout_given = false;  // then also for gRPC
+    bool safe = false;
+    bool upstream_deduplicates = false;
+    RewriteSettings rewrite;
+    HeaderRules request_headers;   // headers.request
+    HeaderRules response_headers;  // headers.response
+    std::optional<MirrorSettings> mirror;
+    std::optional<RetrySettings> retry;
+    std::optional<HedgeSettings> hedge;
+    std::optional<RateLimitSettings> rate_limit;
+    std::optional<ConcurrencySettings> concurrency;
+    std::optional<FaultSettings> fault;
+    std::optional<IdempotencySettings> idempotency;
+    std::optional<CollapseSettings> collapse;
+    std::optional<BatchSettings> batch;
+    std::vector<std::string> callers{};
+    std::string leader_guard;
+    friend bool operator==(const RouteSettings&, const RouteSettings&) = default;
+};
+
+inline void describe_headers(FieldVisitor& v, RouteSettings& s) {
+    v.table("request", s.request_headers, {.doc = "Changes the request that the cluster gets."});
+    v.table("response", s.response_headers, {.doc = "Changes the response that the client gets."});
+}
+
+inline void describe(FieldVisitor& v, RouteSettings& s) {
+    const bool weighted = !s.ranges && (s.clusters.size() != 1 || s.clusters.front().weight != 1);
+    v.field("name", s.name, parse_name,
+            {.unset = "`\"route-N\"`",
+             .values = "a name",
+             .doc = "The name in logs and metrics; N counts from 1. Name your routes, because the default "
+                    "changes when you insert a route above."});
+    v.field("listener", s.listener, parse_name,
+            {.required = "listener = \"inbound\"",
+             .values = "a listener's name",
+             .doc = "The route gets requests from this listener."});
+    v.table(
+        "match", s.match,
+        {.inlined = true,
+         .doc = "The conditions that a request must meet. Without any, the route matches every request."});
+    v.field("cluster", s.clusters, parse_single_cluster,
+            {.unset = "none",
+             .values = "a cluster's name",
+             .shown = !weighted && !s.ranges,
+             .doc = "Sends the request to this cluster."});
+    v.tables("clusters", s.clusters, {1, 64},
+             {.inlined = true,
+              .shown = weighted,
+              .doc = "Sends the request to one of several clusters, chosen at random by weight."});
+    v.optional_table("ranges", s.ranges,
+                     {.inlined = true,
+                      .doc = "Sends the request to one of several clusters, chosen by a key in the request."},
+                     s.clusters);
+    v.optional_table("respond", s.respond, {.inlined = true, .doc = "Responds at once, without a cluster."});
+    v.optional_table("redirect", s.redirect, {.inlined = true, .doc = "Responds with a redirect."});
+    v.field("timeout", s.timeout, {0s, 30 * 24h},
+            {.given = &s.timeout_given,
+             .doc = "The time limit for the whole exchange, from the request's head to the response's last "
+                    "byte: 504, or a cut once the response has begun. `\"0s\"` is none (event streams, large "
+                    "downloads). The default does not apply to [gRPC calls](grpc.md#time)."});
+    v.field("safe", s.safe,
+            {.doc = "The route's requests only read, whatever their method. So they may be retried and "
+                    "hedged like a GET. Set it for gRPC methods and POST queries without an effect."});
+    v.field("upstream_deduplicates", s.upstream_deduplicates,
+            {.doc = "The upstream executes each idempotency key once, so `retry` and `hedge` may [repeat a "
+                    "POST that has a key](idempotency.md#retries-and-hedges-by-the-sidecar). It needs no "
+                    "store. With an upstream that ignores keys, such a request is executed twice."});
+    v.list("callers", s.callers, tls::parse_caller_pattern, kCallersCount,
+           {.unset = "everybody",
+            .values = "SPIFFE ids or DNS names",
+            .doc = "[Who may call](tls.md#who-may-call); others get 403. A last `*` stands for any rest."});
+    v.field(
+        "leader_guard", s.leader_guard, parse_name,
+        {.unset = "none",
+         .values = "a group of `[leadership]`",
+         .doc = "Only on a route with a cluster. Each request goes to the group's leader, whichever sidecar "
+                "it reached. Reads that any instance may serve get their own route above this one."});
+    v.table("rewrite", s.rewrite,
+            {.unset = "none",
+             .inlined = true,
+             .doc = "Changes the path or the host on the way to the cluster. Needs a cluster."});
+    v.group("headers", s, describe_headers,
+            {.inlined = true, .doc = "Sets, adds and removes header fields."});
+    v.optional_table(
+        "mirror", s.mirror,
+        {.inlined = true, .doc = "Sends a copy of each request to another cluster. Needs a cluster."});
+    v.optional_table("retry", s.retry, {.doc = "Retries a request when an attempt fails. Needs a cluster."},
+                     s.hedge);
+    v.optional_table("hedge", s.hedge,
+                     {.doc = "Starts a second attempt when the first one is slow. Needs a cluster."});
+    v.optional_table("rate_limit", s.rate_limit, {.doc = "Limits the requests per second."});
+    v.optional_table("concurrency", s.concurrency,
+                     {.doc = "Limits the requests in flight, and adapts the limit. Needs a cluster."});
+    v.optional_table("fault", s.fault, {.doc = "Delays or fails requests on purpose, to test clients."});
+    v.optional_table("idempotency", s.idempotency,
+                     {.doc = "Executes a request with an idempotency key at most once. Needs a cluster."});
+    v.optional_table("collapse", s.collapse,
+                     {.doc = "Lets identical concurrent reads share one call. Needs a cluster."});
+    v.optional_table("batch", s.batch,
+                     {.doc = "Combines small concurrent POST requests into one call. Needs a cluster."});
+}
+
+}  // namespace outrider::config

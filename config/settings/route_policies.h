@@ -1,0 +1,221 @@
+// Declares the tables of a route that deal with failure and load.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "config/fields.h"
+#include "config/syntax.h"
+
+namespace outrider::config {
+
+// A second attempt runs in parallel with the first; the first good response wins.
+struct HedgeSettings {
+    Duration after{0};      // 0: `percentile` applies
+    double percentile = 0;  // 0: `after` applies
+    Duration fallback = 1s;
+    friend bool operator==(const HedgeSettings&, const HedgeSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, HedgeSettings& s) {
+    v.field(
+        "after", s, parse_hedge_after,
+        {.required = "after = \"p95\"",
+         .values = "`\"p50\"` to `\"p99.9\"`, or 1ms to 5m",
+         .doc = "How long the first attempt may take before the second starts. A percentile is that of the "
+                "route's own recent responses: `\"p95\"` hedges about one request in twenty, however fast "
+                "the upstream is that day; lower gains more and costs more. A fixed time is predictable, and "
+                "hedges **everything** when the upstream becomes slower than it (the budget then bounds it). "
+                "Must be below the route's `timeout` and `retry.per_try_timeout`."});
+    v.field("fallback", s.fallback, {1ms, 5min},
+            {.shown = s.after == 0s,
+             .doc = "For a percentile: used until 50 latencies are known in the last 10 to 20 s, so after a "
+                    "start and on routes with few requests. Which delay is in use is on the admin page "
+                    "`/routes` and in the metrics. Choose the time of a clearly slow response."});
+}
+
+struct RetrySettings {
+    std::uint32_t attempts = 3;
+    Duration per_try_timeout{0};
+    RetryOn on;
+    Duration backoff_base = 25ms;
+    Duration backoff_max = 250ms;
+    double budget_ratio = 0.2;
+    std::uint32_t budget_min_per_second = 3;
+    Bytes max_body{64 * 1024};
+    friend bool operator==(const RetrySettings&, const RetrySettings&) = default;
+};
+
+inline constexpr Range<std::size_t> kRetryConditions{0, 256};
+
+inline void describe_backoff(FieldVisitor& v, RetrySettings& s) {
+    v.field("base", s.backoff_base, {0s, 5min},
+            {.doc = "The first wait is random between 0 and this bound. It must not be above `max`."});
+    v.field("max", s.backoff_max, {0s, 5min},
+            {.doc = "The bound doubles with each further wait, up to this time."});
+}
+
+inline void describe_budget(FieldVisitor& v, RetrySettings& s) {
+    v.field("ratio", s.budget_ratio, {0, 1},
+            {.doc = "The share of the last second's requests that may be sent again. 0.2 adds at most a "
+                    "fifth to the load."});
+    v.field("min_per_second", s.budget_min_per_second, {0, 1000},
+            {.doc = "So many extra attempts a second are always allowed, in the whole process. Raise it for "
+                    "routes with few requests, where the ratio allows no retries."});
+}
+
+inline void describe(FieldVisitor& v, RetrySettings& s, const std::optional<HedgeSettings>& hedge) {
+    const bool retries = s.attempts > 1;
+    std::vector<std::string> conditions = conditions_of(s.on);
+    v.field("attempts", s.attempts, {1, 10},
+            {.doc = "All attempts, **including the first one and a hedge**: 3 allows at most two retries. "
+                    "More attempts hide longer failures, but multiply the load of an overloaded upstream. If "
+                    "several hops retry, their attempts multiply."});
+    v.field("per_try_timeout", s.per_try_timeout, {0s, 30 * 24h},
+            {.shown = retries,
+             .doc = "The time limit from an attempt's start, connecting included, to the head of its "
+                    "response, without the time in which the client sends its body; `\"0s\"` is none. It "
+                    "must not be above the route's `timeout`. Set it below `timeout / attempts`, so that "
+                    "there is time for all attempts, and above the time of a slow but good response. It ends "
+                    "an attempt even when `on` lacks `\"timeout\"`: then the client gets 504."});
+    v.list("on", conditions, parse_retry_condition, kRetryConditions,
+           {.values = "the conditions below",
+            .read_by_rule = true,
+            .doc = "The failures that are retried. **A list in the file replaces the whole default.** Add "
+                   "statuses that a retry can turn into success. `\"5xx\"` also retries errors that usually "
+                   "come again (500, 501), which only adds load."});
+    v.group("backoff", s, describe_backoff,
+            {.inlined = true,
+             .shown = retries,
+             .doc = "The wait before a retry. A longer one gives an upstream time to recover; a shorter one "
+                    "keeps the client's latency low. Waits are random, so that clients that failed together "
+                    "do not come back together."});
+    v.group("budget", s, describe_budget,
+            {.inlined = true,
+             .shown = retries || hedge.has_value(),
+             .doc = "Limits the extra attempts of the route, **retries and hedges alike**. Above the budget "
+                    "nothing is retried, so retries cannot turn an overload into an outage."});
+    v.field(
+        "max_body", s.max_body, {Bytes{0}, Bytes{kMiB}},
+        {.doc = "The size of a body that is kept in memory for a retry. A request with a longer body is not "
+                "retried after its body has begun to leave. Memory: up to this for each request in flight."});
+}
+
+struct RateLimitSettings {
+    double rate = 0;
+    std::uint32_t burst = 0;
+    std::optional<Selector> key;
+    std::uint32_t max_keys = 10000;
+    friend bool operator==(const RateLimitSettings&, const RateLimitSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, RateLimitSettings& s) {
+    v.field("rate", s.rate, {0.001, 1'000'000},
+            {.required = "rate = 100", .doc = "Requests per second in the long run. Fractions are fine."});
+    v.field("burst", s.burst, {1, 1'000'000},
+            {.unset = "`rate`, rounded up",
+             .doc = "So many requests may pass at once after a quiet time. A larger value admits natural "
+                    "bursts, but they all reach the upstream at one moment."});
+    v.field("key", s.key, parse_rate_key,
+            {.unset = "none",
+             .values = "`header:NAME` `source` `caller`",
+             .doc = "One bucket for each value of the header, for each [caller](tls.md#who-may-call), or for "
+                    "each address of a client, instead of one for the route. A client that chooses the "
+                    "header's value chooses its bucket, so use a header that a trusted proxy has checked."});
+    v.field("max_keys", s.max_keys, {1, 1'000'000},
+            {.shown = s.key.has_value(),
+             .doc = "Only with `key`: the most buckets. While that many are in use, all further keys share "
+                    "one bucket. This bounds the memory that invented keys can take."});
+}
+
+struct ConcurrencySettings {
+    std::uint32_t max = 512;
+    std::uint32_t min = 4;
+    friend bool operator==(const ConcurrencySettings&, const ConcurrencySettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, ConcurrencySettings& s) {
+    v.field(
+        "max", s.max, {1, 1'000'000},
+        {.doc =
+             "The limit never grows above this. A low value is a plain limit; a high one lets more requests "
+             "pile up before the slowness is noticed. A value below the number of workers cannot be kept."});
+    v.field("min", s.min, {1, 1'000'000},
+            {.values = "1 to `max`",
+             .doc = "The limit never falls below this, so a slow route still serves requests. Raise it when "
+                    "an upstream that is slow by nature is throttled."});
+}
+
+struct FaultSettings {
+    double percent = 100;
+    Duration delay{0};
+    int abort = 0;
+    friend bool operator==(const FaultSettings&, const FaultSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, FaultSettings& s) {
+    v.field("percent", s.percent, {0, 100},
+            {.doc = "The share of requests that get the fault. Fractions are fine, and 0 is off."});
+    v.field("delay", s.delay, {0s, 5min}, {.doc = "The request waits this long before it goes on."});
+    v.field("abort", s.abort, {400, 599},
+            {.unset = "none",
+             .doc = "After the `delay`, the client gets this status instead of the cluster's response."});
+}
+
+// [route.collapse]: identical requests at the same time share one upstream call.
+struct CollapseSettings {
+    std::vector<std::string> vary;
+    friend bool operator==(const CollapseSettings&, const CollapseSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, CollapseSettings& s) {
+    v.list("vary", s.vary, parse_vary, {0, 16},
+           {.values = "field names",
+            .doc = "Fields that make requests different, besides method, host and target. Name each field "
+                   "that the application's response depends on."});
+}
+
+enum class BatchFormat : std::uint8_t { kJsonArray, kNdjson, kJsonRpc };
+inline constexpr Choice<BatchFormat> kBatchFormats[] = {{"json-array", BatchFormat::kJsonArray},
+                                                        {"ndjson", BatchFormat::kNdjson},
+                                                        {"json-rpc", BatchFormat::kJsonRpc}};
+
+// [route.batch]: small POST requests leave together, in one call of the upstream's bulk interface.
+struct BatchSettings {
+    BatchFormat format = BatchFormat::kJsonArray;
+    std::string path;
+    std::uint32_t max_items = 100;
+    Bytes max_bytes{1024 * 1024};
+    Duration linger{};
+    bool envelope = false;
+    bool split_on_failure = true;
+    friend bool operator==(const BatchSettings&, const BatchSettings&) = default;
+};
+
+inline void describe(FieldVisitor& v, BatchSettings& s) {
+    v.field("format", s.format, kBatchFormats,
+            {.required = "format = \"json-array\"", .doc = "The format of a call and of its response."});
+    v.field("path", s.path, parse_path,
+            {.required = "path = \"/orders/bulk\"",
+             .values = "a path",
+             .doc = "The path of the bulk interface, for POST. `rewrite.prefix` does not change it."});
+    v.field("max_items", s.max_items, {1, 10'000}, {.doc = "The most requests in a call."});
+    v.field("max_bytes", s.max_bytes, {Bytes{kKiB}, Bytes{16 * kMiB}},
+            {.doc = "The largest body of a call. A request with a larger body gets 413."});
+    v.field("linger", s.linger, {0s, 1s},
+            {.doc = "With no call in flight, a request waits this long for others. This makes calls larger, "
+                    "but every client waits longer."});
+    v.field("envelope", s.envelope,
+            {.shown = s.format != BatchFormat::kJsonRpc,
+             .doc = "Elements of the response are `{\"status\": 201, \"headers\": {\"Location\": \"/7\"}, "
+                    "\"body\": …}`, so that each request can have a status of its own. Without it each "
+                    "element is the body of a 200. Not with `json-rpc`."});
+    v.field("split_on_failure", s.split_on_failure,
+            {.doc = "When the application refuses a whole call, requests with an idempotency key are sent "
+                    "again one by one, because a single bad one may have caused the refusal."});
+}
+
+}  // namespace outrider::config

@@ -1,0 +1,40 @@
+// Declares [tls], and what the keys about TLS in other tables share.
+#pragma once
+
+#include <cstddef>
+#include <optional>
+
+#include "base/tls/caller.h"
+#include "base/tls/options.h"
+#include "config/fields.h"
+#include "config/syntax.h"
+
+namespace outrider::config {
+
+inline constexpr Choice<tls::Mode> kTlsModes[] = {{"off", tls::Mode::kOff},
+                                                  {"optional", tls::Mode::kOptional},
+                                                  {"mutual", tls::Mode::kMutual},
+                                                  {"public", tls::Mode::kPublic}};
+
+inline constexpr Range<std::size_t> kCallersCount{1, 256};
+
+inline void describe(FieldVisitor& v, tls::Files& s) {
+    v.field("certificate", s.certificate, parse_pem_path,
+            {.required = "certificate = \"/run/identity/tls.crt\"",
+             .doc = "The path of this process's certificate, with intermediates behind it."});
+    v.field("key", s.key, parse_pem_path,
+            {.required = "key = \"/run/identity/tls.key\"",
+             .doc = "The path of the certificate's private key, without a password."});
+    v.field("ca", s.ca, parse_pem_path,
+            {.unset = "none",
+             .doc = "The path of the roots that sign peers, of one trust domain. `\"mutual\"` and "
+                    "`\"optional\"` require it."});
+}
+
+// The file of a control-plane node has this table, too.
+inline void describe_tls(FieldVisitor& v, std::optional<tls::Files>& files) {
+    v.optional_table("tls", files,
+                     {.doc = "The certificate, private key and trusted roots of this process."});
+}
+
+}  // namespace outrider::config

@@ -1,0 +1,73 @@
+// Defines the values that have their own grammar inside a string. syntax.h parses and prints them.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+namespace outrider::config {
+
+// Holds a numeric or named host with a port. IPv6 hosts are written "[::1]:8080" and stored without brackets.
+// For a Unix socket the host is "unix:/path" and the port is 0.
+struct HostPort {
+    std::string host;
+    std::uint16_t port = 0;
+    friend bool operator==(const HostPort&, const HostPort&) = default;
+};
+std::string to_string(const HostPort& address);
+
+// Names a value of a request. Each setting accepts some of the kinds (syntax.h). filters/selector.h reads it.
+struct Selector {
+    enum class Kind : std::uint8_t {
+        kHeader,       // "header:NAME"
+        kQuery,        // "query:NAME"
+        kCookie,       // "cookie:NAME"
+        kPath,         // "path"
+        kSegment,      // "path:N"
+        kSource,       // "source": the client's address
+        kCaller,       // "caller": from its certificate
+        kCredentials,  // "credentials": see credentials.h
+    };
+    Kind kind = Kind::kSource;
+    std::string name{};
+    std::uint32_t segment = 0;  // 1 is the first
+    friend bool operator==(const Selector&, const Selector&) = default;
+};
+
+enum class DiscoverKind : std::uint8_t { kDns, kDnsSrv, kRegistry, kGossip };
+
+struct Discover {
+    DiscoverKind kind = DiscoverKind::kDns;
+    std::string name;        // host name, SRV owner name (_http._tcp.example) or service
+    std::uint16_t port = 0;  // dns only
+    friend bool operator==(const Discover&, const Discover&) = default;
+};
+
+// The failures that allow a retry (`on`): a set of outcomes of an attempt and of response statuses.
+struct RetryOn {
+    bool reset = true;     // "reset": closed or reset before the response's head
+    bool timeout = true;   // "timeout": per_try_timeout or the cluster's read_timeout passed
+    bool any_5xx = false;  // "5xx": every status from 500 to 599
+    std::vector<int> statuses{502, 503, 504};  // "503": 400 to 599, sorted, each once
+    friend bool operator==(const RetryOn&, const RetryOn&) = default;
+};
+
+// redis://[user:password@]host[:6379][/db], or redis-sentinel://[user:password@]h1[:26379],h2/name[/db]
+struct RedisUrl {
+    bool sentinel = false;
+    std::vector<HostPort> hosts;  // one, or the sentinels (1 to 16)
+    std::string service;          // sentinel: the master's name
+    std::string user;
+    std::string password;  // never printed
+    std::uint32_t db = 0;
+    friend bool operator==(const RedisUrl&, const RedisUrl&) = default;
+};
+
+// kHide writes "***" for secrets, for the values of header rules and header matches that carry credentials
+// (credentials.h), and for the password in a Redis URL.
+enum class Secrets : std::uint8_t { kHide, kShow };
+
+// Spells out ports and database. kShow parses back to the same URL. kHide also parses.
+std::string to_string(const RedisUrl& url, Secrets secrets);
+
+}  // namespace outrider::config
