@@ -55,7 +55,9 @@ CLOCK_FOLDERS = ("base/uv", "tests", "integration", "bench")
 SLEEPLESS_FOLDERS = ("tests",)
 
 # (file, rule) -> why this one file may break this one rule.
-ALLOWED: Dict[Tuple[str, str], str] = {}
+ALLOWED: Dict[Tuple[str, str], str] = {
+    ("tests/sim/proxy/system.cc", "uv"): "it defines libuv's functions for the simulator",
+}
 
 # A word that the code must not use -> what to write. String literals are exempt, because some are formats.
 WORDS = {

@@ -20,13 +20,24 @@ add_executable(sim_rollout sim_rollout.cc runner.cc)
 target_link_libraries(sim_rollout PRIVATE outrider_rollout outrider_node)
 add_test(NAME sim_rollout_replays COMMAND sim_rollout --seeds 1..4 --twice)
 
+# The sidecar's request path. proxy/system.cc replaces libuv and these system calls.
+file(GLOB proxy_world CONFIGURE_DEPENDS proxy/*.cc)
+add_library(sim_proxy_world OBJECT sim_proxy.cc ${proxy_world})
+target_link_libraries(sim_proxy_world PUBLIC outrider_proxy)
+foreach(call accept4 clock_gettime close getrandom getsockopt ioctl poll recv shutdown socket)
+  target_link_options(sim_proxy_world INTERFACE LINKER:--wrap=${call})
+endforeach()
+add_executable(sim_proxy runner.cc)
+target_link_libraries(sim_proxy PRIVATE sim_proxy_world)
+
 # Under sanitizers too:
+add_test(NAME sim_proxy_replays COMMAND sim_proxy --seeds 1..300 --twice)
 add_test(NAME sim_leader_keys_replays COMMAND sim_leader_keys --seeds 1..200 --twice)
 add_test(NAME sim_paxos_replays COMMAND sim_paxos --seeds 1..200 --twice)
 add_test(NAME sim_raft_replays COMMAND sim_raft --seeds 1..50 --twice)
 add_test(NAME sim_store_replays COMMAND sim_store --seeds 1..100 --twice)
-set_tests_properties(sim_leader_keys_replays sim_paxos_replays sim_raft_replays sim_store_replays PROPERTIES
-                     TIMEOUT 300)
+set_tests_properties(sim_leader_keys_replays sim_paxos_replays sim_proxy_replays sim_raft_replays
+                     sim_store_replays PROPERTIES TIMEOUT 300)
 if(OUTRIDER_SANITIZE)
   return()
 endif()
@@ -61,14 +72,21 @@ target_compile_definitions(sim_rollout_bugs PRIVATE OUTRIDER_BUGS)
 target_compile_options(sim_rollout_bugs PRIVATE -O0)  # it runs five seeds
 add_test(NAME sim_rollout_seeds COMMAND sim_rollout --seeds 1..1000 --seconds 4)
 
+file(GLOB policy CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/filters/policy/*.cc)
+add_executable(sim_proxy_bugs runner.cc active_bug.cc ${policy})
+target_link_libraries(sim_proxy_bugs PRIVATE sim_proxy_world)
+target_compile_definitions(sim_proxy_bugs PRIVATE OUTRIDER_BUGS)
+target_compile_options(sim_proxy_bugs PRIVATE -O0)  # it runs few seeds
+
 # These seeds run once, in about a minute of one core in total. scripts/soak sim runs other seeds.
 add_test(NAME sim_leader_keys_seeds COMMAND sim_leader_keys --seeds 1..5000)
 add_test(NAME sim_paxos_seeds COMMAND sim_paxos --seeds 1..5000)
+add_test(NAME sim_proxy_seeds COMMAND sim_proxy --seeds 1..100000)
 add_test(NAME sim_raft_seeds COMMAND sim_raft --seeds 1..5000)
 add_test(NAME sim_store_seeds COMMAND sim_store --seeds 1..8000)
 if(PYTHON3)
   add_test(NAME sim_bite COMMAND ${PYTHON3} -B ${CMAKE_CURRENT_SOURCE_DIR}/bite.py --no-build --build ${CMAKE_BINARY_DIR})
   set_tests_properties(sim_bite PROPERTIES TIMEOUT 900 COST 100 LABELS release)
 endif()
-set_tests_properties(sim_leader_keys_seeds sim_paxos_seeds sim_raft_seeds sim_store_seeds PROPERTIES
+set_tests_properties(sim_leader_keys_seeds sim_paxos_seeds sim_proxy_seeds sim_raft_seeds sim_store_seeds PROPERTIES
                      TIMEOUT 900 COST 100 LABELS release)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Proves that the simulators bite: switches on each deliberate bug of control/*/bugs.h, one after the
+"""Proves that the simulators bite: switches on each deliberate bug of a bugs.h, one after the
 other, and looks for the seed that finds it: first the one that did so last time (bite.txt), then from 1 on. A
 bug whose seed is "-" there has not been found yet; it is looked for only when it is named.
 
@@ -23,12 +23,14 @@ BUG = re.compile(r"^\s*k(\w+) =\s+(\d+),", re.M)
 FOUND = re.compile(r"^seed (\d+): .*$", re.M)
 # By the hundreds of their bugs' numbers.
 PROGRAMS = ("sim_raft_bugs", "sim_store_bugs", "sim_paxos_bugs", "sim_leader_keys_bugs", "sim_rollout_bugs",
-            "sim_swim_bugs")
+            "sim_swim_bugs", "sim_proxy_bugs")
+CORES = ("control/leadership", "control/raft", "control/rollout", "control/store", "control/swim",
+         "filters/policy")
 
 
 def bugs():
-    for core in ("leadership", "raft", "rollout", "store", "swim"):
-        with open(os.path.join(ROOT, "control", core, "bugs.h"), encoding="utf-8") as header:
+    for core in CORES:
+        with open(os.path.join(ROOT, core, "bugs.h"), encoding="utf-8") as header:
             for name, number in BUG.findall(header.read()):
                 if number != "0":
                     yield PROGRAMS[int(number) // 100], int(number), name

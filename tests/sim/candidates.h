@@ -17,6 +17,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/random.h"
 #include "control/leadership/candidacy.h"
 #include "tests/sim/runner.h"
 

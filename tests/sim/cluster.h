@@ -26,17 +26,9 @@
 #include "tests/sim/application.h"
 #include "tests/sim/process.h"
 #include "tests/sim/profile.h"
+#include "tests/sim/summary.h"
 
 namespace outrider::sim {
-
-struct Summary {
-    std::optional<std::string> violation;
-    Instant ended{};  // in virtual time
-    std::uint64_t events = 0, steps = 0, messages = 0, operations = 0, crashes = 0, leaders = 0, commits = 0;
-    std::uint64_t changes = 0, installs = 0;
-    std::uint64_t lost_leaders = 0;  // followers that were told so, truly or not
-    std::uint64_t digest = 0;        // of every event: equal runs have equal digests
-};
 
 class Cluster {
   public:

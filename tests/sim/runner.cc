@@ -49,6 +49,9 @@ void add(Summary& sum, Duration& virtual_time, const Summary& one) {
     sum.installs += one.installs;
     sum.lost_leaders += one.lost_leaders;
     sum.digest ^= one.digest;
+    sum.counts.resize(one.counts.size());
+    for (std::size_t i = 0; i < one.counts.size(); ++i)
+        sum.counts[i] = {one.counts[i].first, sum.counts[i].second + one.counts[i].second};
 }
 
 // Whether the seed kept every promise.
@@ -72,6 +75,12 @@ void print(const Summary& sum, std::uint64_t seeds, double real, Duration virtua
         "%llu seeds in %.2f s of one core: %.0f a second; %.0f s of virtual time, %.0f times real time\n",
         number(seeds), real, static_cast<double>(seeds) / real, seconds_of(virtual_time),
         seconds_of(virtual_time) / real);
+    if (!sum.counts.empty()) {
+        for (const auto& [name, count] : sum.counts)
+            std::printf("%10llu %s\n", number(count), std::string(name).c_str());
+        std::printf("digest %016llx\n", number(sum.digest));
+        return;
+    }
     std::printf(
         "steps %llu, messages %llu, operations %llu, commits %llu, leaders %llu, crashes %llu, changes of "
         "members %llu, snapshots installed %llu, leaders lost by connection %llu, digest %016llx\n",

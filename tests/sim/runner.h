@@ -4,15 +4,15 @@
 //   --seed N         one seed; with --trace every event of it
 //   --seconds S      begins no seed after that time; how many were simulated is printed
 //   --keep-going     prints every seed that breaks a promise, and goes on; in the end 1 if there was one
-//   --calm           three nodes and nothing that goes wrong, for the speed
+//   --calm           nothing goes wrong, and a quorum has three nodes, for the speed
 //   --twice          each seed a second time, which must be the same run
-//   --bug N          with that deliberate error (sim_raft_bugs and sim_store_bugs only)
+//   --bug N          with that deliberate error (only the programs named *_bugs)
 // Prints seeds a second and how much faster than real time virtual time went.
 #pragma once
 
 #include <functional>
 
-#include "tests/sim/cluster.h"
+#include "tests/sim/summary.h"
 
 namespace outrider::sim {
 

@@ -13,10 +13,13 @@
 //   * An operator hears the truth about the commit.
 //   * When the harm is over, a good version reaches everybody.
 #include <deque>
+#include <map>
+#include <memory>
 #include <set>
 
 #include <fmt/format.h>
 
+#include "base/random.h"
 #include "control/rollout/coordinator.h"
 #include "control/rollout/participant.h"
 #include "control/store/store.h"
@@ -221,7 +224,7 @@ class Service {
         store_ = std::make_unique<store::Store>();
         for (std::size_t i = 0; i < log_.size(); ++i)
             store_->apply(i + 1, log_[i]);
-        store_->leap(1'000'000);
+        store_->bump_revision(1'000'000);
         renewed_.clear();
         for (const auto& [id, lease] : store_->leases().all())
             renewed_[id] = now_;

@@ -11,7 +11,11 @@
 // prober.
 #include <cstdio>
 #include <cstdlib>
+#include <map>
+#include <memory>
+#include <set>
 
+#include "base/random.h"
 #include "control/swim/swim.h"
 #include "control/swim/wire.h"
 #include "tests/sim/runner.h"

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Simulates new seeds of the control plane for hours and prints every seed that breaks a promise, with the
-command that replays it.
+"""Simulates new seeds of the control plane and the request path for hours. Prints every seed that breaks a
+promise, with the command that replays it.
 
     scripts/soak sim [--hours H] [--seeds N] [--from SEED] [--jobs N] [--no-build]
 
@@ -20,7 +20,7 @@ import time
 
 ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
 FOLDER = os.path.join(ROOT, "build", "release", "tests", "sim")
-PROGRAMS = ("sim_store", "sim_raft", "sim_paxos", "sim_leader_keys", "sim_rollout", "sim_swim")
+PROGRAMS = ("sim_store", "sim_raft", "sim_paxos", "sim_leader_keys", "sim_rollout", "sim_swim", "sim_proxy")
 CHUNK = 2000
 CHUNK_SECONDS = 3600  # a chunk takes some seconds
 

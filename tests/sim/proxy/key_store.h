@@ -1,0 +1,41 @@
+// Runs the real engine of a memory store on virtual time. It stands in for LocalStore, which has a thread.
+// Commands wait a random time for their round, so clients can leave while a claim is in flight.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <vector>
+
+#include "config/settings.h"
+#include "filters/idempotency/local_engine.h"
+#include "filters/idempotency/store.h"
+#include "tests/sim/proxy/world.h"
+
+namespace outrider::sim_proxy {
+
+class KeyStore final : public idempotency::Store {
+  public:
+    KeyStore(World& world, const config::StoreSettings& settings);
+
+    std::unique_ptr<idempotency::StoreClient> connect(uv::Loop& loop,
+                                                      const idempotency::StoreMetrics&) override;
+
+    // The simulated sidecar has no admin interface, which alone calls these.
+    void inspect(const idempotency::Digest&, std::function<void(Result<idempotency::KeyView>)>) override {}
+    void forget(const idempotency::Digest&, std::function<void(Result<idempotency::Forgotten>)>) override {}
+    void status(std::function<void(idempotency::StoreStatus)>) override {}
+
+  private:
+    class Connection;
+    void submit(idempotency::Command command);
+    void run_round();
+
+    World& world_;
+    std::unique_ptr<idempotency::LocalEngine> engine_;
+    std::vector<Connection*> connections_;  // by Ticket::client, minus one
+    std::vector<idempotency::Command> commands_;
+    std::optional<Instant> armed_for_;
+};
+
+}  // namespace outrider::sim_proxy

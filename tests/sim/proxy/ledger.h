@@ -1,0 +1,98 @@
+// Records what clients ask for and what upstreams execute, and checks the sidecar's promises against that.
+// It sees only bytes on the network, and uses none of the product's decisions.
+//
+// The promises:
+//   * a request that is not idempotent (RFC 9110, 9.2.2) is executed at most once, unless its route is
+//     `safe`, or the request has a key and the route says `upstream_deduplicates`
+//   * with a store, the same holds for all requests with one key together
+//   * no request reaches upstreams more often than its route's attempts, plus one implicit retry; a request
+//     whose key is stored gets no implicit retry
+//   * a proxy's 503 with Retry-After means that the request has no effect, so none may be executed
+//   * an upstream gets the method and the body that the client sent
+//   * a complete response is the sidecar's own error, or the unchanged response to that client's request;
+//     only collapsed requests and requests with one key share a response
+//   * without faults and limits, each request succeeds
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "tests/sim/proxy/message.h"
+#include "tests/sim/proxy/scenario.h"
+#include "tests/sim/proxy/world.h"
+
+namespace outrider::sim_proxy {
+
+class Ledger {
+  public:
+    // An operation is what a client wants done. Several requests ask for one if clients repeat it.
+    struct Operation {
+        std::string_view method;
+        std::string body;
+        bool keyed = false;
+        unsigned executions = 0;
+    };
+    struct Response {
+        std::size_t request = 0;
+        int status = 0;
+        std::string body;
+    };
+
+    Ledger(World& world, const Scenario& scenario, bool faultless)
+        : world_(world), scenario_(scenario), faultless_(faultless) {}
+
+    // --- clients
+    // Invents a request, and returns its number.
+    std::size_t new_request();
+    const Operation& operation_of(std::size_t request) const {
+        return operations_[requests_[request].operation];
+    }
+    // Returns the request's head without its framing and its empty line.
+    std::string head_of(std::size_t request) const;
+    void on_response(std::size_t request, const MessageReader& response);
+    // The sidecar ended the connection while the client waited.
+    void on_no_response(std::size_t request);
+
+    // --- upstreams
+    // Returns the number of the request whose head has arrived.
+    std::size_t on_arrival(const MessageReader& message);
+    void check_body(std::size_t request, const std::string& body);
+    void on_execution(std::size_t request);
+    // Invents a response, and returns its number, which the upstream sends as X-Response.
+    std::size_t new_response(std::size_t request, int status);
+    const Response& response(std::size_t number) const { return responses_[number]; }
+
+    std::size_t requests() const { return requests_.size(); }
+    std::size_t responses_received() const { return received_; }
+    std::vector<std::pair<std::string_view, std::uint64_t>> counts() const;
+
+  private:
+    struct Request {
+        std::size_t operation = 0;
+        unsigned arrivals = 0;
+        unsigned executions = 0;
+        bool refused = false;  // client heard "not executed"
+    };
+    std::size_t body_size();
+    void check_refusal(std::size_t request);
+    bool may_repeat(const Operation& operation) const;
+    bool is_stored(const Operation& operation) const;
+
+    World& world_;
+    const Scenario& scenario_;
+    const bool faultless_;
+    std::vector<Operation> operations_;
+    std::vector<Request> requests_;
+    std::vector<Response> responses_;
+    std::size_t received_ = 0;
+    std::uint64_t own_errors_ = 0;
+    std::uint64_t incomplete_ = 0;
+    std::uint64_t replayed_ = 0;
+    std::uint64_t collapsed_ = 0;
+};
+
+}  // namespace outrider::sim_proxy

@@ -1,0 +1,34 @@
+// Generates the configurations of sim_proxy. Each has one listener, one route and one cluster.
+#pragma once
+
+#include <cstddef>
+#include <string>
+
+#include "config/settings.h"
+
+namespace outrider::sim_proxy {
+
+struct Scenario {
+    std::string toml;
+    config::Settings settings;
+
+    // The checks use these, so that they do not depend on how the product reads its file.
+    unsigned workers = 1;
+    unsigned endpoints = 1;
+    bool loopback = false;
+    unsigned attempts = 1;  // includes a hedge
+    bool safe = false;
+    bool upstream_deduplicates = false;
+    bool stores_keys = false;
+    bool collapses = false;
+    bool limited = false;  // may refuse healthy requests
+
+    std::string endpoint_ip(unsigned index) const;
+};
+
+constexpr std::size_t kScenarios = 4096;
+
+// Returns the scenario of that number, which is parsed only once.
+const Scenario& scenario_of(std::size_t number);
+
+}  // namespace outrider::sim_proxy

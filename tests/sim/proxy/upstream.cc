@@ -1,0 +1,109 @@
+#include "tests/sim/proxy/upstream.h"
+
+#include <string>
+
+namespace outrider::sim_proxy {
+
+using namespace std::chrono_literals;
+
+void Upstream::on_bytes(std::string_view bytes) {
+    reader_.feed(bytes);
+    serve();
+}
+
+void Upstream::on_end(bool) {
+    sidecar_ended_ = true;
+    serve();
+}
+
+Upstream::Fault Upstream::draw_fault() {
+    if (!world_.dice().chance(fault_rate_)) return Fault::kNone;
+    return static_cast<Fault>(1 + world_.dice().below(static_cast<std::uint64_t>(Fault::kCloseWhenIdle)));
+}
+
+void Upstream::serve() {
+    if (busy_) return;
+    if (!request_ && reader_.read_head()) {
+        request_ = ledger_.on_arrival(reader_);
+        fault_ = draw_fault();
+        if (reader_.has("\nexpect: 100-continue") && world_.dice().chance(0.7))
+            socket_.peer_send("HTTP/1.1 100 Continue\r\n\r\n");
+    }
+    const bool early = fault_ == Fault::kEarlyResponse || fault_ == Fault::kEarlyEnd;
+    const bool needs_body = !early && fault_ != Fault::kEndBeforeExecuting;
+    if (!request_ || (needs_body && !reader_.read_body())) {
+        if (sidecar_ended_) socket_.peer_close();
+        return;
+    }
+    busy_ = true;
+    if (needs_body) ledger_.check_body(*request_, reader_.body());
+    if (fault_ != Fault::kEndBeforeExecuting && fault_ != Fault::kUnavailable)
+        ledger_.on_execution(*request_);
+    world_.after(world_.dice().between(0ms, fault_ == Fault::kSlow ? 600ms : 3ms), [this] { respond(); });
+}
+
+void Upstream::respond() {
+    switch (fault_) {
+        case Fault::kEndBeforeExecuting:
+        case Fault::kEarlyEnd:
+        case Fault::kEndAfterExecuting:
+            return end_abruptly();
+        case Fault::kStall:
+            return;
+        case Fault::kGarbage:
+            return socket_.peer_send("this is not HTTP\r\n\r\n");
+        case Fault::kUnavailable:
+            return send_response(503);
+        case Fault::kServerError:
+            return send_response(world_.dice().one_of({500, 502, 503, 504}));
+        default:
+            return send_response(200);
+    }
+}
+
+void Upstream::send_response(int status) {
+    Dice& dice = world_.dice();
+    const std::size_t number = ledger_.new_response(*request_, status);
+    const std::string_view body = ledger_.response(number).body;
+    const bool closes = fault_ == Fault::kEarlyResponse || dice.chance(fault_rate_ / 4);
+    const bool until_close = closes && dice.chance(0.3);
+    const bool in_chunks = !until_close && dice.chance(0.3);
+    std::string text = fmt::format("HTTP/1.1 {} Status\r\nX-Response: {}\r\n", status, number);
+    if (fault_ == Fault::kUnavailable) text += "Retry-After: 0\r\n";
+    if (fault_ == Fault::kUnavailable && dice.chance(0.5))
+        text += "Proxy-Status: next; error=connection_refused\r\n";
+    if (closes) text += "Connection: close\r\n";
+    if (in_chunks) text += "Transfer-Encoding: chunked\r\n";
+    if (!in_chunks && !until_close) text += fmt::format("Content-Length: {}\r\n", body.size());
+    text += "\r\n";
+    if (!reader_.head().starts_with("head ")) text += in_chunks ? chunked(body) : std::string(body);
+
+    if (fault_ == Fault::kCutResponse) {
+        socket_.peer_send(std::string_view(text).substr(0, dice.below(text.size())));
+        // A FIN would complete a body that lasts until the close.
+        if (until_close) return socket_.peer_reset();
+        if (dice.chance(0.8)) end_abruptly();
+        return;
+    }
+    socket_.peer_send(text);
+    closes ? socket_.peer_close() : await_next_request();
+}
+
+void Upstream::await_next_request() {
+    if (fault_ == Fault::kCloseWhenIdle) {
+        world_.after(world_.dice().between(0ms, 3ms), [this] {
+            if (!request_) end_abruptly();
+        });
+    }
+    reader_.next();
+    request_.reset();
+    busy_ = false;
+    serve();
+}
+
+void Upstream::end_abruptly() {
+    busy_ = true;
+    world_.dice().chance(0.5) ? socket_.peer_close() : socket_.peer_reset();
+}
+
+}  // namespace outrider::sim_proxy

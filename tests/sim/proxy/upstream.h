@@ -1,0 +1,63 @@
+// Scripts the upstream's end of one connection. It serves requests in order, tells the ledger what it
+// executes, and with faults draws one for a request when its head arrives.
+//
+// The upstream never lies: it executes nothing after "Connection: close", nor when it responds 503 with
+// Retry-After. It does execute the requests that it has received when the sidecar has already closed.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <string_view>
+
+#include "tests/sim/proxy/ledger.h"
+#include "tests/sim/proxy/message.h"
+#include "tests/sim/proxy/network.h"
+
+namespace outrider::sim_proxy {
+
+class Upstream final : public Peer {
+  public:
+    Upstream(World& world, Ledger& ledger, Socket& socket, double fault_rate)
+        : world_(world), ledger_(ledger), socket_(socket), fault_rate_(fault_rate) {}
+
+  private:
+    enum class Fault : std::uint8_t {
+        kNone,
+        // These execute nothing.
+        kEndBeforeExecuting,
+        kUnavailable,  // 503 with Retry-After
+        // These execute at the head, and never read the body.
+        kEarlyResponse,
+        kEarlyEnd,
+        // These execute the whole request.
+        kEndAfterExecuting,
+        kSlow,
+        kStall,  // never responds
+        kServerError,
+        kGarbage,
+        kCutResponse,
+        kCloseWhenIdle,  // races the next request
+    };
+
+    void on_bytes(std::string_view bytes) override;
+    void on_end(bool reset) override;
+    void serve();
+    Fault draw_fault();
+    void respond();
+    void send_response(int status);
+    void await_next_request();
+    void end_abruptly();
+
+    World& world_;
+    Ledger& ledger_;
+    Socket& socket_;
+    const double fault_rate_;
+    MessageReader reader_;
+    std::optional<std::size_t> request_;  // set from its head on
+    Fault fault_ = Fault::kNone;
+    bool busy_ = false;  // reads no further request
+    bool sidecar_ended_ = false;
+};
+
+}  // namespace outrider::sim_proxy
