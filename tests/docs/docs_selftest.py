@@ -34,6 +34,7 @@ TREE = {
     "deploy/o.service": "ExecStart=/usr/local/bin/outrider run -c /etc/f.toml\n",
     "proxy/admin/admin.cc": '{"/ready", "GET", "x", true},\n{"/drain", "POST", "y", false},\n',
     "proxy/request/problem.cc": 'return {502, "connection_refused", "x"};\n',
+    "CONTRIBUTING.md": "# C\n", "SECURITY.md": "# S\n",
     "base/x.cc": "void Thing::go() {}\n", "scripts/demo": "\n", "outrider": FAKE,
 }
 

@@ -57,7 +57,7 @@ TEST(Session, WhatIsNotUnderstoodIsRefusedAndNeverPassedOver) {
         EXPECT_EQ(refusal(Call::kPut, {wrong}, one).substr(0, 13), "400{\"error\":\"") << wrong;
         EXPECT_EQ(refusal(Call::kPut, one, {wrong}).substr(0, 13), "400{\"error\":\"") << wrong;
     }
-    EXPECT_NE(refusal(Call::kPut, one, {"0"}).find("from 1 on"), std::string::npos);
+    EXPECT_NE(refusal(Call::kPut, one, {"0"}).find("at least 1"), std::string::npos);
     for (const Call call : {Call::kRange, Call::kWatch, Call::kLeaseKeepAlive, Call::kMemberAdd,
                             Call::kSnapshot, Call::kSessionOpen, Call::kSessionClose})
         EXPECT_NE(refusal(call, one, one).find("are for put"), std::string::npos);
