@@ -363,7 +363,7 @@ def test_after_a_stall_reads_are_sent_once_more_and_writes_are_not():
 
 
 @pytest.mark.parametrize("limit", [{"timeout": "300ms"},
-                                   {"retry": {"attempts": 1, "per_try_timeout": "300ms"}}])
+                                   {"retry": {"on": ["503"], "per_try_timeout": "300ms"}}])
 def test_timeouts_behind_a_slow_response_do_not_count_against_the_endpoint(limit):
     gate = threading.Event()
     with PipeliningUpstream(lambda _, target: gate if target == "/slow" else None) as upstream:
