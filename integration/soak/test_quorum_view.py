@@ -70,7 +70,8 @@ def test_what_can_be_true_is_allowed(calls, order):
     (BOTH + [read(2.1, 2.2, 3, {"a": ("y", 3)}, kind="serializable")],
      ORDER, "took effect at revision 3, and before it began revision 3"),
     (BOTH + [cas(2, "ok", 4)], {**ORDER, 4: {"a": "c"}}, "took effect at 4, where the key was ('y', 3)"),
-    (BOTH + [cas(3, "compared", 3, {"a": ("y", 3)})], ORDER, "reported a failed comparison, but the comparison holds"),
+    (BOTH + [cas(3, "compared", 3, {"a": ("y", 3)})], ORDER,
+     "reported a failed comparison, but the comparison holds"),
     (BOTH + [cas(2, "compared", 3, {"a": ("y", 3)})], {**ORDER, 4: {"a": "c"}},
      "was compared, and took effect at 4"),
 ])
