@@ -208,7 +208,7 @@ TEST(BatchSplitter, ValuesThatNoParserHoldsArePassedOnAsTheyCame) {
     EXPECT_THAT(rpc.parts(R"([{"id":1,"result":1e999}])"),
                 ElementsAre(R"(200 {"id":123456789012345678901234567890,"result":1e999})"));
     EXPECT_THAT(rpc.parts(R"([{"id":1000000000000000000000000,"result":1}])"),
-                ElementsAre(HasSubstr("no response")));
+                ElementsAre(HasSubstr("no entry with its id")));
 }
 
 TEST(BatchSplitter, AnArrayThatDoesNotFitFailsTheCall) {
