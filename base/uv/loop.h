@@ -26,6 +26,7 @@
 
 #include <uv.h>
 
+#include "base/budget.h"
 #include "base/spin_policy.h"
 #include "base/time.h"
 #include "base/timer_wheel.h"
@@ -117,6 +118,8 @@ class Loop {
 
     std::span<char> read_buffer() { return {read_buffer_.get(), kReadBuffer}; }
     TlsLoopState& tls_state();
+    // Counts the memory and the sockets that the requests of this loop hold.
+    Budget& budget() { return budget_; }
 
     // Scope of one event: the outermost one flushes at its end.
     class Event {
@@ -158,6 +161,7 @@ class Loop {
     void arm_timer();
     void sleep_or_poll();
 
+    Budget budget_;
     uv_loop_t loop_{};
     uv_timer_t timer_{};
     uv_prepare_t prepare_{};
