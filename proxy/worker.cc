@@ -346,10 +346,7 @@ filters::RoutePolicies Worker::make_policies(const RouteEntry& route, const filt
 
 void Worker::abort_guarded(const std::string& group, AbortScope which) {
     loop_.post([this, change = LeaderChange{group, which}] {
-        const uv::Loop::Event event(loop_);
-        for (Call* const call : std::vector<Call*>(guarded_.begin(), guarded_.end())) {
-            if (guarded_.contains(call)) call->on_leader_change(change);  // one may end another
-        }
+        for_each_call([&](Call& call) { call.on_leader_change(change); });
     });
 }
 
@@ -443,6 +440,26 @@ bool Worker::reserve_bytes(std::size_t bytes) {
 }
 
 // ---- ends -------------------------------------------------------------------------------------------------
+
+void Worker::for_each_call(FunctionRef<void(Call&)> visit) {
+    const uv::Loop::Event event(loop_);
+    // A call that ends leaves whichever list it is in.
+    List<Call::Link> unvisited;
+    while (Call::Link* const link = open_calls_.front())
+        unvisited.push_back(*link);
+    while (Call::Link* const link = unvisited.front()) {
+        open_calls_.push_back(*link);
+        visit(link->call);
+    }
+}
+
+void Worker::end_streams() {
+    loop_.post([this] {
+        for_each_call([](Call& call) {
+            if (call.stream_kind() != policy::StreamKind::kNone) call.end_stream();
+        });
+    });
+}
 
 void Worker::drain() {
     loop_.post([this] {

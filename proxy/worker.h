@@ -15,9 +15,9 @@
 #include <string>
 #include <thread>
 #include <unordered_map>
-#include <unordered_set>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/http1/server_connection.h"
 #include "base/list.h"
 #include "base/pool.h"
@@ -104,6 +104,8 @@ class Worker {
     void unlisten(const std::string& listener);
     // Stops accepting. Connections close after their response.
     void drain();
+    // Ends the event streams, tunnels and gRPC streams that are open now (Call::end_stream).
+    void end_streams();
     // Aborts all remaining work and ends the thread. `aborted` gets the number of aborted exchanges.
     void stop(std::function<void(std::size_t aborted)> aborted);
     void join();
@@ -141,8 +143,10 @@ class Worker {
     List<DetachedRequest>& detached_requests() { return detached_requests_; }
     // Exchanges that still deliver their request after the client connection has closed.
     List<Exchange>& detached_exchanges() { return detached_exchanges_; }
-    // The calls of guarded routes, to the application or to the leader's sidecar.
-    std::unordered_set<Call*>& guarded() { return guarded_; }
+    List<Call::Link>& open_calls() { return open_calls_; }
+    // Visits each open call once. `visit` may end any call. A call that starts meanwhile is not
+    // visited.
+    void for_each_call(FunctionRef<void(Call&)> visit);
     bool draining() const { return draining_; }
     // Counts bytes that are kept for idempotency keys, batches and shared responses. False: the bound is
     // reached.
@@ -191,7 +195,7 @@ class Worker {
     Pool<Exchange> exchanges_;
     List<DetachedRequest> detached_requests_;
     List<Exchange> detached_exchanges_;
-    std::unordered_set<Call*> guarded_;
+    List<Call::Link> open_calls_;
     std::atomic<std::int64_t> in_flight_{0};
     bool draining_ = false;
     bool stopped_ = false;  // handed-over connections are closed

@@ -31,7 +31,7 @@ Call::Call(Worker& worker, const Ref<Request>& request, ResponseSink& sink)
     : worker_(worker), request_(request), hooks_(request->hooks), sink_(sink), first_(*this) {}
 
 Call::~Call() {
-    worker_.guarded().erase(this);
+    link_.leave_list();
     if (mirror_ != nullptr) mirror_->drop();
     cancel(false);
     release_permit();
@@ -46,7 +46,7 @@ void Call::leave() {
 
 void Call::start() {
     request_->body.set_reader(this);
-    if (hooks_) worker_.guarded().insert(this);
+    worker_.open_calls().push_back(link_);
     filters::Context& context = request_->context;
     if (request_->route->pick) {
         // A tied client always draws the same cluster, where it is logged in.
@@ -157,10 +157,10 @@ bool Call::abort_if_revoked() {
 }
 
 void Call::on_leader_change(const LeaderChange& change) {
+    if (!hooks_) return;
     // A response that has begun ends or fails by itself. But no timeout would end a tunnel or a gRPC stream.
     const bool waits = winner_ == nullptr || tunnel_ || request_->context.grpc;
-    const Attempt* const attempt = running();
-    const Endpoint* const awaited = waits && attempt != nullptr ? attempt->endpoint().get() : nullptr;
+    const Endpoint* const awaited = waits ? endpoint() : nullptr;
     if (const std::optional<Failure> why = hooks_->check_change(change, {request_->sent, awaited}))
         fail(*why);
 }
@@ -205,6 +205,11 @@ Attempt* Call::running() {
     if (winner_ != nullptr) return winner_->active() ? winner_ : nullptr;
     if (first_.active()) return &first_;
     return second_ && second_->active() ? &*second_ : nullptr;
+}
+
+const Endpoint* Call::endpoint() const {
+    const Attempt* const attempt = running();
+    return attempt != nullptr ? attempt->endpoint().get() : nullptr;
 }
 
 Attempt* Call::rival_of(const Attempt& attempt) {
@@ -489,7 +494,7 @@ void Call::expire() {
 
 // The sink may keep the call for a while, so all of the call's work stops first.
 void Call::fail(Failure failure, std::string_view detail, Duration retry_after) {
-    worker_.guarded().erase(this);
+    link_.leave_list();
     cancel(false);
     debug("fails: {}", problem_for(failure).detail);
     timed_out_ =

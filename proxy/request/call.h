@@ -17,9 +17,11 @@
 #include <optional>
 
 #include "base/debug_log.h"
+#include "base/list.h"
 #include "base/log.h"
 #include "base/timer_wheel.h"
 #include "filters/policy/next_step.h"
+#include "filters/policy/stream_kind.h"
 #include "proxy/request/attempt.h"
 #include "proxy/request/request.h"
 #include "proxy/request/response.h"
@@ -45,8 +47,22 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void resume() override;
     void expire() override;
 
-    // Worker::abort_guarded() calls this for each call that has hooks.
+    // Puts a call into Worker::open_calls(), from its start until its response ends or fails.
+    struct Link final : Linked {
+        explicit Link(Call& of) : call(of) {}
+        Call& call;
+    };
+
+    // These serve the visitors of Worker::for_each_call().
+    const WorkerCluster& cluster() const { return *cluster_; }
+    // Returns null unless an attempt is active.
+    const Endpoint* endpoint() const;
+    policy::StreamKind stream_kind() const;
+    // Each of these three may destroy the call.
     void on_leader_change(const LeaderChange& change);
+    // Ends a call whose stream_kind() is not kNone, in the way that makes its client reconnect.
+    void end_stream();
+    void fail(Failure failure, std::string_view detail = {}, Duration retry_after = {});
 
     // The call's attempts call these.
     void attempt_ready(Attempt& attempt);
@@ -112,7 +128,6 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
                         std::string_view error = {});
     void log_step(const Attempt& attempt, std::string_view event, const policy::Step& step) const;
     void resend(const policy::Step& step);
-    void fail(Failure failure, std::string_view detail = {}, Duration retry_after = {});
 
     template <typename... Args>
     void debug(fmt::format_string<const Args&...> format, const Args&... args) const {
@@ -135,6 +150,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     const Ref<CallHooks> hooks_;  // may be null
     ResponseSink& sink_;
     Ref<WorkerCluster> cluster_;
+    Link link_{*this};
     Attempt first_;
     std::optional<Attempt> second_;      // the hedged attempt
     Attempt* winner_ = nullptr;          // whose response the sink gets
@@ -151,6 +167,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     bool was_held_ = false;  // was on the waiting list
     bool fresh_ = false;     // next attempt connects afresh
     bool tunnel_ = false;
+    bool event_stream_ = false;
     bool speaks_grpc_ = false;      // by the response's content type
     bool grpc_status_due_ = false;  // in the trailers
     bool timed_out_ = false;        // no complete response in time

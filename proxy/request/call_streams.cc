@@ -1,4 +1,5 @@
 // Moves a call's data during an attempt: the request goes upstream, and the response goes to the sink.
+#include "base/bytes.h"
 #include "base/expect.h"
 #include "filters/policy/deadline.h"
 #include "proxy/request/call.h"
@@ -12,6 +13,13 @@ namespace {
 constexpr std::size_t kOwnFieldsMax = 240;
 
 constexpr const char* kNoGrpcStatus = "the response to a gRPC call has no grpc-status";
+
+// A response with a length ends by itself, whatever its type.
+bool is_event_stream(const http::ResponseHead& head) {
+    if (head.framing == http::Framing::kLength || head.framing == http::Framing::kNone) return false;
+    const std::string_view type = head.value_of(http::FieldId::kContentType);
+    return iequals(type.substr(0, type.find_first_of("; \t")), "text/event-stream");
+}
 }  // namespace
 
 // ---- the request ------------------------------------------------------------------------------------------
@@ -135,6 +143,7 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
     // No rule discards a response below 400, so the usual response needs no decision.
     if ((head.status >= 400 || attempt.status() >= 400) && discard_response(attempt, head)) return;
     accept(attempt, head.status);
+    event_stream_ = is_event_stream(head);
     grpc_status_due_ = request_->context.grpc && head.status == 200 && !grpc::code_of(head);
     speaks_grpc_ = grpc_status_due_ && grpc::is_content_type(head.value_of(http::FieldId::kContentType));
     if (grpc_status_due_ && head.framing == http::Framing::kNone) return;  // attempt_end() fails the call
@@ -190,7 +199,7 @@ void Call::attempt_end(Attempt& attempt, std::span<const http::Field> trailers) 
         }
         attempt.record_result(grpc::status_for(*code));
     }
-    worker_.guarded().erase(this);
+    link_.leave_list();
     request_->body.drop();
     if (tunnel_) {
         // The upstream has closed its direction, which ends the whole tunnel.
@@ -200,6 +209,28 @@ void Call::attempt_end(Attempt& attempt, std::span<const http::Field> trailers) 
     }
     release_permit();
     sink_.on_end(trailers);
+}
+
+policy::StreamKind Call::stream_kind() const {
+    const Attempt* const attempt = running();
+    if (attempt == nullptr || !attempt->head_sent()) return policy::StreamKind::kNone;
+    return policy::stream_kind({.tunnel = tunnel_,
+                                .event_stream = event_stream_,
+                                .get = request_->head().method == http::Method::kGet,
+                                .grpc = request_->context.grpc,
+                                .request_complete = request_->body.complete(),
+                                .response_begun = winner_ != nullptr,
+                                .owns_key = request_->owns_key() || request_->forwards_key});
+}
+
+// After a complete response, an EventSource discards a partial event and reconnects (HTML, "Server-sent
+// events"). After a broken response it may give up. Every other stream must look truncated.
+void Call::end_stream() {
+    if (tunnel_ || stream_kind() != policy::StreamKind::kSubscription) return fail(Failure::kStreamEnded);
+    link_.leave_list();
+    cancel(false);
+    release_permit();
+    sink_.on_end({});
 }
 
 void Call::pause() {

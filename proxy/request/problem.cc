@@ -88,6 +88,11 @@ Problem problem_for(Failure failure) {
                     "proxy_internal_error",
                     "The request met a bug in outrider; its log has the details.",
                     {}};
+        case Failure::kStreamEnded:
+            return {503,
+                    "connection_terminated",
+                    "The proxy ended this stream for a restart; connect again.",
+                    {}};
         case Failure::kMisdirected:
             return {421, "destination_unavailable", "This member of the group does not lead.", Flag::kNL};
         case Failure::kWrongMember:

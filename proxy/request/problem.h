@@ -41,6 +41,7 @@ enum class Failure : std::uint8_t {
     kHeadTooLarge,  // for the upstream
     kRetryRefused,  // an earlier attempt possibly executed
     kInternal,      // an expect() failed
+    kStreamEnded,   // by a drain or a pause
     // Guarded routes:
     kNotLeading,   // leadership lost before sending
     kMisdirected,  // forwarded to a non-leader

@@ -1,0 +1,36 @@
+// Tells the responses that may never end from those that a drain or a pause can wait for. Pure.
+#pragma once
+
+#include <cstdint>
+
+namespace outrider::policy {
+
+// The kinds are ordered by the harm that an early end does.
+enum class StreamKind : std::uint8_t {
+    kSubscription,    // its client reconnects
+    kGrpc,            // may be a slow unary call
+    kStreamedResult,  // an event stream for a POST
+    kNone,
+};
+
+struct StreamSituation {
+    bool tunnel = false;
+    bool event_stream = false;  // text/event-stream without a length
+    bool get = false;
+    bool grpc = false;
+    bool request_complete = false;
+    bool response_begun = false;
+    bool owns_key = false;
+};
+
+constexpr StreamKind stream_kind(const StreamSituation& call) {
+    if (call.tunnel) return StreamKind::kSubscription;
+    // An early end would make the key's outcome unknown, and the route's timeout bounds such a request.
+    if (call.owns_key) return StreamKind::kNone;
+    if (call.event_stream) return call.get ? StreamKind::kSubscription : StreamKind::kStreamedResult;
+    // Only the schema says whether a method streams. A unary call is in these two states only briefly.
+    return call.grpc && (call.response_begun || !call.request_complete) ? StreamKind::kGrpc
+                                                                        : StreamKind::kNone;
+}
+
+}  // namespace outrider::policy
