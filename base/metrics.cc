@@ -82,7 +82,7 @@ void render_child(ExpositionWriter& out, const LabelNames& names, const LabelVal
         }
     };
     code(0);
-    for (int status = 100; status < 600; ++status)
+    for (int status = 100; status <= StatusCounters::kStatusMax; ++status)
         code(status);
 }
 

@@ -169,7 +169,9 @@ class StatusCounters {
     StatusCounters(const StatusCounters&) = delete;
     StatusCounters& operator=(const StatusCounters&) = delete;
 
-    // Anything outside 100 to 599 (0: no status was ever sent) counts as code "0".
+    static constexpr int kStatusMax = 999;
+
+    // Anything outside 100 to 999 (0: no status was ever sent) counts as code "0".
     void add(int status) {
         const auto i = static_cast<std::size_t>(static_cast<unsigned>(status) - 100u);
         if (i >= kCodes) [[unlikely]] {
@@ -184,7 +186,7 @@ class StatusCounters {
     std::uint64_t value(int status) const;
 
   private:
-    static constexpr std::size_t kCodes = 500;
+    static constexpr std::size_t kCodes = kStatusMax - 99;
     static constexpr std::size_t kPageCodes = 16;
     using Page = std::array<Counter, kPageCodes>;
     Page* new_page(std::size_t index);

@@ -45,7 +45,7 @@ Result<std::string> normalize_escapes(std::string_view path) {
 bool is_plain_path(std::string_view path) {
     char before = '\0';
     for (const char c : path) {
-        if (c == '%' || c == '\\' || (before == '/' && (c == '/' || c == '.'))) return false;
+        if (c == '%' || c == '\\' || c == ';' || (before == '/' && (c == '/' || c == '.'))) return false;
         before = c;
     }
     return true;
@@ -69,6 +69,16 @@ Result<std::string> normal_path(std::string_view path) {
     }
     if (ends_with_slash) out += '/';
     return out;
+}
+
+std::optional<std::string_view> path_segment(std::string_view path, std::uint32_t number) {
+    while (!path.empty()) {
+        path.remove_prefix(1);  // '/'
+        const std::string_view first = path.substr(0, path.find('/'));
+        if (--number == 0) return first;
+        path.remove_prefix(first.size());
+    }
+    return {};
 }
 
 }  // namespace outrider

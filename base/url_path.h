@@ -9,6 +9,8 @@
 // a '%' without two digits, and dot segments with parameters (Java containers read "..;a" as "..").
 #pragma once
 
+#include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -16,10 +18,14 @@
 
 namespace outrider {
 
-// A cheap check: true means that normal_path() would change nothing. A few normal paths also give false.
+// A cheap check: true means that the path is normal, and that all servers read it alike. A few such paths
+// also give false.
 bool is_plain_path(std::string_view path);
 
 // `path` begins with '/' and has no query. The result is never longer. An error is a full sentence.
 Result<std::string> normal_path(std::string_view path);
+
+// Returns a segment as it is spelt, or nothing if the path has fewer. The first segment has the number 1.
+std::optional<std::string_view> path_segment(std::string_view path, std::uint32_t number);
 
 }  // namespace outrider

@@ -65,6 +65,14 @@ void FieldReader::on_text(Key key, const std::string&, Parse parse, const Notes&
 
 bool FieldReader::on_list(Key key, const std::vector<std::string>&, Parse append, Range<std::size_t> count,
                           const Notes& notes) {
+    if (notes.or_boolean != nullptr && !reader_.holds(key, Value::Kind::kArray)) {
+        read(key, notes, [&] {
+            if (reader_.holds(key, Value::Kind::kBoolean)) return reader_.boolean(key, *notes.or_boolean);
+            reader_.error(key, "expected true, false or an array of strings");
+            return false;
+        });
+        return false;
+    }
     const auto integers = notes.numbers ? TableReader::Integers::kAsText : TableReader::Integers::kRefused;
     return read(key, notes, [&] { return reader_.for_each_text(key, count, integers, append); });
 }

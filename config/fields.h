@@ -61,6 +61,8 @@ struct Notes {
     bool secret = false;
     // The elements of this list may also be integers.
     bool numbers = false;
+    // The key may be true or false in place of this list. That value goes to this member.
+    bool* or_boolean = nullptr;
     // /config writes this table as { key = value }, not under a header.
     bool inlined = false;
     // A rule in config/rules/ reads the value, because its diagnostics need the text as it was written.

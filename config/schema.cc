@@ -75,7 +75,8 @@ class SchemaWriter final : public FieldPrinter {
                                R"([{"enum": )" + json_strings(value.words) + R"(}, {"pattern": "\\$\\{"}])");
                 break;
             case FieldType::kList:
-                schema.add("type", R"("array")").add("minItems", value.min).add("maxItems", value.max);
+                schema.add("type", notes.or_boolean != nullptr ? R"(["boolean", "array"])" : R"("array")");
+                schema.add("minItems", value.min).add("maxItems", value.max);
                 schema.add("items",
                            notes.numbers ? R"({"type": ["string", "integer"]})" : R"({"type": "string"})");
                 break;
@@ -132,8 +133,10 @@ class ReferenceWriter final : public FieldPrinter {
   private:
     static std::string range_of(const PrintedField& value, const Notes& notes) {
         const std::string values(notes.values);
-        if (value.type == FieldType::kList)
-            return (value.min == "0" ? "up" : value.min) + " to " + value.max + " of: " + values;
+        if (value.type == FieldType::kList) {
+            return (notes.or_boolean != nullptr ? "`true`, `false`, or " : "") +
+                   (value.min == "0" ? "up" : value.min) + " to " + value.max + " of: " + values;
+        }
         if (!values.empty()) return values;
         if (!value.words.empty()) return "`" + joined(value.words, "` `") + "`";
         return value.min.empty() ? "" : value.min + " to " + value.max;

@@ -195,19 +195,17 @@ class Checks {
 
     // Warns about a path to match that no request can have.
     void paths() {
-        std::set<std::string_view> raw;  // listeners without normalize_path
-        for (const ListenerSettings& listener : settings_.listeners) {
-            if (!listener.normalize_path) raw.insert(listener.name);
-        }
         for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
-            const MatchSettings& match = settings_.routes[i].match;
-            const bool normal = raw.count(settings_.routes[i].listener) == 0;
-            check_path(indexed("route", i) + ".match.path", match.path, normal);
-            check_path(indexed("route", i) + ".match.path_prefix", match.path_prefix, normal);
+            const RouteSettings& route = settings_.routes[i];
+            for (const ListenerSettings& listener : settings_.listeners) {
+                if (listener.name != route.listener) continue;
+                check_path(indexed("route", i) + ".match.path", route.match.path, listener);
+                check_path(indexed("route", i) + ".match.path_prefix", route.match.path_prefix, listener);
+            }
         }
     }
 
-    void check_path(const std::string& key, const std::string& path, bool normal) {
+    void check_path(const std::string& key, const std::string& path, const ListenerSettings& listener) {
         if (path.empty()) return;
         if (path.ends_with("/*")) {
             const std::string prefix = path.size() == 2 ? "/" : path.substr(0, path.size() - 2);
@@ -217,7 +215,13 @@ class Checks {
                              "path_prefix = \"" + printable(prefix) + "\"");
             return;
         }
-        if (!normal) return;
+        if (!listener.normalize_path) return;
+        if (!listener.normalize_path_given && path.find(';') != std::string::npos) {
+            warning(key, in_quotes(path) +
+                             " matches no request: some applications ignore ';parameters', so such requests "
+                             "get 400; set normalize_path = true on the listener");
+            return;
+        }
         const Result<std::string> sent = normal_path(path);
         if (sent && *sent == path) return;
         warning(key, in_quotes(path) + " matches no request: " +

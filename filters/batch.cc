@@ -43,8 +43,9 @@ bool is_per_request_field(const Context& c, const http::FieldRef& f) {
         case http::FieldId::kVia:
             return true;
         case http::FieldId::kXForwardedFor:
-        case http::FieldId::kXForwardedHost:
         case http::FieldId::kXForwardedProto:
+            return !c.trusts_address_and_scheme();  // not passed on
+        case http::FieldId::kXForwardedHost:
             return !c.trusted();  // not passed on
         case http::FieldId::kOutrider:
             return !c.trusted() || iequals(c.request->name(f), http::kDeadlineField);

@@ -65,7 +65,10 @@ struct Context {
     // Non-zero when NTLM or Negotiate has authenticated the client connection. This id counts as a
     // credential.
     std::uint64_t tie = 0;
+    bool from_balancer = false;  // trust_forwarded lists the peer
+    // True if all forwarding fields and Outrider-* fields are trusted.
     bool trusted() const { return from_member || listener->trust_forwarded; }
+    bool trusts_address_and_scheme() const { return from_balancer || trusted(); }
 
     // The request path.
     HeadEdits edits;
@@ -97,6 +100,7 @@ struct Context {
     Additions response_fields;
 
     Flags flags;
+    bool dropped_forwarding = false;  // see proxy/dropped_forwarding.h
     KeyOutcome key_outcome = KeyOutcome::kNone;
 
     // Makes the context ready for the next request. Only the memory of the edits stays.
@@ -173,7 +177,7 @@ class Chain {
     FilterSet all_ = 0;
 };
 
-// Returns the client's scheme, "http" or "https". A listener with trust_forwarded reads X-Forwarded-Proto.
+// Returns the client's scheme, "http" or "https". A trusted X-Forwarded-Proto decides.
 std::string_view client_scheme(const Context& context);
 
 // True when the rules set or remove this field, in any spelling that an application may confuse with it.

@@ -1,9 +1,12 @@
 // Writes the fields that describe the proxy and the client: Via (RFC 9110 section 7.6.3), X-Forwarded-*, Host
 // and Date.
 //
-// An untrusted peer's X-Forwarded-*, Forwarded, X-Real-IP and Outrider-* are dropped, so that the application
-// can trust what it reads. Outrider-Caller is always dropped: only a certificate names a caller.
+// An untrusted peer's forwarding fields and Outrider-* are dropped, so that the application can trust what it
+// reads. A load balancer passes on most fields of its clients, so only the two that it writes itself are
+// trusted: X-Forwarded-For and X-Forwarded-Proto. Outrider-Caller is always dropped: only a certificate names
+// a caller.
 #include <algorithm>
+#include <optional>
 #include <string>
 
 #include "base/bytes.h"
@@ -22,11 +25,23 @@ std::string_view own_scheme(const Context& c) {
     return c.secured ? std::string_view("https") : std::string_view("http");
 }
 
+constexpr std::string_view kPortField = "X-Forwarded-Port";
+
+// Returns the port that the client used. Without X-Forwarded-Port, Tomcat assumes the scheme's default port.
+std::string_view client_port(const Context& c, std::string_view hosts) {
+    const std::string_view host = trim_ows(hosts.substr(0, hosts.find(',')));
+    const std::size_t colon = host.find_last_not_of("0123456789");
+    if (colon != std::string_view::npos && host[colon] == ':' && colon + 1 < host.size())
+        return host.substr(colon + 1);
+    return client_scheme(c) == "https" ? "443" : "80";
+}
+
 class Forwarding final : public Filter {
     FilterStatus on_request(Context& c) const override {
         std::size_t forwarded_for = 0;  // bytes kept, with separators
         bool has_proto = false;
-        bool has_host = false;
+        bool has_port = false;
+        std::optional<std::string_view> forwarded_host;
         unsigned passes = 0;
         for (http::FieldRef& f : c.request->all()) {
             switch (f.id) {
@@ -41,23 +56,22 @@ class Forwarding final : public Filter {
                     break;
                 case http::FieldId::kXForwardedFor:
                     if (c.from_member) break;  // the member appended the client
-                    if (c.trusted() && !f.dropped) {
-                        forwarded_for += c.request->value(f).size() + 2;
-                        break;  // joined below
-                    }
-                    f.dropped = true;
+                    if (keep_address_or_scheme(c, f)) forwarded_for += c.request->value(f).size() + 2;
                     break;
                 case http::FieldId::kXForwardedProto:
-                    has_proto |= keep_if_trusted(c, f);
+                    has_proto |= keep_address_or_scheme(c, f);
                     break;
                 case http::FieldId::kVia:
                     passes += count_via_hops(c.request->value(f), c.node->name);
                     break;
                 case http::FieldId::kXForwardedHost:
-                    has_host |= keep_if_trusted(c, f);
+                    f.dropped |= !c.trusted();
+                    if (!f.dropped && !forwarded_host) forwarded_host = c.request->value(f);
                     break;
                 default:
-                    if (!c.trusted() && http::is_forwarding_field(c.request->name(f))) f.dropped = true;
+                    if (!http::is_forwarding_field(c.request->name(f))) break;
+                    f.dropped |= !c.trusted();
+                    has_port |= !f.dropped && iequals(c.request->name(f), kPortField);
                     break;
             }
         }
@@ -68,8 +82,10 @@ class Forwarding final : public Filter {
         }
         if (!has_proto) c.edits.added.add("X-Forwarded-Proto", own_scheme(c));
         if (!c.caller.empty()) c.edits.added.add(http::kCallerField, c.caller);
-        if (!has_host && !c.request->authority().empty()) {
-            c.edits.added.add("X-Forwarded-Host", c.request->authority());
+        if (const std::string_view host = forwarded_host.value_or(c.request->authority()); !host.empty()) {
+            if (!forwarded_host) c.edits.added.add("X-Forwarded-Host", host);
+            // The leader derives the port, because only its route has the header rules.
+            if (!has_port && !c.to_member) c.edits.added.add(kPortField, client_port(c, host));
         }
         c.edits.added.add("Via", via(c, *c.request));
         c.authority = c.request->authority();
@@ -141,8 +157,8 @@ class Forwarding final : public Filter {
                  iequals(name, http::kSessionField)));
     }
 
-    static bool keep_if_trusted(const Context& c, http::FieldRef& f) {
-        if (!c.trusted()) f.dropped = true;
+    static bool keep_address_or_scheme(Context& c, http::FieldRef& f) {
+        if (!c.trusts_address_and_scheme()) f.dropped = c.dropped_forwarding = true;
         return !f.dropped;
     }
 
@@ -164,7 +180,7 @@ class Forwarding final : public Filter {
 
 // The first element of a list is the outermost proxy's.
 std::string_view client_scheme(const Context& c) {
-    if (!c.trusted()) return own_scheme(c);
+    if (!c.trusts_address_and_scheme()) return own_scheme(c);
     const std::string_view forwarded = c.request->value_of(http::FieldId::kXForwardedProto);
     if (forwarded.empty()) return own_scheme(c);
     return iequals(trim_ows(forwarded.substr(0, forwarded.find(','))), "https") ? "https" : "http";

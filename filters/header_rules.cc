@@ -32,7 +32,12 @@ class HeaderRulesFilter final : public Filter {
         return !route.request_headers.empty() || !route.response_headers.empty();
     }
     FilterStatus on_request(Context& c) const override {
-        if (!c.route->request_headers.empty()) apply(c.route->request_headers, c.request, c.edits.added);
+        const config::HeaderRules& rules = c.route->request_headers;
+        if (rules.empty()) return Continue{};
+        // Outrider derived its port from these two fields, so the port could contradict the rules' values.
+        if (rules_control(rules, "X-Forwarded-Proto") || rules_control(rules, "X-Forwarded-Host"))
+            c.edits.added.remove("X-Forwarded-Port");
+        apply(rules, c.request, c.edits.added);
         return Continue{};
     }
     void on_response(Context& c) const override {

@@ -1,5 +1,6 @@
-// Handles X-Request-Id and W3C Trace Context (www.w3.org/TR/trace-context, level 1). Every exchange gets an
-// id, and every hop a span.
+// Handles X-Request-Id and W3C Trace Context (www.w3.org/TR/trace-context, level 1). Every exchange has an
+// id: the client's, if it is well-formed. The trace fields change only when this sidecar begins a trace or
+// records a span, so the application's spans never get a parent that no collector receives.
 #include <algorithm>
 #include <array>
 #include <bit>
@@ -54,10 +55,9 @@ bool is_sampled(char digit) {
 
 // OpenTelemetry's consistent sampling: samplers with equal rates agree, since all use the last 56 bits of the
 // trace id.
-bool should_sample(std::string_view trace_id, double share) {
-    std::uint64_t drawn = 0;
-    std::from_chars(trace_id.data() + 18, trace_id.data() + 32, drawn, 16);
-    return drawn >= static_cast<std::uint64_t>(std::ldexp(1 - share, 56));
+bool should_sample(std::uint64_t bits, double share) {
+    constexpr std::uint64_t kLast56 = (std::uint64_t{1} << 56) - 1;
+    return (bits & kLast56) >= static_cast<std::uint64_t>(std::ldexp(1 - share, 56));
 }
 
 // Printable and without quotes, so that an id can be pasted anywhere.
@@ -69,20 +69,21 @@ bool is_request_id(std::string_view s) {
 
 class RequestId final : public Filter {
     FilterStatus on_request(Context& c) const override {
-        const bool trusted = c.trusted();
-        http::FieldRef* id = c.request->find(http::FieldId::kXRequestId);
-        // An incoming id is kept only when it is well-formed and the peer is trusted.
-        if (id != nullptr && trusted && is_request_id(c.request->value(*id))) {
+        http::FieldRef* const id = c.request->find(http::FieldId::kXRequestId);
+        if (id != nullptr) drop_all(*c.request, http::FieldId::kXRequestId);
+        if (id != nullptr && is_request_id(c.request->value(*id))) {
+            id->dropped = false;
             c.request_id = c.request->value(*id);
         } else {
-            drop_all(*c.request, http::FieldId::kXRequestId);
             char* text = c.arena->take(32);
             hex64(text, c.random->next());
             hex64(text + 16, c.random->next());
             c.request_id = {text, 32};
             c.edits.added.add("X-Request-Id", c.request_id);
         }
-        add_traceparent(c, trusted);
+        if (c.tracing == nullptr) return Continue{};
+        const std::string_view incoming = c.request->value_of(http::FieldId::kTraceparent);
+        is_traceparent(incoming) ? continue_trace(c, incoming) : begin_trace(c);
         return Continue{};
     }
 
@@ -92,32 +93,44 @@ class RequestId final : public Filter {
         }
     }
 
-    static void add_traceparent(Context& c, bool trusted) {
-        char* text = c.arena->take(55);
-        const std::string_view incoming = c.request->value_of(http::FieldId::kTraceparent);
-        const bool continues_trace = trusted && is_traceparent(incoming);
-        if (continues_trace) {
-            std::memcpy(text, "00", 2);
-            std::memcpy(text + 2, incoming.data() + 2, 53);
-        } else {
-            std::memcpy(text, "00-", 3);
-            hex64(text + 3, c.random->next());
-            hex64(text + 19, c.random->next() | 1);  // never all zero
-            std::memcpy(text + 35, "-                -00", 20);
-            if (c.tracing != nullptr && should_sample({text + 3, 32}, c.tracing->sample)) text[54] = '1';
-            if (!trusted) drop_all(*c.request, http::FieldId::kTracestate);
-        }
-        drop_all(*c.request, http::FieldId::kTraceparent);
+    // An untrusted client chooses its flags and its trace id, so neither may decide what is recorded.
+    static void continue_trace(Context& c, std::string_view incoming) {
+        if (c.trusted() ? is_sampled(incoming[54]) : should_sample(c.random->next(), c.tracing->sample))
+            record_span(c, incoming, incoming.substr(36, 16));
+    }
+
+    static void begin_trace(Context& c) {
+        char* const text = c.arena->take(55);
+        std::memcpy(text, "00-", 3);
+        hex64(text + 3, c.random->next());
+        hex64(text + 19, c.random->next() | 1);  // never all zero
+        text[35] = '-';
         hex64(text + 36, c.random->next() | 1);
-        if (c.tracing != nullptr && is_sampled(text[54])) {
-            c.trace = new (c.arena->take(sizeof(TraceIds))) TraceIds;
-            std::memcpy(c.trace->traceparent.data(), text, 55);
-            std::memcpy(c.trace->request.data(), text + 36, 16);
-            std::memcpy(c.trace->caller.data(), continues_trace ? incoming.data() + 36 : "0000000000000000",
-                        16);
-            text = c.trace->traceparent.data();
-        }
-        c.edits.added.add("traceparent", {text, 55});
+        std::uint64_t last_bits = 0;
+        std::from_chars(text + 21, text + 35, last_bits, 16);
+        const bool sampled = should_sample(last_bits, c.tracing->sample);
+        std::memcpy(text + 52, sampled ? "-01" : "-00", 3);
+        // Section 4.3: a tracestate without a valid traceparent is discarded.
+        drop_all(*c.request, http::FieldId::kTracestate);
+        if (sampled) return record_span(c, {text, 55}, "0000000000000000");
+        replace_traceparent(c, {text, 55});
+    }
+
+    // Gives the request a span with the trace id and the flags of `traceparent`.
+    static void record_span(Context& c, std::string_view traceparent, std::string_view parent) {
+        c.trace = new (c.arena->take(sizeof(TraceIds))) TraceIds;
+        char* const text = c.trace->traceparent.data();
+        std::memcpy(text, "00", 2);
+        std::memcpy(text + 2, traceparent.data() + 2, 53);
+        std::memcpy(c.trace->caller.data(), parent.data(), 16);
+        c.trace->request = new_span_id(*c.random);
+        c.trace->set_parent(c.trace->request);
+        replace_traceparent(c, {text, 55});
+    }
+
+    static void replace_traceparent(Context& c, std::string_view value) {
+        drop_all(*c.request, http::FieldId::kTraceparent);
+        c.edits.added.add("traceparent", value);
     }
 
     void on_response(Context& c) const override {

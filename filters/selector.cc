@@ -7,6 +7,7 @@
 #include "base/bytes.h"
 #include "base/cgi_name.h"
 #include "base/http/field_names.h"
+#include "base/url_path.h"
 #include "config/credentials.h"
 
 namespace outrider::filters {
@@ -28,11 +29,12 @@ Value received_field(const Context& c, std::string_view name, Lines lines) {
     return value;
 }
 
-// True if the listener drops a client's field of this name. A member of a leadership group is trusted, but
-// the request that it forwards must select the same value as it did at that member.
+// True if selectors must not read the client's field of this name. A member of a leadership group is trusted,
+// but the request that it forwards must select the same value as it did at that member.
 bool is_untrusted(const Context& c, std::string_view name) {
     if (c.listener->trust_forwarded) return false;
     const http::FieldId id = http::field_id(name);
+    if (id == http::FieldId::kXForwardedFor && c.from_balancer) return false;
     return http::is_forwarding_field(name) || id == http::FieldId::kOutrider ||
            id == http::FieldId::kXRequestId || id == http::FieldId::kTraceparent ||
            id == http::FieldId::kTracestate;
@@ -41,9 +43,9 @@ bool is_untrusted(const Context& c, std::string_view name) {
 // Returns what the listener itself knows in place of an untrusted field. A generated request id or trace is
 // no such value: it would give each request its own bucket, and each retry its own scope.
 Value verified_field(const Context& c, std::string_view name) {
-    if (iequals(name, "X-Forwarded-For") || iequals(name, "X-Real-IP")) return c.peer_ip;
+    if (iequals(name, "X-Forwarded-For") || http::is_client_address_field(name)) return c.peer_ip;
     if (iequals(name, "X-Forwarded-Host")) return c.request->authority();
-    if (iequals(name, "X-Forwarded-Proto")) return c.secured ? "https" : "http";
+    if (iequals(name, "X-Forwarded-Proto")) return client_scheme(c);
     return std::nullopt;
 }
 
@@ -118,15 +120,12 @@ Value cookie_value(const Context& c, std::string_view name) {
     return {};
 }
 
-// The first segment has the number 1.
-Value segment(std::string_view path, std::uint32_t number) {
-    while (!path.empty()) {
-        path.remove_prefix(1);  // '/'
-        const std::string_view first = path.substr(0, path.find('/'));
-        if (--number == 0) return first;
-        path.remove_prefix(first.size());
-    }
-    return {};
+// Most paths pass as they came, but all spellings of a path must give one key.
+std::string_view path_for_keys(const Context& c) {
+    const std::string_view path = c.request->path();
+    if (!c.listener->normalize_path || is_plain_path(path)) return path;
+    const Result<std::string> normal = normal_path(path);
+    return normal ? c.arena->copy(*normal) : path;
 }
 
 // An escape that is not valid stays as it is.
@@ -148,9 +147,9 @@ Value select_verbatim(const config::Selector& selector, const Context& context) 
         case Kind::kCookie:
             return cookie_value(context, selector.name);
         case Kind::kPath:
-            return request.path();
+            return path_for_keys(context);
         case Kind::kSegment:
-            return segment(request.path(), selector.segment);
+            return path_segment(path_for_keys(context), selector.segment);
         case Kind::kCaller:
             return context.caller;
         case Kind::kCredentials:

@@ -3,6 +3,7 @@
 //
 // Invariants:
 //   * A selector reads the request as it was received. Rewrites and header rules do not change the result.
+//   * A selector of the path reads its normal form, unless the listener has normalize_path = false.
 //   * A selector does not see a hop-by-hop field, since no application sees one.
 //   * Without trust_forwarded, a selector of a field that only a proxy may set gives the value that the
 //     listener verified, or nothing. So a client cannot choose its bucket, shard or scope by forging a field.

@@ -401,6 +401,41 @@ void add_forwarding_routes(Snapshot& snapshot, ListenerEntry& listener, const Sn
     }
 }
 
+bool reads_path(const config::Selector& selector) {
+    return selector.kind == config::Selector::Kind::kPath ||
+           selector.kind == config::Selector::Kind::kSegment;
+}
+
+bool depends_on_path(const Snapshot& snapshot, const RouteEntry& route) {
+    const config::RouteSettings& s = *route.settings;
+    // The prefix "/" matches every spelling of every path.
+    if (!s.match.path.empty() || s.match.path_prefix.size() > 1 || s.rewrite.prefix || s.redirect)
+        return true;
+    if (s.ranges && reads_path(s.ranges->key)) return true;
+    if (route.partition_by != nullptr && reads_path(*route.partition_by)) return true;
+    return std::any_of(route.clusters.begin(), route.clusters.end(), [&](std::uint32_t cluster) {
+        const auto& key = snapshot.clusters[cluster].settings->hash_key;
+        return key && reads_path(*key);
+    });
+}
+
+PathHandling path_handling(const Snapshot& snapshot, const ListenerEntry& listener) {
+    if (!listener.settings->normalize_path) return PathHandling::kUnchanged;
+    if (listener.settings->normalize_path_given) return PathHandling::kNormalized;
+    const bool depends =
+        std::any_of(listener.routes.begin(), listener.routes.end(),
+                    [&](const RouteEntry& route) { return depends_on_path(snapshot, route); });
+    return depends ? PathHandling::kUnambiguous : PathHandling::kUnchanged;
+}
+
+std::shared_ptr<DroppedForwarding> dropped_forwarding(const config::ListenerSettings& listener,
+                                                      const Snapshot* previous) {
+    const ListenerEntry* const had = previous != nullptr ? previous->listener(listener.name) : nullptr;
+    const bool same_trust = had != nullptr && had->settings->trust_forwarded == listener.trust_forwarded &&
+                            had->settings->trusted_networks == listener.trusted_networks;
+    return same_trust ? had->dropped_forwarding : std::make_shared<DroppedForwarding>();
+}
+
 }  // namespace
 
 const ListenerEntry* Snapshot::listener(const std::string& name) const {
@@ -438,6 +473,8 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
             entry.routes.push_back(build_route(*snapshot, route, listener, parts));
             entry.routes.back().index = i;
         }
+        entry.paths = path_handling(*snapshot, entry);
+        entry.dropped_forwarding = dropped_forwarding(listener, parts.previous);
         add_forwarding_routes(*snapshot, entry, parts);
         snapshot->listeners.push_back(std::move(entry));
     }

@@ -25,6 +25,7 @@
 #include "filters/policy/weighted_pick.h"
 #include "filters/rate_limiter.h"
 #include "filters/route_policies.h"
+#include "proxy/dropped_forwarding.h"
 #include "proxy/upstream/shared_count.h"
 
 namespace outrider::proxy {
@@ -155,8 +156,17 @@ struct RouteEntry {
     std::shared_ptr<filters::RateLimiter> rate_limiter;
 };
 
+enum class PathHandling : std::uint8_t {
+    kUnchanged,    // normalize_path = false, or nothing depends on the path
+    kUnambiguous,  // see filters/policy/path_choice.h
+    kNormalized,   // normalize_path = true
+};
+
 struct ListenerEntry {
     const config::ListenerSettings* settings = nullptr;
+    PathHandling paths = PathHandling::kNormalized;
+    // It is kept over reloads that do not change trust_forwarded.
+    std::shared_ptr<DroppedForwarding> dropped_forwarding;
     std::shared_ptr<const http::ServerLimits> limits;
     std::vector<RouteEntry> routes;                           // in file order, then forwarding
     std::vector<std::shared_ptr<LeaderState>> leader_states;  // one for each group

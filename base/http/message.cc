@@ -83,6 +83,45 @@ struct KnownTable {
 };
 const KnownTable known_table;
 
+constexpr std::string_view kClientAddressFields[] = {"cf-connecting-ip",
+                                                     "cf-connecting-ipv6",
+                                                     "cf-pseudo-ipv4",
+                                                     "client-ip",
+                                                     "cloudfront-viewer-address",
+                                                     "fastly-client-ip",
+                                                     "fly-client-ip",
+                                                     "forwarded-for",
+                                                     "proxy-client-ip",
+                                                     "true-client-ip",
+                                                     "wl-proxy-client-ip",
+                                                     "x-appengine-user-ip",
+                                                     "x-azure-clientip",
+                                                     "x-azure-socketip",
+                                                     "x-client-ip",
+                                                     "x-cluster-client-ip",
+                                                     "x-envoy-external-address",
+                                                     "x-forwarded",
+                                                     "x-original-for",
+                                                     "x-original-forwarded-for",
+                                                     "x-originating-ip",
+                                                     "x-proxyuser-ip",
+                                                     "x-real-ip",
+                                                     "x-remote-addr",
+                                                     "x-remote-ip",
+                                                     "x-true-client-ip"};
+
+constexpr std::uint32_t last_byte_bit(std::string_view name) {
+    return std::uint32_t{1} << (name.back() & 31);  // ignores case
+}
+
+// Holds the last bytes of those names, by length. This test rejects nearly every other name at once.
+constexpr auto kClientAddressEndings = [] {
+    std::array<std::uint32_t, 32> endings{};
+    for (const std::string_view name : kClientAddressFields)
+        endings[name.size()] |= last_byte_bit(name);
+    return endings;
+}();
+
 }  // namespace
 
 FieldId field_id(std::string_view name) {
@@ -102,9 +141,16 @@ FieldId field_id(std::string_view name) {
     return FieldId::kOther;
 }
 
+bool is_client_address_field(std::string_view name) {
+    if (name.empty() || name.size() >= kClientAddressEndings.size()) return false;
+    if ((kClientAddressEndings[name.size()] & last_byte_bit(name)) == 0) return false;
+    return std::any_of(std::begin(kClientAddressFields), std::end(kClientAddressFields),
+                       [&](std::string_view known) { return iequals(name, known); });
+}
+
 bool is_forwarding_field(std::string_view name) {
     constexpr std::string_view kForwarded = "x-forwarded-";
-    return iequals(name.substr(0, kForwarded.size()), kForwarded) || iequals(name, "x-real-ip") ||
+    return iequals(name.substr(0, kForwarded.size()), kForwarded) || is_client_address_field(name) ||
            iequals(name, "forwarded");
 }
 

@@ -46,7 +46,11 @@ enum class FieldId : std::uint8_t {
 // Case does not matter (RFC 9110 section 5.1).
 FieldId field_id(std::string_view name);
 
-// True for the fields in which a proxy describes its client: X-Forwarded-*, X-Real-IP, Forwarded.
+// True for the fields besides X-Forwarded-For and Forwarded from which common frameworks take the client's
+// address, such as X-Real-IP and True-Client-IP.
+bool is_client_address_field(std::string_view name);
+
+// True for the fields in which a proxy describes its client: X-Forwarded-*, Forwarded, and those above.
 bool is_forwarding_field(std::string_view name);
 
 // Returns true if `name` differs only in punctuation from a field with an id or a forwarding field.
@@ -157,6 +161,11 @@ inline bool has_unexpected_body(const RequestHead& head) {
 
 // Detects NTLM and Negotiate (RFC 4559). Servers apply such a login to all later requests of the connection.
 bool authenticates_connection(const RequestHead& head);
+
+// Statuses from 600 to 999 have a meaning only for the application, so they say nothing about its health.
+inline bool is_server_error(int status) {
+    return status >= 500 && status <= 599;
+}
 
 struct ResponseHead : Head {
     std::string_view reason() const { return at(reason_begin, reason_size); }

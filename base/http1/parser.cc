@@ -767,7 +767,7 @@ bool Http1Parser::finish_response_head() {
         return reject(ParseError::kVersion, "unsupported HTTP version");
     }
     head.status = parser_.status_code;
-    if (head.status < 100 || head.status > 599) return reject(ParseError::kMalformed, "status out of range");
+    if (head.status < 100 || head.status > 999) return reject(ParseError::kMalformed, "status out of range");
     head.reason_begin = text_begin_;
     head.reason_size = text_size_;
     if (!is_field_text(head.reason()))

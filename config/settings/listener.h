@@ -3,8 +3,10 @@
 
 #include <cstdint>
 #include <string>
+#include <vector>
 
 #include "config/fields.h"
+#include "config/network.h"
 #include "config/settings/tls.h"
 #include "config/syntax.h"
 
@@ -23,8 +25,11 @@ struct ListenerSettings {
     Bytes max_target_bytes{8 * 1024};
     Bytes max_body_bytes{0};
     std::uint32_t max_pipelined = 16;
+    // The key trust_forwarded sets one of these two.
     bool trust_forwarded = false;
+    std::vector<Network> trusted_networks{};
     bool normalize_path = true;
+    bool normalize_path_given = false;  // otherwise the routes decide
     bool half_close = false;
     // The file has these keys, so their limits hold for gRPC calls, too.
     bool body_idle_timeout_given = false;
@@ -80,15 +85,22 @@ inline void describe(FieldVisitor& v, ListenerSettings& s) {
             {.doc = "Requests taken from one connection before the first of them has its response; the rest "
                     "waits in the socket. A connection begins with one, and each response that the client "
                     "reads at once allows one more."});
-    v.field("trust_forwarded", s.trust_forwarded,
-            {.doc = "`false`: `X-Forwarded-*`, `Outrider-*` and `traceparent` from outside are dropped or "
-                    "rewritten. `true` only where every client is a trusted proxy: others could claim any "
-                    "address."});
-    v.field("normalize_path", s.normalize_path,
-            {.doc = "Routes, keys and the application get [one spelling of each path](http.md#paths): "
-                    "`/public/../admin` is `/admin`. `false` passes paths on as they come, for applications "
-                    "that take escaped slashes (`/projects/group%2Fname`) or sign the raw path. Such a "
-                    "listener must not have a route that refuses a path, since another spelling passes it."});
+    v.list(
+        "trust_forwarded", s.trusted_networks, parse_network, {0, 256},
+        {.values = "networks (`\"10.0.0.0/8\"`), addresses, `\"unix:\"`",
+         .or_boolean = &s.trust_forwarded,
+         .doc =
+             "`false`: [forwarding fields](http.md#behind-a-load-balancer) and `Outrider-*` are dropped or "
+             "rewritten. A list names your load balancers: outrider trusts their `X-Forwarded-For` and "
+             "`X-Forwarded-Proto`, and nothing else. `true` trusts all these fields from every client."});
+    v.field(
+        "normalize_path", s.normalize_path,
+        {.unset = "only ambiguous paths",
+         .shown = s.normalize_path_given,
+         .given = &s.normalize_path_given,
+         .doc = "By default a path [passes as it came](http.md#paths), unless an application could read it "
+                "as a path of another route. `true` normalises every path, and refuses escaped slashes. "
+                "`false` passes every path, so another spelling can evade a route that protects a path."});
     v.field("half_close", s.half_close,
             {.doc = "`true`: a client that closes only its sending direction (`shutdown(SHUT_WR)`, `nc -N`) "
                     "still gets its responses. `false`: only if the response begins within 1 s, because [a "

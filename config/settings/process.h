@@ -145,9 +145,9 @@ inline void describe(FieldVisitor& v, TraceSettings& s) {
              .doc = "A collector that takes OTLP over HTTP, usually on port 4318. Spans go to its path "
                     "`/v1/traces`, without TLS."});
     v.field("sample", s.sample, {0, 1},
-            {.doc = "The share of traces that are recorded, of those that begin at this sidecar. On a "
-                    "listener with `trust_forwarded` the caller's `traceparent` decides instead, if there is "
-                    "one. More spans cost CPU: each is built by the request's worker."});
+            {.doc = "The share of requests that are recorded. On a "
+                    "listener with `trust_forwarded = true` the caller's `traceparent` decides instead, if "
+                    "there is one. More spans cost CPU: each is built by the request's worker."});
 }
 
 }  // namespace outrider::config

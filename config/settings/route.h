@@ -43,12 +43,11 @@ inline void describe(FieldVisitor& v, MatchSettings& s) {
             {.unset = "any",
              .doc = "The request's host, without port, in any letter case. `\"*.example.com\"` matches every "
                     "sub-domain at any depth, not `example.com` itself."});
-    v.field(
-        "path", s.path, parse_path,
-        {.unset = "any",
-         .values = "a path",
-         .doc =
-             "The whole path, without the query, as [normalised](http.md#paths). There are no wildcards."});
+    v.field("path", s.path, parse_path,
+            {.unset = "any",
+             .values = "a path",
+             .doc = "The whole path, without the query, in its [normal form](http.md#paths). There are no "
+                    "wildcards."});
     v.field("path_prefix", s.path_prefix, parse_path,
             {.unset = "any",
              .values = "a path",

@@ -165,8 +165,8 @@ BatchSplitter::Part read_element(bool envelope, dom::element element, std::strin
     if (status.count > 1 || headers.count > 1 || body.count > 1)
         return failed_part("its part of the batch response has a status, headers or a body twice");
     std::int64_t code = 0;
-    if (status.count == 0 || status.element.get(code) != simdjson::SUCCESS || code < 200 || code > 599)
-        return failed_part("its part of the batch response has no status from 200 to 599");
+    if (status.count == 0 || status.element.get(code) != simdjson::SUCCESS || code < 200 || code > 999)
+        return failed_part("its part of the batch response has no status from 200 to 999");
     part.status = static_cast<int>(code);
     if (headers.count == 1 && !read_fields(part, headers.element))
         return failed_part("its part of the batch response has invalid HTTP headers");

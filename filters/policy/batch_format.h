@@ -10,7 +10,7 @@
 // are joined and split as written, never parsed and printed again, so no number changes its digits.
 //
 // With `envelope`, each response element is an object {"status": 201, "headers": {"Location": "/7"}, "body":
-// …}. The status is 200 to 599. The optional headers are strings or arrays of strings. The optional body is
+// …}. The status is 200 to 999. The optional headers are strings or arrays of strings. The optional body is
 // any value, and is passed on as JSON. Framing and connection fields are dropped, since each message gets its
 // own framing. Without `envelope`, each element is the body of a 200.
 //

@@ -136,7 +136,7 @@ Step after_response(const CallHistory& history, const AttemptResult& result, con
     // A retry would close the connection with the login, and get 401 on a new one.
     if (call.tied) return accept(ResendReason::kTied);
     const bool retried_status = route && status_listed(route->limits, result.status);
-    if (call.other_attempt_active && (retried_status || result.status >= 500)) return await_other();
+    if (call.other_attempt_active && (retried_status || result.status / 100 == 5)) return await_other();
     if (!retried_status) return accept(ResendReason::kNotListed);
     if (result.forbids_retry) return accept(ResendReason::kPushback);
     const RetryDecision retry = ask_route(history, result, call, *route);

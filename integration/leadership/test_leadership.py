@@ -38,6 +38,15 @@ def test_every_member_takes_writes_and_one_application_gets_them(group):
             assert not head.all("outrider-member")
 
 
+def test_a_follower_passes_on_the_path_the_id_and_the_port(group):
+    leader = group.leader()
+    for sidecar in group.sidecars:
+        assert sidecar.get("/a%2fb//c", host="shop:81", method="POST", body=sidecar.member.encode(),
+                           fields=[("X-Request-Id", "mine"), ("True-Client-IP", "192.0.2.66")]).status == 200
+    assert [[head.one(name) for name in ("x-request-id", "x-forwarded-port", "true-client-ip")]
+            for head in leader.ledger.heads if head.target == b"/a%2fb//c"] == [[b"mine", b"81", None]] * 3
+
+
 def test_an_orderly_change_loses_no_request(group):
     with Writers(group) as writers:
         for _ in range(3):

@@ -627,9 +627,7 @@ def test_fields_keep_their_order_and_number(bench):
 
 FROM_OUTSIDE = (
     b"X-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: evil.example\r\n"
-    b"traceparent: 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01\r\n"
     b"Outrider-Deadline-Ms: 1\r\nOutrider-Fencing-Token: 7\r\nOutrider-Leader: x\r\n")
-TRACE = re.compile(rb"00-([0-9a-f]{32})-([0-9a-f]{16})-[0-9a-f]{2}\Z")
 
 
 def test_forwarding_fields_of_a_stranger_are_not_believed(bench):
@@ -637,8 +635,6 @@ def test_forwarding_fields_of_a_stranger_are_not_believed(bench):
     assert request.one("x-forwarded-for") == b"127.0.0.1"
     assert request.one("x-forwarded-proto") == b"http"
     assert request.one("x-forwarded-host") == b"a.example"
-    trace = TRACE.match(request.one("traceparent"))
-    assert trace and trace[1] != b"0af7651916cd43dd8448eb211c80319c" and trace[2] != b"b7ad6b7169203331"
     # outrider's own deadline is the only one of its fields: what remains of the route's timeout.
     assert ([name.lower() for name, _ in request.fields if name.lower().startswith(b"outrider-")]
             == [b"outrider-deadline-ms"])
@@ -659,9 +655,9 @@ def test_a_request_that_comes_back_again_and_again_ends(bench):
 def test_forwarding_fields_twice_and_in_odd_case_are_not_believed(bench):
     request = sent_upstream(
         bench, b"x-forwarded-FOR: 192.0.2.1\r\nX-Forwarded-For: 192.0.2.2\r\nX-FORWARDED-PROTO: https\r\n"
-        b"OUTRIDER-fencing-token: 7\r\nTRACEPARENT: 00-1\r\n")
+        b"OUTRIDER-fencing-token: 7\r\n")
     assert request.one("x-forwarded-for") == b"127.0.0.1" and request.one("x-forwarded-proto") == b"http"
-    assert request.one("outrider-fencing-token") is None and TRACE.match(request.one("traceparent"))
+    assert request.one("outrider-fencing-token") is None
 
 
 @pytest.fixture(scope="module")
@@ -678,18 +674,6 @@ def test_forwarding_fields_of_a_trusted_front_are_extended(trusting_bench):
     assert b", ".join(request.all("x-forwarded-for")).replace(b" ", b"") == b"192.0.2.1,127.0.0.1"
     assert request.one("x-forwarded-proto") == b"https"
     assert request.one("x-forwarded-host") == b"evil.example"
-    trace = TRACE.match(request.one("traceparent"))
-    assert trace and trace[1] == b"0af7651916cd43dd8448eb211c80319c", "the trace goes on"
-    assert trace[2] != b"b7ad6b7169203331", "with a span id of this hop"
-
-
-@pytest.mark.parametrize("broken", [b"00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331", b"x",
-                                    b"00-00000000000000000000000000000000-b7ad6b7169203331-01",
-                                    b"ff-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"])
-def test_broken_traceparent_is_replaced(trusting_bench, broken):
-    request = sent_upstream(trusting_bench.fresh(), b"traceparent: " + broken + b"\r\n")
-    trace = TRACE.match(request.one("traceparent"))
-    assert trace and trace[1] != b"0" * 32
 
 
 def test_request_id_is_given_and_unique(bench):
@@ -698,9 +682,7 @@ def test_request_id_is_given_and_unique(bench):
 
 
 def test_request_id_is_one_line(bench):
-    """Kept or replaced (the listener's trust decides), but never two."""
-    assert sent_upstream(bench, b"X-Request-Id: from-the-client\r\n").one("x-request-id")
-    assert sent_upstream(bench, b"X-Request-Id: one\r\nX-Request-Id: two\r\n").one("x-request-id")
+    assert sent_upstream(bench, b"X-Request-Id: one\r\nX-Request-Id: two\r\n").all("x-request-id") == [b"one"]
 
 
 def test_via_and_date(bench):

@@ -234,7 +234,7 @@ def with_raw_paths():
     bench.stop()
 
 
-# How paths are normalised by default: test_routing.py.
+# test_as_sent.py covers the default.
 @pytest.mark.parametrize("target", TARGETS, ids=lambda target: target.decode())
 def test_target_passes_unchanged(with_raw_paths, target):
     bench = with_raw_paths.fresh()
@@ -366,7 +366,7 @@ def test_a_name_with_an_underscore_does_not_stand_for_framing(bench):
 
 @pytest.mark.parametrize("named",
                          [b"X-Forwarded-For", b"X-Forwarded-Proto", b"X-Forwarded-Host", b"X-Request-Id",
-                          b"traceparent", b"Via", b"x-forwarded-for, VIA, x-request-id"])
+                          b"X-Forwarded-Port", b"Via", b"x-forwarded-for, VIA, x-request-id"])
 def test_connection_cannot_strip_what_outrider_adds(bench, named):
     with bench.proxy.client() as client:
         assert client.request(GET + b"Connection: keep-alive, " + named + b"\r\n\r\n").status == 200

@@ -571,8 +571,6 @@ def test_upstream_that_says_nothing_is_504():
 
 CHOICES = [
     ("no-reason-no-space", b"HTTP/1.1 204\r\n\r\n"),
-    ("status-600", b"HTTP/1.1 600 X\r\nContent-Length: 2\r\n\r\nok"),
-    ("status-999", b"HTTP/1.1 999 X\r\nContent-Length: 2\r\n\r\nok"),
     ("version-1.2", b"HTTP/1.2 200 OK\r\nContent-Length: 2\r\n\r\nok"),
     ("leading-crlf", b"\r\nHTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"),
     ("status-205", b"HTTP/1.1 205 Reset Content\r\nContent-Length: 2\r\n\r\nok"),

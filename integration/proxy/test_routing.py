@@ -94,13 +94,13 @@ def test_a_path_cannot_be_disguised(serve):
     for target in ("/x/../admin", "/x/%2e%2E/admin", "/%61dmin", "//admin", "/./admin?q", "/x//..//admin/y",
                    "http://test/x/../admin"):
         assert which(sidecar, target) == "guarded", target
-    for target in ("/admin%2fx", "/x/..%2fadmin", "/x\\..\\admin", "/x/..;/admin", "/admin%00", "/%%61dmin"):
+    for target in ("/admin%2fx", "/x/..%2fadmin", "/x\\..\\admin", "/x/..;/admin", "/admin%00", "/admin;x"):
         response = sidecar.get(target)
         assert (response.status, response.one("content-type")) == (400, b"application/problem+json"), target
 
 
 def test_the_upstream_gets_the_path_that_was_routed(serve, upstream):
-    sidecar = serve(route("a", cluster="app"))
+    sidecar = serve(route("a", cluster="app"), normalize_path=True)
     for target, sent in {"/a/./b//c/../%64?x=/../%64//": "/a/b/d?x=/../%64//", "/..": "/",
                          "/a%3ab%20": "/a:b%20"}.items():
         assert which(sidecar, target) == sent, target

@@ -224,7 +224,8 @@ def test_a_reload_changes_and_removes_it(subject, collector):
         sidecar.get("/fourth")
         collector.of("/fourth")
         assert {span["url.path"] for span in collector.spans if span.kind == 2} == {"/first", "/fourth"}
-        assert [flags for _, _, flags in sent(upstream)] == ["01", "01", "00", "01"]
+        assert [[value[-2:] for value in head.all("traceparent")] for head in upstream.heads] == [
+            [b"01"], [b"01"], [], [b"01"]]
 
 
 def test_it_has_a_name(tmp_path):

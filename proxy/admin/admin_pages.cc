@@ -89,11 +89,15 @@ AdminReply Admin::listeners(const AdminRequest&) {
         std::int64_t open = 0;
         for (const Gauge* g : entry.connections)
             open += g->value();
+        Json trusted = Json::array();
+        for (const config::Network& network : entry.settings->trusted_networks)
+            trusted.push_back(config::to_string(network));
+        if (trusted.empty()) trusted = entry.settings->trust_forwarded;
         out.push_back({{"name", entry.settings->name},
                        {"address", addresses.size() == 1 ? addresses[0] : addresses},
                        {"connections", open},
                        {"routes", entry.routes.size()},
-                       {"trust_forwarded", entry.settings->trust_forwarded}});
+                       {"trust_forwarded", trusted}});
     }
     return json_reply({{"listeners", out}});
 }
@@ -244,7 +248,7 @@ Json routes_json(const Snapshot& snapshot) {
             std::uint64_t requests = 0;
             for (const auto& choice : route.metrics) {
                 for (const RouteMetrics& cell : choice) {
-                    for (int code = 100; code < 600; ++code)
+                    for (int code = 100; code <= StatusCounters::kStatusMax; ++code)
                         requests += cell.requests->value(code);
                 }
             }

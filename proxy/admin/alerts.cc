@@ -99,6 +99,15 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
     }
 }
 
+void check_listener(std::vector<Alert>& out, const ListenerEntry& listener, WallTime now) {
+    const std::optional<std::string> peer = listener.dropped_forwarding->recent_peer(now);
+    if (!peer) return;
+    const std::string& name = listener.settings->name;
+    out.push_back({"forwarding " + name, false,
+                   "Listener " + name + " drops X-Forwarded-For and X-Forwarded-Proto from " + *peer,
+                   std::string(DroppedForwarding::kAdvice)});
+}
+
 void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     if (!rollouts.failure().empty()) {
         out.push_back({"quorum",
@@ -158,7 +167,7 @@ std::vector<Alert> AlertHistory::update(std::vector<Alert> alerts, WallTime now)
 }
 
 std::vector<Alert> find_alerts(const Server& server, const std::map<std::string, TrafficCounts>& minutes,
-                               const Json& stores) {
+                               const Json& stores, WallTime now) {
     std::vector<Alert> out;
     if (const std::string reason = server.not_ready_reason(); !reason.empty()) {
         out.push_back({"ready", false, "This sidecar is not ready: " + reason,
@@ -168,6 +177,8 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
         check_route(out, route, minute);
     for (const ClusterEntry& cluster : server.snapshot().clusters)
         check_cluster(out, server, cluster);
+    for (const ListenerEntry& listener : server.snapshot().listeners)
+        check_listener(out, listener, now);
     for (const Json& store : stores)
         check_store(out, store);
     if (const std::string& problem = server.certificates().problem(); !problem.empty()) {

@@ -40,6 +40,6 @@ class AlertHistory {
 
 // Returns this sidecar's current problems. `minutes` has each route's last minute, by its name on the page.
 std::vector<Alert> find_alerts(const Server& server, const std::map<std::string, TrafficCounts>& minutes,
-                               const Json& stores);
+                               const Json& stores, WallTime now);
 
 }  // namespace outrider::proxy

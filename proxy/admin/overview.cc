@@ -158,7 +158,8 @@ std::vector<Alert> Overview::alerts() {
     for (const auto& [name, hour] : hours_) {
         if (!name.empty()) minutes[name] = hour.minute();
     }
-    return history_.update(find_alerts(server_, minutes, stores_), server_.loop().wall());
+    const WallTime now = server_.loop().wall();
+    return history_.update(find_alerts(server_, minutes, stores_, now), now);
 }
 
 void Overview::collect(std::int64_t after, const std::function<void(Json)>& done) {

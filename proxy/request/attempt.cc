@@ -135,7 +135,7 @@ void Attempt::record_status(int status) {
 
 void Attempt::record_result(int status) {
     status_ = status;
-    good_head_ = status < 500;
+    good_head_ = !http::is_server_error(status);
     // Otherwise a client with short deadlines could eject every endpoint.
     if (!good_head_ && !call_.request().at_grpc_deadline(call_.worker().loop().now())) {
         cluster_->record_failure(*endpoint_, "status " + std::to_string(status),

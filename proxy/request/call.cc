@@ -281,9 +281,9 @@ void Call::release_permit() {
     const bool responded = winner_ != nullptr;
     const int status = responded ? winner_->status() : 0;
     const bool overloaded = timed_out_ || (responded && (status == 503 || status == 429));
-    const Outcome outcome = overloaded                  ? Outcome::kDropped
-                            : responded && status < 500 ? Outcome::kSample
-                                                        : Outcome::kIgnored;
+    const Outcome outcome = overloaded                                    ? Outcome::kDropped
+                            : responded && !http::is_server_error(status) ? Outcome::kSample
+                                                                          : Outcome::kIgnored;
     permit_.release(worker_.loop().now(), responded ? head_at_ - permit_.since() : Duration(-1), outcome);
     if (cluster_->waiting() != 0) cluster_->release_soon();
 }

@@ -8,60 +8,11 @@
 #include "base/http/field_names.h"
 #include "base/log.h"
 #include "base/tls/caller.h"
-#include "base/url_path.h"
 #include "proxy/request/members.h"
+#include "proxy/request/routing.h"
 #include "proxy/worker.h"
 
 namespace outrider::proxy {
-
-namespace {
-
-std::string_view without_port(std::string_view authority) {
-    if (!authority.empty() && authority.front() == '[') return authority.substr(0, authority.find(']') + 1);
-    return authority.substr(0, authority.find(':'));
-}
-
-bool host_matches(std::string_view wanted, std::string_view authority) {
-    std::string_view host = without_port(authority);
-    if (!host.empty() && host.back() == '.') host.remove_suffix(1);  // a fully qualified name
-    if (wanted.size() > 1 && wanted[0] == '*' && wanted[1] == '.') {
-        const std::string_view suffix = wanted.substr(1);
-        return host.size() > suffix.size() && iequals(host.substr(host.size() - suffix.size()), suffix);
-    }
-    return iequals(host, wanted);
-}
-
-// Whole segments: "/pay" matches "/pay" and "/pay/x", not "/payments".
-bool prefix_matches(std::string_view prefix, std::string_view path) {
-    if (path.substr(0, prefix.size()) != prefix) return false;
-    return prefix.back() == '/' || path.size() == prefix.size() || path[prefix.size()] == '/';
-}
-
-bool matches(const config::MatchSettings& match, const http::RequestHead& request) {
-    if (!match.host.empty() && !host_matches(match.host, request.authority())) return false;
-    if (!match.path.empty() && request.path() != match.path) return false;
-    if (!match.path_prefix.empty() && !prefix_matches(match.path_prefix, request.path())) return false;
-    if (!match.methods.empty() &&
-        std::find(match.methods.begin(), match.methods.end(), request.method_text()) == match.methods.end()) {
-        return false;
-    }
-    return std::all_of(match.headers.begin(), match.headers.end(), [&](const config::HeaderMatch& wanted) {
-        return std::any_of(request.all().begin(), request.all().end(), [&](const http::FieldRef& f) {
-            return iequals(request.name(f), wanted.name) && request.value(f) == wanted.value;
-        });
-    });
-}
-
-// Returns the first matching route in file order, or null.
-const RouteEntry* find_route(const ListenerEntry& listener, const http::RequestHead& request) {
-    for (const RouteEntry& route : listener.routes) {
-        if (route.forwards) break;  // forwarding routes come last
-        if (matches(route.settings->match, request)) return &route;
-    }
-    return nullptr;
-}
-
-}  // namespace
 
 void Exchange::begin(http::ServerStream& client, Ref<Downstream> downstream,
                      const Ref<WorkerSnapshot>& configuration, const ListenerEntry& listener) {
@@ -90,6 +41,7 @@ void Exchange::prepare_context() {
     // The address is copied, because the request may outlive the connection.
     context.peer_ip =
         request_->arena.copy(context.from_member ? forwarded_client(request_->head()) : client_->peer_ip());
+    context.from_balancer = config::any_contains(context.listener->trusted_networks, context.peer_ip);
     if (context.listener->tls != tls::Mode::kOff) identify_caller();
     context.received = worker_.loop().wall();
     context.random = &worker_.random();
@@ -120,7 +72,7 @@ void Exchange::on_request() {
             return send_local_response(*status, {});
     }
     if (const std::optional<Failed> refusal = check_head()) return fail(*refusal);
-    if (const std::optional<Failed> refusal = normalize_path()) return fail(*refusal);
+    if (const std::optional<Failed> refusal = check_path()) return fail(*refusal);
     route_request();
 }
 
@@ -153,16 +105,12 @@ std::optional<Failed> Exchange::check_head() {
 }
 
 // Gives routes, keys and the application the same path.
-std::optional<Failed> Exchange::normalize_path() {
-    const std::string_view path = request_->head().path();
-    if (!request_->listener->settings->normalize_path || is_plain_path(path)) return {};
-    const Result<std::string> normal = normal_path(path);
-    if (!normal) {
+std::optional<Failed> Exchange::check_path() {
+    const Result<void> settled = settle_path(*request_->listener, request_->head(), request_->arena);
+    if (!settled) {
         if (!request_->head().http2) client_->close_after();  // as for every invalid request
-        return Failed{Failure::kBadRequest, normal.error()};
+        return Failed{Failure::kBadRequest, settled.error()};
     }
-    request_->head().replace_path(
-        request_->arena.join({*normal, request_->head().path_and_query().substr(path.size())}));
     context().target = request_->head().path_and_query();
     return {};
 }

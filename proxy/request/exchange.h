@@ -70,7 +70,7 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     // These three return why the request is refused.
     std::optional<Failed> check_transport();
     std::optional<Failed> check_head();
-    std::optional<Failed> normalize_path();
+    std::optional<Failed> check_path();
     void route_request();
     void fail(const Failed& failed);
     void respond_with_problem(const Problem& problem, int status, std::string_view detail,

@@ -171,6 +171,8 @@ void Request::count() {
     }
     const RouteMetrics& metrics =
         route == nullptr ? listener->unrouted[worker] : route->metrics[context.choice][worker];
+    if (context.dropped_forwarding) [[unlikely]]
+        listener->dropped_forwarding->record(listener->settings->name, context.peer_ip, context.received);
     if (context.range) route->range_requests[*context.range][worker]->add();
     metrics.requests->add(client->status);
     if (grpc_result) metrics.grpc->by_code[static_cast<std::size_t>(grpc_result->code)].add();
@@ -178,7 +180,7 @@ void Request::count() {
     worker_.outcomes().add_request();
     if (client->status >= 400 || client->status == 0 || !own_error.empty()) [[unlikely]]
         worker_.outcomes().add_failure({client->status, own_error});
-    if (client->status >= 500 && route != nullptr) [[unlikely]]
+    if (http::is_server_error(client->status) && route != nullptr) [[unlikely]]
         remember_failure();
     if (worker_.access_log() != nullptr || context.trace != nullptr) log_line();
     worker_.request_ended();

@@ -4,6 +4,7 @@
 #include <charconv>
 
 #include "base/bytes.h"
+#include "base/http/message.h"
 #include "proxy/telemetry/otlp/trace.pb.h"
 
 namespace outrider::proxy {
@@ -112,7 +113,7 @@ std::string request_span(const AccessEntry& entry, std::string_view host, const 
     using filters::Flag;
     const bool truncated = entry.flags.has(Flag::kDC) || entry.flags.has(Flag::kUC) ||
                            entry.flags.has(Flag::kUT) || entry.flags.has(Flag::kUPE);
-    add_outcome(span, entry.status, entry.status >= 500,
+    add_outcome(span, entry.status, http::is_server_error(entry.status),
                 truncated           ? flags
                 : entry.status == 0 ? "no_answer"
                                     : "");

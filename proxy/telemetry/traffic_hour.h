@@ -18,7 +18,7 @@ namespace outrider::proxy {
 
 // Holds totals since the start of the process.
 struct TrafficCounts {
-    std::uint64_t failures = 0;         // status 500 and above
+    std::uint64_t failures = 0;         // status 500 to 599
     std::uint64_t retries_refused = 0;  // by the retry budget
     // Counts requests by duration, in the buckets of Histogram.
     std::array<std::uint64_t, Histogram::kBounds.size() + 1> durations{};

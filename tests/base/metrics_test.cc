@@ -138,9 +138,9 @@ TEST(SizeHistogram, PutsEverySizeIntoTheFirstBucketThatHoldsIt) {
 
 TEST(StatusCounters, CountsEveryCodeAndGathersTheRestUnderZero) {
     StatusCounters codes;
-    for (int status = -2; status < 700; ++status)
+    for (int status = -2; status < 1100; ++status)
         codes.add(status);
-    for (int status = 100; status < 600; ++status)
+    for (int status = 100; status < 1000; ++status)
         ASSERT_EQ(codes.value(status), 1u) << status;
     EXPECT_EQ(codes.value(0), 102u + 100u);
 }

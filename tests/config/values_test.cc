@@ -84,7 +84,13 @@ TEST(ConfigValues, OfAListener) {
            {"max_body_bytes = \"1GiB\"", ""},
            {"max_pipelined = 0", "out of range (1 to 256)"},
            {"half_close = true", ""},
-           {"trust_forwarded = \"yes\"", "expected true or false, found a string"}});
+           {"half_close = \"yes\"", "expected true or false, found a string"},
+           {"trust_forwarded = true", ""},
+           {"trust_forwarded = ['10.0.0.0/8', '::1', 'unix:']", ""},
+           {"trust_forwarded = '10.0.0.0/8'", "expected true, false or an array of strings"},
+           {"trust_forwarded = ['10.0.0.0/33']", "is not a network"},
+           {"trust_forwarded = ['balancer']", "is not a network"},
+           {"trust_forwarded = ['10.1.2.3/8']", "write '10.0.0.0/8'"}});
 }
 
 TEST(ConfigValues, OfARoutesMatch) {
@@ -107,6 +113,7 @@ TEST(ConfigValues, OfARoutesMatch) {
             "first, this one to '/a/c'"},
            {"cluster = \"app\"\nmatch = { path = \"/a%2Fb\" }",
             "matches no request: such paths are refused with 400"},
+           {"cluster = \"app\"\nmatch = { path = \"/a;b\" }", "set normalize_path = true"},
            {"cluster = \"app\"\nmatch = { path = \"pay\" }", "must begin with '/'"},
            {"cluster = \"app\"\nmatch = { path = \"/pay?x=1\" }", "without '?'"},
            {"cluster = \"app\"\nmatch = { path = \"/a b\" }", "percent-encoded"},

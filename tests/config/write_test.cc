@@ -48,8 +48,10 @@ Settings unusual_settings() {
     listener.max_pipelined = 1;
     listener.trust_forwarded = true;
     listener.normalize_path = false;
+    listener.normalize_path_given = true;
     listener.half_close = true;
     s.listeners = {listener, {.name = "out", .listen = {"10.0.0.1", 8080}}};
+    s.listeners[1].trusted_networks = {*parse_network("10.0.0.0/8"), *parse_network("fd00::/8")};
     RouteSettings forward;
     forward.name = "forward";
     forward.listener = "in";

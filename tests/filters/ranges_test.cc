@@ -80,10 +80,13 @@ TEST_F(RangesFilter, ByAQueryParameterInAnySpelling) {
 TEST_F(RangesFilter, ByASegmentOfThePathInAnySpelling) {
     by({Kind::kSegment, "", 2});
     for (const char* target :
-         {"/accounts/d", "/accounts/d/x?account=a", "/accounts/%64", "http://h/accounts/d"})
+         {"/accounts/d", "/accounts/d/x?account=a", "/accounts/%64", "/accounts//d", "http://h/accounts/d"})
         EXPECT_EQ(choice(target), "2") << target;
-    for (const char* target : {"/", "/accounts", "/accounts/", "/accounts//d"})
-        EXPECT_EQ(choice(target), "The request's path lacks segment 2, which this route requires.") << target;
+    const std::string missing = "The request's path lacks segment 2, which this route requires.";
+    for (const char* target : {"/", "/accounts", "/accounts/"})
+        EXPECT_EQ(choice(target), missing) << target;
+    one_.listener.normalize_path = false;
+    EXPECT_EQ(choice("/accounts//d"), missing);
 }
 
 // Both filters take the fields that tell callers apart into account, and X-Account is none.

@@ -20,7 +20,7 @@ class Traces : public testing::Test {
         one_.listener.trust_forwarded = true;
         one_.tracing.emplace();
     }
-    // The traceparent that goes upstream.
+    // Returns the traceparent that goes upstream.
     std::string ask(const std::string& flags) {
         std::string head = "GET / HTTP/1.1\r\nHost: h\r\n";
         if (!flags.empty()) head += "traceparent: 00-" + kTrace + "-" + kCaller + "-" + flags + "\r\n";
@@ -28,7 +28,7 @@ class Traces : public testing::Test {
         for (const http::Field& f : one_.context.edits.added.all()) {
             if (f.name == "traceparent") return std::string(f.value);
         }
-        return {};
+        return std::string(one_.context.request->value_of("traceparent"));
     }
     const TraceIds* trace() const { return one_.context.trace; }
     test::OneRequest one_;
@@ -48,18 +48,16 @@ TEST_F(Traces, ATrustedCallerDecides) {
     }
     one_.tracing->sample = 1;
     for (const std::string flags : {"00", "02", "0a"}) {
-        EXPECT_EQ(ask(flags).substr(53), flags);
+        EXPECT_EQ(ask(flags), "00-" + kTrace + "-" + kCaller + "-" + flags);
         EXPECT_EQ(trace(), nullptr) << flags;
     }
 }
 
-TEST_F(Traces, OthersAreDrawnByTheirNewTraceId) {
-    one_.listener.trust_forwarded = false;
+TEST_F(Traces, ANewTraceIsDrawnByItsId) {
     one_.tracing->sample = 0.25;
     int traced = 0;
     for (int i = 0; i < 4000; ++i) {
-        const std::string sent = ask("01");
-        EXPECT_NE(sent.substr(3, 32), kTrace);
+        const std::string sent = ask("");
         // The last 56 bits, compared with 0.75 of their range.
         const bool drawn = std::stoull(sent.substr(21, 14), nullptr, 16) >= std::uint64_t{3} << 54;
         EXPECT_EQ(trace() != nullptr, drawn);
@@ -76,9 +74,31 @@ TEST_F(Traces, OthersAreDrawnByTheirNewTraceId) {
     EXPECT_EQ(ask("").substr(53), "00");
 }
 
-TEST_F(Traces, WithoutACollectorFlagsPassAndNothingIsTraced) {
+TEST_F(Traces, AnUntrustedCallerKeepsItsTraceButDoesNotDecide) {
+    one_.listener.trust_forwarded = false;
+    one_.tracing->sample = 0.25;
+    for (const std::string flags : {"00", "01"}) {
+        int traced = 0;
+        for (int i = 0; i < 1000; ++i) {
+            const std::string sent = ask(flags);
+            const std::string parent = trace() != nullptr ? text(trace()->request) : kCaller;
+            ASSERT_EQ(sent, "00-" + kTrace + "-" + parent + "-" + flags);
+            traced += trace() != nullptr;
+        }
+        EXPECT_NEAR(traced, 250, 60);
+    }
+}
+
+TEST_F(Traces, AMalformedTraceparentIsReplaced) {
+    one_.tracing->sample = 1;
+    for (const std::string flags : {"0", "0g", "01-more"})
+        EXPECT_NE(ask(flags).substr(3, 32), kTrace) << flags;
+}
+
+TEST_F(Traces, WithoutACollectorNothingChanges) {
     one_.tracing.reset();
-    EXPECT_EQ(ask("01").substr(53), "01");
+    EXPECT_EQ(ask(""), "");
+    EXPECT_EQ(ask("01"), "00-" + kTrace + "-" + kCaller + "-01");
     EXPECT_EQ(trace(), nullptr);
 }
 

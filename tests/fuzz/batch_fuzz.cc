@@ -73,7 +73,7 @@ void check_response(BatchFormat format, bool envelope, std::size_t members, std:
     std::size_t from = 0;
     for (const auto& part : parts->parts) {
         if (!part.error.empty()) continue;
-        require(part.status >= 200 && part.status <= 599, "a part has a final status");
+        require(part.status >= 200 && part.status <= 999, "a part has a final status");
         const std::string body = part.joined();
         if (body.empty()) continue;
         require(check.decide(BatchFormat::kJsonArray, body).fit == BatchFit::kMember,

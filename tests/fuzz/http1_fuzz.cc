@@ -123,7 +123,7 @@ Message note_request(const RequestHead& head) {
 Message note_response(const ResponseHead& head) {
     Message m;
     require(inside(head.reason(), head), "the reason lies within the head");
-    require(head.status >= 100 && head.status <= 599, "a status has its range");
+    require(head.status >= 100 && head.status <= 999, "a status has its range");
     m.status = head.status;
     m.start = std::to_string(head.status) + " " + std::string(head.reason());
     note_fields(m, head);

@@ -256,7 +256,7 @@ TEST(BatchSplitter, AnEnvelopeHasStatusHeadersAndBody) {
 
 TEST(BatchSplitter, ABadEnvelopeIsItsMembersOwn) {
     for (const char* bad :
-         {"7", "{}", R"({"status":"200"})", R"({"status":100})", R"({"status":600})", R"({"status":200.5})",
+         {"7", "{}", R"({"status":"200"})", R"({"status":100})", R"({"status":1000})", R"({"status":200.5})",
           R"({"status":200,"status":500})", R"({"status":200,"body":1,"body":2})",
           R"({"status":200,"headers":[]})", R"({"status":200,"headers":{"a b":"c"}})",
           R"({"status":200,"headers":{"":"c"}})", R"({"status":200,"headers":{"a":"b\r\nc: d"}})",

@@ -1,0 +1,181 @@
+#include "filters/policy/path_choice.h"
+
+#include <algorithm>
+#include <optional>
+#include <set>
+#include <utility>
+#include <vector>
+
+#include "base/bytes.h"
+#include "base/url_path.h"
+#include "filters/policy/balancer.h"
+#include "filters/policy/key_ranges.h"
+
+namespace outrider::policy {
+namespace {
+
+constexpr unsigned kDecodingsMax = 2;
+
+// Bounds the readings with equally many decodings. Real paths have up to 8; only a crafted path has more.
+std::size_t readings_max(std::string_view path) {
+    return std::clamp<std::size_t>(32 * 1024 / path.size(), 8, 128);
+}
+
+std::string with_escapes_decoded(std::string_view path) {
+    std::string out;
+    out.reserve(path.size());
+    for (std::size_t i = 0; i < path.size(); ++i) {
+        const auto byte = path[i] == '%' ? percent_decoded(path.substr(i, 3)) : std::nullopt;
+        out += byte ? byte->front() : path[i];
+        if (byte) i += 2;
+    }
+    return out;
+}
+
+std::string with_backslashes_as_slashes(std::string path) {
+    std::replace(path.begin(), path.end(), '\\', '/');
+    return path;
+}
+
+std::string without_parameters(std::string path) {
+    std::size_t size = 0;
+    bool in_parameters = false;
+    for (const char c : path) {
+        in_parameters = c == ';' || (in_parameters && c != '/');
+        if (!in_parameters) path[size++] = c;
+    }
+    path.resize(size);
+    return path;
+}
+
+std::string with_slashes_merged(std::string path) {
+    const auto both_slashes = [](char a, char b) { return a == '/' && b == '/'; };
+    path.erase(std::unique(path.begin(), path.end(), both_slashes), path.end());
+    return path;
+}
+
+// Adds the readings that follow from `readings` without decoding. Returns false above `count_max` readings.
+bool add_derived_readings(std::set<std::string>& readings, std::size_t count_max) {
+    std::vector<const std::string*> unvisited;
+    for (const std::string& reading : readings)
+        unvisited.push_back(&reading);
+    while (!unvisited.empty()) {
+        const std::string& reading = *unvisited.back();
+        unvisited.pop_back();
+        for (const auto step : {with_backslashes_as_slashes, without_parameters, with_slashes_merged}) {
+            const auto [entry, is_new] = readings.insert(step(reading));
+            if (is_new) unvisited.push_back(&*entry);
+        }
+        if (readings.size() > count_max) return false;
+    }
+    return true;
+}
+
+// True if a server could resolve the reading to a place that the reading's text does not show.
+bool leads_elsewhere(std::string_view reading) {
+    const auto has = [&](std::string_view part) { return reading.find(part) != std::string_view::npos; };
+    return reading.starts_with("//") || has({"\0", 1}) || has("/./") || has("/../") ||
+           reading.ends_with("/.") || reading.ends_with("/..");
+}
+
+// IIS and JavaScript's unescape() read "%u0061" as 'a'.
+bool has_unicode_escape(std::string_view path) {
+    return path.find("%u") != std::string_view::npos || path.find("%U") != std::string_view::npos;
+}
+
+// A route for "/caf%C3%A9" also owns the decoded path. A pattern that is not normal stays as it is: requests
+// are normalized before they could match it.
+std::string decoded_pattern(std::string_view pattern, unsigned decodings) {
+    std::string out(pattern);
+    if (decodings == 0 || pattern.find('%') == std::string_view::npos) return out;
+    if (const Result<std::string> normal = normal_path(pattern); !normal || *normal != pattern) return out;
+    for (unsigned i = 0; i < decodings; ++i)
+        out = with_escapes_decoded(out);
+    return out;
+}
+
+// Returns the key as filters/selector.h reads it.
+std::string key_in(std::string_view reading, std::uint32_t segment) {
+    const std::string_view text = path_segment(reading, segment).value_or("");
+    return percent_decoded(text).value_or(std::string(text));
+}
+
+struct Destination {
+    const PathRoute* route = nullptr;    // null: no route matches
+    std::optional<std::size_t> range{};  // unset without a key
+    std::size_t partition = 0;
+    // The rewritten path begins with "//". A reading with merged slashes never does, so the two disagree.
+    bool names_host = false;
+    friend bool operator==(const Destination&, const Destination&) = default;
+};
+
+Destination destination_at(const PathRoute& route, std::string_view reading, std::string_view prefix) {
+    Destination out{.route = &route};
+    if (prefix.ends_with('/')) prefix.remove_suffix(1);
+    out.names_host = route.strips_prefix && reading.substr(prefix.size()).starts_with("//");
+    if (route.range_segment != 0) {
+        const std::string key = key_in(reading, route.range_segment);
+        if (!key.empty()) out.range = range_of(route.range_starts, key);
+    }
+    if (route.partition_segment != 0)
+        out.partition = key_hash(key_in(reading, route.partition_segment)) % route.partitions;
+    return out;
+}
+
+// Routes readings that were decoded equally often.
+class ReadingRouter {
+  public:
+    ReadingRouter(std::span<const PathRoute> routes, unsigned decodings) {
+        for (const PathRoute& route : routes) {
+            entries_.push_back(
+                {&route, decoded_pattern(route.path, decodings), decoded_pattern(route.prefix, decodings)});
+        }
+    }
+
+    Destination destination_of(std::string_view reading) const {
+        for (const Entry& entry : entries_) {
+            if (path_matches(entry.path, entry.prefix, reading))
+                return destination_at(*entry.route, reading, entry.prefix);
+        }
+        return {};
+    }
+
+  private:
+    struct Entry {
+        const PathRoute* route;
+        std::string path;
+        std::string prefix;
+    };
+    std::vector<Entry> entries_;
+};
+
+bool is_unambiguous(std::string_view path, std::span<const PathRoute> routes) {
+    if (has_unicode_escape(path)) return false;
+    const unsigned decodings_max = path.find('%') == std::string_view::npos ? 0 : kDecodingsMax;
+    std::set<std::string> readings{std::string(path)};
+    Destination expected;
+    for (unsigned decodings = 0;; ++decodings) {
+        const ReadingRouter router(routes, decodings);
+        if (decodings == 0) expected = router.destination_of(path);
+        if (!add_derived_readings(readings, readings_max(path))) return false;
+        for (const std::string& reading : readings) {
+            if (leads_elsewhere(reading) || router.destination_of(reading) != expected) return false;
+        }
+        if (decodings == decodings_max) return true;
+        std::set<std::string> decoded;
+        for (const std::string& reading : readings)
+            decoded.insert(with_escapes_decoded(reading));
+        readings = std::move(decoded);
+    }
+}
+
+}  // namespace
+
+Result<std::string> choose_path(std::string_view path, std::span<const PathRoute> routes) {
+    if (is_unambiguous(path, routes)) return std::string(path);
+    Result<std::string> normal = normal_path(path);
+    if (!normal || (*normal != path && is_unambiguous(*normal, routes))) return normal;
+    return Error{"The path is ambiguous: an application could read it as a path of another route or shard."};
+}
+
+}  // namespace outrider::policy

@@ -1,0 +1,54 @@
+// Chooses the path to send upstream on a listener whose routes depend on the path.
+//
+// Servers disagree about what a path means, so one path has several readings. A reading is the result of
+// these steps, in any order:
+//   * decode the escapes, at most twice; a '%' without two hexadecimal digits stays
+//   * replace each backslash with a slash
+//   * remove the ";parameters" of each segment
+//   * merge repeated slashes
+//
+// A path is unambiguous if all its readings pick the same route and shard, and no reading has a dot segment,
+// a NUL or a leading "//" (which names a host, RFC 3986 section 4.2).
+//
+// Invariants:
+//   * The chosen path is unambiguous. So no server reads it as a path that another route protects.
+//   * The chosen path is chosen again, so a second sidecar with the same routes does not change it.
+//   * The work is bounded: a path with too many readings counts as ambiguous.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "base/result.h"
+
+namespace outrider::policy {
+
+// Holds what depends on the path in one route. Segments count from 1, and 0 means that the path has no key.
+struct PathRoute {
+    std::string_view path{};     // empty: any
+    std::string_view prefix{};   // empty: any
+    bool strips_prefix = false;  // a rewrite to "/"
+    std::uint32_t range_segment = 0;
+    std::span<const std::string> range_starts{};
+    std::uint32_t partition_segment = 0;
+    std::size_t partitions = 1;
+};
+
+// Returns whether `path` meets a route's `path` and `path_prefix`. A prefix matches whole segments: "/pay"
+// matches "/pay" and "/pay/x", but not "/payments".
+inline bool path_matches(std::string_view exact, std::string_view prefix, std::string_view path) {
+    if (!exact.empty() && path != exact) return false;
+    if (prefix.empty()) return true;
+    return path.starts_with(prefix) &&
+           (prefix.back() == '/' || path.size() == prefix.size() || path[prefix.size()] == '/');
+}
+
+// Returns `path` if it is unambiguous, or else its normal form (base/url_path.h) if that is unambiguous.
+// `path` begins with '/' and has no query. `routes` lists, in file order, the routes whose other conditions
+// the request meets. An error is a full sentence.
+Result<std::string> choose_path(std::string_view path, std::span<const PathRoute> routes);
+
+}  // namespace outrider::policy
