@@ -11,8 +11,6 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr std::uint64_t kNotMeasured = ~std::uint64_t{0};
-// We wait this long for the client's FIN, so that a reset cannot destroy our last bytes.
-constexpr Duration kLingerMax = 2s;
 constexpr Duration kDrainIdle = 1s;                // idle timeout while draining
 constexpr Duration kDisconnectCheckInterval = 1s;  // used while reading is stopped
 constexpr std::size_t kPendingMax = 64 * 1024;
@@ -53,6 +51,8 @@ Result<void> ServerConnection::start(int fd) {
 // ---- input ------------------------------------------------------------------------------------------------
 
 void ServerConnection::on_read(std::string_view data) {
+    // A connection that was refused before its first byte may exceed the limit, and must not stay longer.
+    if (lingering_ && is_http1_) linger_.on_input(loop().now(), data.size());
     if (lingering_ || failed_) return;  // closing: input is discarded
     renew_limits();
     if (!served_ && !head_begun_ && data.front() == tls::kHandshakeRecord && limits_->tls.identity &&
@@ -454,7 +454,7 @@ void ServerConnection::linger() {
     lingering_ = true;
     failed_ = true;
     pending_.reset();
-    phase_began_ = loop().now();
+    linger_ = Linger(loop().now());
     shutdown_write();
     if (eof_ && queued() == 0) {
         close();
@@ -567,7 +567,7 @@ void ServerConnection::on_blocked() {
 void ServerConnection::on_drained() {
     window_open_ = false;
     if (lingering_) {
-        phase_began_ = loop().now();
+        linger_ = Linger(loop().now());
         if (eof_) {
             close();
             return;
@@ -622,7 +622,9 @@ Instant ServerConnection::next_deadline() {
     if (window_open_ && (expects_body() || sending))
         deadline = std::min(deadline, window_began_ + window_length());
     if (expects_body()) deadline = std::min(deadline, progress_at_ + limits_->body_idle_timeout);
-    if (lingering_ && !blocked()) return std::min(deadline, phase_began_ + kLingerMax);
+    if (lingering_ && !blocked())
+        return std::min(deadline,
+                        linger_.deadline(handler_.connections_scarce() ? limits_->body_rate_min : 0));
     if (front_ == nullptr && !lingering_) {
         const bool in_head = head_begun_ || !served_;
         Duration allowed = in_head ? limits_->header_timeout : limits_->idle_timeout;

@@ -19,6 +19,7 @@
 #include <string_view>
 
 #include "base/http/accepted_connection.h"
+#include "base/http/linger.h"
 #include "base/http/server_stream.h"
 #include "base/http1/body_writer.h"
 #include "base/http1/parser.h"
@@ -217,10 +218,11 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     Http1ServerStream* back_ = nullptr;
     std::unique_ptr<std::string> pending_;  // input not yet parsed
     std::string peer_ip_;
-    Instant phase_began_{};   // head, idle or linger phase
+    Instant phase_began_{};   // head or idle phase
     Instant window_began_{};  // current rate window
     Instant progress_at_{};   // last progress in a window
     Instant disconnect_checked_at_{};
+    Linger linger_;
     std::uint64_t window_base_ = 0;
     std::uint64_t body_received_ = 0;
     // This is bytes_written() at the time when the client had last acknowledged everything.

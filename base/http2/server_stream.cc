@@ -73,8 +73,9 @@ void ServerStream::on_stream_head(FieldBlock& head, bool more) {
 }
 
 void ServerStream::on_stream_body(std::span<const std::string_view> slices, std::size_t bytes) {
-    if (!state_.receiving) return;
+    if (state_.linger) state_.linger->on_input(connection_->loop().now(), bytes);
     state_.awaits_continue = false;
+    if (!state_.receiving) return;
     request_bytes_ += bytes;
     if (state_.body_bytes_max != 0 && request_bytes_ > state_.body_bytes_max)
         return reject(413, "body larger than the limit");
@@ -211,6 +212,7 @@ void ServerStream::on_stream_closed(ErrorCode) {
 Instant ServerStream::check(Instant now) {
     watched_.leave_list();
     if (stream_closed()) return Instant::max();
+    if (end_sent()) return check_linger(now);
     check_memory();
     if (send_blocked() && !std::exchange(state_.blocked_notified, true))
         call_handler([](http::RequestHandler& handler) { handler.on_response_blocked(); });
@@ -260,6 +262,18 @@ Instant ServerStream::check_reader(Instant now) {
     if (const auto next = reader_rate_.check(now, payload_sent(), rule)) return *next;
     connection_->owner().on_violation(Violation::kSlowReader);
     abort_with(http::AbortReason::kReadTimeout);
+    return Instant::max();
+}
+
+// The response has ended before its request. RFC 9113 section 8.1 allows a reset at once, but curl, Java and
+// Node then drop the response. A gRPC call ends with its status, and a client that awaits 100 Continue has
+// nothing to finish.
+Instant ServerStream::check_linger(Instant now) {
+    if (!state_.linger) state_.linger.emplace(now);
+    const Instant end =
+        state_.linger->deadline(connection_->rate_rule(&http::ServerLimits::body_rate_min).rate_min);
+    if (now < end && !wire().is.grpc && !state_.awaits_continue) return end;
+    reset(ErrorCode::kNoError);
     return Instant::max();
 }
 

@@ -2,9 +2,10 @@
 // may end with trailers.
 //
 // Invariant: the handler is closed when its response is finished or aborted. The stream lives until the
-// client has read the rest.
+// client has read the rest, and has ended its request or used up its http::Linger.
 #pragma once
 
+#include "base/http/linger.h"
 #include "base/http/server_stream.h"
 #include "base/http2/bounds.h"
 #include "base/http2/stream.h"
@@ -66,6 +67,7 @@ class ServerStream final : public http::ServerStream, public Stream {
     void check_memory();
     Instant check_body(Instant now);
     Instant check_reader(Instant now);
+    Instant check_linger(Instant now);
 
     struct State {
         std::uint64_t body_bytes_max = 0;  // 0 = none
@@ -73,6 +75,7 @@ class ServerStream final : public http::ServerStream, public Stream {
         std::size_t field_bytes = 0;       // of head and trailers
         std::uint32_t number = 0;
         std::optional<http::AbortReason> aborted;
+        std::optional<http::Linger> linger;  // after an early response
         http::DisabledTimeouts disabled{false, false};
         bool receiving = false;  // the handler wants more body
         bool awaits_continue = false;

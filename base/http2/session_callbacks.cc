@@ -261,9 +261,7 @@ struct Session::Callbacks {
             ++session.useful_frames_;
             is.head_sent = is.head_submitted;  // otherwise it was a 1xx
         }
-        // The response has ended before its request (RFC 9113 section 8.1).
-        if (session.side_ == Side::kServer && ends_stream(*frame) && !is.end_received)
-            session.submit_reset(*stream, ErrorCode::kNoError);
+        if (ends_stream(*frame)) is.end_sent = true;
         return 0;
     }
 

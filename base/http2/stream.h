@@ -57,7 +57,7 @@ class Stream : public Linked {
             bool head_received = false, head_dispatched = false;
             bool end_received = false, end_dispatched = false;
             bool head_ready = false, head_submitted = false, head_sent = false;
-            bool end_ready = false, aborting = false;
+            bool end_ready = false, end_sent = false, aborting = false;
             bool deferred = false;  // nghttp2 awaits more body
             bool blocked = false;
             bool window_held = false;
@@ -118,6 +118,7 @@ class Stream : public Linked {
     std::uint64_t payload_sent() const { return wire_.is.payload_sent; }
     // The head was given to the socket.
     bool head_sent() const { return wire_.is.head_sent; }
+    bool end_sent() const { return wire_.is.end_sent; }
     bool stream_closed() const { return wire_.is.closed; }
 
     // Applies back-pressure: the current and later body bytes do not reopen the window.

@@ -1,0 +1,46 @@
+// Decides how long a server discards input after its last response. Pure: time is an argument.
+//
+// Many clients read the response only after they have sent the whole request. A reset before then makes their
+// write fail, and the response is lost (RFC 9112 section 9.6). HTTP/1.1 lingers before it closes the
+// connection, and HTTP/2 before it resets the stream.
+//
+// Invariant: deadline() is between kMin and kMax after the start.
+#pragma once
+
+#include <algorithm>
+#include <chrono>
+#include <cstdint>
+
+#include "base/time.h"
+
+namespace outrider::http {
+
+class Linger {
+  public:
+    static constexpr Duration kMin = std::chrono::seconds(2);
+    static constexpr Duration kSilenceMax = std::chrono::seconds(5);  // within an upload
+    static constexpr Duration kMax = std::chrono::seconds(30);
+
+    explicit Linger(Instant now = {}) : began_(now), silent_at_(now + kMin) {}
+
+    void on_input(Instant now, std::uint64_t bytes) {
+        if (bytes == 0) return;
+        bytes_ += bytes;
+        silent_at_ = now + kSilenceMax;
+    }
+
+    // Beyond kMin, each second costs the client `rate_min` bytes; 0 = no minimum.
+    Instant deadline(std::uint64_t rate_min) const {
+        Duration allowed = kMax;
+        if (rate_min != 0 && bytes_ / rate_min < static_cast<std::uint64_t>(kMax / std::chrono::seconds(1)))
+            allowed = std::min<Duration>(kMax, kMin + std::chrono::seconds(bytes_ / rate_min));
+        return std::min(silent_at_, began_ + allowed);
+    }
+
+  private:
+    Instant began_;
+    Instant silent_at_;
+    std::uint64_t bytes_ = 0;
+};
+
+}  // namespace outrider::http
