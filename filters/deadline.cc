@@ -28,6 +28,12 @@ std::optional<Duration> take_grpc_timeout(const Context& c) {
     return shortest;
 }
 
+// The default timeout is total only where others wait for the request: duplicates of its key, or the requests
+// that share its call. For other requests it limits only the wait to leave (Exchange::arm_timeout).
+bool timeout_is_total(const Context& c) {
+    return c.route->timeout_given || c.key != nullptr || !c.collapse_key.empty() || !c.batch_group.empty();
+}
+
 // Returns nullopt when there is no limit.
 std::optional<Duration> time_allowed(const Context& c) {
     std::optional<Duration> incoming;
@@ -39,8 +45,7 @@ std::optional<Duration> time_allowed(const Context& c) {
             if (parsed) incoming = std::min(*parsed, incoming.value_or(*parsed));
         }
     }
-    if (c.skips_default_timeouts() && !c.route->timeout_given) return incoming;
-    return policy::exchange_time(c.route->timeout, incoming);
+    return timeout_is_total(c) ? policy::exchange_time(c.route->timeout, incoming) : incoming;
 }
 
 class Deadline final : public Filter {

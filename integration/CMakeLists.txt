@@ -22,15 +22,15 @@ set(both clients everything framing_roundtrip http2 http2_bounds ledger reload_s
 
 set(release
     # A sanitizer's runtime would be in the way: it opens files, and reads the clock first.
-    clocks descriptors
+    clocks descriptors silence
     # Other suites and the unit tests run the same code under sanitizers, and these would take minutes.
     children cli clients_view control control_disks control_history control_members coordination ctl demo failover
     overview page patroni quorum_view
     # These wait for a minute or more.
-    grpc_slow http2_timeouts leadership_faults slow)
+    grpc_slow http2_timeouts leadership_faults slow uploads_slow)
 
 set(threads admin collapse everything idempotency_stores reload_storm signals workers)
-set(nightly grpc_slow http2_timeouts leadership_faults page patroni slow)
+set(nightly grpc_slow http2_timeouts leadership_faults page patroni slow uploads_slow)
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
 set(punctual clocks grpc health hedging http2_upstreams limits partitions reload restarts retries spin unix_sockets)

@@ -13,6 +13,7 @@
 #include "config/resources.h"
 #include "filters/policy/placement.h"
 #include "proxy/request/batch_layer.h"
+#include "proxy/request/buffer_layer.h"
 #include "proxy/request/collapse_layer.h"
 #include "proxy/request/exchange.h"
 #include "proxy/request/filter_layer.h"
@@ -302,6 +303,8 @@ Ref<Layer> Worker::make_stack(const RouteEntry& route) {
     const config::RouteSettings& settings = *route.settings;
     Ref<Layer> layer(new CallLayer(*this));
     if (route.forwards) layer = Ref<Layer>(new ForwardLayer(*this, std::move(layer)));
+    const bool buffers = settings.buffer_body.value != 0;
+    if (buffers && route.to_leader == nullptr) layer = Ref<Layer>(new BufferLayer(std::move(layer)));
     if (settings.batch)
         layer = Ref<Layer>(new BatchLayer(*this, *settings.batch, route.batch[index_], std::move(layer)));
     if (settings.collapse) {
@@ -313,9 +316,10 @@ Ref<Layer> Worker::make_stack(const RouteEntry& route) {
         layer = Ref<Layer>(new IdempotencyLayer(*this, *store, std::move(layer)));
     }
     layer = Ref<Layer>(new FilterLayer(*this, std::move(layer)));
-    if (route.to_leader != nullptr)
-        layer = Ref<Layer>(new LeaderLayer(*this, std::move(layer), make_stack(*route.to_leader)));
-    return layer;
+    if (route.to_leader == nullptr) return layer;
+    layer = Ref<Layer>(new LeaderLayer(*this, std::move(layer), make_stack(*route.to_leader)));
+    // A slow upload is collected before it takes a LeaseGuard, which would delay a handover.
+    return buffers ? Ref<Layer>(new BufferLayer(std::move(layer))) : layer;
 }
 
 // Limits of the whole process are shared out equally among the workers.

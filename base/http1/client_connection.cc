@@ -1,5 +1,7 @@
 #include "base/http1/client_connection.h"
 
+#include <utility>
+
 #include "base/check.h"
 #include "base/http/head_writer.h"
 
@@ -46,7 +48,8 @@ void ClientConnection::request_finished() {
     arm_timeout();
 }
 
-// The read timeout runs once the request is sent or the response has begun, and only while we read.
+// The read timeout runs once the request is sent or the response has begun, and only while we read. Progress
+// in either direction restarts it.
 void ClientConnection::arm_timeout() {
     if (!connected_ || gone_ || handler_ == nullptr || paused_ || tunnel_ || read_timeout_ == Duration(0))
         return;
@@ -91,6 +94,13 @@ void ClientConnection::pause_response() {
     paused_ = true;
     stop_reading();
     loop().cancel(*this);  // the upstream is not late
+    if (broken_) discard_request();
+}
+
+// The response waits for a reader that may read only after it has written everything. The upstream accepts no
+// more, so the handler may go on writing, and its bytes are dropped.
+void ClientConnection::discard_request() {
+    if (handler_ != nullptr) handler_->on_request_drained();
 }
 
 void ClientConnection::resume_response() {
@@ -266,18 +276,19 @@ ClientError ClientConnection::disconnect_error() const {
 // An upstream may respond early and close. Our write then fails while the response is still unread (RFC 9112
 // section 9.5).
 void ClientConnection::on_write_error(int os_error) {
-    if (handler_ == nullptr || !connected_ || tunnel_ || !reading()) {
+    if (handler_ == nullptr || !connected_ || tunnel_ || (!reading() && !paused_)) {
         on_error(os_error);
         return;
     }
     request_finished_ = false;
-    loop().schedule(*this, kWriteErrorGrace);
     read_timeout_ = kWriteErrorGrace;
     broken_ = true;
+    paused_ ? discard_request() : loop().schedule(*this, kWriteErrorGrace);
 }
 
 void ClientConnection::on_blocked() {
     if (handler_ == nullptr) return;
+    kept_before_ = kept();
     // The read timeout also applies to an upstream that stops reading the request.
     if (connected_ && !request_finished_ && !response_begun_ && !tunnel_ && read_timeout_ != Duration(0))
         loop().schedule(*this, read_timeout_);
@@ -287,6 +298,7 @@ void ClientConnection::on_blocked() {
 void ClientConnection::on_drained() {
     if (handler_ == nullptr) return;
     if (connected_ && !request_finished_ && !response_begun_ && !tunnel_) loop().cancel(*this);
+    arm_timeout();
     handler_->on_request_drained();
 }
 
@@ -304,6 +316,8 @@ void ClientConnection::on_timeout(Instant) {
     } else if (handler_ != nullptr) {
         if (broken_) {
             fail(disconnect_error(), "the upstream closed the connection");
+        } else if (blocked() && std::exchange(kept_before_, kept()) != kept()) {
+            loop().schedule(*this, read_timeout_);  // the body is still leaving
         } else if (!request_finished_ && !response_begun_) {
             fail(ClientError::kWriteTimeout, "the upstream did not take the request in time");
         } else {

@@ -91,6 +91,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     void commit(std::size_t size) override { TcpStream::commit(size); }
     void write(std::string_view data, bool stable) override {
         stable ? write_stable(data) : write_copy(data);
+        if (response_begun_) arm_timeout();
     }
     void on_connected() override;
     void on_peer_expiring() override;
@@ -112,6 +113,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     bool on_head();
     void begin_response();
     void arm_timeout();
+    void discard_request();
     ClientError disconnect_error() const;
 
     ClientOwner& owner_;
@@ -123,7 +125,8 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     std::uint64_t bound_turn_ = 0;
     std::uint32_t uses_ = 0;
     std::size_t informational_bytes_ = 0;
-    int open_error_ = 0;  // immediate error from connect()
+    std::size_t kept_before_ = 0;  // when the timer was set
+    int open_error_ = 0;           // immediate error from connect()
     std::uint8_t informational_ = 0;
     bool connected_ = false;
     bool eof_ = false;

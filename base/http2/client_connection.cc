@@ -37,9 +37,8 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     std::size_t queued() const override { return unsent_bytes(); }
     void write_body(std::span<const std::string_view> slices, bool) override {
         send_body(slices);
-        if (!send_blocked()) return;
         arm_timeout();
-        handler_->on_request_blocked();
+        if (send_blocked()) handler_->on_request_blocked();
     }
     void finish(std::span<const http::Field> trailers) override {
         send_end(trailers);

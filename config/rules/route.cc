@@ -178,6 +178,8 @@ void require_cluster(TableReader& route) {
         if (TableReader* table = route.child(key))
             table->error_here(std::string(purpose) + "; this route has no cluster");
     }
+    if (route.has("buffer_body"))
+        route.error("buffer_body", "collects request bodies for a cluster; this route has no cluster");
 }
 
 }  // namespace

@@ -56,8 +56,7 @@ void apply_retry_rules(TableReader& route, TableReader& table, Duration timeout,
     if (timeout > 0s && s.per_try_timeout > timeout) {
         table.error("per_try_timeout", outrider::to_string(s.per_try_timeout) +
                                            " is above the route's timeout (" + outrider::to_string(timeout) +
-                                           (route.has("timeout") ? ")" : ", the default)") +
-                                           ", which ends every attempt earlier");
+                                           "), which ends every attempt earlier");
     }
     if (s.attempts == 1) check_single_attempt(table, route.has("hedge"));
 }
@@ -126,7 +125,8 @@ void check_batch(TableReader& route, TableReader& table, const MatchSettings& ma
 }  // namespace
 
 void apply_policy_rules(TableReader& route, RouteSettings& s) {
-    const Duration timeout = route.invalid("timeout") ? Duration(0) : s.timeout;
+    // The default timeout ends when the request leaves, so it limits no attempt.
+    const Duration timeout = route.valid("timeout") ? s.timeout : Duration(0);
     if (TableReader* table = route.child("retry")) apply_retry_rules(route, *table, timeout, *s.retry);
     if (TableReader* table = route.child("hedge")) apply_hedge_rules(*table, timeout, s.retry, *s.hedge);
     if (TableReader* table = route.child("rate_limit")) apply_rate_limit_rules(*table, *s.rate_limit);

@@ -183,7 +183,7 @@ struct ClusterSettings {
     Balance balance = Balance::kLeastRequest;
     std::optional<Selector> hash_key;
     Duration connect_timeout = 2s;
-    Duration read_timeout = 60s;
+    Duration read_timeout = 5min;
     bool read_timeout_given = false;  // then also for gRPC
     Duration idle_timeout = 55s;
     std::optional<HealthSettings> health;

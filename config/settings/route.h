@@ -225,7 +225,8 @@ struct RouteSettings {
     std::optional<RespondSettings> respond;
     std::optional<RedirectSettings> redirect;
     Duration timeout = 5min;
-    bool timeout_given = false;  // then also for gRPC
+    bool timeout_given = false;  // then always total
+    Bytes buffer_body{0};
     bool safe = false;
     bool upstream_deduplicates = false;
     RewriteSettings rewrite;
@@ -283,8 +284,13 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
     v.field("timeout", s.timeout, {0s, 30 * 24h},
             {.given = &s.timeout_given,
              .doc = "The time limit for the whole exchange, from the request's head to the response's last "
-                    "byte: 504, or a cut once the response has begun. `\"0s\"` is none (event streams, large "
-                    "downloads). The default does not apply to [gRPC calls](grpc.md#time)."});
+                    "byte: 504, or a cut once the response has begun. `\"0s\"` is none. The default limits "
+                    "only the wait until the request leaves, and `read_timeout` then limits silence. For "
+                    "keyed, collapsed and batched requests the default also limits the whole exchange."});
+    v.field("buffer_body", s.buffer_body, {Bytes{0}, Bytes{64 * kMiB}},
+            {.doc = "Collects this much of a body before the request leaves, so that [slow "
+                    "uploads](http.md#slow-uploads) occupy no worker of the application. gRPC calls and "
+                    "upgrades leave at once. Needs a cluster."});
     v.field("safe", s.safe,
             {.doc = "The route's requests only read, whatever their method. So they may be retried and "
                     "hedged like a GET. Set it for gRPC methods and POST queries without an effect."});

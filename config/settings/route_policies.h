@@ -78,6 +78,7 @@ inline void describe(FieldVisitor& v, RetrySettings& s, const std::optional<Hedg
             {.shown = retries,
              .doc = "The time limit from an attempt's start, connecting included, to the head of its "
                     "response, without the time in which the client sends its body; `\"0s\"` is none. It "
+                    "applies only to requests that are safe to repeat, so it never cuts a plain POST. It "
                     "must not be above the route's `timeout`. Set it below `timeout / attempts`, so that "
                     "there is time for all attempts, and above the time of a slow but good response. It ends "
                     "an attempt even when `on` lacks `\"timeout\"`: then the client gets 504."});

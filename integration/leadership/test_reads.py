@@ -114,7 +114,7 @@ def test_a_follower_serves_reads_itself(group):
     assert by_itself(follower) == before + 1
     names = [name.lower()
              for name, _ in json.loads(echo.body)["headers"] if name.lower().startswith("outrider-")]
-    assert names == ["outrider-deadline-ms"]
+    assert names == []
     assert not any("/leader/" in line["path"] for sidecar in group.sidecars
                    for line in sidecar.access_lines())
 

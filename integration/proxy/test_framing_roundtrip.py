@@ -635,10 +635,7 @@ def test_forwarding_fields_of_a_stranger_are_not_believed(bench):
     assert request.one("x-forwarded-for") == b"127.0.0.1"
     assert request.one("x-forwarded-proto") == b"http"
     assert request.one("x-forwarded-host") == b"a.example"
-    # outrider's own deadline is the only one of its fields: what remains of the route's timeout.
-    assert ([name.lower() for name, _ in request.fields if name.lower().startswith(b"outrider-")]
-            == [b"outrider-deadline-ms"])
-    assert 0 < int(request.one("outrider-deadline-ms")) <= 300_000
+    assert not [name for name, _ in request.fields if name.lower().startswith(b"outrider-")]
 
 
 def test_a_request_that_comes_back_again_and_again_ends(bench):

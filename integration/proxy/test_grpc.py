@@ -189,7 +189,7 @@ def test_per_try_timeout_ends_with_the_head_of_a_stream(subject):
         time.sleep(1.2)
 
     with GrpcServer(script) as server, \
-         channel(subject.serve(server.port, retry={"per_try_timeout": "1s"}).port) as through:
+         channel(subject.serve(server.port, safe=True, retry={"per_try_timeout": "1s"}).port) as through:
         (talk := Talk(through)).say(b"a")
         assert talk.end().code == 0
 

@@ -23,6 +23,6 @@ def test_a_stream_may_be_silent_for_longer_than_the_default_limits():
                                          inbound={"idle_timeout": "5s"}) as sidecar:
         with channel(sidecar.port) as through:
             (talk := Talk(through, timeout=None)).say(b"a")
-            time.sleep(62)  # read_timeout's default is the longest
+            time.sleep(62)  # twice body_idle_timeout's default
             talk.say(b"b")
             assert talk.end().code == 0

@@ -6,8 +6,8 @@ import pytest
 
 from harness import free_port
 from harness.exposition import scrape
-from harness.resilience import (GENEROUS_RETRY, PerTarget, Subject, Turns, closes, echo, endpoints, flags_of,
-                                heads, line_of, ports, resets, silent, status, wait_until_idle)
+from harness.resilience import (GENEROUS_RETRY, Gate, PerTarget, Subject, Turns, closes, echo, endpoints,
+                                flags_of, heads, line_of, ports, resets, silent, status, wait_until_idle)
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient, Truncated, chunked, wire_name
 
@@ -167,11 +167,25 @@ def test_head(serve):
 def test_an_unsafe_method_is_sent_once(serve, method, script, expected):
     turns = Turns(script, echo)
     with endpoints(turns, turns) as (a, b):
-        sidecar = serve(*ports([a, b]), retry={"per_try_timeout": "300ms"})
+        sidecar = serve(*ports([a, b]), cluster_keys={"read_timeout": "300ms" if script is silent else "1m"})
         path = f"/{method}-{expected}"
         assert sidecar.get(path, method=method, body=b"pay 10").status == expected
         assert heads(a, b) == 1
         assert line_of(sidecar, path)["attempts"] == 1
+
+
+@pytest.mark.parametrize("method, body", [("POST", b"pay 10"), ("PUT", bytes(100000))],
+                         ids=["POST", "large PUT"])
+def test_per_try_timeout_does_not_cut_what_cannot_be_repeated(serve, method, body):
+    gate = Gate()
+    with endpoints(Turns(gate, silent)) as (a,):
+        sidecar = serve(a.port, retry={"on": ["connect"], "per_try_timeout": "300ms"})
+        with sidecar.client() as client:
+            client.send(request_bytes(method=method, body=body))
+            wait_until(lambda: gate.waiting)
+            assert sidecar.get().status == 504, "a later GET has used up its time"
+            gate.open()
+            assert client.response().status == 200
 
 
 @pytest.mark.parametrize("body", [b"", b"pay 10", BODY], ids=["empty", "small", "large"])
@@ -643,12 +657,13 @@ def test_the_deadline_shrinks_with_each_attempt(trusting):
         wait_until_idle(sidecar)
 
 
-def test_per_try_timeout_bounds_the_deadline(trusting):
+def test_per_try_timeout_does_not_shorten_the_deadline(trusting):
+    """The next sidecar would cut a stream at that time."""
     with endpoints(echo) as group:
         sidecar = trusting.serve(*ports(group), timeout="20s",
                                  retry={**GENEROUS_RETRY, "per_try_timeout": "700ms"})
         assert sidecar.get().status == 200
-        assert 200 <= deadlines(group)[0] <= 700
+        assert 700 < deadlines(group)[0] <= 20000
         wait_until_idle(sidecar)
 
 

@@ -207,6 +207,8 @@ bool Attempt::at_fault(const http::ClientFailure& failure) const {
 // Handles per_try_timeout.
 void Attempt::on_timeout(Instant) {
     const uv::Loop::Event event(call_.worker().loop());
+    // The body was too large to keep, so no retry could follow this attempt.
+    if (head_sent_ && call_.request().body.lost()) return;
     if (head_sent_ && !call_.request().body.complete()) {  // still waiting for the client
         call_.worker().loop().schedule(*this, per_try_timeout_);
         return;

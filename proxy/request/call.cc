@@ -17,7 +17,7 @@ namespace {
 // connection or a new one.
 constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
 
-// A mirrored copy may take this long if its route has no timeout.
+// A mirrored copy may take this long if its request has no total time limit.
 constexpr Duration kMirrorTime = std::chrono::minutes(5);
 
 }  // namespace
@@ -94,7 +94,7 @@ void Call::start_mirror() {
                              .max_lag = route().mirror->max_lag,
                              .lost = request_->route->mirror_lost[worker_.index()]});
     if (mirror_ == nullptr) return;
-    start_request(mirror_->stream(), Duration(0));
+    start_request(mirror_->stream());
     if (const std::string_view body = request_->body.text(); !body.empty()) mirror_->body({&body, 1});
     if (request_->body.complete()) std::exchange(mirror_, nullptr)->finish();
 }
@@ -185,10 +185,9 @@ void Call::try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fr
     attempt.start(cluster_, endpoint, options, per_try_timeout());  // last: may finish the call
 }
 
-// Aborting the only attempt of a request with a key would gain nothing, and make its outcome unknown.
+// Aborting a request that cannot be repeated would gain nothing, and make its outcome unknown.
 Duration Call::per_try_timeout() const {
-    if (!route().retry || (request_->owns_key() && !request_->retryable())) return Duration(0);
-    return route().retry->per_try_timeout;
+    return route().retry && request_->retryable() ? route().retry->per_try_timeout : Duration(0);
 }
 
 // Only a first attempt is pipelined: retries and hedges must not wait behind other requests. A pipeline may

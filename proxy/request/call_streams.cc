@@ -37,14 +37,13 @@ void Call::attempt_ready(Attempt& attempt) {
     attempt.sending();
     request_->sent = true;
     ++history_.delivered;
-    // An upstream that deduplicates must finish the first attempt, so that the next one gets its response.
-    const bool outlives_attempt =
-        route().upstream_deduplicates && request_->retryable() && !request_->is_read_only();
-    start_request(attempt.stream(), outlives_attempt ? Duration(0) : per_try_timeout());
+    start_request(attempt.stream());
     RequestBody& body = request_->body;
     if (const std::string_view text = body.text(); !text.empty()) {
         attempt.stream().write_body({&text, 1}, false);
         body.on_text_sent();
+        // Only a key or a batch keeps a buffered body. Any other exchange may go on for hours without it.
+        if (!request_->no_implicit_retry) request_->release_bytes(request_->reserved_bytes());
     }
     if (body.complete()) {
         finish_request(attempt);
@@ -53,8 +52,9 @@ void Call::attempt_ready(Attempt& attempt) {
     }
 }
 
-// `attempt_time`: per_try_timeout; 0 = none.
-void Call::start_request(http::ClientStream& stream, Duration attempt_time) const {
+// The deadline fields state only a total limit, because the upstream ends its whole response at that time.
+// per_try_timeout and the default timeout end earlier, and would cut a stream that makes progress.
+void Call::start_request(http::ClientStream& stream) const {
     const filters::Context& context = request_->context;
     std::string_view authority = context.authority;
     if (authority.empty()) {
@@ -69,12 +69,8 @@ void Call::start_request(http::ClientStream& stream, Duration attempt_time) cons
                              if (hooks_) hooks_->write_fields(out);
                              if (context.grpc) out.field("te", "trailers");
                              if (!context.time_left) return;
-                             Duration left = *request_->time_left(worker_.loop().now());
-                             // per_try_timeout ends with the head, but a gRPC server would end the whole
-                             // stream.
+                             const Duration left = *request_->time_left(worker_.loop().now());
                              if (context.grpc) out.field("grpc-timeout", grpc::timeout_text(left));
-                             if (attempt_time != Duration(0) && !context.grpc)
-                                 left = std::min(left, attempt_time);
                              out.text("Outrider-Deadline-Ms: ");
                              out.number(policy::deadline_header_ms(left));
                              out.text("\r\n");

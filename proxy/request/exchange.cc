@@ -8,6 +8,7 @@
 #include "base/http/field_names.h"
 #include "base/log.h"
 #include "base/tls/caller.h"
+#include "filters/policy/deadline.h"
 #include "proxy/request/members.h"
 #include "proxy/request/routing.h"
 #include "proxy/worker.h"
@@ -136,11 +137,7 @@ void Exchange::route_request() {
 // A request that changes its branch in a LeaderLayer passes filters twice, and gets a new time limit.
 void Exchange::on_filters_passed() {
     delivery_.filters_passed = true;
-    if (const std::optional<Duration> left = request_->time_left(context().now)) {
-        worker_.loop().schedule(*this, *left);
-    } else {
-        worker_.loop().cancel(*this);
-    }
+    arm_timeout();
     if (context().skips_default_timeouts() && !detached()) {
         const config::ListenerSettings& listener = *context().listener;
         client_->disable_body_timeouts({.request_idle = !listener.body_idle_timeout_given,
@@ -269,9 +266,27 @@ void Exchange::send_local_response(int status, std::string_view body, http::Fram
 
 // ---- ends -------------------------------------------------------------------------------------------------
 
+// True while the request waits for an endpoint, for a connection, or for the upstream's 100 Continue. No
+// limit on silence covers these waits.
+bool Exchange::waits_to_leave() const {
+    if (delivery_.progress == Progress::kWaiting) return true;
+    return request_->head().expects_continue && !request_->body.complete() && !detached() &&
+           client_->request_bytes() == 0 && !client_->response_started();
+}
+
+// The route's timeout limits each wait to leave, also where that timeout is not total.
+void Exchange::arm_timeout() {
+    uv::Loop& loop = worker_.loop();
+    std::optional<Duration> left = request_->time_left(loop.now());
+    if (waits_to_leave()) left = policy::exchange_time(context().route->timeout, left);
+    left ? loop.schedule(*this, *left) : loop.cancel(*this);
+}
+
 void Exchange::on_timeout(Instant) {
     const uv::Loop::Event event(worker_.loop());
     if (!detached() && client_->response_finished()) return;  // queued behind earlier responses
+    const bool has_time = request_->time_left(worker_.loop().now()).value_or(Duration::max()) > Duration(0);
+    if (has_time && !waits_to_leave()) return arm_timeout();
     response_->expire();
 }
 

@@ -47,7 +47,7 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     void on_response_drained() override {
         if (response_) response_->resume();
     }
-    // Fires at the route's timeout.
+    // Fires at the time that arm_timeout() has chosen.
     void on_timeout(Instant now) override;
 
     // The response.
@@ -72,6 +72,8 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     std::optional<Failed> check_head();
     std::optional<Failed> check_path();
     void route_request();
+    bool waits_to_leave() const;
+    void arm_timeout();
     void fail(const Failed& failed);
     void respond_with_problem(const Problem& problem, int status, std::string_view detail,
                               Duration retry_after = {});

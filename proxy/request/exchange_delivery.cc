@@ -23,6 +23,7 @@ void Exchange::on_client_ended() {
 void Exchange::on_progress(Progress progress) {
     if (progress == std::exchange(delivery_.progress, progress)) return;
     if (progress == Progress::kSent) delivery_.sent_at = worker_.loop().now();
+    if (progress == Progress::kWaiting && !delivery_.response_discarded) arm_timeout();
     if (delivery_.client_ended || detached()) schedule_drop();
 }
 

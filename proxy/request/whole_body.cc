@@ -4,12 +4,19 @@ namespace outrider::proxy {
 
 void WholeBody::start() {
     const http::RequestHead& head = request_->head();
-    RequestBody& body = request_->body;
-    if (http::FieldRef* expect = head.find(http::FieldId::kExpect)) expect->dropped = true;
     if (head.framing == http::Framing::kLength && head.content_length > max_) {
         owner_.on_body_refused(true);
         return;
     }
+    collect();
+}
+
+void WholeBody::collect() {
+    const http::RequestHead& head = request_->head();
+    RequestBody& body = request_->body;
+    // The field is gone if an outer layer has sent 100 Continue.
+    http::FieldRef* const expect = head.find(http::FieldId::kExpect);
+    if (expect != nullptr) expect->dropped = true;
     if (body.size() > max_) {
         owner_.on_body_refused(true);
         return;
@@ -26,7 +33,7 @@ void WholeBody::start() {
     }
     reading_ = true;
     body.set_reader(this);
-    if (head.expects_continue) {
+    if (expect != nullptr && head.expects_continue) {
         http::ResponseHead go_on;
         go_on.status = 100;
         sink_.on_informational(go_on);
@@ -42,13 +49,12 @@ void WholeBody::on_request_body(std::span<const std::string_view> slices) {
     std::size_t more = 0;
     for (const std::string_view s : slices)
         more += s.size();
-    const bool too_large = request_->body.size() + more > max_;
+    request_->body.append(slices);
+    const bool too_large = request_->body.size() > max_;
     if (too_large || !request_->reserve_bytes(more)) {
         stop();
         owner_.on_body_refused(too_large);
-        return;
     }
-    request_->body.append(slices);
 }
 
 void WholeBody::on_request_end() {

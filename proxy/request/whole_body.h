@@ -1,5 +1,5 @@
-// Buffers a request's whole body before the request goes upstream. The idempotency and batch layers need
-// this.
+// Buffers a request's whole body before the request goes upstream. The idempotency, batch and buffer layers
+// need this.
 #pragma once
 
 #include <cstddef>
@@ -14,7 +14,8 @@ class WholeBody final : private RequestBody::Reader {
     class Owner {
       public:
         // The owner gets exactly one of these calls, and may delete the WholeBody in it. A body is refused
-        // when it exceeds `max`, or when the workers already buffer too many bytes.
+        // when it exceeds `max`, or when the workers already buffer too many bytes. The request keeps every
+        // byte that has arrived, so the owner may still send it.
         virtual void on_whole_body() = 0;
         virtual void on_body_refused(bool too_large) = 0;
 
@@ -27,6 +28,8 @@ class WholeBody final : private RequestBody::Reader {
     ~WholeBody() { stop(); }
 
     void start();
+    // Unlike start(), this buffers the first `max` bytes of a body that announces a greater length.
+    void collect();
     void stop();
 
   private:

@@ -285,7 +285,7 @@ TEST(ConfigPolicies, ContradictionsOnARoute) {
             "f.toml:9:29: route[1].retry.per_try_timeout: 2s is above the route's timeout (1s)"},
            {"timeout = \"1s\"\nretry = { per_try_timeout = \"1s\" }", ""},
            {"timeout = \"0s\"\nretry = { per_try_timeout = \"20m\" }", ""},
-           {"retry = { per_try_timeout = \"6m\" }", "6m is above the route's timeout (5m, the default)"},
+           {"retry = { per_try_timeout = \"6m\" }", ""},
            {"retry = { backoff = { base = \"2s\", max = \"1s\" } }",
             "f.toml:8:30: route[1].retry.backoff.base: 2s is above max (1s)"},
            {"retry = { backoff = { base = \"2s\" } }", "backoff.base: 2s is above max (250ms, the default)"},
@@ -314,6 +314,7 @@ TEST(ConfigPolicies, WhatAClusterIsNeededForIsRefusedWithoutOne) {
           {{"retry = {}", "route[1].retry: repeats requests to a cluster; this route has no cluster"},
            {"hedge = { after = \"p95\" }", "route[1].hedge: repeats requests to a cluster"},
            {"concurrency = {}", "route[1].concurrency: limits requests to a cluster"},
+           {"buffer_body = \"1MiB\"", "route[1].buffer_body: collects request bodies for a cluster"},
            {"rate_limit = { rate = 5 }", ""},
            {"fault = { abort = 503 }", "warning: route[1].fault: injects"}});
 }

@@ -58,6 +58,7 @@ Settings unusual_settings() {
     forward.match = {"*.a.example", "", "/pay", {"GET", "M-SEARCH"}, {{"X-A", "${x} \\ \" \t."}, {"B", ""}}};
     forward.clusters = {{"a", 0}, {"b", 9}};
     forward.timeout = 0s;
+    forward.buffer_body = Bytes{4096};
     forward.timeout_given = forward.safe = true;
     forward.rewrite = {"/", "b.example:81"};
     forward.request_headers = {{{"X-S", "$${"}}, {{"X-1", "1"}, {"X-2", "2"}, {"X-2", "\u00e4"}}, {"X-R"}};

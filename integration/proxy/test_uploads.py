@@ -1,0 +1,200 @@
+"""Uploads that are refused early, and slow uploads (docs/http.md, "Slow uploads")."""
+import concurrent.futures
+import contextlib
+import socket
+import subprocess
+import time
+
+import pytest
+
+from harness import frames as f
+from harness.frames import FrameClient
+from harness.http2_upstream import Http2Upstream
+from harness.pki import TlsClient, TlsSidecar
+from harness.resilience import Subject, Turns, echo, endpoints, status
+from harness.sidecar import cluster, request_bytes, route, wait_until
+from harness.wire import RawClient, chunked, unsent_bytes
+
+MIB = 1 << 20
+
+
+@pytest.fixture(scope="module")
+def subject():
+    one = Subject()
+    with one.sidecar:
+        yield one
+
+
+def head_of(length, target="/", fields=(), method="POST"):
+    return request_bytes(target, method=method, fields=[("Content-Length", str(length)), *fields])
+
+
+# ---- early responses ---------------------------------------------------------------------------------------
+
+
+def refuses(exchange):
+    """Responds at once, and then discards the body, as Kestrel and Node do."""
+    exchange.reply(403, b"refused")
+    exchange.connection.wait_closed(60)
+
+
+@contextlib.contextmanager
+def refusing_sidecar(tls="optional"):
+    with endpoints(refuses) as (app,), \
+         TlsSidecar(route(cluster="app") + cluster("app", app.port), tls=tls,
+                    inbound={"max_body_bytes": "4MiB"}) as sidecar:
+        yield app, sidecar
+
+
+def status_after_upload(client, size, pieces=30):
+    """Reads only after it has sent everything. The upload takes longer than a silent client may linger."""
+    with client:
+        client.send(head_of(size * pieces))
+        for _ in range(pieces):
+            client.send(bytes(size))
+            time.sleep(0.1)
+        return client.send_error or client.response().status
+
+
+def status_after_http2_upload(port, size, pieces=30):
+    with FrameClient(port) as client:
+        stream = client.request("/", "POST", [("content-length", str(size * pieces))], end=False)
+        one, connection = client.response(stream), client.streams[0]
+        for left in reversed(range(pieces * size // 10000)):
+            client.until(lambda: one.reset is not None or min(one.window, connection.window) >= 10000)
+            one.window -= 10000
+            connection.window -= 10000
+            client.send(f.data(stream, bytes(10000), end=left == 0))
+            time.sleep(1000 / size)
+        client.fence()
+        return one.status if one.reset is None else f"reset {one.reset}"
+
+
+def test_an_early_refusal_reaches_a_client_that_is_still_sending():
+    with refusing_sidecar() as (app, sidecar), concurrent.futures.ThreadPoolExecutor(6) as pool:
+        results = {"direct": pool.submit(status_after_upload, RawClient(app.port), 50000),
+                   "plain": pool.submit(status_after_upload, RawClient(sidecar.port), 50000),
+                   "TLS": pool.submit(status_after_upload, TlsClient(sidecar.port), 50000),
+                   "HTTP/2": pool.submit(status_after_http2_upload, sidecar.port, 50000),
+                   "own": pool.submit(status_after_upload, RawClient(sidecar.port), 150000),
+                   "own, HTTP/2": pool.submit(status_after_http2_upload, sidecar.port, 150000)}
+        assert {name: one.result() for name, one in results.items()} == {
+            "direct": 403, "plain": 403, "TLS": 403, "HTTP/2": 403, "own": 413, "own, HTTP/2": 413}
+
+
+@pytest.mark.parametrize("size, expected", [(MIB // 2, "403"), (5 * MIB, "413")])
+def test_curl_shows_an_early_refusal_over_http2(size, expected):
+    with refusing_sidecar("public") as (_, sidecar):
+        for _ in range(3):
+            done = subprocess.run(["curl", "-skm20", "--noproxy", "*", "-o", "/dev/null", "-w",
+                                   "%{http_version} %{http_code}", "--data-binary", "@-",
+                                   f"https://127.0.0.1:{sidecar.port}/"], input=bytes(size),
+                                  capture_output=True)
+            assert (done.returncode, done.stdout.decode()) == (0, "2 " + expected)
+
+
+@pytest.mark.parametrize("field", [("expect", "100-continue"), ("content-type", "application/grpc")])
+def test_a_stream_without_an_upload_to_finish_is_reset_with_its_response(subject, field):
+    sidecar = subject.sidecar
+    assert sidecar.reload(route(respond={"status": 403}))[0] == 200
+    with FrameClient(sidecar.port) as client:
+        response = client.response(client.request("/", "POST", [field], end=False))
+        client.fence()
+        assert (response.ended, response.reset) == (True, f.NO_ERROR)
+
+
+def resets_after_responding(size):
+    def script(exchange):
+        exchange.reply(413, bytes(size))
+        wait_until(lambda: unsent_bytes(exchange.connection.sock) == 0)
+        exchange.connection.reset()
+
+    return script
+
+
+def test_a_response_is_delivered_although_the_upstream_resets_during_the_upload(subject):
+    with endpoints(resets_after_responding(10)) as (app,), subject.serve(app.port).client() as client:
+        client.send(head_of(32 * MIB) + bytes(32 * MIB))
+        assert (client.send_error, client.response().status) == (None, 413)
+
+
+def test_a_paused_response_is_delivered_although_the_upstream_resets_during_the_upload(subject):
+    with endpoints(resets_after_responding(100000)) as (app,), \
+         FrameClient(subject.serve(app.port).port, stream_window=1) as client:
+        stream = client.request("/", "POST", end=False)
+        wait_until(lambda: app.connections and app.connections[0].sock.fileno() < 0)
+        client.upload(stream, bytes(MIB))
+        client.send(f.window(stream, MIB))
+        response = client.response(stream)
+        assert (response.status, response.ended, len(response.body)) == (413, True, 100000)
+
+
+# ---- buffer_body -------------------------------------------------------------------------------------------
+
+
+def arrived(sidecar, app):
+    """Returns the targets that reached the application before a later request did."""
+    assert sidecar.get("/fence").status == 200
+    return [head.target for head in app.heads if head.target != b"/fence"]
+
+
+@pytest.mark.parametrize("fields, body", [
+    ([("Content-Length", "10")], b"0123456789"),
+    ([("Transfer-Encoding", "chunked")], chunked(b"0123456789", trailers=[(b"Sum", b"45")]))],
+    ids=["length", "chunked"])
+def test_a_request_leaves_when_its_body_is_whole(subject, fields, body):
+    with endpoints(echo) as (app,):
+        sidecar = subject.serve(app.port, buffer_body="1MiB")
+        with sidecar.client() as client:
+            client.send(request_bytes("/slow", method="POST", fields=[*fields, ("Expect", "100-continue")]))
+            assert client.wire.response_head().status == 100
+            client.send(body[:-1])
+            assert arrived(sidecar, app) == []
+            client.send(body[-1:])
+            response = client.response()
+        assert (response.body, response.interim) == (b"0123456789", [])
+        assert app.requests[-1].one("expect") is None
+        assert app.requests[-1].trailers == ([(b"Sum", b"45")] if b"Sum" in body else [])
+
+
+def test_the_rest_of_a_larger_body_streams(subject, rng):
+    body = rng.randbytes(MIB)
+    with endpoints(echo) as (app,):
+        sidecar = subject.serve(app.port, buffer_body="100KiB")
+        with FrameClient(sidecar.port) as client:
+            stream = client.request("/large", "POST", [("content-length", str(MIB))], end=False)
+            client.upload(stream, body[:100 * 1024], end=False)
+            client.fence()
+            assert arrived(sidecar, app) == []
+            client.upload(stream, body[100 * 1024:101 * 1024], end=False)
+            wait_until(lambda: arrived(sidecar, app) == [b"/large"])
+            client.upload(stream, body[101 * 1024:])
+            assert client.response(stream).body == body
+
+
+def test_an_abandoned_or_late_upload_never_reaches_the_application(subject):
+    with endpoints(echo) as (app,):
+        sidecar = subject.serve(app.port, buffer_body="1MiB", timeout="1s")
+        with sidecar.client() as gone, sidecar.client() as late:
+            gone.send(head_of(10) + b"x")
+            gone.sock.shutdown(socket.SHUT_WR)
+            late.send(head_of(10) + b"x")
+            assert late.response().status == 504
+        assert app.heads == []
+
+
+def test_a_buffered_body_is_retried(subject):
+    with endpoints(Turns(status(503), echo)) as (app,):
+        sidecar = subject.serve(app.port, buffer_body="1MiB", retry={})
+        assert sidecar.get(method="PUT", body=b"again").body == b"again"
+
+
+def test_grpc_calls_and_upgrades_are_not_buffered(subject):
+    with Http2Upstream(early=True) as app:
+        sidecar = subject.serve(app.port, buffer_body="1MiB")
+        with FrameClient(sidecar.port) as client:
+            client.request("/a.B/C", "POST", [("content-type", "application/grpc")], end=False)
+            wait_until(lambda: app.streams)
+    with endpoints(echo) as (app,), subject.serve(app.port, buffer_body="1MiB").client() as client:
+        client.send(head_of(10, fields=[("Connection", "Upgrade"), ("Upgrade", "other")]))
+        wait_until(lambda: app.heads)
