@@ -9,6 +9,7 @@
 
 #include <arpa/inet.h>
 
+#include "base/bytes.h"
 #include "base/url_path.h"
 #include "config/shadowed_routes.h"
 #include "config/suggest.h"
@@ -216,7 +217,8 @@ class Checks {
             return;
         }
         if (!listener.normalize_path) return;
-        if (!listener.normalize_path_given && path.find(';') != std::string::npos) {
+        if (!listener.normalize_path_given &&
+            percent_decoded(path).value_or(path).find(';') != std::string::npos) {
             warning(key, in_quotes(path) +
                              " matches no request: some applications ignore ';parameters', so such requests "
                              "get 400; set normalize_path = true on the listener");

@@ -57,6 +57,19 @@ Value forwarded_for(const Context& c) {
     return comma == std::string_view::npos ? Value() : list->substr(0, comma);
 }
 
+// A balancer appends its client's address to whatever that client sent. So the last entry outside the trusted
+// networks is the first one that a client cannot choose.
+Value client_of_balancer(const Context& c) {
+    std::string_view list = forwarded_for(c).value_or("");
+    std::string_view client = c.peer_ip;
+    while (!list.empty() && config::any_contains(c.listener->trusted_networks, client)) {
+        const std::size_t comma = list.rfind(',');
+        client = trim_ows(list.substr(comma + 1));
+        list = comma == std::string_view::npos ? "" : list.substr(0, comma);
+    }
+    return client;
+}
+
 Value field_value(const Context& c, std::string_view name, Lines lines) {
     if (is_untrusted(c, name)) return verified_field(c, name);
     switch (http::field_id(name)) {
@@ -64,7 +77,7 @@ Value field_value(const Context& c, std::string_view name, Lines lines) {
             // RFC 9112 section 3.2.2: the authority of an absolute-form target replaces Host.
             return c.request->absolute_form ? c.request->authority() : received_field(c, name, lines);
         case http::FieldId::kXForwardedFor:
-            return forwarded_for(c);
+            return c.from_balancer ? client_of_balancer(c) : forwarded_for(c);
         case http::FieldId::kXRequestId:
             // The listener replaces a malformed id, even from a trusted peer.
             if (received_field(c, name, Lines::kFirst) != c.request_id) return std::nullopt;

@@ -165,6 +165,8 @@ enum class PathHandling : std::uint8_t {
 struct ListenerEntry {
     const config::ListenerSettings* settings = nullptr;
     PathHandling paths = PathHandling::kNormalized;
+    // If a route matches "/c%2B%2B", even a plain path such as "/c++" has a second reading.
+    bool matches_escapes = false;
     // It is kept over reloads that do not change trust_forwarded.
     std::shared_ptr<DroppedForwarding> dropped_forwarding;
     std::shared_ptr<const http::ServerLimits> limits;

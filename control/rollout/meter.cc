@@ -42,7 +42,7 @@ void Meter::observe(Instant now, const Totals& totals, std::uint64_t trial, bool
     for (const auto& [kind, total] : totals.failures) {
         const std::uint64_t count = total - base_.failures[kind];
         if (count == 0) continue;
-        (kind.first >= 500 || !kind.second.empty() ? counts_.errors : counts_.rejections) += count;
+        (kind.first / 100 == 5 || !kind.second.empty() ? counts_.errors : counts_.rejections) += count;
         failures[describe_failure(kind.first, kind.second)] += count;
         if (failures.size() <= kLinesMax) continue;
         failures.erase(std::min_element(failures.begin(), failures.end(),

@@ -80,14 +80,24 @@ bool leads_elsewhere(std::string_view reading) {
 
 // IIS and JavaScript's unescape() read "%u0061" as 'a'.
 bool has_unicode_escape(std::string_view path) {
-    return path.find("%u") != std::string_view::npos || path.find("%U") != std::string_view::npos;
+    for (std::size_t at = path.find('%'); at < path.size(); at = path.find('%', at + 1)) {
+        const std::string_view escape = path.substr(at + 1, 5);
+        if (escape.size() == 5 && (escape[0] == 'u' || escape[0] == 'U') &&
+            escape.find_first_not_of("0123456789abcdefABCDEF", 1) == std::string_view::npos)
+            return true;
+    }
+    return false;
+}
+
+bool has_escape(std::string_view text) {
+    return text.find('%') != std::string_view::npos;
 }
 
 // A route for "/caf%C3%A9" also owns the decoded path. A pattern that is not normal stays as it is: requests
 // are normalized before they could match it.
 std::string decoded_pattern(std::string_view pattern, unsigned decodings) {
     std::string out(pattern);
-    if (decodings == 0 || pattern.find('%') == std::string_view::npos) return out;
+    if (decodings == 0 || !has_escape(pattern)) return out;
     if (const Result<std::string> normal = normal_path(pattern); !normal || *normal != pattern) return out;
     for (unsigned i = 0; i < decodings; ++i)
         out = with_escapes_decoded(out);
@@ -150,8 +160,11 @@ class ReadingRouter {
 };
 
 bool is_unambiguous(std::string_view path, std::span<const PathRoute> routes) {
-    if (has_unicode_escape(path)) return false;
-    const unsigned decodings_max = path.find('%') == std::string_view::npos ? 0 : kDecodingsMax;
+    const bool decodes =
+        has_escape(path) || std::any_of(routes.begin(), routes.end(), [](const PathRoute& route) {
+            return has_escape(route.path) || has_escape(route.prefix);
+        });
+    const unsigned decodings_max = decodes ? kDecodingsMax : 0;
     std::set<std::string> readings{std::string(path)};
     Destination expected;
     for (unsigned decodings = 0;; ++decodings) {
@@ -163,8 +176,10 @@ bool is_unambiguous(std::string_view path, std::span<const PathRoute> routes) {
         }
         if (decodings == decodings_max) return true;
         std::set<std::string> decoded;
-        for (const std::string& reading : readings)
+        for (const std::string& reading : readings) {
+            if (has_unicode_escape(reading)) return false;
             decoded.insert(with_escapes_decoded(reading));
+        }
         readings = std::move(decoded);
     }
 }

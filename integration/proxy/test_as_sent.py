@@ -195,6 +195,14 @@ def test_a_rate_limit_tells_the_clients_of_a_balancer_apart(serve):
                     trust_forwarded=["127.0.0.1"])
     assert [sidecar.get(fields=[("X-Forwarded-For", f"203.0.113.{n}")]).status for n in (1, 2, 1)] == [
         200, 200, 429]
+    forged = [("X-Forwarded-For", "192.0.2.66, 203.0.113.1, 127.0.0.1")]
+    assert sidecar.get(fields=forged).status == 429
+
+
+def test_a_route_with_escapes_is_not_evaded_by_a_plain_path(serve):
+    sidecar = serve(route("deny", match={"path_prefix": "/c%2B%2B"}, respond={"status": 403})
+                    + route(cluster="app"))
+    assert [sidecar.get(path).status for path in ("/c%2B%2B/x", "/c++/x")] == [403, 400]
 
 
 def test_the_log_and_the_page_name_the_key(upstream):

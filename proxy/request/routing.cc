@@ -71,7 +71,8 @@ std::vector<policy::PathRoute> reachable_routes(const ListenerEntry& listener,
 
 Result<void> settle_path(const ListenerEntry& listener, http::RequestHead& head, Arena& arena) {
     const std::string_view path = head.path();
-    if (listener.paths == PathHandling::kUnchanged || is_plain_path(path)) return {};
+    if (listener.paths == PathHandling::kUnchanged) return {};
+    if (!listener.matches_escapes && is_plain_path(path)) return {};
     const Result<std::string> chosen = listener.paths == PathHandling::kNormalized
                                            ? normal_path(path)
                                            : policy::choose_path(path, reachable_routes(listener, head));

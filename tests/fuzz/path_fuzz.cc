@@ -113,9 +113,14 @@ std::string path_from(const std::uint8_t* data, std::size_t size) {
 }
 
 // True if the rule may refuse the path for its "%u" or for the number of its readings.
-bool may_be_refused(const std::string& path, const Readings& readings) {
-    return readings.size() > 128 || path.find("%u") != std::string::npos ||
-           path.find("%U") != std::string::npos;
+bool may_be_refused(const Readings& readings) {
+    for (const auto& [decodings, segments] : readings) {
+        for (const std::string& segment : segments) {
+            if (segment.find("%u") != std::string::npos || segment.find("%U") != std::string::npos)
+                return true;
+        }
+    }
+    return readings.size() > 128;
 }
 
 }  // namespace
@@ -126,13 +131,13 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const Readings readings = readings_of(path);
     const bool harmless = has_one_safe_owner(readings);
     require(harmless || !outrider::is_plain_path(path), "a plain path needs no check");
-    if (harmless && !may_be_refused(path, readings))
+    if (harmless && !may_be_refused(readings))
         require(chosen.ok() && *chosen == path, "a harmless path passes as it came");
     const auto normal = outrider::normal_path(path);
     if (!chosen) {
         if (!normal) return 0;
         const Readings of_normal = readings_of(*normal);
-        require(!has_one_safe_owner(of_normal) || may_be_refused(*normal, of_normal),
+        require(!has_one_safe_owner(of_normal) || may_be_refused(of_normal),
                 "a path with a harmless normal form is not refused");
         return 0;
     }

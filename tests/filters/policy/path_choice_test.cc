@@ -50,6 +50,17 @@ TEST(PathChoice, NoReadingReachesAnotherRoute) {
                               "/files;a/secret", "/files/;a/secret", "/files/secret;a", "/x/../admin;x"});
 }
 
+TEST(PathChoice, OnlyACompleteUnicodeEscapeIsAmbiguous) {
+    expect_unchanged(kGuarded, {"/sale/50%up", "/a%u006"});
+    expect_refused(kGuarded, {"/%U0061dmin", "/%25u0061dmin"});
+}
+
+TEST(PathChoice, ARouteWithEscapesIsNotEvadedWithoutThem) {
+    const Routes routes = {{.prefix = "/c%2B%2B"}, {}};
+    expect_unchanged(routes, {"/c%2B%2B/x", "/c/x"});
+    expect_refused(routes, {"/c++/x", "/c+%2B/x"});
+}
+
 // Tomcat removes the parameters and then decodes. Other servers decode first.
 TEST(PathChoice, TheStepsCombineInEveryOrder) {
     expect_refused(kGuarded, {"/files;a%252Fb/secret", "/files%253Ba%252Fsecret", "/files;a%255Cb/secret",
