@@ -33,7 +33,8 @@ set(threads admin collapse everything idempotency_stores reload_storm signals wo
 set(nightly grpc_slow http2_timeouts leadership_faults page patroni slow uploads_slow)
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
-set(punctual clocks grpc health hedging http2_upstreams limits partitions reload restarts retries spin unix_sockets)
+set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin
+             unix_sockets)
 
 # A suite that takes more than 60 s is split: integration.NAME.1 and integration.NAME.2 each run half of its tests.
 set(split clients control control_disks control_members framing_roundtrip gossip idempotency idempotency_stores

@@ -375,6 +375,7 @@ void Worker::health_changed(const std::string& cluster) {
         const auto it = clusters_.find(cluster);
         if (it == clusters_.end()) return;
         const uv::Loop::Event event(loop_);
+        it->second->close_stale_connections();
         it->second->release_waiting();
     });
 }

@@ -41,6 +41,8 @@ struct ClientFailure {
     bool returned = false;
     // An HTTP/2 upstream has not processed the request, so any request may be retried (RFC 9113 section 8.7).
     bool unprocessed = false;
+    // The upstream accepted a new connection, and closed it before any byte of a response.
+    bool closed_new_connection = false;
 
     // There was no connection, so nothing was sent.
     bool is_connect_error() const {
@@ -60,7 +62,9 @@ inline ClientFailure connect_failure(const uv::TcpStream& stream) {
     const ClientError error = failure.kind == tls::FailureKind::kCertificate ? ClientError::kTlsCertificate
                               : failure.kind == tls::FailureKind::kAlert     ? ClientError::kTlsAlert
                                                                              : ClientError::kTlsProtocol;
-    return {error, false, false, failure.reason};
+    return {.error = error,
+            .reason = failure.reason,
+            .closed_new_connection = failure.kind == tls::FailureKind::kClosed};
 }
 
 // Receives the events of one response.

@@ -81,10 +81,17 @@ void ClientConnection::drop() {
 }
 
 void ClientConnection::fail(ClientError error, const char* reason) {
+    fail({.error = error,
+          .request_sent = request_begun_ && connected_ && !tls_refused(),
+          .reused = reused(),
+          .reason = reason,
+          .closed_new_connection = error == ClientError::kReset && !reused() && informational_ == 0});
+}
+
+void ClientConnection::fail(const ClientFailure& failure) {
     if (gone_) return;
     ClientHandler* handler = handler_;
     handler_ = nullptr;
-    const ClientFailure failure{error, request_begun_ && connected_ && !tls_refused(), reused(), reason};
     drop();
     if (handler != nullptr) handler->on_failed(failure);
 }
@@ -113,9 +120,10 @@ void ClientConnection::resume_response() {
 void ClientConnection::on_connected() {
     connected_ = true;
     loop().cancel(*this);
-    if (unread() != 0) {  // checked once per connection
-        fail(ClientError::kProtocol, "the upstream sent data before the request");
-        return;
+    // A request that is not written to a closed connection can still go elsewhere, whatever its method.
+    if (secured() ? unread() != 0 : end_arrived()) {
+        if (unread() == 0) return fail(ClientError::kReset, "the upstream closed the connection");
+        return fail(ClientError::kProtocol, "the upstream sent data before the request");
     }
     start_reading();
     if (handler_ != nullptr) {
@@ -202,7 +210,8 @@ bool ClientConnection::on_head() {
         }
     } else {
         begin_response();
-        keep_alive_ = head.keep_alive && !last_;
+        announced_.on_response(head);
+        keep_alive_ = head.keep_alive && !last_ && announced_.allows_request();
         arm_timeout();
     }
     handler_->on_response_head(head);
@@ -238,7 +247,7 @@ void ClientConnection::finish_response(bool clean) {
         start_reading();
     }
     since_ = loop().now();
-    if (idle_timeout_ != Duration(0)) loop().schedule(*this, idle_timeout_);
+    if (idle_timeout_ != Duration(0)) close_when_idle_for(idle_timeout_);
     owner_.on_connection_idle(*this);
 }
 
@@ -261,11 +270,7 @@ void ClientConnection::on_eof() {
 }
 
 void ClientConnection::on_error(int) {
-    if (!connected_ || tls_refused()) {
-        const ClientFailure failure = connect_failure(*this);
-        fail(failure.error, failure.reason);
-        return;
-    }
+    if (!connected_ || tls_refused()) return fail(connect_failure(*this));
     fail(disconnect_error(), tls_failure() ? tls_failure().reason : "the upstream reset the connection");
 }
 

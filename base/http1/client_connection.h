@@ -8,15 +8,18 @@
 //   * a response or an error reaches the bound handler; unsolicited bytes close the connection
 //   * the connection is reused only after a complete request and response, with keep-alive on both sides and
 //     no byte left over
+//   * the connection closes before it reaches a limit that the server has announced (keep_alive.h)
 //   * bytes that arrived before the request was written are never its response, even within one loop turn
 //   * an idle connection keeps reading, so it notices a close without a system call per exchange
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <span>
 #include <string_view>
 
 #include "base/http1/client_stream.h"
+#include "base/http1/keep_alive.h"
 #include "base/http1/parser.h"
 #include "base/list.h"
 #include "base/timer_wheel.h"
@@ -80,8 +83,8 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     void resume_response() override;
 
     void set_idle_timeout(Duration d) { idle_timeout_ = d; }
-    // For the pool: this idle connection closes after `d`.
-    void close_when_idle_for(Duration d) { loop().schedule(*this, d); }
+    // This idle connection closes after `d`, or earlier if the server's timeout requires that.
+    void close_when_idle_for(Duration d) { loop().schedule(*this, std::min(d, announced_.idle_max())); }
 
   private:
     char* reserve(std::size_t size) override {
@@ -108,6 +111,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     }
 
     void fail(ClientError error, const char* reason);
+    void fail(const ClientFailure& failure);
     void finish_response(bool clean);
     void drop();
     bool on_head();
@@ -119,6 +123,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     ClientOwner& owner_;
     ClientHandler* handler_ = nullptr;
     Http1Parser parser_;
+    KeepAliveLimits announced_;
     Duration read_timeout_{};
     Duration idle_timeout_{};
     Instant since_{};

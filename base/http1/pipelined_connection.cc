@@ -143,7 +143,8 @@ void PipelinedConnection::resume(Id id) {
 void PipelinedConnection::arm_timeout() {
     if (gone_ || read_stalled_ || broken_) return;
     const Duration wait = begun_ > 0 ? timeouts_.read : timeouts_.idle;
-    wait == Duration(0) ? loop().cancel(*this) : loop().schedule(*this, wait);
+    if (wait == Duration(0)) return loop().cancel(*this);
+    loop().schedule(*this, begun_ > 0 ? wait : std::min(wait, announced_.idle_max()));
 }
 
 void PipelinedConnection::restart_stall_timer() {
@@ -201,6 +202,8 @@ bool PipelinedConnection::on_head() {
         finish(EndReason::kUnexpectedData);
         return false;
     }
+    // Only the timeout is followed. The requests above `max` are already sent, and are safe to resend.
+    announced_.on_response(head);
     responding_ = true;
     paused_ = false;
     held_ = dropped_ = 0;

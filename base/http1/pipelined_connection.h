@@ -25,6 +25,7 @@
 #include <vector>
 
 #include "base/http1/client_connection.h"
+#include "base/http1/keep_alive.h"
 
 namespace outrider::http {
 
@@ -170,6 +171,7 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
 
     Http1Parser parser_;
     Timeouts timeouts_;
+    KeepAliveLimits announced_;
     StallTimer stall_timer_{*this};
     // The entries outlive the connection's end, until all handlers have been notified.
     std::deque<PipelinedRequest> queue_;

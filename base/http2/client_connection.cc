@@ -280,6 +280,7 @@ http::ClientFailure ClientConnection::failure_of(ErrorCode code, bool head_sent,
         .reused = got_response_ && ended(),
         .reason = ended() ? "the upstream closed the connection" : "the upstream reset the stream",
         .unprocessed = !head_sent || (code == ErrorCode::kRefusedStream && !response_begun)};
+    failure.closed_new_connection = ended() && last_read_ == Instant{};
     if (!settings_received() && last_read_ != Instant{}) {
         failure.error = http::ClientError::kProtocol;
         failure.reason = "the upstream does not speak HTTP/2";

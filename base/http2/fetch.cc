@@ -40,7 +40,7 @@ class OneShotHttp2 final : private http2::ClientScratch, public http2::ClientCon
 
 NamedHost::NamedHost(uv::Loop& loop, std::string host, std::uint16_t port)
     : loop_(loop), host_(std::move(host)), port_(port) {
-    if (const auto literal = uv::SocketAddress::to_listen(host_, port_)) {
+    if (const auto literal = uv::SocketAddress::to_connect(host_, port_)) {
         addresses_ = {*literal};
         valid_until_ = Instant::max();
     }
@@ -110,7 +110,8 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
     }
 
     void on_connected() override {
-        if (request_.connect_only) return finish();
+        if (request_.connect_only)
+            return request_.stay_open == Duration(0) ? finish() : loop_.schedule(*this, request_.stay_open);
         RequestHead head;
         head.bytes = request_.method.data();
         head.bytes_size = head.method_size = static_cast<std::uint16_t>(request_.method.size());
@@ -166,6 +167,7 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
 
     void on_timeout(Instant) override {
         if (stream_ == nullptr) return fail(FetchFailure::Kind::kDns, "no DNS response in time");
+        if (request_.connect_only && stream_->connected()) return finish();
         fail(FetchFailure::Kind::kDeadline, result_.head.status != 0 ? "the response body did not end in time"
                                             : stream_->connected()   ? "no response in time"
                                                                      : "no connection in time");

@@ -66,6 +66,8 @@ struct FetchRequest {
     std::size_t body_bytes_max = 64 * 1024;
     // The fetch sends nothing, and succeeds as soon as it is connected.
     bool connect_only = false;
+    // With connect_only, the connection must also stay open this long. The deadline ends at the connect.
+    Duration stay_open{};
 };
 
 struct FetchFailure {

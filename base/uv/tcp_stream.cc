@@ -4,6 +4,8 @@
 #include <array>
 #include <cstdlib>
 #include <cstring>
+#include <optional>
+#include <utility>
 
 #include <arpa/inet.h>
 #include <fcntl.h>
@@ -50,6 +52,12 @@ Result<SocketAddress> SocketAddress::parse(const std::string& ip, std::uint16_t 
         return out;
     }
     return Error{"'" + ip + "' is not an IP address"};
+}
+
+Result<SocketAddress> SocketAddress::to_connect(const std::string& host, std::uint16_t port) {
+    Result<SocketAddress> address = to_listen(host, port);
+    if (address) address->is_localhost = host == "localhost";
+    return address;
 }
 
 std::string SocketAddress::path() const {
@@ -101,6 +109,12 @@ struct TcpStream::QueuedWrite {
     char data[1];
 };
 
+// libuv discards the writes of a socket that fails to connect, so the output waits here for either address.
+struct TcpStream::Fallback {
+    std::optional<SocketAddress> address;  // empty once it is dialled
+    std::string output;
+};
+
 TcpStream::TcpStream(Loop& loop) : loop_(loop) {}
 TcpStream::~TcpStream() = default;
 
@@ -137,6 +151,14 @@ Result<void> TcpStream::take_over(TcpStream& from) {
 
 int TcpStream::connect(const SocketAddress& to) {
     dialled_ = true;
+    if (to.is_localhost) {
+        fallback_ = std::make_unique<Fallback>();
+        fallback_->address = *SocketAddress::parse("::1", to.port());
+    }
+    return dial(to);
+}
+
+int TcpStream::dial(const SocketAddress& to) {
     init_handle();
     const int fd = ::socket(to.raw()->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd < 0) return -errno;
@@ -158,15 +180,35 @@ int TcpStream::connect(const SocketAddress& to) {
         delete done;
         if (stream->closing_) return;
         const Loop::Event event(stream->loop_);
-        if (status < 0) {
-            stream->on_error(status);
-            return;
-        }
-        uv_tcp_nodelay(&stream->tcp_, 1);
-        stream->socket_connected();
+        stream->on_dialled(status);
     });
     if (error != 0) delete request;
     return error;
+}
+
+void TcpStream::on_dialled(int status) {
+    if (status == UV_ECONNREFUSED && fallback_ && fallback_->address) return dial_fallback();
+    if (status < 0) return on_error(status);
+    uv_tcp_nodelay(&tcp_, 1);
+    if (const std::unique_ptr<Fallback> done = std::move(fallback_); done && !done->output.empty()) {
+        queued_ -= done->output.size();
+        uv_buf_t piece = uv_buf_init(done->output.data(), static_cast<unsigned>(done->output.size()));
+        send_to_socket({&piece, 1}, piece.len);
+        loop_.notify_later(*this);
+    }
+    socket_connected();
+}
+
+// A handle of libuv keeps its socket, so the second socket needs a new handle.
+void TcpStream::dial_fallback() {
+    uv_close(reinterpret_cast<uv_handle_t*>(&tcp_), [](uv_handle_t* handle) {
+        auto* stream = static_cast<TcpStream*>(handle->data);
+        const Loop::Event event(stream->loop_);
+        if (stream->closing_) return stream->on_closed();  // close() came meanwhile
+        const SocketAddress to = *std::exchange(stream->fallback_->address, std::nullopt);
+        // On a machine without IPv6, the refusal of 127.0.0.1 stands.
+        if (stream->dial(to) != 0) stream->on_error(UV_ECONNREFUSED);
+    });
 }
 
 // Defers on_connected() to the loop's next turn, as for TCP, by using the callback of an empty write.
@@ -321,6 +363,12 @@ void TcpStream::send_batch(std::span<uv_buf_t> pieces, std::size_t bytes) {
 }
 
 void TcpStream::send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes) {
+    if (fallback_) [[unlikely]] {
+        for (const uv_buf_t& piece : pieces)
+            fallback_->output.append(piece.base, piece.len);
+        queued_ += bytes;
+        return loop_.notify_later(*this);
+    }
     bytes_written_ += bytes;
     std::size_t sent = 0;
     if (queued_ == 0) {

@@ -30,6 +30,8 @@ namespace outrider::uv {
 // A numeric address with a port, or the path of a Unix socket, as the kernel has it.
 struct SocketAddress {
     sockaddr_storage storage{};
+    // The address is "localhost": after a refusal, TcpStream::connect() tries the same port of ::1.
+    bool is_localhost = false;
 
     // `ip` may also be "unix:/path"; the port is then ignored.
     static Result<SocketAddress> parse(const std::string& ip, std::uint16_t port);
@@ -37,6 +39,8 @@ struct SocketAddress {
     static Result<SocketAddress> to_listen(const std::string& host, std::uint16_t port) {
         return parse(host == "localhost" ? "127.0.0.1" : host, port);
     }
+    // Takes the same hosts, and sets is_localhost.
+    static Result<SocketAddress> to_connect(const std::string& host, std::uint16_t port);
     bool is_unix() const { return storage.ss_family == AF_UNIX; }
     std::string path() const;  // of a Unix socket
     std::string ip() const;    // no brackets; or "unix:"
@@ -162,8 +166,12 @@ class TcpStream {
   private:
     friend class Loop;
     struct QueuedWrite;
+    struct Fallback;
 
     void init_handle();
+    int dial(const SocketAddress& to);
+    void on_dialled(int status);
+    void dial_fallback();
     int notify_connected();
     void socket_connected();
     void poll_input(bool on);
@@ -180,7 +188,8 @@ class TcpStream {
 
     Loop& loop_;
     uv_tcp_t tcp_{};
-    std::unique_ptr<Secure> tls_;  // null without secure()
+    std::unique_ptr<Secure> tls_;         // null without secure()
+    std::unique_ptr<Fallback> fallback_;  // while connecting to localhost
     std::size_t queued_ = 0;
     std::uint64_t bytes_written_ = 0;
     int write_error_ = 0;

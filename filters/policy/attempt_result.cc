@@ -18,6 +18,10 @@ std::string_view to_string(ResendReason reason) {
             return "[route.retry] lists this outcome";
         case ResendReason::kMisdirected:
             return "the other sidecar does not lead";
+        case ResendReason::kEndpointRefusing:
+            return "the request is safe, and the endpoint has closed a probe connection too";
+        case ResendReason::kProbePending:
+            return "a probe connection will show whether the endpoint is refusing";
         case ResendReason::kNotListed:
             return "no [route.retry] lists this outcome";
         case ResendReason::kNotSafe:

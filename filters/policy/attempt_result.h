@@ -2,6 +2,7 @@
 // against sending its request again. retry.h and next_step.h decide with these.
 #pragma once
 
+#include <chrono>
 #include <cstdint>
 #include <optional>
 #include <string_view>
@@ -30,6 +31,11 @@ enum class Delivery : std::uint8_t {
     kMaybeExecuted,  // every other case
 };
 
+// After an endpoint has closed a new connection without a response, it gets a probe connection that sends
+// nothing. If the endpoint closes that one within kProbeTime too, it counts as refusing.
+inline constexpr Duration kProbeTime = std::chrono::milliseconds(100);
+enum class Probe : std::uint8_t { kNone, kPending, kRefusing, kAccepting };
+
 struct AttemptResult {
     AttemptEnd end = AttemptEnd::kOther;
     Delivery delivery = Delivery::kMaybeExecuted;
@@ -44,6 +50,8 @@ struct AttemptResult {
     std::optional<Duration> retry_after{};
     bool forbids_retry = false;  // by gRPC's pushback
     bool proxy_refusal = false;  // the next proxy refused it
+
+    Probe probe = Probe::kNone;  // only after a failure
 };
 
 enum class ResendReason : std::uint8_t {
@@ -55,6 +63,9 @@ enum class ResendReason : std::uint8_t {
     kImplicitRetry,
     kRouteRetry,
     kMisdirected,
+    kEndpointRefusing,
+    // The decision is postponed.
+    kProbePending,
     // [route.retry] refuses, in the order of retry.h. The other rules share some of these reasons.
     kNotListed,
     kNotSafe,

@@ -22,6 +22,9 @@ constexpr Duration kLeaderBackoff = std::chrono::milliseconds(50);
 // connections tried.
 constexpr std::uint8_t kUnprocessedMax = 4;
 
+// A request can make its application exit, which a port forwarder shows as a refusal. This bounds the harm.
+constexpr std::uint8_t kFreeRepeatsMax = 2;
+
 Step fail(ResendReason reason) {
     return {.action = Step::Action::kFail, .reason = reason};
 }
@@ -32,6 +35,10 @@ Step accept(ResendReason reason) {
 
 Step await_other() {
     return {.action = Step::Action::kAwaitOther, .reason = ResendReason::kOtherAttemptActive};
+}
+
+Step await_probe() {
+    return {.action = Step::Action::kAwaitProbe, .reason = ResendReason::kProbePending};
 }
 
 Step resend(ResendReason reason, std::optional<Duration> backoff = {}) {
@@ -48,6 +55,11 @@ bool is_handshake_failure(AttemptEnd end) {
 
 bool is_connect_failure(AttemptEnd end) {
     return end == AttemptEnd::kConnectFailed || end == AttemptEnd::kNoResources || is_handshake_failure(end);
+}
+
+// An endpoint that counts as refusing has closed the connection before it got any byte of the request.
+bool was_refused_unsent(const AttemptResult& result) {
+    return result.probe == Probe::kRefusing && result.delivery != Delivery::kMaybeExecuted;
 }
 
 // Without a connection nothing was sent, so any request may be resent. It tries another endpoint, or waits
@@ -86,11 +98,12 @@ Step after_unprocessed(const CallHistory& history, const AttemptResult& result, 
 // connection. The request is resent once, and only if that is harmless (RFC 9110 section 9.2.2, RFC 9112
 // section 9.3.1).
 Step after_reset(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
-    if (!call.retryable && !bug(Bug::kResetRetriesAnyMethod)) return fail(ResendReason::kNotSafe);
+    const bool sent = result.delivery != Delivery::kNotSent;
+    if (sent && !call.retryable && !bug(Bug::kResetRetriesAnyMethod)) return fail(ResendReason::kNotSafe);
     if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
     // Only a first attempt is pipelined, so a request is returned at most once.
     if (result.returned) return resend_on_new_connection(ResendReason::kReturned);
-    if (call.no_implicit_retry && !bug(Bug::kImplicitRetryIgnoresKey))
+    if (sent && call.no_implicit_retry && !bug(Bug::kImplicitRetryIgnoresKey))
         return fail(ResendReason::kNoImplicitRetry);
     if (history.counted_attempts() != 1) return fail(ResendReason::kAlreadyResent);
     return resend_on_new_connection(ResendReason::kImplicitRetry, kResetBackoff);
@@ -111,7 +124,6 @@ RetryDecision ask_route(const CallHistory& history, AttemptResult result, const 
 
 Step after_failure(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
                    const std::optional<RouteRetry>& route) {
-    if (call.other_attempt_active) return await_other();
     if (is_connect_failure(result.end)) return after_connect_failure(history, result, call);
 
     // The resends that cost no budget come first. [route.retry] alone decides about the reset of a new
@@ -128,6 +140,32 @@ Step after_failure(const CallHistory& history, const AttemptResult& result, cons
     if (!retry.again) return fail(retry.why);
     if (retry.wait == Duration(0)) return resend(ResendReason::kRouteRetry);
     return resend(ResendReason::kRouteRetry, retry.wait);
+}
+
+// True if the request would go elsewhere or wait, should the endpoint turn out to be refusing.
+bool outlasts_refusal(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
+    if (!call.body_replayable || (call.hold_over && !call.other_endpoint)) return false;
+    if (result.delivery != Delivery::kMaybeExecuted) return true;
+    return call.retryable && call.read_only && !call.no_implicit_retry &&
+           history.free_repeats < kFreeRepeatsMax;
+}
+
+// The endpoint has closed a new connection without a response, and a probe connection says why.
+Step after_probed_failure(const CallHistory& history, AttemptResult result, const CallSituation& call,
+                          const std::optional<RouteRetry>& route) {
+    if (was_refused_unsent(result)) {
+        result.end = AttemptEnd::kConnectFailed;
+        return after_connect_failure(history, result, call);
+    }
+    const bool outlasts = outlasts_refusal(history, result, call);
+    if (result.probe == Probe::kRefusing && outlasts) return resend(ResendReason::kEndpointRefusing);
+
+    const Step step = after_failure(history, result, call, route);
+    if (result.probe != Probe::kPending || (call.time_left && *call.time_left <= kProbeTime)) return step;
+    if (step.action == Step::Action::kFail) return outlasts ? await_probe() : step;
+    // A request has only one implicit retry, which must not be spent on an endpoint that is refusing.
+    const bool same_endpoint = step.reason == ResendReason::kImplicitRetry && !call.other_endpoint;
+    return same_endpoint && !call.hold_over ? await_probe() : step;
 }
 
 // Discards a response that the route retries, or that the other attempt of a hedge may improve on.
@@ -158,7 +196,11 @@ Step next_step(const CallHistory& history, const AttemptResult& result, const Ca
                const std::optional<RouteRetry>& route) {
     if (call.response_begun) return fail(ResendReason::kResponseBegun);
     if (result.end == AttemptEnd::kMisdirected) return after_misdirected(result, call);
-    if (result.end != AttemptEnd::kStatus) return after_failure(history, result, call, route);
+    if (result.end != AttemptEnd::kStatus) {
+        if (call.other_attempt_active) return await_other();
+        return result.probe == Probe::kNone ? after_failure(history, result, call, route)
+                                            : after_probed_failure(history, result, call, route);
+    }
 
     Step step = after_response(history, result, call, route);
     // The next proxy reports "not executed", but knows only the attempt that it refused. Its response would
@@ -170,7 +212,12 @@ Step next_step(const CallHistory& history, const AttemptResult& result, const Ca
 }
 
 void CallHistory::record(const AttemptResult& result, const Step& step) {
-    if (is_connect_failure(result.end)) ++unconnected;
+    if (step.action == Step::Action::kAwaitProbe) return;
+    if (is_connect_failure(result.end) || was_refused_unsent(result)) ++unconnected;
+    const bool is_free = step.reason == ResendReason::kImplicitRetry ||
+                         step.reason == ResendReason::kReturned ||
+                         step.reason == ResendReason::kEndpointRefusing;
+    if (is_free && result.delivery == Delivery::kMaybeExecuted) ++free_repeats;
     if (step.reason == ResendReason::kHandshakeBrokeOff) handshake_retried = true;
     if (step.reason == ResendReason::kUnprocessed) {
         ++unprocessed;

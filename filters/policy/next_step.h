@@ -8,11 +8,13 @@
 //   reached a sidecar that does not lead  until `hold` is over                       no
 //   was pipelined and returned            if retryable                               no
 //   was reset before any response         once, if retryable (the implicit retry)    no
+//   was closed by a refusing endpoint     twice at most, if read-only (see Probe)    no
 //   ended as [route.retry] lists          as retry.h says                            yes
 //
 // Invariants:
 //   * a request that is not retryable is never resent after Delivery::kMaybeExecuted
 //   * a request is never resent without its whole body, beside an active attempt, or after its response began
+//   * a request that may have been executed is resent at most twice without cost to the budget
 //   * only a resend for ResendReason::kRouteRetry is charged to the budget
 #pragma once
 
@@ -33,6 +35,7 @@ struct Step {
         kAccept,      // deliver the response
         kResend,      // discard it, and try again
         kAwaitOther,  // the hedge's other attempt decides
+        kAwaitProbe,  // ask again with Probe's result
         kFail,        // discard any response
     };
     Action action = Action::kFail;
@@ -52,6 +55,7 @@ struct CallHistory {
     std::uint32_t unconnected = 0;  // got no connection
     std::uint8_t unprocessed = 0;   // resent for kUnprocessed
     bool stream_refused = false;    // one of those was sent
+    std::uint8_t free_repeats = 0;  // sent again without budget
     bool handshake_retried = false;
 
     // Returns the attempts that count toward the limit of [route.retry].

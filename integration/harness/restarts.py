@@ -12,7 +12,7 @@ import threading
 import time
 
 from harness import accepts, free_port
-from harness.sidecar import ask, wait_until
+from harness.sidecar import ask, is_closed, wait_until
 from harness.wire import OVER_HTTP2, ProtocolError, RawClient
 
 APPLICATION = """
@@ -76,19 +76,34 @@ Failure = collections.namedtuple("Failure", "number method outcome began ended")
 
 
 class Requests:
-    """Sends `count` requests at `rate` a second, each once on a new connection. Every other one is a POST."""
+    """Sends `count` requests at `rate` a second, each once on a new connection. Every other one is a POST.
 
-    def __init__(self, port, count=120, rate=50):
-        self.port, self.count, self.rate = port, count, rate
+    With `keep_alive`, half of the requests use a pool of connections instead, as an HTTP library does.
+    """
+
+    def __init__(self, port, count=120, rate=50, keep_alive=False):
+        self.port, self.count, self.rate, self.keep_alive = port, count, rate, keep_alive
+        self.idle = []
         self.outcomes = collections.Counter()
         self.failed = []
         self.slowest = 0.0
         self.lock = threading.Lock()
 
+    def take_idle(self):
+        with self.lock:
+            while self.idle:
+                connection = self.idle.pop()
+                if not is_closed(connection.sock):
+                    return connection
+                connection.close()
+        return None
+
     def one(self, number):
         method = "POST" if number % 2 else "GET"
         began = time.monotonic()
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)
+        pooled = self.keep_alive and number % 4 < 2
+        connection = (pooled and self.take_idle()) or http.client.HTTPConnection("127.0.0.1", self.port,
+                                                                                 timeout=30)
         try:
             body = b"hello" if number % 2 else None
             if OVER_HTTP2:
@@ -101,9 +116,11 @@ class Requests:
             outcome = response.status
         except (OSError, ProtocolError, http.client.HTTPException) as error:
             outcome = type(error).__name__
-        finally:
-            connection.close()
         with self.lock:
+            if pooled and outcome == 200 and connection.sock:
+                self.idle.append(connection)
+            else:
+                connection.close()
             self.outcomes[outcome] += 1
             ended = time.monotonic()
             self.slowest = max(self.slowest, ended - began)
@@ -126,6 +143,8 @@ class Requests:
             event()
         for thread in threads:
             thread.join()
+        while self.idle:
+            self.idle.pop().close()
         return self
 
 

@@ -181,11 +181,15 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
     const ErrorClass error = classify_error(failure.error);
     const bool local = failure.error == http::ClientError::kLocal;  // no endpoint's fault
     const WallTime wall = call_.worker().loop().wall();
-    if (failure.is_connect_error() && !failure.is_tls_error()) {
-        if (!local) cluster_->record_refusal(*endpoint_, error.text, wall);
-    } else if (at_fault(failure)) {
+    if (failure.error == http::ClientError::kConnectRefused) {
+        cluster_->record_refusal(*endpoint_, error.text, wall);
+    } else if (failure.error == http::ClientError::kConnectTimeout) {
+        cluster_->record_connect_timeout(*endpoint_, error.text, wall);
+    } else if (!local && at_fault(failure)) {
         cluster_->record_failure(*endpoint_, error.text, wall);
     }
+    // Even if this request cannot be resent, the probe's result makes later requests wait.
+    if (failure.closed_new_connection) cluster_->probes().start(endpoint_);
     const bool refused = failure.unprocessed && failure.error == http::ClientError::kReset;
     end(refused ? AttemptOutcome::kRefused : error.outcome, !local && !refused);
     call_.attempt_failed(*this, failure);
@@ -222,7 +226,7 @@ void Attempt::on_timeout(Instant) {
             cluster_->record_failure(*endpoint_, "no response within per_try_timeout", wall);
     } else {
         failure.error = http::ClientError::kConnectTimeout;
-        cluster_->record_refusal(*endpoint_, "no connection within per_try_timeout", wall);
+        cluster_->record_connect_timeout(*endpoint_, "no connection within per_try_timeout", wall);
     }
     cancel(AttemptOutcome::kTimeout, true);
     call_.attempt_failed(*this, failure);

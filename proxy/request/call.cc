@@ -295,6 +295,7 @@ void Call::enter(Phase phase, Duration time) {
 void Call::leave_phase() {
     if (phase_ == Phase::kNone) return;
     if (phase_ == Phase::kWaiting) cluster_->stop_waiting(*this);
+    if (phase_ == Phase::kProbing) leave_list();
     phase_ = Phase::kNone;
     worker_.loop().cancel(*this);
 }
@@ -319,6 +320,7 @@ void Call::on_timeout(Instant) {
         case Phase::kHedging:
             hedge();
             break;
+        case Phase::kProbing:
         case Phase::kNone:
             break;
     }
@@ -368,12 +370,34 @@ void Call::attempt_failed(Attempt& attempt, const http::ClientFailure& failure) 
         request_->upstream_time = now - attempt.began();
         if (failure.unprocessed || failure.is_connect_error()) not_delivered();
     }
+    resend_or_fail(attempt, failure, classify_failure(failure));
+}
+
+void Call::on_probe_end(bool refusing) {
+    leave_phase();
+    const http::ClientFailure failure = probed_failure_;
+    policy::AttemptResult result = classify_failure(failure);
+    result.probe = refusing ? policy::Probe::kRefusing : policy::Probe::kAccepting;
+    resend_or_fail(*probed_, failure, result);
+}
+
+void Call::resend_or_fail(Attempt& attempt, const http::ClientFailure& failure,
+                          const policy::AttemptResult& result) {
+    const Instant now = worker_.loop().now();
     const ErrorClass error = classify_error(failure.error);
-    const policy::Step step = decide(attempt, classify_failure(failure), error.text);
+    const policy::Step step = decide(attempt, result, error.text);
     if (step.action == policy::Step::Action::kAwaitOther) return;
+    if (step.action == policy::Step::Action::kAwaitProbe) {
+        leave_phase();
+        phase_ = Phase::kProbing;
+        probed_ = &attempt;
+        probed_failure_ = failure;
+        return cluster_->probes().await(attempt.endpoint(), *this);
+    }
     if (step.action == policy::Step::Action::kResend) {
-        if (failure.is_connect_error()) {
-            no_connection_ = error.failure;
+        if (failure.is_connect_error() || result.probe == policy::Probe::kRefusing) {
+            no_connection_ =
+                result.probe == policy::Probe::kRefusing ? Failure::kConnectRefused : error.failure;
             if (held_until_ == Instant{}) held_until_ = now + hold();
         }
         return resend(step);

@@ -78,6 +78,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     enum class Phase : std::uint8_t {
         kNone,
         kWaiting,  // on the cluster's waiting list
+        kProbing,  // for a probe connection's result
         kBackoff,  // before the next attempt
         kHedging,  // before the hedged attempt
     };
@@ -87,6 +88,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void on_request_end() override;
     std::size_t request_limit() const override;
     void on_may_start() override;
+    void on_probe_end(bool refusing) override;
     void on_timeout(Instant now) override;
 
     void start_mirror();
@@ -123,6 +125,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     bool can_pipeline(const Attempt& attempt) const;
     void not_delivered() { request_->sent = --history_.delivered != 0; }
     void attempt_refused(Attempt& attempt, int status, Failure why);
+    void resend_or_fail(Attempt& attempt, const http::ClientFailure& failure,
+                        const policy::AttemptResult& result);
     bool discard_response(Attempt& attempt, const http::ResponseHead& head);
     policy::Step decide(const Attempt& attempt, const policy::AttemptResult& result,
                         std::string_view error = {});
@@ -152,8 +156,10 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     Ref<WorkerCluster> cluster_;
     Link link_{*this};
     Attempt first_;
-    std::optional<Attempt> second_;      // the hedged attempt
-    Attempt* winner_ = nullptr;          // whose response the sink gets
+    std::optional<Attempt> second_;  // the hedged attempt
+    Attempt* winner_ = nullptr;      // whose response the sink gets
+    Attempt* probed_ = nullptr;      // failed; awaits a probe's result
+    http::ClientFailure probed_failure_;
     Mirror* mirror_ = nullptr;           // until the request is sent
     Instant first_attempt_at_{};         // start of the first attempt
     Instant head_at_{};                  // when the winner's head came

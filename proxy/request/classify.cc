@@ -58,7 +58,8 @@ policy::AttemptResult classify_failure(const http::ClientFailure& failure) {
                                             : policy::Delivery::kNotSent,
             .reused = failure.reused,
             .returned = failure.returned,
-            .stream_refused = failure.unprocessed && sent};
+            .stream_refused = failure.unprocessed && sent,
+            .probe = failure.closed_new_connection ? policy::Probe::kPending : policy::Probe::kNone};
 }
 
 int effective_status(const Request& request, const http::ResponseHead& head) {

@@ -96,6 +96,11 @@ void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::st
     on_changed_(name_);
 }
 
+void ClusterHealth::record_refused_check(EndpointHealth& endpoint) {
+    endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
+    on_changed_(name_);
+}
+
 void ClusterHealth::avoid(const std::vector<std::string>& marked, Instant now) {
     // No other member can serve a leader's partitions, so avoiding the leader would only fail their requests.
     if (name_.ends_with(kLeaderSuffix)) return;

@@ -38,6 +38,10 @@ class EndpointHealth {
     bool avoided() const { return (bits_.load(std::memory_order_relaxed) & kAvoided) != 0; }
     // True if a request could not connect, and no check has completed since.
     bool refused() const { return (bits_.load(std::memory_order_relaxed) & kRefused) != 0; }
+    // Grows when the endpoint begins to refuse connections. Older connections lead to a process that has
+    // stopped listening, and may keep it from exiting. So they must not be reused, even after the endpoint's
+    // return.
+    std::uint32_t generation() const { return generation_.load(std::memory_order_relaxed); }
 
   private:
     friend class ClusterHealth;
@@ -52,7 +56,8 @@ class EndpointHealth {
 
     std::atomic<std::uint8_t> bits_{0};
     std::atomic<std::uint32_t> streak_{0};  // failures in a row
-    std::atomic<bool> probation_{false};    // unejected, no response yet
+    std::atomic<std::uint32_t> generation_{0};
+    std::atomic<bool> probation_{false};  // unejected, no response yet
     // Under the cluster's lock.
     std::string id_;
     policy::OutlierHandle outlier_{};
@@ -81,6 +86,8 @@ class ClusterHealth {
     // Sets the current endpoints. Those that stay keep their state.
     std::vector<std::shared_ptr<EndpointHealth>> set_members(const std::vector<std::string>& ids);
     void record_check(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now, WallTime wall);
+    // A check was refused, and the previous one was not.
+    void record_refused_check(EndpointHealth& endpoint);
     // Takes the endpoints that operators have marked, oldest first. Call it again when endpoints or their
     // health change.
     void avoid(const std::vector<std::string>& marked, Instant now);
@@ -109,6 +116,12 @@ class ClusterHealth {
     // A request could not connect. One refusal is enough: nothing was sent, and the next request would fail
     // too.
     void on_refused(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
+        if (endpoint.unhealthy()) return;
+        endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
+        mark_refused(endpoint, reason, now, wall);
+    }
+    // The endpoint may only be overloaded, so its connections stay.
+    void on_connect_timeout(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
         if (!endpoint.unhealthy()) mark_refused(endpoint, reason, now, wall);
     }
 

@@ -84,10 +84,9 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
 
     void start() {
         for (const config::HostPort& endpoint : settings_.endpoints) {
-            // As for listeners, localhost means 127.0.0.1: an IPv4-only application must not miss half of its
-            // requests through ::1.
-            const std::string host = endpoint.host == "localhost" ? "127.0.0.1" : endpoint.host;
-            if (auto address = uv::SocketAddress::parse(host, endpoint.port)) {
+            // An application usually listens on only one address of localhost, so both make one endpoint.
+            if (auto address = uv::SocketAddress::to_connect(endpoint.host, endpoint.port)) {
+                const std::string host = address->is_localhost ? address->ip() : endpoint.host;
                 literals_.push_back(
                     {endpoint_id(host, endpoint.port), 1, *address, nullptr, 0, endpoint.host});
             } else {

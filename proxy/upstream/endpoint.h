@@ -29,6 +29,7 @@ class Endpoint final : public RefCounted {
     std::uint64_t requests = 0;
     std::uint64_t failures = 0;
     Instant last_sample{};
+    std::uint32_t generation = 0;  // follows EndpointHealth::generation()
 
     // Each pool keeps its state for this endpoint in one of these, which no other class changes.
     struct Http1 {

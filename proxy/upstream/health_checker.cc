@@ -37,7 +37,8 @@ class HealthChecker::Check final : private Timer {
     void configure();
     // Notices that a request could not connect to the endpoint.
     void notice_refusal();
-    void use_tls(const tls::Options& options) { endpoint_.tls = options; }
+    // A reload may change how an endpoint with the same id is reached.
+    void set_endpoint(const EndpointAddress& endpoint) { endpoint_ = endpoint; }
     void on_prober_results(const std::map<std::uint64_t, bool>& results);
 
   private:
@@ -61,6 +62,7 @@ class HealthChecker::Check final : private Timer {
     std::string last_reason_;
     Instant probed_at_{};
     std::uint64_t subject_ = 0;
+    bool last_refused_ = false;
     bool prober_healthy_ = false;
     Instant prober_result_until_{};
 };
@@ -157,7 +159,7 @@ class HealthChecker::Cluster final : private Timer {
             if (const auto known = checks_.find(e.id); known != checks_.end())
                 check = std::move(known->second);
             if (!check) check = std::make_unique<Check>(checker_, *this, e, e.health);
-            check->use_tls(e.tls);
+            check->set_endpoint(e);
         }
         checks_ = std::move(next);
     }
@@ -269,13 +271,16 @@ void HealthChecker::Check::on_result(ProbeResult result, const std::string& reas
         return;
     }
     last_reason_ = reason;
+    const bool refused = result == ProbeResult::kRefused;
+    if (refused && !last_refused_) cluster_.health()->record_refused_check(*health_);
+    last_refused_ = refused;
     const Instant now = checker_.loop_.now();
     ++(reason.empty() ? cluster_.count.passed : cluster_.count.failed);
     const bool was_healthy = detector_.healthy();
     if (reason.empty()) {
         detector_.on_success();
     } else {
-        detector_.on_failure(result == ProbeResult::kRefused);
+        detector_.on_failure(refused);
     }
     // The prober has counted the failures already, so one more is enough.
     if (!reason.empty() && prober_says(false)) detector_.on_refused();

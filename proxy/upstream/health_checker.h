@@ -4,7 +4,8 @@
 // ends expired ejections. policy::HealthDetector decides whether an endpoint is healthy.
 //
 // In any cluster, an endpoint that refused a request's connection is probed until it is back. The probe is
-// the cluster's own check, or else a TCP connection. So no request is spent on finding out.
+// the cluster's own check, or else a TCP connection. So no request is spent on finding out. That
+// connection must stay open for policy::kProbeTime, because a port forwarder accepts without its application.
 //
 // A check must succeed within `timeout`, which includes connecting. A tcp check needs an established
 // connection. An http check needs a 2xx response to GET path, with a body that ends within 64 KiB. Redirects

@@ -61,6 +61,7 @@ PooledConnection& Http1Pool::open(const Ref<Endpoint>& endpoint, Downstream* own
     connection->pool = this;
     connection->cluster = Ref<RefCounted>(&context_.cluster);
     connection->endpoint = endpoint;
+    connection->generation = endpoint->generation;
     connection->client = Ref<Downstream>(owner);
     connection->set_idle_timeout(context_.settings.idle_timeout);
     context_.take_slot();
@@ -144,7 +145,8 @@ void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
     auto& connection = static_cast<PooledConnection&>(idle);
     Endpoint& endpoint = *connection.endpoint;
     Downstream* const client = connection.client.get();
-    if (context_.retired || endpoint.removed() || (client != nullptr && client->closed())) {
+    if (context_.retired || endpoint.removed() || connection.generation != endpoint.generation ||
+        (client != nullptr && client->closed())) {
         connection.abandon();
         return;
     }

@@ -72,6 +72,7 @@ class PooledConnection final : public http::ClientConnection {
     Ref<Downstream> client;                           // null: it is shared
     PoolLink<PooledConnection> link{*this};           // see Downstream::idle, Endpoint::Http1
     PoolLink<PooledConnection> reserved_link{*this};  // see ReservedIdle
+    std::uint32_t generation = 0;                     // the endpoint's, when opened
     bool has_responded = false;
 };
 

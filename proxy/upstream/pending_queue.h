@@ -24,6 +24,8 @@ class Waiter : public Linked {
     virtual ~Waiter() = default;
 
     virtual void on_may_start() = 0;
+    // Ends a wait in ProbeConnections. `refusing`: the endpoint has closed or refused the probe connection.
+    virtual void on_probe_end(bool /*refusing*/) {}
 
   private:
     friend class PendingQueue;

@@ -4,6 +4,7 @@
 
 #include "base/http/field_names.h"
 #include "base/http/grpc.h"
+#include "filters/policy/attempt_result.h"
 
 namespace outrider::proxy {
 
@@ -55,13 +56,11 @@ struct ProbeOutcome {
     std::string reason{};
 };
 
-ProbeOutcome judge_failed_probe(const http::FetchFailure& failure, config::HealthKind kind) {
+ProbeOutcome judge_failed_probe(const http::FetchFailure& failure) {
     using Kind = http::FetchFailure::Kind;
     if (failure.kind == Kind::kBodyTooLarge) return {ProbeResult::kFailed, "a body of more than 64 KiB"};
     if (failure.kind != Kind::kConnection) return {ProbeResult::kFailed, failure.reason};
     const http::ClientError error = failure.connection.error;
-    // An HTTP/2 server sends its preface before any request.
-    if (kind == config::HealthKind::kTcp && error == http::ClientError::kProtocol) return {};
     std::string reason = probe_reason_for(error);
     if (error == http::ClientError::kProtocol || failure.connection.is_tls_error())
         reason += ": " + failure.reason;
@@ -72,7 +71,7 @@ ProbeOutcome judge_failed_probe(const http::FetchFailure& failure, config::Healt
 }
 
 ProbeOutcome judge_probe(const http::FetchResult& response, config::HealthKind kind) {
-    if (response.failure) return judge_failed_probe(*response.failure, kind);
+    if (response.failure) return judge_failed_probe(*response.failure);
     if (const int status = response.head.status; status >= 300)
         return {ProbeResult::kFailed,
                 "status " + std::to_string(status) + (status < 400 ? ", a redirect" : "")};
@@ -86,7 +85,28 @@ ProbeOutcome judge_probe(const http::FetchResult& response, config::HealthKind k
     return {};
 }
 
+// Without `stay_open`, an accepted connection passes even if the server has already closed it.
+ProbeOutcome judge_tcp_probe(const http::FetchResult& result, Duration stay_open) {
+    if (!result.failure) return {};
+    if (result.failure->kind == http::FetchFailure::Kind::kConnection) {
+        const http::ClientError error = result.failure->connection.error;
+        // An HTTP/2 server sends its preface before any request.
+        if (error == http::ClientError::kProtocol) return {};
+        if (error == http::ClientError::kReset && stay_open == Duration(0)) return {};
+    }
+    if (const char* const reason = refusal_reason(*result.failure)) return {ProbeResult::kRefused, reason};
+    return judge_failed_probe(*result.failure);
+}
+
 }  // namespace
+
+const char* refusal_reason(const http::FetchFailure& failure) {
+    if (failure.kind != http::FetchFailure::Kind::kConnection) return nullptr;
+    if (failure.connection.error == http::ClientError::kConnectRefused) return "connection refused";
+    return failure.connection.error == http::ClientError::kReset
+               ? "accepts connections and closes them at once"
+               : nullptr;
+}
 
 http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
                         const EndpointAddress& endpoint, config::Protocol protocol, ProbeDone done) {
@@ -101,6 +121,9 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
         case config::HealthKind::kTcp:
             target.tls.offer = tls::Offer::kBoth;  // gRPC servers may refuse HTTP/1.1
             request.connect_only = true;
+            // A TLS handshake already shows that the application is behind the port.
+            if (endpoint.health->unhealthy() && endpoint.tls.mode == tls::Mode::kOff)
+                request.stay_open = policy::kProbeTime;
             break;
         case config::HealthKind::kHttp:
             target.http2 = protocol == config::Protocol::kHttp2;
@@ -119,8 +142,10 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
     sink.on_head = [](const http::ResponseHead& head) {
         return head.status < 300 ? http::FetchStep::kContinue : http::FetchStep::kStop;
     };
-    sink.on_done = [kind = settings.kind, report = std::move(done)](const http::FetchResult& response) {
-        const ProbeOutcome outcome = judge_probe(response, kind);
+    sink.on_done = [kind = settings.kind, stay_open = request.stay_open,
+                    report = std::move(done)](const http::FetchResult& response) {
+        const ProbeOutcome outcome = kind == config::HealthKind::kTcp ? judge_tcp_probe(response, stay_open)
+                                                                      : judge_probe(response, kind);
         report(outcome.result, outcome.reason, std::string(response.head.value_of(http::kAppliedField)));
     };
     return http::fetch(loop, std::move(target), std::move(request), std::move(sink));

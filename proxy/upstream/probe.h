@@ -1,6 +1,7 @@
 // Sends one health check to one endpoint, and judges the response. It runs on the main thread.
 //
 // A probe must pass within `timeout`, which includes connecting. Kind tcp needs an established connection.
+// An unhealthy endpoint must also keep that connection open (probe_connections.h).
 // Kind http needs a 2xx status and a body that ends within 64 KiB. Kind grpc needs the status SERVING.
 #pragma once
 
@@ -18,13 +19,16 @@ namespace outrider::proxy {
 enum class ProbeResult : std::uint8_t {
     kPassed,
     kFailed,
-    kRefused,  // connection refused
+    kRefused,  // see refusal_reason()
     kUnknown,  // out of local descriptors
 };
 // `reason` says why the probe did not pass. `applied` is the response's Outrider-Applied, whatever its
 // status.
 using ProbeDone =
     std::function<void(ProbeResult result, const std::string& reason, const std::string& applied)>;
+
+// Judges the failure of a fetch that sent nothing. Returns null unless the endpoint counts as refusing.
+const char* refusal_reason(const http::FetchFailure& failure);
 
 http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
                         const EndpointAddress& endpoint, config::Protocol protocol, ProbeDone done);

@@ -63,10 +63,20 @@ void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::u
 void WorkerCluster::set_endpoints(const EndpointSet& set) {
     for (const Ref<Endpoint>& removed : picker_.set_endpoints(set))
         close_connections(*removed);
+    close_stale_connections();  // sets new endpoints' generations
     pending_.release_soon();
 }
 
+void WorkerCluster::close_stale_connections() {
+    for (const Ref<Endpoint>& endpoint : all()) {
+        if (!endpoint->address.health) continue;
+        const std::uint32_t generation = endpoint->address.health->generation();
+        if (std::exchange(endpoint->generation, generation) != generation) close_connections(*endpoint);
+    }
+}
+
 void WorkerCluster::close_idle() {
+    probes_.close_idle();
     http1_.close_canceled();
     for (const Ref<Endpoint>& endpoint : all())
         close_connections(*endpoint);

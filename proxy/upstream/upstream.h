@@ -3,6 +3,7 @@
 //   * EndpointPicker chooses the endpoint
 //   * PendingQueue holds the requests that find no endpoint or no connection
 //   * Http1Pool, PipelinePool and Http2Pool provide the connections, from common slots (PoolContext)
+//   * ProbeConnections finds out whether an endpoint that closes new connections is refusing
 //
 // Invariants:
 //   * each begin() is followed by one end()
@@ -20,6 +21,7 @@
 #include "proxy/upstream/http2_pool.h"
 #include "proxy/upstream/pending_queue.h"
 #include "proxy/upstream/pipeline_pool.h"
+#include "proxy/upstream/probe_connections.h"
 #include "proxy/upstream/shared_count.h"
 
 namespace outrider::proxy {
@@ -119,11 +121,18 @@ class WorkerCluster final : public ClusterCapacity {
         if (endpoint.address.health)
             picker_.health().on_failure(*endpoint.address.health, reason, loop().now(), wall);
     }
-    // A connection was refused, or not accepted in time.
     void record_refusal(const Endpoint& endpoint, std::string_view reason, WallTime wall) {
         if (endpoint.address.health)
             picker_.health().on_refused(*endpoint.address.health, reason, loop().now(), wall);
     }
+    void record_connect_timeout(const Endpoint& endpoint, std::string_view reason, WallTime wall) {
+        if (endpoint.address.health)
+            picker_.health().on_connect_timeout(*endpoint.address.health, reason, loop().now(), wall);
+    }
+    ProbeConnections& probes() { return probes_; }
+    // Closes the connections that are older than their endpoint's last refusal: idle ones at once, and the
+    // others when their requests end. Call it after each change of health.
+    void close_stale_connections();
     // Reports an attempt that was canceled because a hedge to another endpoint was faster.
     void overtaken(Endpoint& endpoint, Duration elapsed, Instant now) {
         picker_.record_overtaken(endpoint, elapsed, now);
@@ -145,6 +154,7 @@ class WorkerCluster final : public ClusterCapacity {
     Http1Pool http1_;
     PipelinePool pipelines_;
     Http2Pool http2_;
+    ProbeConnections probes_{context_};
     SharedCount requests_;  // in flight
 };
 

@@ -54,6 +54,9 @@ class Simulation {
   private:
     std::unique_ptr<Peer> accept(Socket& socket) {
         if (world_.dice().chance(fault_rate_ / 6)) return nullptr;
+        // A port forwarder without its application accepts and closes.
+        if (world_.dice().chance(fault_rate_ / 4))
+            world_.after(world_.dice().between(1us, 2ms), [&socket] { socket.peer_close(); });
         return std::make_unique<Upstream>(world_, ledger_, socket, fault_rate_);
     }
 

@@ -30,6 +30,8 @@ Step reconnects(Why why, std::optional<Duration> backoff = {}) {
 }
 const Step kAwaits{.action = Action::kAwaitOther, .reason = Why::kOtherAttemptActive};
 
+const Step kProbes{.action = Action::kAwaitProbe, .reason = Why::kProbePending};
+
 struct Row {
     AttemptResult result;
     CallSituation call;
@@ -134,6 +136,66 @@ TEST_F(NextStep, AResetIsRetriedImplicitlyOnlyIfThatIsHarmless) {
               });
 }
 
+AttemptResult probed(AttemptResult result, Probe probe) {
+    result.probe = probe;
+    return result;
+}
+
+TEST_F(NextStep, ARequestAwaitsTheProbeOnlyIfItsResultMatters) {
+    const AttemptResult closed = probed(kReset, Probe::kPending);
+    const CallSituation put{.retryable = true};
+    const CallHistory second{.attempts = 2, .delivered = 2, .free_repeats = 1};
+    CallSituation two = kGet, hurried = kGet, unheld = kGet, keyed = kGet;
+    two.other_endpoint = true;
+    hurried.time_left = kProbeTime;
+    unheld.hold_over = true;
+    keyed.no_implicit_retry = true;
+    check({}, {
+                  {closed, kGet, kProbes},
+                  {closed, put, kProbes},
+                  {closed, kPost, fails(Why::kNotSafe)},
+                  {closed, keyed, fails(Why::kNoImplicitRetry)},
+                  {closed, kBodyLost, fails(Why::kBodyNotReplayable)},
+                  {closed, two, reconnects(Why::kImplicitRetry, 10ms)},
+                  {closed, hurried, reconnects(Why::kImplicitRetry, 10ms)},
+                  {closed, unheld, reconnects(Why::kImplicitRetry, 10ms)},
+                  {closed, two, kProbes, second},
+                  {closed, put, fails(Why::kAlreadyResent), second},
+                  {closed, kGet, fails(Why::kAlreadyResent), {.attempts = 3, .free_repeats = 2}},
+              });
+    check(route(), {{closed, kGet, resends(Why::kRouteRetry)}, {closed, kGet, kProbes, {.attempts = 3}}});
+}
+
+TEST_F(NextStep, OnlyASafeRequestIsRepeatedBecauseItsEndpointRefuses) {
+    const AttemptResult refusing = probed(kReset, Probe::kRefusing);
+    const AttemptResult accepting = probed(kReset, Probe::kAccepting);
+    const CallSituation put{.retryable = true};
+    check({}, {
+                  {refusing, kGet, resends(Why::kEndpointRefusing)},
+                  {refusing, put, reconnects(Why::kImplicitRetry, 10ms)},
+                  {refusing, kPost, fails(Why::kNotSafe)},
+                  {accepting, kGet, reconnects(Why::kImplicitRetry, 10ms)},
+              });
+    EXPECT_EQ(attempts_until_end(refusing, kGet), 3u);
+    EXPECT_EQ(attempts_until_end(refusing, put), 2u);
+    EXPECT_EQ(attempts_until_end(accepting, kGet), 2u);
+}
+
+TEST_F(NextStep, AnyRequestThatWasNotSentWaitsForARefusingEndpoint) {
+    for (const AttemptResult& result :
+         {unsent(End::kReset), unsent(End::kHandshakeFailed), unprocessed(End::kReset)}) {
+        const CallHistory spent{.attempts = 9, .unprocessed = 4, .handshake_retried = true};
+        check({}, {
+                      {probed(result, Probe::kPending), kPost, kProbes, spent},
+                      {probed(result, Probe::kRefusing), kPost, resends(Why::kNoConnection), spent},
+                      {probed(result, Probe::kRefusing), {.hold_over = true}, fails(Why::kHoldOver)},
+                      {probed(result, Probe::kAccepting), kPost, fails(Why::kAlreadyResent), spent},
+                  });
+    }
+    check({},
+          {{probed(unsent(End::kReset), Probe::kAccepting), kPost, reconnects(Why::kImplicitRetry, 10ms)}});
+}
+
 TEST_F(NextStep, TheRouteDecidesWhatNoFreeResendCovers) {
     check(route(), {
                        {kReusedReset, kGet, reconnects(Why::kImplicitRetry, 10ms)},
@@ -220,7 +282,7 @@ std::vector<AttemptResult> all_results() {
         const bool response = static_cast<End>(end) == End::kStatus;
         for (const Delivery delivery :
              {Delivery::kNotSent, Delivery::kUnprocessed, Delivery::kMaybeExecuted}) {
-            for (unsigned bits = 0; bits < (response ? 16u : 8u); ++bits) {
+            for (unsigned bits = 0; bits < (response ? 16u : 32u); ++bits) {
                 const auto bit = [bits](int n) { return (bits >> n & 1) != 0; };
                 AttemptResult& result = results.emplace_back();
                 result.end = static_cast<End>(end);
@@ -234,6 +296,7 @@ std::vector<AttemptResult> all_results() {
                     result.reused = bit(0);
                     result.returned = bit(1);
                     result.stream_refused = bit(2);
+                    result.probe = static_cast<Probe>(bits >> 3);
                 }
             }
         }
@@ -289,7 +352,7 @@ TEST_F(NextStep, NoInputResendsAnUnsafeRequestThatMayHaveBeenExecuted) {
             }
         }
     }
-    EXPECT_EQ(reasons.size(), 7u) << "every kind of resend was reached";
+    EXPECT_EQ(reasons.size(), 8u) << "every kind of resend was reached";
     EXPECT_EQ(budget.retries_in_window(t0), route_retries);
 }
 

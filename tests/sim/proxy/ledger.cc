@@ -115,7 +115,9 @@ std::size_t Ledger::on_arrival(const MessageReader& message) {
     if (message.number_after(" /operation/") != request.operation ||
         !starts_with_method(message.head(), operation_of(number).method))
         world_.violate(fmt::format("request {} reached an upstream with another method or target", number));
-    const unsigned allowed = scenario_.attempts + (is_stored(operation_of(number)) ? 0 : 1);
+    const Operation& operation = operation_of(number);
+    const bool safe = scenario_.safe || is_safe(operation.method);
+    const unsigned allowed = scenario_.attempts + (is_stored(operation) ? 0 : safe ? 2 : 1);
     if (++request.arrivals > allowed)
         world_.violate(fmt::format("request {} was sent {} times, but its route allows {}", number,
                                    request.arrivals, allowed));

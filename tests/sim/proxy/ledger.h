@@ -6,7 +6,7 @@
 //     `safe`, or the request has a key and the route says `upstream_deduplicates`
 //   * with a store, the same holds for all requests with one key together
 //   * no request reaches upstreams more often than its route's attempts, plus one implicit retry; a request
-//     whose key is stored gets no implicit retry
+//     whose key is stored gets no implicit retry, and a safe request may get two
 //   * a proxy's 503 with Retry-After means that the request has no effect, so none may be executed
 //   * an upstream gets the method and the body that the client sent
 //   * a complete response is the sidecar's own error, or the unchanged response to that client's request;
