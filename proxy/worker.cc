@@ -287,6 +287,7 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
     }
     for (auto& [name, listener] : listeners_)
         listener->configure(next);
+    for_each_call([](Call& call) { call.on_reload(); });
 }
 
 WorkerRoute Worker::make_route(const RouteEntry& route, const WorkerRoute& had) {
@@ -376,6 +377,7 @@ void Worker::health_changed(const std::string& cluster) {
         if (it == clusters_.end()) return;
         const uv::Loop::Event event(loop_);
         it->second->close_stale_connections();
+        it->second->supervise_streams();
         it->second->release_waiting();
     });
 }

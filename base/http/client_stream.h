@@ -43,6 +43,8 @@ struct ClientFailure {
     bool unprocessed = false;
     // The upstream accepted a new connection, and closed it before any byte of a response.
     bool closed_new_connection = false;
+    // We closed the connection, because the upstream did not acknowledge a PING.
+    bool frozen = false;
 
     // There was no connection, so nothing was sent.
     bool is_connect_error() const {

@@ -101,6 +101,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
 
     void on_stream_head(FieldBlock& block, bool more) override;
     void on_stream_body(std::span<const std::string_view> slices, std::size_t) override {
+        connection_->pings_.on_response();
         arm_timeout();
         handler_->on_response_body(slices);
     }
@@ -135,7 +136,10 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     // Ends the stream. The object lives until on_stream_closed(), or until the returned handler retires the
     // connection.
     http::ClientHandler& detach_handler() {
-        if (!stream_closed() && head_sent()) ++connection_->resets_;
+        if (!stream_closed() && head_sent()) {
+            ++connection_->resets_;
+            connection_->last_reset_id_ = std::max(connection_->last_reset_id_, id());
+        }
         reset(ErrorCode::kCancel);
         connection_->loop().cancel(*this);
         --connection_->requests_;
@@ -151,6 +155,8 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
 };
 
 void ClientConnection::Request::on_stream_head(FieldBlock& block, bool more) {
+    connection_->last_responded_id_ = std::max(connection_->last_responded_id_, id());
+    connection_->pings_.on_response();
     http::ParserScratch& scratch = connection_->scratch_.parser;
     if (const std::optional<BadHead> bad = block.to_response(more, state_.to_head, scratch))
         return fail(http::ClientError::kProtocol, bad->reason);
@@ -232,6 +238,10 @@ void ClientConnection::retire() {
     end_with(ErrorCode::kNoError);
 }
 
+void ClientConnection::close_when_idle_for(Duration time) {
+    if (ready_) loop().schedule(*this, std::min(time, idle_timeout_));
+}
+
 void ClientConnection::on_connected() {
     connected_ = true;
     keep_alive();
@@ -251,6 +261,7 @@ void ClientConnection::on_settled() {
     if (!accepting()) retire();
     if (gone_) return;
     if (ready_ && requests_ == 0 && !scheduled()) loop().schedule(*this, idle_timeout_);
+    check_peer_soon();
     on_room();
 }
 
@@ -269,6 +280,28 @@ void ClientConnection::start_waiting_requests() {
         request->on_ready(takes_requests() && ++started <= peer_streams_max());
 }
 
+// ---- frozen peers -----------------------------------------------------------------------------------------
+
+void ClientConnection::set_suspect(bool suspect) {
+    pings_.set_suspect(suspect, loop().now());
+    check_peer_soon();
+}
+
+void ClientConnection::check_peer_soon() {
+    if (pings_.suspect()) loop().schedule(ping_timer_, Duration(0));
+}
+
+void ClientConnection::check_peer(Instant now) {
+    // gRPC servers allow no PING on a connection without a call.
+    if (!ready_ || requests_ == 0 || ended()) return;
+    const uv::Loop::Event event(loop());
+    const PingMonitor::Step step = pings_.check(now, last_read_, ping_acked());
+    frozen_ = step.frozen;
+    if (frozen_) return end_with(ErrorCode::kNoError);
+    if (step.ping) send_ping();
+    loop().timers().schedule(ping_timer_, step.next);
+}
+
 // ---- ends -------------------------------------------------------------------------------------------------
 
 // Classifies a stream that closed before its response was complete.
@@ -281,7 +314,10 @@ http::ClientFailure ClientConnection::failure_of(ErrorCode code, bool head_sent,
         .reason = ended() ? "the upstream closed the connection" : "the upstream reset the stream",
         .unprocessed = !head_sent || (code == ErrorCode::kRefusedStream && !response_begun)};
     failure.closed_new_connection = ended() && last_read_ == Instant{};
-    if (!settings_received() && last_read_ != Instant{}) {
+    failure.frozen = frozen_;
+    if (frozen_) {
+        failure.reason = "the upstream is frozen or gone: it did not acknowledge a PING in time";
+    } else if (!settings_received() && last_read_ != Instant{}) {
         failure.error = http::ClientError::kProtocol;
         failure.reason = "the upstream does not speak HTTP/2";
     } else if (failure.unprocessed && settings_received()) {

@@ -6,7 +6,7 @@
 // Invariants:
 //   * a failure is `unprocessed` only if the head was not sent, or the peer says so (RFC 9113 section 8.7)
 //   * a response that has ended is a success, whatever follows on its stream (RFC 9113 section 8.1)
-//   * no PING is sent, since gRPC servers end connections for them. TCP finds a peer that has vanished
+//   * only a suspect peer gets a PING (ping_monitor.h). TCP finds a peer that has vanished
 //   * the connection is made with new, and deletes itself after on_gone()
 #pragma once
 
@@ -14,6 +14,7 @@
 #include <optional>
 
 #include "base/http/client_stream.h"
+#include "base/http2/ping_monitor.h"
 #include "base/http2/session.h"
 #include "base/pool.h"
 #include "base/timer_wheel.h"
@@ -32,6 +33,9 @@ class ClientConnection : public Session, private Timer {
     http::ClientStream& begin_request(http::ClientHandler& handler, Duration read_timeout);
     // Stops accepting requests and closes after the last one. An idle connection calls on_gone() at once.
     void retire();
+    // A suspect peer with open requests must acknowledge a PING, or the connection ends. This never calls
+    // back.
+    void set_suspect(bool suspect);
 
     bool accepting() const { return !retired_ && takes_requests() && !peer_expired(); }
     // The peer's SETTINGS have arrived.
@@ -40,11 +44,16 @@ class ClientConnection : public Session, private Timer {
     std::uint32_t requests() const { return requests_; }
     // Streams that we have reset.
     std::uint32_t resets() const { return resets_; }
+    // We have reset a request, and no response shows that the peer accepted its head.
+    bool has_unconfirmed_head() const { return last_reset_id_ > last_responded_id_; }
 
   protected:
     // `scratch` must live as long as the connection.
     ClientConnection(uv::Loop& loop, ClientScratch& scratch)
         : Session(loop, Side::kClient), scratch_(scratch) {}
+
+    // Shortens the idle timeout until the next request. Requires that no request is open.
+    void close_when_idle_for(Duration time);
 
     // A request may have ended, or the peer may allow another number of streams.
     virtual void on_room() {}
@@ -54,6 +63,12 @@ class ClientConnection : public Session, private Timer {
     virtual void on_gone() {}
 
   private:
+    struct PingTimer final : outrider::Timer {
+        explicit PingTimer(ClientConnection& of) : connection(of) {}
+        void on_timeout(Instant now) override { connection.check_peer(now); }
+        ClientConnection& connection;
+    };
+
     const http::ParserLimits& head_limits() const override;
     void on_connected() override;
     void on_read(std::string_view data) override;
@@ -67,6 +82,8 @@ class ClientConnection : public Session, private Timer {
 
     void stop_accepting();
     void start_waiting_requests();
+    void check_peer_soon();
+    void check_peer(Instant now);
     http::ClientFailure failure_of(ErrorCode code, bool head_sent, bool response_begun) const;
 
     ClientScratch& scratch_;
@@ -74,6 +91,10 @@ class ClientConnection : public Session, private Timer {
     Duration connect_timeout_{};
     Duration idle_timeout_{};
     Instant last_read_{};
+    PingMonitor pings_;
+    PingTimer ping_timer_{*this};
+    std::int32_t last_reset_id_ = 0;
+    std::int32_t last_responded_id_ = 0;
     std::uint32_t requests_ = 0;
     std::uint32_t resets_ = 0;
     bool secure_ = false;
@@ -82,6 +103,7 @@ class ClientConnection : public Session, private Timer {
     bool got_response_ = false;
     bool retired_ = false;
     bool gone_ = false;
+    bool frozen_ = false;
 };
 
 // Memory that connections of one thread may share, so that a request allocates none.

@@ -1,5 +1,6 @@
 #include "base/http2/session.h"
 
+#include <algorithm>
 #include <array>
 
 #include <nghttp2/nghttp2.h>
@@ -11,6 +12,8 @@ namespace outrider::http2 {
 namespace {
 // Limits the frames queued for a peer that does not read. nghttp2 itself limits only PING and SETTINGS acks.
 constexpr std::size_t kQueuedFramesMax = 4000;
+// The connection's window holds no memory, and must not slow down streams whose windows have grown.
+constexpr std::int32_t kGrownConnectionWindow = 8 * kStreamWindowMax;
 
 void append_big_endian(std::string& out, std::uint32_t number) {
     for (int shift = 24; shift >= 0; shift -= 8)
@@ -56,6 +59,7 @@ void Session::begin() {
     nghttp2_submit_settings(session_.get(), NGHTTP2_FLAG_NONE, settings.data(), settings.size());
     nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, 0, kConnectionWindow);
     begun_ = true;
+    begun_at_ = loop().now();
     start_reading();
     send_later();
 }
@@ -95,6 +99,7 @@ void Session::mark_closed(Stream& stream, ErrorCode code) {
     if (decoding_ == &stream) decoding_ = nullptr;
     is.closed = true;
     is.code = code;
+    if (is.window.growth() != 0) last_window_needed_ = is.window.needed();
     // A client still wants the partial response. A server must not start a request that was canceled.
     if (side_ == Side::kServer) is.muted = true;
     stream.leave_list();
@@ -110,7 +115,35 @@ void Session::submit_reset(Stream& stream, ErrorCode code) {
 
 void Session::open_window(Stream& stream, std::size_t bytes) {
     nghttp2_session_consume_stream(session_.get(), stream.wire().is.id, bytes);
+    ReceiveWindow& window = stream.wire().is.window;
+    const std::uint32_t wanted = window.on_forwarded(bytes, loop().now(), round_trip_);
+    // A series of large messages saves a round trip for each message after the first.
+    if (wanted != window.size()) grow_window(stream, std::max(wanted, std::exchange(last_window_needed_, 0)));
+    count_window(stream);
     send_later();
+}
+
+// Grants as much of `wanted` as the budget has to spare.
+void Session::grow_window(Stream& stream, std::uint32_t wanted) {
+    Stream::Wire& wire = stream.wire();
+    // A step that does not double the window is not worth a frame.
+    for (; wanted / 2 >= wire.is.window.size(); wanted /= 2) {
+        if (!wire.window_charge.try_set(loop().budget(), wanted - kStreamWindow, Budget::Level::kOptional))
+            continue;
+        wire.is.window.grow_to(wanted);
+        nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, wire.is.id,
+                                              static_cast<std::int32_t>(wanted));
+        nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, 0, kGrownConnectionWindow);
+        return;
+    }
+}
+
+// A response's withheld bytes wait at the connection to its client, which counts them.
+void Session::count_window(Stream& stream) {
+    Stream::Wire& wire = stream.wire();
+    const std::size_t growth = wire.is.window.growth();
+    if (growth != 0 && side_ == Side::kClient)
+        wire.window_charge.set(loop().budget(), growth - std::min(growth, wire.is.withheld));
 }
 
 bool Session::window_is_open(Stream& stream) const {
@@ -200,6 +233,12 @@ void Session::send() {
     if (violation_ == Violation::kResets) return end_with(ErrorCode::kEnhanceYourCalm, violation_);
     if (nghttp2_session_want_read(session_.get()) == 0 && nghttp2_session_want_write(session_.get()) == 0)
         end();
+}
+
+void Session::send_ping() {
+    nghttp2_submit_ping(session_.get(), NGHTTP2_FLAG_NONE, nullptr);
+    ping_acked_ = false;
+    send_later();
 }
 
 // ---- ends -------------------------------------------------------------------------------------------------

@@ -51,6 +51,8 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void submit_interim(Stream& stream, std::string_view lines);
     void submit_reset(Stream& stream, ErrorCode code);
     void open_window(Stream& stream, std::size_t bytes);
+    // Updates the budget after the stream's withheld bytes have changed.
+    void count_window(Stream& stream);
     // The peer's windows allow the stream to send.
     bool window_is_open(Stream& stream) const;
 
@@ -80,6 +82,8 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void announce_goaway();
     // Sends GOAWAY with the last id served. The session ends with its last stream.
     void send_goaway();
+    // ping_acked() is false until the peer acknowledges it.
+    void send_ping();
     // Sends now what would leave at the turn's end. Within a stream's event it does nothing.
     void flush();
     void send_later() { loop().add_turn_end(*this); }
@@ -123,6 +127,7 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void on_turn_end() override { flush(); }
     void settle();
     void submit(Stream& stream);
+    void grow_window(Stream& stream, std::uint32_t wanted);
     void send();
     void mark_closed(Stream& stream, ErrorCode code);
     // session_callbacks.cc has these two.
@@ -139,6 +144,10 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     std::uint32_t open_streams_ = 0;
     std::uint32_t useful_frames_ = 0;
     std::uint32_t suspect_frames_ = 0;  // invalid or unfinished, this read
+    Instant begun_at_{};
+    // The acknowledgement of our SETTINGS measures this without a PING, also through TCP relays.
+    Duration round_trip_{};
+    std::uint32_t last_window_needed_ = 0;  // by a grown stream
     std::optional<Violation> violation_;
     bool begun_ = false;
     bool settling_ = false;

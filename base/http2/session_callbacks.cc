@@ -164,6 +164,8 @@ struct Session::Callbacks {
                 break;
             case NGHTTP2_SETTINGS:
                 session.settings_received_ = true;
+                if ((frame->hd.flags & NGHTTP2_FLAG_ACK) != 0)
+                    session.round_trip_ = session.loop().now() - session.begun_at_;
                 break;
             case NGHTTP2_PING:
                 if ((frame->hd.flags & NGHTTP2_FLAG_ACK) != 0) session.ping_acked_ = true;

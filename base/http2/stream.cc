@@ -35,7 +35,7 @@ void Stream::dispatch_events(std::vector<http::Field>& trailers) {
             bytes += slice.size();
         is.withheld += bytes;
         on_stream_body(wire_.body_in, bytes);
-        if (!is.window_held) release_window();
+        is.window_held ? is.session->count_window(*this) : release_window();
     }
     wire_.body_in.clear();
     if (wire_.body_in.capacity() > kSlicesKept) std::vector<std::string_view>().swap(wire_.body_in);
@@ -58,6 +58,7 @@ void Stream::dispatch_close() {
     clear_buffer(wire_.body_out);
     clear_buffer(wire_.trailers_out);
     wire_.is.body_begin = 0;
+    wire_.window_charge.clear();
     on_stream_closed(wire_.is.code);
 }
 
@@ -98,7 +99,9 @@ std::size_t Stream::send_body(std::span<const std::string_view> slices) {
 }
 
 std::size_t Stream::shrink_output() {
-    if (wire_.body_out.capacity() > 2 * wire_.unsent() + kSlack)
+    // An append doubles the capacity. Undoing that at once would copy a large backlog twice for each read.
+    if (wire_.body_out.size() > 2 * wire_.unsent() + kSlack ||
+        wire_.body_out.capacity() > 4 * wire_.unsent() + kSlack)
         wire_.body_out.substr(std::exchange(wire_.is.body_begin, 0)).swap(wire_.body_out);
     return wire_.unsent() == 0 ? 0 : wire_.body_out.size();
 }

@@ -6,8 +6,8 @@
 //   * events are dispatched after a whole socket read is parsed, at the turn's end, or within Session::end().
 //     The stream's own functions never call back
 //   * on_stream_closed() comes once and last, also after reset(). The object must live until then
-//   * a stream buffers no received body. While its window is held, the peer can send at most kStreamWindow
-//     more
+//   * a stream buffers no received body. While its window is held, the peer can send at most one window
+//     more. What a window has above kStreamWindow counts in the loop's budget
 #pragma once
 
 #include <cstdint>
@@ -16,8 +16,10 @@
 #include <string_view>
 #include <vector>
 
+#include "base/budget.h"
 #include "base/http/head_writer.h"
 #include "base/http2/field_block.h"
+#include "base/http2/receive_window.h"
 #include "base/list.h"
 
 namespace outrider::http2 {
@@ -35,7 +37,6 @@ enum class ErrorCode : std::uint32_t {
     kEnhanceYourCalm = 11,
 };
 
-inline constexpr std::uint32_t kStreamWindow = 65'535;
 inline constexpr std::uint32_t kConnectionWindow = 1 << 20;
 inline constexpr std::uint32_t kStreamsMax = 100;
 
@@ -51,6 +52,7 @@ class Stream : public Linked {
             std::size_t body_begin = 0;  // of the unsent rest
             std::size_t withheld = 0;
             std::uint64_t payload_sent = 0;
+            ReceiveWindow window;
             bool pending = false;  // queued for dispatch
             bool closed = false;
             bool muted = false;  // only its close is dispatched
@@ -67,6 +69,7 @@ class Stream : public Linked {
         FieldBlock head_in, trailers_in;
         std::vector<std::string_view> body_in;  // in the loop's read buffer
         std::string head_out, body_out, trailers_out;
+        Charge window_charge;
 
         std::size_t unsent() const { return body_out.size() - is.body_begin; }
         void drop_input();
@@ -119,6 +122,7 @@ class Stream : public Linked {
     // The head was given to the socket.
     bool head_sent() const { return wire_.is.head_sent; }
     bool end_sent() const { return wire_.is.end_sent; }
+    std::int32_t id() const { return wire_.is.id; }
     bool stream_closed() const { return wire_.is.closed; }
 
     // Applies back-pressure: the current and later body bytes do not reopen the window.
@@ -126,6 +130,8 @@ class Stream : public Linked {
     void release_window();
     bool window_held() const { return wire_.is.window_held; }
     std::size_t withheld_bytes() const { return wire_.is.withheld; }
+    // The budget already counts this many of a server's withheld bytes.
+    std::size_t window_growth() const { return wire_.is.window.growth(); }
 
   private:
     Wire wire_;

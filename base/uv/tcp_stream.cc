@@ -405,7 +405,7 @@ void TcpStream::keep(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t b
                                [](uv_write_t* request, int status) {
                                    auto* done = reinterpret_cast<QueuedWrite*>(request);
                                    TcpStream* stream = done->stream;
-                                   stream->queued_ -= done->size;
+                                   stream->set_queued(stream->queued_ - done->size);
                                    std::free(done);
                                    if (stream->closing_) return;
                                    const Loop::Event event(stream->loop_);
@@ -421,9 +421,19 @@ void TcpStream::keep(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t b
         std::free(kept);
         write_error_ = error;
     } else {
-        queued_ += rest;
+        set_queued(queued_ + rest);
     }
     loop_.notify_later(*this);
+}
+
+// A client that stops reading may be left with a whole HTTP/2 window, even after the upstream's stream has
+// closed. So a queue that is longer than back-pressure alone allows counts in the budget.
+void TcpStream::set_queued(std::size_t bytes) {
+    const auto excess = [](std::size_t all) {
+        return static_cast<std::int64_t>(all - std::min(all, 2 * kLargeRead));
+    };
+    if (!dialled_) loop_.budget().add_bytes(excess(bytes) - excess(queued_));
+    queued_ = bytes;
 }
 
 void TcpStream::deliver_notices() {

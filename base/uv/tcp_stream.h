@@ -182,6 +182,7 @@ class TcpStream {
     void send_batch(std::span<uv_buf_t> pieces, std::size_t bytes);
     void send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes);
     void keep(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes);
+    void set_queued(std::size_t bytes);
     void deliver_notices();
     void finish_shutdown();
     static void read_done(uv_stream_t* stream, ssize_t size, const uv_buf_t* buffer);

@@ -1,16 +1,15 @@
-// Chooses among an endpoint's HTTP/2 connections. Pure: the caller passes each connection to consider() once.
+// Chooses among HTTP/2 connections. Pure: the caller passes each candidate to consider() once.
 //
-// A request takes the connection with the fewest streams. If all are full, the caller opens another or the
-// request waits. So an endpoint has as few connections as its load needs, and each write carries many
-// requests.
+// A request takes the candidate with the fewest streams. If all are full, the caller opens another or the
+// request waits. So a client has as few connections as its load needs, and each write carries many requests.
 #pragma once
 
-#include <algorithm>
 #include <cstdint>
+#include <utility>
 
 namespace outrider::policy {
 
-// A lost connection fails at most this many requests, whatever the peer allows.
+// While another connection may open, a lost connection fails at most this many requests.
 inline constexpr std::uint32_t kHttp2StreamsMax = 100;
 // Servers treat many resets as an attack (CVE-2023-44487). Another outrider closes a connection at 500
 // (http2::EarlyResets), and Node at 1,000. The streams that are open at our limit may be reset too.
@@ -24,19 +23,24 @@ struct Http2Load {
 
     // The connection takes no more requests, and should close after its last stream.
     bool spent() const { return resets >= kHttp2ResetsMax || allowed == 0; }
-    bool has_room() const { return !spent() && streams < std::min(allowed, kHttp2StreamsMax); }
+    bool has_room() const { return !spent() && streams < allowed; }
 };
 
 template <typename Connection>
 class Http2Choice {
   public:
-    // `fresh` means that the request was handed back by a connection that ended. Connections opened together
-    // reach a server's request limit together, so the others may be about to end as well.
-    explicit Http2Choice(bool fresh) : fresh_(fresh) {}
+    struct Situation {
+        // A connection that ended has handed the request back. Connections opened together reach a server's
+        // request limit together, so the others may be about to end as well.
+        bool fresh = false;
+        // No further connection may open. Streams may last for hours, so only the peer's limit applies.
+        bool at_limit = false;
+    };
+    explicit Http2Choice(Situation situation) : situation_(situation) {}
 
     void consider(Connection& connection, const Http2Load& load) {
-        if (!load.has_room()) return;
-        const std::uint32_t cost = load.streams + (fresh_ && !load.opening ? kHttp2StreamsMax : 0);
+        if (!load.has_room() || (!situation_.at_limit && load.streams >= kHttp2StreamsMax)) return;
+        const std::pair cost(situation_.fresh && !load.opening, load.streams);
         if (best_ != nullptr && cost >= cost_) return;
         best_ = &connection;
         cost_ = cost;
@@ -45,12 +49,12 @@ class Http2Choice {
     // Returns null if all connections are full.
     Connection* best() const { return best_; }
     // A new connection should take the place of best(), if limits allow one.
-    bool replace() const { return cost_ >= kHttp2StreamsMax; }
+    bool replace() const { return cost_.first; }
 
   private:
-    const bool fresh_;
+    Situation situation_;
     Connection* best_ = nullptr;
-    std::uint32_t cost_ = 0;
+    std::pair<bool, std::uint32_t> cost_{};  // may end soon; streams
 };
 
 }  // namespace outrider::policy

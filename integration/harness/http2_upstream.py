@@ -89,7 +89,7 @@ class Connection:
             self.server.streams.append(stream)
         elif isinstance(frame, frames.DataFrame) and frame.data:
             stream.body += frame.data
-            for number in (0,) if stream.path == "/no-window" else (0, stream.id):
+            for number in {"/unread": (), "/no-window": (0,)}.get(stream.path, (0, stream.id)):
                 self.send(frames.WindowUpdateFrame(number, len(frame.data)))
         elif isinstance(frame, frames.RstStreamFrame):
             stream.reset_with = frame.error_code

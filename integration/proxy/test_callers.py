@@ -12,10 +12,14 @@ import pytest
 
 from harness import toml_table
 from harness.exposition import scrape
+from harness.frames import FrameClient, data
+from harness.http2_upstream import CANCEL, Http2Upstream
 from harness.keyed import problem_of
 from harness.ledger_group import SECRET, Group
-from harness.pki import ADMIN, DOMAIN, LEDGER, ROOT, WEB, TlsClient, TlsSidecar, get_as, tls_section
+from harness.pki import (ADMIN, DOMAIN, LEDGER, ROOT, WEB, TlsClient, TlsSidecar, client_context, get_as,
+                         tls_section)
 from harness.sidecar import app, apps, ask, cluster, request_bytes, route, wait_until
+from harness.wire import Truncated
 from leadership.test_reads import SharedLedger, by_itself, followers
 
 PASSWORD = hmac.new(SECRET.encode(), b"outrider member ledger", "sha256").hexdigest()
@@ -53,6 +57,73 @@ def test_only_listed_callers_pass_also_on_an_open_connection():
             assert ask(client).status == 200
             sidecar.reload(sidecar.body.replace(WEB.name, LEDGER.name))
             wait_until(lambda: ask(client).status == 403)
+
+
+def remove_web(sidecar):
+    assert sidecar.reload(sidecar.body.replace(WEB.name, LEDGER.name))[0] == 200
+    sidecar.json("/clusters")  # follows the workers' reload
+
+
+def test_a_reload_ends_the_grpc_streams_of_a_removed_caller_only():
+    grpc_fields = [("content-type", "application/grpc")]
+
+    def connect(own):
+        return FrameClient(sidecar.port, wrap=client_context(own, alpn=["h2"]).wrap_socket)
+
+    def script(stream):
+        if stream.path != "/t.T/Silent":
+            stream.head(200, grpc_fields)
+
+    with Http2Upstream(script, early=True) as upstream, \
+         TlsSidecar(route(cluster="app", callers=[WEB.name, ADMIN.name]) + cluster("app", upstream.port),
+                    workers=2) as sidecar, connect(WEB) as web, connect(ADMIN) as admin:
+        chat = web.request("/t.T/Chat", "POST", grpc_fields, end=False)
+        silent = web.request("/t.T/Silent", "POST", grpc_fields)
+        web.until(lambda: web.streams[chat].heads)
+        wait_until(lambda: len(upstream.streams) == 2)
+        kept = admin.request("/t.T/Chat", "POST", grpc_fields, end=False)
+        admin.until(lambda: admin.streams[kept].heads)
+        remove_web(sidecar)
+        assert [web.response(stream).heads[-1][b"grpc-status"] for stream in (chat, silent)] == [b"7"] * 2
+        admin.send(data(kept, bytes(5)))
+        wait_until(lambda: [(one.reset_with, one.body) for one in upstream.streams]
+                   == [(CANCEL, b""), (CANCEL, b""), (None, bytes(5))])
+
+
+def test_a_reload_ends_what_a_removed_caller_keeps_open_but_no_whole_request():
+    reloaded = threading.Event()
+
+    def script(exchange):
+        target = exchange.request.target
+        exchange.read_body()
+        if target in (b"/late-events", b"/pay"):
+            reloaded.wait(20)
+        if target == b"/pay":
+            return exchange.reply(body=b"paid")
+        exchange.send(b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: echo\r\nConnection: Upgrade\r\n\r\n"
+                      if target == b"/tunnel" else
+                      b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n"
+                      b"Transfer-Encoding: chunked\r\n\r\n")
+        exchange.connection.wait_closed(20)
+
+    requests = [request_bytes("/tunnel", fields=[("Connection", "Upgrade"), ("Upgrade", "echo")]),
+                request_bytes("/events"), request_bytes("/late-events"),
+                request_bytes("/upload", method="POST", body=b"half")[:-2],
+                request_bytes("/pay", method="POST", body=b"1")]
+    with serving(script, callers=[WEB.name]) as (sidecar, upstream), contextlib.ExitStack() as stack:
+        tunnel, events, late, upload, pay = clients = [stack.enter_context(TlsClient(sidecar.port))
+                                                       for _ in requests]
+        for client, request in zip(clients, requests):
+            client.send(request)
+        assert tunnel.wire.response_head().status == 101
+        events.wire.fill()
+        assert upstream.wait_for(lambda: len(upstream.heads) == len(requests))
+        remove_web(sidecar)
+        reloaded.set()
+        assert [client.response().status for client in (late, upload, pay)] == [403, 403, 200]
+        with pytest.raises(Truncated):
+            events.response()
+        assert tunnel.wire.at_end()
 
 
 @pytest.mark.parametrize("trust", [False, True])

@@ -64,9 +64,9 @@ def with_metadata(requests, context):
 class Talk:
     """A stream in both directions with a server that echoes."""
 
-    def __init__(self, through, timeout=30):
+    def __init__(self, through, timeout=30, method="/t.T/Talk"):
         self.said = queue.Queue()
-        self.call = through.stream_stream("/t.T/Talk")(iter(self.said.get, None), timeout=timeout)
+        self.call = through.stream_stream(method)(iter(self.said.get, None), timeout=timeout)
 
     def say(self, message):
         self.said.put(message)
@@ -266,12 +266,21 @@ def begun(stream):
 @pytest.mark.parametrize("safe, code", [(False, 13), (True, 14)])
 @pytest.mark.parametrize("script", [
     lambda s: s.connection.close(), lambda s: begun(s).reset(INTERNAL_ERROR), lambda s: s.head(200, end=True),
-    lambda s: begun(s).data(bytes(5), end=True),
     lambda s: (begun(s).data(b"\0\0\0\0\7half"), s.connection.close())])
 def test_a_lost_call_is_unavailable_only_if_a_client_may_repeat_it(subject, script, safe, code):
     with Http2Upstream(script) as upstream:
         assert call(subject.serve(upstream.port, safe=safe)).code == code
         assert upstream.streams[0].fields["te"] == "trailers"
+
+
+@pytest.mark.parametrize("end", [lambda s: s.connection.close(), lambda s: s.reset(INTERNAL_ERROR),
+                                 lambda s: s.data(b"", end=True)])
+def test_a_call_that_is_lost_after_a_whole_message_is_unavailable(subject, end):
+    with Http2Upstream(lambda s: (begun(s).data(b"\0\0\0"), s.data(b"\0\2ok"))) as upstream, \
+         channel(subject.serve(upstream.port).port) as through:
+        assert next(running := begin(through)) == b"ok"
+        end(upstream.streams[0])
+        assert result(running).code == 14
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -412,7 +421,7 @@ def test_calls_reach_the_leader_through_every_member():
         with channel(follower.port) as through:
             (talk := Talk(through)).say(b"a")
             leader.kill()
-            assert talk.end().code == 13
+            assert talk.end().code == 14
         assert call(follower).code == 0
         assert (int(group.leader(besides=[leader]).ledger.calls[-1].metadata["outrider-fencing-token"])
                 > int(token))

@@ -6,12 +6,14 @@ import time
 import pytest
 
 from harness import Process, accepts, free_port
+from harness.frames import FrameClient, reset
 from harness.http2_upstream import (CANCEL, INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, NO_ERROR, REFUSED_STREAM,
                                     Http2Upstream, Stream, frames)
 from harness.keyed import fresh_key
-from harness.resilience import (GENEROUS_RETRY, Subject, Turns, Waiting, cluster_of, endpoint_of,
+from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, Waiting, cluster_of, endpoint_of,
                                 wait_for_state, wait_until_idle)
 from harness.sidecar import Load, Sidecar, app, cluster, request_bytes, route, wait_until
+from harness.upstream import ScriptedUpstream
 from harness.wire import Truncated, chunked
 
 
@@ -76,7 +78,7 @@ def test_heads_bodies_and_trailers_pass_both_ways(serve):
 def test_a_burst_fills_as_few_connections_as_the_limits_allow(serve, allowed, requests, shares):
     with Http2Upstream(silent, {MAX_CONCURRENT_STREAMS: allowed}) as upstream:
         upstream.settings_allowed.clear()
-        sidecar = serve(upstream, keys={"connect_timeout": "20s"})
+        sidecar = serve(upstream, keys={"connect_timeout": "20s", "reuse": "always"})
         with Waiting(sidecar.port) as waiting:
             clients = [waiting.send(f"/{number}", "POST") for number in range(requests)]
             wait_until(lambda: endpoint_of(sidecar, upstream.port)["in_flight"] == requests)
@@ -88,6 +90,74 @@ def test_a_burst_fills_as_few_connections_as_the_limits_allow(serve, allowed, re
                     for client in clients] == [b"/%d" % number for number in range(requests)]
         assert [len(one.streams) for one in upstream.connections] == shares
         assert not any(one.pings for one in upstream.connections)
+
+
+def paths(upstream):
+    return sorted(sorted(stream.path for stream in one.streams.values()) for one in upstream.connections)
+
+
+def test_a_connection_carries_one_client_at_a_time_and_returns_to_the_pool(serve):
+    with Http2Upstream(silent) as upstream:
+        sidecar = serve(upstream)
+        for count, names in ((6, "ab"), (12, "cd")):
+            with FrameClient(sidecar.port) as one, FrameClient(sidecar.port) as other:
+                sent = [(client, client.request("/" + name)) for client, name in zip((one, other), names)
+                        for _ in range(3)]
+                wait_until(lambda: len(upstream.streams) == count)
+                for stream in upstream.streams[-6:]:
+                    stream.reply()
+                assert [client.response(stream).status for client, stream in sent] == [200] * 6
+        assert [[len(set(seen[:3])), len(set(seen[3:]))] for seen in paths(upstream)] == [[1, 1]] * 2
+
+
+def test_an_upload_that_uses_up_the_window_of_its_connection_stops_no_other_client(serve):
+    with Http2Upstream() as upstream, FrameClient((sidecar := serve(upstream)).port) as client:
+        client.upload(client.request("/unread", "POST", end=False), bytes(65535), end=False)
+        wait_until(lambda: upstream.streams and len(upstream.streams[0].body) == 65535)
+        assert post(sidecar).status == 200
+
+
+def test_a_connection_with_a_canceled_and_unanswered_request_stays_with_its_client(serve):
+    def cancel_one(client):
+        stream = client.request("/silent")
+        wait_until(lambda: upstream.streams[-1:] and upstream.streams[-1].path == "/silent")
+        client.send(reset(stream))
+        wait_until(lambda: upstream.streams[-1].reset_with == CANCEL)
+
+    with Http2Upstream(lambda stream: stream.path == "/silent" or stream.reply()) as upstream:
+        sidecar = serve(upstream)
+        with FrameClient(sidecar.port) as client:
+            cancel_one(client)
+            assert (sidecar.get("/other").status, client.get("/same").status) == (200, 200)
+            assert paths(upstream) == [["/other"], ["/same", "/silent"]]
+            cancel_one(client)
+        wait_until(lambda: upstream.streams[-1].connection.closed)
+
+
+def test_at_max_connections_clients_share_and_a_connection_takes_more_than_100_streams(serve):
+    with Http2Upstream(silent) as upstream:
+        sidecar = serve(upstream, keys={"limits": {"max_connections": 2}})
+        with FrameClient(sidecar.port) as a, FrameClient(sidecar.port) as b, FrameClient(sidecar.port) as c:
+            for client in (a, b, c):
+                for _ in range(70):
+                    client.request()
+            wait_until(lambda: len(upstream.streams) == 210)
+            assert len(upstream.connections) == 2
+
+
+def test_long_streams_of_a_few_clients_leave_a_slot_for_http1(subject):
+    grpc = [("content-type", "application/grpc")]
+    with Http2Upstream(silent) as upstream:
+        sidecar = subject.serve(upstream.port, cluster_keys={"limits": {"max_connections": 2}})
+        with FrameClient(sidecar.port) as a, FrameClient(sidecar.port) as b, sidecar.client() as plain:
+            calls = [(client, client.request("/t.T/M", "POST", grpc)) for client in (a, b)]
+            wait_until(lambda: len(upstream.streams) == 2)
+            plain.send(request_bytes())
+            wait_until(lambda: len(upstream.connections) == 3)
+            for stream in upstream.streams:
+                stream.grpc_reply(b"")
+            assert [client.response(call).heads[-1][b"grpc-status"] for client, call in calls] == [b"0"] * 2
+    wait_until_idle(sidecar)
 
 
 def test_at_max_connections_requests_take_any_free_stream_and_then_wait(serve, subject):
@@ -225,7 +295,7 @@ def test_time_limits(serve):
 
 def test_a_client_that_does_not_read_stops_only_its_own_stream(serve):
     with Http2Upstream(Turns(Stream.head, Stream.reply)) as upstream:
-        sidecar = serve(upstream)
+        sidecar = serve(upstream, keys={"reuse": "always"})
         with sidecar.client(receive_buffer=65536) as client:
             client.send(request_bytes())
             client.wire.fill()
@@ -273,6 +343,10 @@ class Nginx(Process):
     requests."""
     name = "nginx"
 
+    def __init__(self, action="return 200 $request_uri"):
+        super().__init__()
+        self.action = action
+
     def command(self):
         self.port, self.old_port = free_port(), free_port()
         folders = "".join(f"{kind}_temp_path {kind};"
@@ -281,7 +355,7 @@ class Nginx(Process):
             error_log stderr; events {{}}
             http {{ access_log off; {folders} keepalive_requests 50;
                     server {{ listen 127.0.0.1:{self.port} http2; listen 127.0.0.1:{self.old_port};
-                             return 200 $request_uri; }} }}""")
+                             location / {{ {self.action}; }} }} }}""")
         return [shutil.which("nginx", path=os.environ["PATH"] + ":/usr/sbin"), "-e", "stderr", "-c", "conf",
                 "-p", str(self.directory)]
 
@@ -296,6 +370,18 @@ def test_nginx_ends_connections_under_load_and_no_request_is_lost(serve):
             load.wait_for_responses(1000, 60)
         load.assert_no_failures()
         assert sidecar.get("/four", method="HEAD").one("content-length") == b"5"
+
+
+def test_a_cookie_for_which_nginx_ends_the_connection_spoils_no_key_of_another_client(serve):
+    with ScriptedUpstream(gate := Gate()) as behind, \
+         Nginx(f"proxy_pass http://127.0.0.1:{behind.port}") as nginx:
+        sidecar = serve(nginx, idempotency={"store": "keys"}, more='[store.keys]\nkind = "memory"\n')
+        with sidecar.client() as client:
+            client.send(request_bytes(method="POST", body=b"pay", fields=[("Idempotency-Key", fresh_key())]))
+            wait_until(lambda: gate.waiting)
+            assert sidecar.get(fields=[("Cookie", "a=" + "X" * 9000)]).status == 502
+            gate.open()
+            assert client.response().body == b"pay"
 
 
 def test_a_client_cannot_eject_an_endpoint_with_a_protocol_that_it_does_not_speak(subject):

@@ -403,8 +403,8 @@ void Call::resend_or_fail(Attempt& attempt, const http::ClientFailure& failure,
         return resend(step);
     }
     if (request_->at_grpc_deadline(now)) return fail(Failure::kRouteTimeout);
-    const bool has_detail =
-        failure.unprocessed || failure.is_tls_error() || failure.error == http::ClientError::kProtocol;
+    const bool has_detail = failure.unprocessed || failure.frozen || failure.is_tls_error() ||
+                            failure.error == http::ClientError::kProtocol;
     fail(error.failure, has_detail ? failure.reason : "");
 }
 

@@ -58,7 +58,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     // Returns null unless an attempt is active.
     const Endpoint* endpoint() const;
     policy::StreamKind stream_kind() const;
-    // Each of these three may destroy the call.
+    // Each of these may destroy the call.
+    void on_reload() { end_if_caller_removed(winner_ != nullptr); }
     void on_leader_change(const LeaderChange& change);
     // Ends a call whose stream_kind() is not kNone, in the way that makes its client reconnect.
     void end_stream();
@@ -132,6 +133,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
                         std::string_view error = {});
     void log_step(const Attempt& attempt, std::string_view event, const policy::Step& step) const;
     void resend(const policy::Step& step);
+    bool end_if_caller_removed(bool response_flows);
 
     template <typename... Args>
     void debug(fmt::format_string<const Args&...> format, const Args&... args) const {

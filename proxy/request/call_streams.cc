@@ -4,6 +4,7 @@
 #include "filters/policy/deadline.h"
 #include "proxy/request/call.h"
 #include "proxy/request/mirror.h"
+#include "proxy/request/routing.h"
 #include "proxy/worker.h"
 
 namespace outrider::proxy {
@@ -32,6 +33,7 @@ void Call::attempt_ready(Attempt& attempt) {
         fail(*why);
         return;
     }
+    if (end_if_caller_removed(false)) return;
     if (!expect(!request_->body.lost(), "an attempt sends the body from its first byte"))
         return fail(Failure::kInternal);
     attempt.sending();
@@ -140,6 +142,7 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
     if ((head.status >= 400 || attempt.status() >= 400) && discard_response(attempt, head)) return;
     accept(attempt, head.status);
     event_stream_ = is_event_stream(head);
+    if (event_stream_ && end_if_caller_removed(true)) return;
     grpc_status_due_ = request_->context.grpc && head.status == 200 && !grpc::code_of(head);
     speaks_grpc_ = grpc_status_due_ && grpc::is_content_type(head.value_of(http::FieldId::kContentType));
     if (grpc_status_due_ && head.framing == http::Framing::kNone) return;  // attempt_end() fails the call
@@ -227,6 +230,24 @@ void Call::end_stream() {
     cancel(false);
     release_permit();
     sink_.on_end({});
+}
+
+// Ends a call in which a caller could go on sending or receiving after a reload has removed that caller. A
+// whole request that awaits its response continues, since a 403 would deny that the request was executed. So
+// does a whole request with a key, whose outcome would become unknown.
+bool Call::end_if_caller_removed(bool response_flows) {
+    if (request_->configuration == worker_.snapshot()) [[likely]]
+        return false;
+    const bool is_batch = !request_->downstream;
+    const bool keyed = request_->owns_key() || request_->forwards_key;
+    const bool stream = response_flows || request_->context.grpc || request_->head().upgrade;
+    if (is_batch || (request_->body.complete() && (keyed || !stream))) return false;
+    const ListenerEntry* const listener =
+        worker_.snapshot()->shared->listener(request_->listener->settings->name);
+    if (listener == nullptr || !refuses_caller(*listener, request_->head(), request_->context.caller))
+        return false;
+    fail(Failure::kCallerNotAllowed);
+    return true;
 }
 
 void Call::pause() {

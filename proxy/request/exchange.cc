@@ -7,7 +7,6 @@
 #include "base/debug_log.h"
 #include "base/http/field_names.h"
 #include "base/log.h"
-#include "base/tls/caller.h"
 #include "filters/policy/deadline.h"
 #include "proxy/request/members.h"
 #include "proxy/request/routing.h"
@@ -19,6 +18,7 @@ void Exchange::begin(http::ServerStream& client, Ref<Downstream> downstream,
                      const Ref<WorkerSnapshot>& configuration, const ListenerEntry& listener) {
     client_ = &client;
     delivery_ = {};
+    first_message_ = {};
     request_ = worker_.new_request();
     request_->downstream = std::move(downstream);
     request_->configuration = configuration;
@@ -127,9 +127,7 @@ void Exchange::route_request() {
     if (debug_log_enabled())
         log_debug("request {}: route {} matches", context().request_id, route->settings->name);
     request_->set_route(*route);
-    if (const auto& callers = route->settings->callers;
-        !callers.empty() && !tls::is_listed(callers, context().caller))
-        return fail({Failure::kCallerNotAllowed});
+    if (!allows_caller(*route, context().caller)) return fail({Failure::kCallerNotAllowed});
     response_ = request_->configuration->routes[route->index].stack->handle(request_, *this);
     response_->start();
 }
@@ -178,6 +176,7 @@ void Exchange::on_head(http::ResponseHead& head) {
 
 void Exchange::on_body(std::span<const std::string_view> slices, SliceLifetime valid) {
     if (detached()) return;
+    if (context().grpc) record_grpc_body(slices);
     client_->write_body(slices, valid == SliceLifetime::kEventEnd);
     // The connection's first response learns of backpressure later (on_response_blocked). A response queued
     // behind others knows now.

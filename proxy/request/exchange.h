@@ -82,6 +82,7 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
 
     // gRPC calls (exchange_grpc.cc).
     void begin_grpc_response(http::ResponseHead& head);
+    void record_grpc_body(std::span<const std::string_view> slices);
     void record_grpc_code(std::optional<grpc::Code> code);
     void fail_grpc(const Problem& problem, int status, std::string_view detail, Duration retry_after);
     void count_grpc(ClientOutcome& client);
@@ -111,6 +112,7 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     http::ServerStream* client_ = nullptr;  // null: detached
     Delivery delivery_;
     DropTimer drop_timer_{*this};
+    grpc::FirstMessage first_message_;  // of the response
     Ref<Request> request_;
     ResponseHandle response_;
 };

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/tls/caller.h"
 #include "base/url_path.h"
 #include "filters/policy/path_choice.h"
 
@@ -90,6 +91,20 @@ const RouteEntry* find_route(const ListenerEntry& listener, const http::RequestH
             return &route;
     }
     return nullptr;
+}
+
+bool allows_caller(const RouteEntry& route, std::string_view caller) {
+    return route.settings->callers.empty() || tls::is_listed(route.settings->callers, caller);
+}
+
+bool refuses_caller(const ListenerEntry& listener, http::RequestHead head, std::string_view caller) {
+    const auto refuses = [&](const RouteEntry& route) { return !allows_caller(route, caller); };
+    Arena arena;
+    // An application may read an ambiguous path as that of any route.
+    if (!settle_path(listener, head, arena))
+        return std::any_of(listener.routes.begin(), listener.routes.end(), refuses);
+    const RouteEntry* const route = find_route(listener, head);
+    return route != nullptr && refuses(*route);
 }
 
 }  // namespace outrider::proxy

@@ -1,6 +1,8 @@
 // Finds a request's route, and decides which spelling of its path the routes and the upstream get.
 #pragma once
 
+#include <string_view>
+
 #include "base/arena.h"
 #include "base/http/message.h"
 #include "base/result.h"
@@ -14,5 +16,10 @@ Result<void> settle_path(const ListenerEntry& listener, http::RequestHead& head,
 
 // Returns the first matching route in file order, or null. Call settle_path() first.
 const RouteEntry* find_route(const ListenerEntry& listener, const http::RequestHead& head);
+
+// `caller` is empty for a client without a name.
+bool allows_caller(const RouteEntry& route, std::string_view caller);
+// Returns true if the listener would refuse a request that is already open, because of its caller.
+bool refuses_caller(const ListenerEntry& listener, http::RequestHead head, std::string_view caller);
 
 }  // namespace outrider::proxy

@@ -18,7 +18,7 @@ void Downstream::close() {
     closed_ = true;
     while (PoolLink<PooledConnection>* const link = idle.front())
         link->connection.abandon();
-    retire_http2();
+    release_http2();
 }
 
 void ReservedIdle::add(PooledConnection& connection) {

@@ -1,9 +1,9 @@
 // A Downstream is one client connection as the upstream pools see it: it knows the upstream connections that
 // serve this client alone. The client connection and its requests share it by count, so it may outlive the
-// connection.
+// connection. Other HTTP/2 connections belong to the client only while they are in use (http2_pool.h).
 //
 // Invariants:
-//   * an upstream connection that has served a Downstream alone never serves another client connection
+//   * an HTTP/1.1 or tied connection that has served a Downstream alone never serves another client
 //   * such a connection closes with the client connection, or after its last request if that ends later
 //   * tie() never changes. Requests that began before a tie keep the old Downstream, so they cannot reach an
 //     authenticated connection
@@ -41,10 +41,10 @@ class Downstream final : public RefCounted {
     void close();
 
     List<PoolLink<PooledConnection>> idle;  // HTTP/1.1, all clusters, newest first
-    List<PoolLink<Http2Upstream>> http2;    // empty unless tied
+    List<PoolLink<Http2Upstream>> http2;    // in use, or tied
 
   private:
-    void retire_http2();
+    void release_http2();
 
     const std::uint64_t tie_;
     bool closed_ = false;

@@ -46,6 +46,9 @@ class Endpoint final : public RefCounted {
     } pipelines;
     struct Http2 {
         std::vector<Http2Upstream*> connections;
+        List<PoolLink<Http2Upstream>> idle;    // newest first
+        List<PoolLink<Http2Upstream>> shared;  // with requests of several clients
+        int idle_count = 0;
         std::uint32_t streams_max = UINT32_MAX;  // from the last SETTINGS
     } http2;
 };

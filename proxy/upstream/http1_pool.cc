@@ -5,10 +5,6 @@
 namespace outrider::proxy {
 
 namespace {
-// Idle connections to an endpoint above this number are left over from a burst, and close sooner.
-constexpr std::uint32_t kIdleKept = 64;
-constexpr Duration kSurplusIdle = std::chrono::seconds(5);
-
 PooledConnection* newest_idle(Endpoint& endpoint, Downstream* owner) {
     for (PoolLink<PooledConnection>& link : owner != nullptr ? owner->idle : endpoint.http1.shared_idle) {
         if (link.connection.endpoint.get() == &endpoint) return &link.connection;

@@ -5,23 +5,26 @@
 #include <vector>
 
 #include "base/http2/client_connection.h"
-#include "filters/policy/http2_pool.h"
 
 namespace outrider::proxy {
 
-// A connection is in its endpoint's list from its start until it closes.
+// A connection is in its endpoint's `connections` from its start until it closes. Its link says who may take
+// it: one client (Downstream::http2), any one client (Endpoint::Http2::idle), or the requests that share
+// (Endpoint::Http2::shared).
 class Http2Upstream final : public http2::ClientConnection {
   public:
-    Http2Upstream(Http2Pool& pool, const Ref<Endpoint>& endpoint, Downstream* client)
+    using Peers = List<PoolLink<Http2Upstream>>;
+
+    Http2Upstream(Http2Pool& pool, const Ref<Endpoint>& endpoint, Downstream* owner)
         : ClientConnection(pool.context_.loop, *pool.scratch_),
           pool_(pool),
           cluster_(&pool.context_.cluster),
           endpoint_(endpoint),
-          client_(client) {
+          owner_(owner) {
         endpoint_->http2.connections.push_back(this);
         pool_.context_.count_opened(*endpoint_);
-        if (client_) {
-            client_->http2.push_front(link_);
+        if (owner_) {
+            owner_->http2.push_front(link_);
             ++pool_.tied_slots_used_;
         } else {
             pool_.context_.take_slot();
@@ -30,8 +33,8 @@ class Http2Upstream final : public http2::ClientConnection {
 
     bool belongs_to(const Http2Pool& pool) const { return &pool == &pool_; }
     Endpoint* endpoint() const { return endpoint_.get(); }
-    // Null: all clients share the connection.
-    const Downstream* client() const { return client_.get(); }
+    // Null unless the connection is tied.
+    const Downstream* owner() const { return owner_.get(); }
 
     policy::Http2Load load() const {
         // A connection that is opening will probably allow as many streams as the last one did.
@@ -39,50 +42,85 @@ class Http2Upstream final : public http2::ClientConnection {
         return {requests(), accepting() ? allowed : 0, resets(), !ready()};
     }
 
+    // Call this before a request begins. `peers` comes from Http2Pool::peers_of().
+    void lend(Peers* peers) {
+        if (owner_) return;
+        const bool taken = requests() != 0 && peers != list_;
+        move_to(taken ? &endpoint_->http2.shared : peers);
+    }
+    void on_client_closed() {
+        move_to(nullptr);
+        owner_ ? retire() : return_if_idle();
+    }
+    void displace() {
+        displaced_ = true;
+        ++pool_.displaced_;
+        retire();
+    }
+
   private:
+    void move_to(Peers* list) {
+        Endpoint::Http2& of_endpoint = endpoint_->http2;
+        const int more_idle = int{list == &of_endpoint.idle} - int{list_ == &of_endpoint.idle};
+        of_endpoint.idle_count += more_idle;
+        // An idle connection serves the next request, so it is no reason to refuse that request.
+        loop().budget().add_sockets(-more_idle);
+        list_ = list;
+        link_.leave_list();
+        if (list != nullptr) list->push_front(link_);
+    }
+    void return_if_idle() {
+        Endpoint::Http2& of_endpoint = endpoint_->http2;
+        if (owner_ || requests() != 0 || list_ == &of_endpoint.idle || !accepting()) return;
+        // The server may yet end the connection for a canceled request, so no other client gets it.
+        if (has_unconfirmed_head()) {
+            if (list_ == nullptr) retire();
+            return;
+        }
+        move_to(&of_endpoint.idle);
+        if (std::cmp_greater(of_endpoint.idle_count, kIdleKept)) close_when_idle_for(kSurplusIdle);
+    }
+
     void on_room() override {
         if (ready()) endpoint_->http2.streams_max = std::max(1U, peer_streams_max());
-        if (load().spent()) retire();
+        load().spent() ? retire() : return_if_idle();
         pool_.context_.pending.release_soon();
     }
-    // The last stream may last for hours, so a shared connection releases its slot when it retires. A tied
+    // The last stream may last for hours, so a connection releases its slot when it retires. A tied
     // connection keeps its slot until it is gone, because its client can retire it at will.
     void on_retired() override {
-        if (!client_) pool_.context_.release_slot();
+        if (owner_) return;
+        move_to(nullptr);
+        pool_.context_.release_slot();
     }
     void on_gone() override {
-        if (client_) {
-            --pool_.tied_slots_used_;
-            pool_.context_.pending.release_soon();
-        }
+        if (owner_) --pool_.tied_slots_used_;
+        if (displaced_) --pool_.displaced_;
+        pool_.context_.pending.release_soon();
         std::erase(endpoint_->http2.connections, this);
-        link_.leave_list();
+        move_to(nullptr);
         pool_.context_.count_closed(*endpoint_);
     }
 
     Http2Pool& pool_;
     const Ref<RefCounted> cluster_;  // keeps the pool alive
     const Ref<Endpoint> endpoint_;
-    const Ref<Downstream> client_;
+    const Ref<Downstream> owner_;
     PoolLink<Http2Upstream> link_{*this};
+    Peers* list_ = nullptr;  // holds link_, unless tied
+    bool displaced_ = false;
 };
 
 namespace {
-policy::Http2Choice<Http2Upstream> choose_http2(const Endpoint& endpoint, const Downstream* owner,
-                                                bool fresh) {
-    policy::Http2Choice<Http2Upstream> choice(fresh);
-    for (Http2Upstream* const connection : endpoint.http2.connections) {
-        if (connection->client() == owner) choice.consider(*connection, connection->load());
-    }
-    return choice;
+// No health check watches a removed endpoint, whose host is often gone.
+bool is_suspect(const Endpoint& endpoint) {
+    return endpoint.removed() || (endpoint.address.health && endpoint.address.health->unhealthy());
 }
 }  // namespace
 
-void Downstream::retire_http2() {
-    while (PoolLink<Http2Upstream>* const link = http2.front()) {
-        link->leave_list();
-        link->connection.retire();
-    }
+void Downstream::release_http2() {
+    while (PoolLink<Http2Upstream>* const link = http2.front())
+        link->connection.on_client_closed();
 }
 
 Http2Pool::Http2Pool(PoolContext& context) : context_(context) {}
@@ -93,7 +131,7 @@ http::ClientStream& Http2Pool::begin(const Ref<Endpoint>& endpoint, http::Client
     Downstream* const owner = owner_for(options.client);
     Http2Upstream* connection = nullptr;
     for (;;) {
-        const auto choice = choose_http2(*endpoint, owner, options.idle_max == Duration(0));
+        const Choice choice = choose(*endpoint, options);
         connection = choice.best();
         if (connection == nullptr) break;
         const bool idle = connection->ready() && connection->requests() == 0;
@@ -106,9 +144,47 @@ http::ClientStream& Http2Pool::begin(const Ref<Endpoint>& endpoint, http::Client
         connection->retire();
     }
     if (connection == nullptr) connection = &open(endpoint, owner, options.connect_timeout);
+    connection->lend(peers_of(*endpoint, options));
     http::ClientStream& stream = connection->begin_request(handler, options.read_timeout);
+    connection->set_suspect(is_suspect(*endpoint));
     if (context_.retired || (owner != nullptr && owner->closed())) connection->retire();
     return stream;
+}
+
+List<PoolLink<Http2Upstream>>* Http2Pool::peers_of(Endpoint& endpoint, const StreamOptions& options) const {
+    Downstream* const client = options.client;
+    if (owner_for(client) != nullptr) return &client->http2;
+    if (client == nullptr || context_.settings.reuse == config::Reuse::kAlways) return &endpoint.http2.shared;
+    return options.last_of_client || client->closed() ? nullptr : &client->http2;
+}
+
+// Without a best() connection, the request needs a new one.
+Http2Pool::Choice Http2Pool::choose(Endpoint& endpoint, const StreamOptions& options) const {
+    const Downstream* const owner = owner_for(options.client);
+    const bool fresh = options.idle_max == Duration(0);
+    Choice choice({.fresh = fresh});
+    if (List<PoolLink<Http2Upstream>>* const peers = peers_of(endpoint, options)) {
+        for (const PoolLink<Http2Upstream>& link : *peers) {
+            Http2Upstream& connection = link.connection;
+            if (connection.endpoint() == &endpoint) choice.consider(connection, connection.load());
+        }
+    }
+    for (const PoolLink<Http2Upstream>& link : endpoint.http2.idle) {
+        if (choice.best() != nullptr || owner != nullptr) break;
+        choice.consider(link.connection, link.connection.load());
+    }
+    // A displaced connection still counts here. Otherwise its slot would soon be taken and displaced again.
+    const bool may_open =
+        owner != nullptr ? has_slot(owner) : context_.slots_used + displaced_ < context_.slots_max;
+    return choice.best() != nullptr || may_open ? choice : choose_at_limit(endpoint, owner, fresh);
+}
+
+Http2Pool::Choice Http2Pool::choose_at_limit(const Endpoint& endpoint, const Downstream* owner, bool fresh) {
+    Choice choice({.fresh = fresh, .at_limit = true});
+    for (Http2Upstream* const connection : endpoint.http2.connections) {
+        if (connection->owner() == owner) choice.consider(*connection, connection->load());
+    }
+    return choice;
 }
 
 Http2Upstream& Http2Pool::open(const Ref<Endpoint>& endpoint, Downstream* owner, Duration connect_timeout) {
@@ -129,7 +205,7 @@ Endpoint* Http2Pool::tied_endpoint(Downstream& client, const Endpoint* avoid) co
 }
 
 bool Http2Pool::has_stream(const Endpoint& endpoint, const Downstream* owner) {
-    return choose_http2(endpoint, owner, false).best() != nullptr;
+    return choose_at_limit(endpoint, owner, false).best() != nullptr;
 }
 
 bool Http2Pool::has_any_stream() const {
@@ -145,13 +221,32 @@ bool Http2Pool::has_any_stream() const {
 bool Http2Pool::evict_idle(bool tied) {
     for (const Ref<Endpoint>& endpoint : context_.picker.all()) {
         for (Http2Upstream* const connection : endpoint->http2.connections) {
-            if ((connection->client() != nullptr) != tied) continue;
+            if ((connection->owner() != nullptr) != tied) continue;
             if (connection->requests() != 0 || !connection->accepting()) continue;
             connection->retire();
             return true;
         }
     }
     return false;
+}
+
+bool Http2Pool::displace() {
+    if (displaced_ >= context_.slots_max) return false;
+    for (const Ref<Endpoint>& endpoint : context_.picker.all()) {
+        bool has_other = false;
+        for (Http2Upstream* const connection : endpoint->http2.connections) {
+            if (connection->owner() != nullptr || !connection->load().has_room()) continue;
+            if (!std::exchange(has_other, true)) continue;
+            connection->displace();
+            return true;
+        }
+    }
+    return false;
+}
+
+void Http2Pool::supervise(const Endpoint& endpoint) {
+    for (Http2Upstream* const connection : endpoint.http2.connections)
+        connection->set_suspect(is_suspect(endpoint));
 }
 
 void Http2Pool::retire(Endpoint& endpoint) {

@@ -1,13 +1,18 @@
 // A cluster's HTTP/2 connections: which one a request takes, and how they count against max_connections.
 //
-// All clients share the connections, except that a tied client (downstream.h) gets its own. Those connections
-// have their own max_connections slots. Any client can tie itself, so with common slots one hanging request
-// could keep all other clients from their shared connection.
+// One request can end or stall a whole connection: nginx closes it for a large cookie, and an unread upload
+// uses up its window. So a connection carries the requests of one client connection (downstream.h) at a time,
+// and then returns to its endpoint's idle list. Clients share a connection only with reuse = "always", or
+// when no slot is free.
+//
+// A tied client keeps its connections for good. Those connections have their own max_connections slots. Any
+// client can tie itself, so with common slots one hanging request could keep all other clients waiting.
 #pragma once
 
 #include <cstdint>
 #include <memory>
 
+#include "filters/policy/http2_pool.h"
 #include "proxy/upstream/pool_context.h"
 
 namespace outrider::http2 {
@@ -21,8 +26,8 @@ class Http2Pool {
     explicit Http2Pool(PoolContext& context);
     ~Http2Pool();
 
-    // Returns the client whose own connection a request needs, or null for a shared connection. The peer may
-    // be a sidecar, which passes the tie on to its application.
+    // Returns the client if it is tied, or null. The peer may be a sidecar, which passes the tie on to its
+    // application.
     static Downstream* owner_for(Downstream* client) {
         return client != nullptr && client->tie() != 0 ? client : nullptr;
     }
@@ -36,22 +41,35 @@ class Http2Pool {
     bool has_slot(const Downstream* owner) const {
         return owner != nullptr ? tied_slots_used_ < context_.slots_max : context_.has_slot();
     }
+    // Returns true if the request can have a stream at the endpoint without a new connection.
     static bool has_stream(const Endpoint& endpoint, const Downstream* owner);
     // The free stream may be on the connection of a tied client, where no other client can use it.
     bool has_any_stream() const;
 
-    // Frees a slot by closing an idle connection, tied or shared. Returns false if there is none.
+    // Frees a slot by closing an idle connection, tied or not. Returns false if there is none.
     bool evict_idle(bool tied);
+    // Frees a slot by retiring a busy connection whose endpoint has another one with free streams. Otherwise
+    // a few clients with long streams could take all slots. Returns false if there is none.
+    bool displace();
     // The endpoint's connections take no more requests, and close after their last stream.
     static void retire(Endpoint& endpoint);
+    // Tells the endpoint's connections whether their server may be frozen. Call it when the endpoint's health
+    // changes, and when the endpoint is removed.
+    static void supervise(const Endpoint& endpoint);
 
   private:
     friend class Http2Upstream;
+    using Choice = policy::Http2Choice<Http2Upstream>;
+    // Lists the busy connections that the request may join. Null: the request needs a connection of its own.
+    List<PoolLink<Http2Upstream>>* peers_of(Endpoint& endpoint, const StreamOptions& options) const;
+    Choice choose(Endpoint& endpoint, const StreamOptions& options) const;
+    static Choice choose_at_limit(const Endpoint& endpoint, const Downstream* owner, bool fresh);
     Http2Upstream& open(const Ref<Endpoint>& endpoint, Downstream* owner, Duration connect_timeout);
 
     PoolContext& context_;
     std::unique_ptr<http2::ClientScratch> scratch_;  // created on first use
     std::uint32_t tied_slots_used_ = 0;
+    std::uint32_t displaced_ = 0;  // and not closed yet
 };
 
 }  // namespace outrider::proxy

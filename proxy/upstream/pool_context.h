@@ -14,6 +14,10 @@
 
 namespace outrider::proxy {
 
+// Idle connections to an endpoint above this number are left over from a burst, and close sooner.
+inline constexpr std::uint32_t kIdleKept = 64;
+inline constexpr Duration kSurplusIdle = std::chrono::seconds(5);
+
 // States what a request needs from its connection.
 struct StreamOptions {
     Downstream* client = nullptr;  // null for a batch

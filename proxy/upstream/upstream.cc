@@ -61,8 +61,10 @@ void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::u
 }
 
 void WorkerCluster::set_endpoints(const EndpointSet& set) {
-    for (const Ref<Endpoint>& removed : picker_.set_endpoints(set))
+    for (const Ref<Endpoint>& removed : picker_.set_endpoints(set)) {
         close_connections(*removed);
+        Http2Pool::supervise(*removed);
+    }
     close_stale_connections();  // sets new endpoints' generations
     pending_.release_soon();
 }
@@ -73,6 +75,11 @@ void WorkerCluster::close_stale_connections() {
         const std::uint32_t generation = endpoint->address.health->generation();
         if (std::exchange(endpoint->generation, generation) != generation) close_connections(*endpoint);
     }
+}
+
+void WorkerCluster::supervise_streams() const {
+    for (const Ref<Endpoint>& endpoint : all())
+        Http2Pool::supervise(*endpoint);
 }
 
 void WorkerCluster::close_idle() {
@@ -103,7 +110,9 @@ Admission WorkerCluster::check_limits(Ref<Endpoint>& endpoint, config::Protocol 
         protocol == config::Protocol::kHttp2
             ? find_stream(endpoint, client, any_endpoint)
             : context_.has_slot() || endpoint->http1.idle_count != 0 || free_slot_for(*endpoint);
-    return room ? Admission::kYes : Admission::kConnectionsBusy;
+    if (room) return Admission::kYes;
+    const bool tied = protocol == config::Protocol::kHttp2 && Http2Pool::owner_for(client) != nullptr;
+    return !tied && http2_.displace() ? Admission::kYes : Admission::kConnectionsBusy;
 }
 
 // Returns true if the request can have an HTTP/2 stream, or a slot for a new connection. With `any_endpoint`,

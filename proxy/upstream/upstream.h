@@ -114,6 +114,9 @@ class WorkerCluster final : public ClusterCapacity {
     // True if another endpoint than this one is usable.
     bool has_other(const Endpoint& endpoint);
     bool panic() const { return picker_.panic(); }
+    // Health has changed. HTTP/2 connections to an unhealthy endpoint find out whether their server is
+    // frozen.
+    void supervise_streams() const;
     void record_success(const Endpoint& endpoint) {
         if (endpoint.address.health) picker_.health().on_success(*endpoint.address.health);
     }

@@ -8,8 +8,8 @@
 namespace outrider::policy::http2_pool_test {
 namespace {
 
-std::string chosen(const std::vector<Http2Load>& loads, bool fresh = false) {
-    Http2Choice<const Http2Load> choice(fresh);
+std::string chosen(const std::vector<Http2Load>& loads, bool fresh = false, bool at_limit = false) {
+    Http2Choice<const Http2Load> choice({.fresh = fresh, .at_limit = at_limit});
     for (const Http2Load& load : loads)
         choice.consider(load, load);
     if (choice.best() == nullptr) return "none";
@@ -26,6 +26,11 @@ TEST(Http2Pool, KeepsOurLimitAndThePeers) {
     EXPECT_EQ(chosen({{.streams = 100, .allowed = 1000}}), "none");
     EXPECT_EQ(chosen({{.streams = 2, .allowed = 2}, {.streams = 50}}), "take 1");
     EXPECT_EQ(chosen({{.allowed = 0}}), "none");
+}
+
+TEST(Http2Pool, AtTheLimitOfConnectionsOnlyThePeersLimitApplies) {
+    EXPECT_EQ(chosen({{.streams = 999, .allowed = 1000}}, false, true), "take 0");
+    EXPECT_EQ(chosen({{.streams = 1000, .allowed = 1000}}, false, true), "none");
 }
 
 TEST(Http2Pool, AvoidsAConnectionAfter400Resets) {

@@ -1,0 +1,48 @@
+// Decides when a client sends PING to a suspect server, and when that server counts as frozen. Pure: time is
+// an argument.
+//
+// gRPC servers end a connection with "too_many_pings" (gRFC A8). They count a strike for each PING within
+// five minutes of the previous one, tolerate two strikes, and forget all when they send HEADERS or DATA.
+//
+// Invariants:
+//   * a server that is not suspect gets no PING, and never counts as frozen
+//   * at most one PING awaits its acknowledgement
+//   * the monitor takes at most one strike. The other is the margin for a PING that crosses a response
+#pragma once
+
+#include <chrono>
+#include <optional>
+
+#include "base/time.h"
+
+namespace outrider::http2 {
+
+class PingMonitor {
+  public:
+    // A server that has sent bytes within this time needs no PING.
+    static constexpr Duration kQuiet = std::chrono::seconds(5);
+    static constexpr Duration kAckWait = std::chrono::seconds(20);
+    static constexpr Duration kWithoutStrike = std::chrono::seconds(310);
+
+    void set_suspect(bool is_suspect, Instant now);
+    bool suspect() const { return suspect_since_.has_value(); }
+    // The server has sent HEADERS or DATA.
+    void on_response() { pinged_since_response_ = struck_ = false; }
+
+    struct Step {
+        bool ping = false;    // send one now
+        bool frozen = false;  // end the connection
+        Instant next = Instant::max();
+    };
+    // `acked` says whether the last PING was acknowledged. The caller checks again at `next`, and after
+    // each read.
+    Step check(Instant now, Instant last_read, bool acked);
+
+  private:
+    std::optional<Instant> suspect_since_;
+    std::optional<Instant> pinged_at_;
+    bool pinged_since_response_ = false;
+    bool struck_ = false;
+};
+
+}  // namespace outrider::http2

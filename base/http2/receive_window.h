@@ -1,0 +1,58 @@
+// Sizes the receive window of one stream. Pure: time is an argument.
+//
+// A stream carries at most one window in each round trip. So the window grows when most of it was forwarded
+// within two round trips, as in QUIC's auto-tuning. A stream with a slow sender or a slow consumer keeps its
+// window. A window never shrinks, because HTTP/2 cannot take back what it granted to one stream.
+#pragma once
+
+#include <algorithm>
+#include <chrono>
+#include <cstddef>
+#include <cstdint>
+
+#include "base/time.h"
+
+namespace outrider::http2 {
+
+inline constexpr std::uint32_t kStreamWindow = 65'535;
+inline constexpr std::uint32_t kStreamWindowMax = 8 << 20;
+
+class ReceiveWindow {
+  public:
+    std::uint32_t size() const { return size_; }
+    // Returns the bytes above the initial window.
+    std::uint32_t growth() const { return size_ - kStreamWindow; }
+    void grow_to(std::uint32_t bytes) { size_ = bytes; }
+
+    // Returns a window that would have carried this stream without a stall. The connection's next stream may
+    // begin its growth there.
+    std::uint32_t needed() const {
+        return static_cast<std::uint32_t>(std::min<std::uint64_t>(size_, 2 * total_));
+    }
+
+    // Records bytes that the consumer has taken, and returns the size that the window should have.
+    // `round_trip` is 0 while it is unknown.
+    std::uint32_t on_forwarded(std::size_t bytes, Instant now, Duration round_trip) {
+        if (forwarded_ == 0) began_ = now;
+        forwarded_ += bytes;
+        total_ += bytes;
+        if (forwarded_ < size_ / 4 * 3) return size_;
+        forwarded_ = 0;
+        if (now - began_ >= 2 * round_trip) return size_;
+        // One byte for each nanosecond allows 1 GB/s. So a near peer gets no large window.
+        const auto useful = static_cast<std::uint64_t>(round_trip / std::chrono::nanoseconds(1));
+        const std::uint64_t wanted = std::min<std::uint64_t>({useful, kFactor * size_, kStreamWindowMax});
+        return std::max(size_, static_cast<std::uint32_t>(wanted));
+    }
+
+  private:
+    // Each step costs a round trip, and two steps reach the largest window.
+    static constexpr std::uint64_t kFactor = 16;
+
+    Instant began_{};
+    std::uint64_t total_ = 0;
+    std::size_t forwarded_ = 0;  // since began_
+    std::uint32_t size_ = kStreamWindow;
+};
+
+}  // namespace outrider::http2

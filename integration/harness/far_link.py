@@ -1,0 +1,59 @@
+"""A TCP relay that delays every byte and limits the rate, as a long link does."""
+import contextlib
+import queue
+import socket
+import threading
+import time
+
+
+def in_background(function, *arguments):
+    thread = threading.Thread(target=function, args=arguments, daemon=True)
+    thread.start()
+    return thread
+
+
+class FarLink:
+    """Relays `port` to the port `to`. `round_trip` is in seconds, and `rate` in bytes a second."""
+
+    def __init__(self, to, round_trip, rate):
+        self.to, self.delay, self.rate = to, round_trip / 2, rate
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.port = self.listener.getsockname()[1]
+        in_background(self._accept)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.listener.shutdown(socket.SHUT_RDWR)
+        self.listener.close()
+
+    def _accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                in_background(self._relay, self.listener.accept()[0])
+
+    def _relay(self, near):
+        with contextlib.suppress(OSError), near, socket.create_connection(("127.0.0.1", self.to)) as far:
+            forward = in_background(self._carry, near, far)
+            self._carry(far, near)
+            forward.join()
+
+    def _carry(self, source, sink):
+        pieces = queue.SimpleQueue()
+
+        def read():
+            sent_at = 0
+            with contextlib.suppress(OSError):
+                while piece := source.recv(1 << 20):
+                    sent_at = max(sent_at, time.monotonic()) + len(piece) / self.rate
+                    pieces.put((sent_at + self.delay, piece))
+            pieces.put(None)
+
+        in_background(read)
+        with contextlib.suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            for due, piece in iter(pieces.get, None):
+                time.sleep(max(0, due - time.monotonic()))
+                sink.sendall(piece)
+            sink.shutdown(socket.SHUT_WR)

@@ -1,0 +1,88 @@
+"""The windows of HTTP/2 streams grow over a long link (docs/http2.md, "Windows and memory").
+
+A peer seems far when it acknowledges SETTINGS late. test_grpc_go.py measures the rate over a delayed link.
+"""
+import time
+
+import pytest
+
+from harness import frames as f
+from harness.http2_upstream import Http2Upstream
+from harness.resilience import Subject, wait_until_idle
+from harness.sidecar import request_bytes, wait_until
+
+ROUND_TRIP = 1.0
+FIRST_STEP, LARGEST = 16 * f.WINDOW, 8 << 20
+
+
+@pytest.fixture(scope="module")
+def running():
+    one = Subject()
+    with one.sidecar:
+        yield one
+
+
+@pytest.fixture
+def serve(running):
+    yield lambda port: running.serve(port, cluster_keys={"protocol": "http2", "connect_timeout": "20s"})
+    wait_until_idle(running.sidecar)
+
+
+def far_client(sidecar):
+    client = f.FrameClient(sidecar.port, acknowledge=False)
+    time.sleep(ROUND_TRIP)
+    client.send(f.frame(f.SETTINGS, flags=f.ACK))
+    return client
+
+
+def upload(client, size):
+    """Begins an upload, and returns its stream when the sidecar has read `size` bytes."""
+    stream = client.request("/", "POST", end=False)
+    client.upload(stream, bytes(size), end=False)
+    client.fence()
+    client.fence()
+    return stream
+
+
+def test_only_an_upload_that_uses_its_window_gets_a_larger_one(serve):
+    with Http2Upstream() as upstream, far_client(serve(upstream.port)) as client:
+        small, large = upload(client, 40_000), upload(client, 60_000)
+        wait_until(lambda: client.fence() or client.streams[large].window > FIRST_STEP / 2)
+        client.upload(large, bytes(2 * FIRST_STEP), end=False)
+        wait_until(lambda: client.fence() or client.streams[large].window > LARGEST / 2)
+        assert client.streams[small].window <= f.WINDOW
+        assert client.streams[large].window <= LARGEST < client.streams[0].window
+        client.send(f.reset(large))
+        following = upload(client, 60_000)
+        wait_until(lambda: client.fence() or client.streams[following].window > 2 * FIRST_STEP)
+
+
+def test_a_download_gets_a_larger_window(serve):
+    with Http2Upstream(lambda stream: stream.head()) as upstream:
+        upstream.settings_allowed.clear()
+        with serve(upstream.port).client() as client:
+            client.send(request_bytes())
+            wait_until(lambda: upstream.connections)
+            time.sleep(ROUND_TRIP)
+            upstream.settings_allowed.set()
+            (stream,) = wait_until(lambda: upstream.streams)
+            stream.connection.send(f.data(stream.id, bytes(60_000)))
+            wait_until(lambda: stream.granted >= FIRST_STEP - f.WINDOW)
+            stream.connection.send(f.data(stream.id, bytes(900_000), end=True))
+            assert len(client.response().body) == 960_000
+
+
+def test_windows_stop_growing_at_half_of_the_budget_and_grow_again_when_streams_end(serve):
+    def grows():
+        stream = upload(client, 60_000)
+        wait_until(lambda: client.fence() or client.streams[stream].window > f.WINDOW - 60_000)
+        streams.append(stream)
+        return client.streams[stream].window > f.WINDOW
+
+    streams = []
+    with Http2Upstream() as upstream, far_client(serve(upstream.port)) as client:
+        while grows():
+            assert len(streams) < 100, "the windows of one worker exceed half of its 128 MiB"
+        assert len(streams) > 32
+        client.send(b"".join(f.reset(stream) for stream in streams))
+        wait_until(grows)
