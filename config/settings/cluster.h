@@ -169,7 +169,7 @@ inline constexpr Choice<Protocol> kProtocols[] = {{"http1", Protocol::kHttp1}, {
 
 // Whether different client connections may use the same upstream connection.
 enum class Reuse : std::uint8_t {
-    kAuto,  // not to a local endpoint, unless the cluster pipelines
+    kAuto,  // see Http1Pool and Http2Pool
     kAlways,
 };
 inline constexpr Choice<Reuse> kReuses[] = {{"auto", Reuse::kAuto}, {"always", Reuse::kAlways}};
@@ -216,13 +216,15 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
                     "host, port and weight of SRV records. SRV targets of a lower priority get requests only "
                     "while no endpoint of a higher one is usable, or in panic (`panic_percent`)."});
     v.field("protocol", s.protocol, kProtocols,
-            {.doc = "The protocol of the endpoints. With `http2` all requests [share a few "
-                    "connections](http2.md#to-upstreams). gRPC calls always take HTTP/2."});
+            {.doc = "The protocol of the endpoints. With `http2` the requests of a client [share a "
+                    "connection](http2.md#to-upstreams). gRPC calls always take HTTP/2."});
     v.field("reuse", s.reuse, kReuses,
             {.doc = "With `auto`, an HTTP/1.1 connection to loopback or a Unix socket [serves one client "
-                    "connection](http.md#connections-to-the-application), unless the cluster pipelines. With "
+                    "connection](http.md#connections-to-the-application), unless the cluster pipelines. "
+                    "An HTTP/2 connection carries [one client at a time](http2.md#to-upstreams). With "
                     "`always` all clients share connections: that is quicker for clients that connect for "
-                    "each request, but the application must keep no state with a connection."});
+                    "each request, but the application must keep no state with a connection. In HTTP/2 one "
+                    "client can then fail the requests of others."});
     v.field("balance", s.balance, kBalances,
             {.doc = "`least-request` asks two endpoints at random and takes the less busy one: the best "
                     "choice unless requests must stick. `round-robin` is even in number, not in work. "
