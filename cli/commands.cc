@@ -81,6 +81,7 @@ int validate(const std::string& config_path) {
     const bool control = config::is_control_file(config_path);
     bool valid = false;
     std::optional<tls::Files> files;
+    Result<void> roots;
     std::vector<config::Diagnostic> diagnostics;
     if (control) {
         config::ControlLoadResult loaded = config::load_control_file(config_path);
@@ -90,6 +91,7 @@ int validate(const std::string& config_path) {
     } else {
         config::LoadResult loaded = config::load_file(config_path);
         valid = loaded.settings.has_value();
+        if (valid) roots = proxy::check_roots(loaded.settings->clusters);
         if (valid) files = loaded.settings->tls;
         diagnostics = std::move(loaded.diagnostics);
     }
@@ -101,6 +103,7 @@ int validate(const std::string& config_path) {
     // This is only a warning, because a build machine has no certificates.
     if (const auto identity = uv::read_identity(files.value_or(tls::Files{})); !identity)
         std::fprintf(stderr, "%s: warning: tls: %s\n", config_path.c_str(), identity.error().c_str());
+    if (!roots) std::fprintf(stderr, "%s: warning: %s\n", config_path.c_str(), roots.error().c_str());
     std::printf("OK\n");
     return 0;
 }

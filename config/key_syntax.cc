@@ -99,6 +99,12 @@ Result<std::string> parse_not_executed(std::string_view text) {
                  did_you_mean(text, words)};
 }
 
+Result<std::string> parse_expected_status(std::string_view text) {
+    if (text.size() == 3 && text[0] >= '2' && text[0] <= '5' && (text.ends_with("xx") || parse_decimal(text)))
+        return std::string(text);
+    return Error{in_quotes(text) + " is neither a status from 200 to 599 nor a class from 2xx to 5xx"};
+}
+
 // Clients get the URL in a field and in JSON, so it must need no escaping.
 Result<std::string> parse_policy_url(std::string_view text) {
     if (text.empty()) return std::string();  // the default

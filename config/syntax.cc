@@ -143,7 +143,9 @@ Result<std::string> parse_rule_header(std::string_view text) {
     Result<std::string> name = parse_header_name(text);
     if (!name) return name;
     if (iequals(text, "host")) {
-        return Error{"Host cannot be changed by header rules; use rewrite = { host = \"...\" }"};
+        return Error{
+            "Host cannot be changed by header rules; use rewrite = { host = \"...\" }, or host in a health "
+            "check"};
     }
     if (is_framing_field(text)) {
         return Error{*name +
@@ -173,6 +175,17 @@ Result<std::string> parse_path(std::string_view text) {
                          " has a character that must be percent-encoded in a path (space: %20)"};
         }
     }
+    return std::string(text);
+}
+
+Result<std::string> parse_path_and_query(std::string_view text) {
+    const std::size_t mark = std::min(text.find('?'), text.size());
+    if (Result<std::string> path = parse_path(text.substr(0, mark)); !path) return path;
+    const std::string_view query = text.substr(mark);
+    // The messages do not quote the query, which may carry a token.
+    if (query.size() > kPathMax) return Error{"a query of more than 8 KiB"};
+    if (std::any_of(query.begin(), query.end(), [](char c) { return c <= ' ' || c >= 0x7f || c == '#'; }))
+        return Error{"the query has a character that must be percent-encoded (space: %20, '#': %23)"};
     return std::string(text);
 }
 

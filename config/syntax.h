@@ -53,6 +53,7 @@ Result<std::string> parse_host_pattern(std::string_view text);
 
 // Accepts a request path: visible ASCII that begins with '/', without query or fragment.
 Result<std::string> parse_path(std::string_view text);
+Result<std::string> parse_path_and_query(std::string_view text);
 // These two accept file system paths.
 Result<std::string> parse_file_path(std::string_view text);
 Result<std::string> parse_directory(std::string_view text);  // strips trailing '/'
@@ -90,6 +91,7 @@ Result<std::string> parse_vary(std::string_view text);
 Result<std::string> parse_key_header(std::string_view text);
 Result<std::string> parse_keyed_method(std::string_view text);
 Result<std::string> parse_not_executed(std::string_view text);
+Result<std::string> parse_expected_status(std::string_view text);
 Result<std::string> parse_policy_url(std::string_view text);
 Result<std::string> parse_key_prefix(std::string_view text);
 Result<std::string> parse_grpc_service(std::string_view text);

@@ -71,7 +71,11 @@ void check_tls(const Settings& settings, Diagnostics& diagnostics) {
     for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
         const ClusterSettings& cluster = settings.clusters[i];
         if (cluster.tls == tls::Mode::kOff) continue;
-        check_files(key_of("cluster", i, "tls"), cluster.tls);
+        if (cluster.ca.empty()) {
+            check_files(key_of("cluster", i, "tls"), cluster.tls);
+        } else if (cluster.tls == tls::Mode::kMutual && !settings.tls) {
+            error(key_of("cluster", i, "tls"), "needs a [tls] section with certificate and key");
+        }
         if (!diagnostics.located(key_of("cluster", i, "server_name")) && !has_host_names(cluster))
             error(key_of("cluster", i, "tls"),
                   "needs server_name, because the cluster's endpoints have no host name");

@@ -65,6 +65,7 @@ std::vector<std::string> Server::start() {
     if (auto level = set_log_level(settings.log.level); !level) return {level.error()};
     started_at_ = loop_.now();
     certificates_.follow(settings.tls);
+    if (auto ok = check_roots(settings.clusters); !ok) return {ok.error()};
     const unsigned workers = config::worker_count(settings.runtime, processor_count());
     if (auto opened = open_access_log(settings.log, workers); !opened) return {opened.error()};
     metrics_ = std::make_unique<Registry>(workers + 1);

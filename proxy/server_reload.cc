@@ -105,6 +105,7 @@ Result<void> Server::check_parts(const config::Settings& next) const {
         if (const auto identity = uv::read_identity(*next.tls); !identity)
             return Error{"tls: " + identity.error()};
     }
+    if (auto ok = check_roots(next.clusters, snapshot_->settings.clusters); !ok) return ok;
     if (auto ok = listeners_.check(next.listeners); !ok) return ok;
     return stores_->check(next.stores);
 }

@@ -231,6 +231,9 @@ struct EndpointAddress {
     std::uint16_t priority = 0;              // lower numbers are preferred
     std::string host{};                      // as the settings name it
     tls::Options tls{};                      // for every connection to it
+    // A server with tls = "public" expects this Host: its name, and its port unless that is 443. For other
+    // servers it is empty.
+    std::string public_authority{};
 };
 using EndpointSet = std::shared_ptr<const std::vector<EndpointAddress>>;
 

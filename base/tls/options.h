@@ -34,6 +34,8 @@ struct Options {
     // The server is another node of this quorum, so our own SPIFFE id is accepted too. A wildcard counts only
     // if our certificate has the same one.
     bool to_member = false;
+    // If set, a client trusts these roots instead of those that `mode` implies.
+    std::shared_ptr<const Identity> roots{};
     friend bool operator==(const Options&, const Options&) = default;
 };
 

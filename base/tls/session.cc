@@ -176,7 +176,13 @@ Session::Session(Options options, End end, WallTime now) : options_(std::move(op
     const std::shared_ptr<const Context> own = options_.identity ? options_.identity->context() : nullptr;
     if (own) own_caller_ = own->caller();
     const bool is_public = options_.mode == Mode::kPublic;
-    const Context* const context = is_public && end == End::kClient ? &Context::system() : own.get();
+    const std::shared_ptr<const Context> roots = options_.roots ? options_.roots->context() : nullptr;
+    if (options_.roots && !roots) {
+        fail(FailureKind::kNoIdentity, "the cluster's ca file cannot be used");
+        return;
+    }
+    const Context* context = own.get();
+    if (is_public && end == End::kClient) context = roots ? roots.get() : &Context::system();
     if (context == nullptr) {
         fail(FailureKind::kNoIdentity, "this process has no usable certificate");
         return;
@@ -199,6 +205,7 @@ Session::Session(Options options, End end, WallTime now) : options_(std::move(op
     }
     SSL_set_connect_state(ssl_);
     SSL_set_verify(ssl_, SSL_VERIFY_PEER, nullptr);
+    if (roots) SSL_set1_verify_cert_store(ssl_, SSL_CTX_get_cert_store(roots->raw()));
     const std::string_view offer = alpn_list(options_.offer);
     SSL_set_alpn_protos(ssl_, unsigned_bytes(offer), static_cast<unsigned>(offer.size()));
     // SNI carries only DNS names (RFC 6066 section 3).

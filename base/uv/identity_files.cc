@@ -105,7 +105,7 @@ void IdentityFiles::reload() {
     valid_ = !missing() && loop_.wall().unix_micros < identity_->context()->expiry().unix_micros;
     if (renewed && !valid_) renewed = Error{"the certificate has expired"};
     if (!renewed && renewed.error() != problem_) {
-        log_warning("[tls]: {}; {}", renewed.error(),
+        log_warning("{}: {}; {}", owner_, renewed.error(),
                     missing() ? "TLS connections are closed until the files are usable"
                               : "the old certificates stay in use");
     }
@@ -120,8 +120,13 @@ Result<void> IdentityFiles::renew() {
         if (!context) return Error{context.error()};
         texts_ = std::move(*texts);
         identity_->renew(*context);
-        log_info("[tls]: using the certificate {} of \"{}\", which is valid until {}",
-                 (*context)->chain().front().serial, (*context)->caller(), utc_text((*context)->expiry()));
+        if ((*context)->chain().empty()) {
+            log_info("{}: using the roots of the ca file, {} in all", owner_, (*context)->roots().size());
+        } else {
+            log_info("{}: using the certificate {} of \"{}\", which is valid until {}", owner_,
+                     (*context)->chain().front().serial, (*context)->caller(),
+                     utc_text((*context)->expiry()));
+        }
     }
     return {};
 }

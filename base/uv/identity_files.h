@@ -1,4 +1,4 @@
-// Keeps a tls::Identity up to date with three PEM files. Main thread.
+// Keeps a tls::Identity up to date with three PEM files, or with a file of roots alone. Main thread.
 //
 // The files are read every kReloadInterval, and their contents are compared. Unlike a file watch, that also
 // works for mounted volumes, which swap a directory behind a symlink.
@@ -30,6 +30,9 @@ class IdentityFiles final : private Timer {
         Loop& loop, std::function<void()> on_change = [] {})
         : loop_(loop), on_change_(std::move(on_change)) {}
 
+    // Log lines begin with `owner` instead of "[tls]".
+    IdentityFiles(Loop& loop, std::string owner) : IdentityFiles(loop) { owner_ = std::move(owner); }
+
     // Reads the files now, and from now on. No value: the process has no [tls].
     void follow(const std::optional<tls::Files>& paths);
 
@@ -53,6 +56,7 @@ class IdentityFiles final : private Timer {
     Loop& loop_;
     const std::function<void()> on_change_;
     const std::shared_ptr<tls::Identity> identity_ = std::make_shared<tls::Identity>();
+    std::string owner_ = "[tls]";
     std::optional<tls::Files> paths_;
     tls::Files texts_;  // of the context in force
     std::string problem_;

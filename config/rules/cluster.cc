@@ -1,6 +1,8 @@
 // Implements the rules of [[cluster]] and its tables.
+#include <algorithm>
 #include <set>
 #include <string>
+#include <vector>
 
 #include "config/rules/rules.h"
 
@@ -41,14 +43,21 @@ void check_balance(TableReader& table, const ClusterSettings& s) {
     }
 }
 
-void check_health(TableReader& table, const HealthSettings& s) {
-    for (const char* key : {"path", "host"}) {
+void apply_health_rules(TableReader& table, HealthSettings& s, const std::vector<HostPort>& endpoints) {
+    read_header_lines(table, "headers", false, s.headers);
+    for (const char* key : {"path", "host", "headers", "expect_status", "expect_body"}) {
         if (s.kind == HealthKind::kTcp && table.has(key)) {
             table.error(key, "has no effect with kind = \"tcp\", which only opens a connection");
         }
     }
     if (s.kind == HealthKind::kGrpc && table.has("path"))
         table.error("path", "has no effect with kind = \"grpc\"; use service instead");
+    for (const char* key : {"expect_status", "expect_body"}) {
+        if (s.kind == HealthKind::kGrpc && table.has(key))
+            table.error(key, "has no effect with kind = \"grpc\", which expects SERVING");
+    }
+    if (s.port != 0 && std::ranges::any_of(endpoints, is_unix_socket, &HostPort::host))
+        table.error("port", "cannot be used with a Unix socket as an endpoint");
     if (s.kind != HealthKind::kGrpc && table.has("service"))
         table.error("service", "has no effect without kind = \"grpc\"");
     if (!table.invalid("interval") && !table.invalid("timeout") && s.timeout > s.interval) {
@@ -93,7 +102,9 @@ void apply_rules(TableReader& table, ClusterSettings& s) {
     check_endpoints(table, s);
     check_balance(table, s);
     check_client_tls(table, s.tls, s.server_name);
-    if (TableReader* health = table.child("health")) check_health(*health, *s.health);
+    if (table.valid("ca") && !table.invalid("tls") && s.tls == tls::Mode::kOff)
+        table.error("ca", "needs tls = \"public\" or \"mutual\"; otherwise requests travel in plain text");
+    if (TableReader* health = table.child("health")) apply_health_rules(*health, *s.health, s.endpoints);
     if (TableReader* limits = table.child("limits")) apply_limit_rules(*limits, s.limits);
     if (TableReader* channel = table.child("channel")) check_channel(*channel, s.channel);
     check_panic(table, s);

@@ -129,37 +129,10 @@ void apply_target_rules(TableReader& route, RouteSettings& s) {
     if (TableReader* redirect = route.child("redirect")) check_redirect(*redirect, *s.redirect);
 }
 
-// With `several`, a value may be an array, which gives one header line for each element.
-void read_lines(TableReader& rules, std::string_view key, bool several,
-                std::vector<std::pair<std::string, std::string>>& out) {
-    std::vector<std::string> names;
-    rules.for_each_key(key, kHeaderRulesMax, [&](TableReader& table, const std::string& name) {
-        std::vector<std::string> values;
-        if (several) {
-            table.texts(name, kHeaderRulesMax, values);
-        } else if (std::string value; table.text(name, value)) {
-            values.push_back(std::move(value));
-        }
-        if (const Result<std::string> allowed = parse_rule_header(name); !allowed) {
-            table.error(name, allowed.error());
-        }
-        if (std::any_of(names.begin(), names.end(),
-                        [&](const std::string& other) { return iequals(other, name); })) {
-            table.error(name, "is listed twice; upper and lower case make no difference in header names");
-        }
-        names.push_back(name);
-        for (const std::string& raw : values) {
-            Result<std::string> value = parse_header_value(raw);
-            if (!value) table.error(name, value.error());
-            out.emplace_back(name, raw);
-        }
-    });
-}
-
 void read_header_rules(TableReader* table, HeaderRules& out) {
     if (table == nullptr) return;
-    read_lines(*table, "set", false, out.set);
-    read_lines(*table, "add", true, out.add);
+    read_header_lines(*table, "set", false, out.set);
+    read_header_lines(*table, "add", true, out.add);
 }
 
 // Reports each table that has no effect in a route without a cluster.
@@ -183,6 +156,32 @@ void require_cluster(TableReader& route) {
 }
 
 }  // namespace
+
+void read_header_lines(TableReader& rules, std::string_view key, bool several,
+                       std::vector<std::pair<std::string, std::string>>& out) {
+    std::vector<std::string> names;
+    rules.for_each_key(key, kHeaderRulesMax, [&](TableReader& table, const std::string& name) {
+        std::vector<std::string> values;
+        if (several) {
+            table.texts(name, kHeaderRulesMax, values);
+        } else if (std::string value; table.text(name, value)) {
+            values.push_back(std::move(value));
+        }
+        if (const Result<std::string> allowed = parse_rule_header(name); !allowed) {
+            table.error(name, allowed.error());
+        }
+        if (std::any_of(names.begin(), names.end(),
+                        [&](const std::string& other) { return iequals(other, name); })) {
+            table.error(name, "is listed twice; upper and lower case make no difference in header names");
+        }
+        names.push_back(name);
+        for (const std::string& raw : values) {
+            Result<std::string> value = parse_header_value(raw);
+            if (!value) table.error(name, value.error());
+            out.emplace_back(name, raw);
+        }
+    });
+}
 
 void apply_rules(TableReader& table, RouteSettings& s) {
     if (TableReader* match = table.child("match")) apply_match_rules(*match, s.match);

@@ -6,7 +6,10 @@
 // or absent, because an invalid value already has its error.
 #pragma once
 
+#include <string>
 #include <string_view>
+#include <utility>
+#include <vector>
 
 #include "config/reader.h"
 #include "config/settings.h"
@@ -21,6 +24,11 @@ void apply_rules(TableReader& table, LeadershipSettings& s);
 
 // Checks the keys tls and server_name of a table that describes a server.
 void check_client_tls(TableReader& table, tls::Mode& mode, const std::string& server_name);
+
+// Reads the table of header = value under `key`. With `several`, a value may be an array, which gives one
+// header line for each element.
+void read_header_lines(TableReader& rules, std::string_view key, bool several,
+                       std::vector<std::pair<std::string, std::string>>& out);
 
 // These two are parts of the rules of a route.
 void apply_policy_rules(TableReader& route, RouteSettings& s);

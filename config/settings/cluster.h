@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "config/fields.h"
@@ -27,6 +28,10 @@ struct HealthSettings {
     std::string path = "/";
     std::string host;
     std::string service{};
+    std::uint32_t port = 0;  // 0: the endpoint's
+    std::vector<std::pair<std::string, std::string>> headers{};
+    std::vector<std::string> expect_status{"2xx"};
+    std::string expect_body{};
     Duration interval = 2s;
     Duration timeout = 500ms;
     std::uint32_t unhealthy_after = 3;
@@ -39,10 +44,10 @@ inline void describe(FieldVisitor& v, HealthSettings& s) {
     v.field(
         "kind", s.kind, kHealthKinds,
         {.doc =
-             "`http` sends a GET and expects a status from 200 to 299. `tcp` only connects, so it does not "
+             "`http` sends a GET and expects `expect_status`. `tcp` only connects, so it does not "
              "notice a process that hangs. `grpc` asks `grpc.health.v1.Health/Check` and expects SERVING."});
-    v.field("path", s.path, parse_path,
-            {.values = "a path",
+    v.field("path", s.path, parse_path_and_query,
+            {.values = "a path, with or without a query",
              .shown = s.kind == HealthKind::kHttp,
              .doc = "Only `http`. Choose a cheap page that checks this endpoint alone. If the page also "
                     "checks a dependency, one failing dependency makes all endpoints unhealthy."});
@@ -51,10 +56,30 @@ inline void describe(FieldVisitor& v, HealthSettings& s) {
              .shown = s.kind == HealthKind::kGrpc,
              .doc = "Only `grpc`: the service to ask about. The empty name stands for the whole server."});
     v.field("host", s.host, parse_authority,
-            {.unset = "the endpoint's address",
+            {.unset = "the endpoint's address; its name with `tls = \"public\"`",
              .values = "host or host:port",
              .shown = s.kind != HealthKind::kTcp,
              .doc = "Not for `tcp`: the `Host` of the check."});
+    v.field("port", s.port, {1, 65535},
+            {.unset = "the endpoint's",
+             .doc = "The check goes to this port of the endpoint's host, with the cluster's `tls`. An `http` "
+                    "check speaks HTTP/1.1 to another port, whatever the cluster's `protocol` is."});
+    v.map("headers", s.headers, MapKind::kHeaders,
+          {.unset = "none",
+           .values = "a table of header = value",
+           .shown = s.kind != HealthKind::kTcp,
+           .doc = "Not for `tcp`: further header fields of the check. They may replace `User-Agent` and "
+                  "`Accept`."});
+    v.list("expect_status", s.expect_status, parse_expected_status, {1, 64},
+           {.values = "statuses from 200 to 599, `\"2xx\"` to `\"5xx\"`",
+            .numbers = true,
+            .shown = s.kind == HealthKind::kHttp,
+            .doc = "Only `http`: the statuses that pass. A redirect is never followed."});
+    v.field("expect_body", s.expect_body, parse_any_text,
+            {.unset = "any body",
+             .values = "a text",
+             .shown = s.kind == HealthKind::kHttp,
+             .doc = "Only `http`: the body must contain this text, byte for byte."});
     v.field("interval", s.interval, {10ms, 1h},
             {.doc = "Each endpoint gets one check per interval from every sidecar. A shorter interval "
                     "notices a failure sooner, and costs the endpoints more."});
@@ -195,6 +220,7 @@ struct ClusterSettings {
     std::uint32_t panic_percent = 0;
     tls::Mode tls = tls::Mode::kOff;  // never kOptional
     std::string server_name{};
+    std::string ca{};  // a path
     friend bool operator==(const ClusterSettings&, const ClusterSettings&) = default;
 };
 
@@ -256,15 +282,22 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
              "checks are probably wrong, and the few usable endpoints could not bear the whole load. 0 turns "
              "this off: without a usable endpoint, requests wait (`limits.hold`), then get 503. 50 is usual "
              "for large clusters of equal endpoints; keep 0 if a wrong endpoint is worse than none."});
-    v.field("tls", s.tls, kTlsModes,
-            {.values = "`off` `mutual` `public`",
-             .doc = "Whether connections use [TLS](tls.md). `mutual` trusts `ca` and shows our certificate; "
-                    "`public` trusts the system's roots."});
+    v.field(
+        "tls", s.tls, kTlsModes,
+        {.values = "`off` `mutual` `public`",
+         .doc = "Whether connections use [TLS](tls.md). `mutual` trusts `ca` and shows our certificate; "
+                "`public` trusts the system's roots. A `public` endpoint gets its own name as `Host` when "
+                "the client's is `localhost` or an IP address."});
     v.field("server_name", s.server_name, tls::parse_server_name,
             {.unset = "each endpoint's host",
              .values = "a DNS name, IP address or SPIFFE id",
              .doc = "The name that a server's certificate must have. Required for Unix sockets, and for "
                     "every `discover` but `dns:`."});
+    v.field(
+        "ca", s.ca, parse_pem_path,
+        {.unset = "the roots that `tls` implies",
+         .doc = "The path of the roots that sign this cluster's servers. They replace the system's roots, "
+                "or those of `[tls]`. Outrider reads the file again every 5 s."});
     v.optional_table("health", s.health,
                      {.doc = "Checks each endpoint regularly. An unhealthy endpoint gets no requests."});
     v.optional_table("outlier", s.outlier,

@@ -21,6 +21,22 @@ bool is_event_stream(const http::ResponseHead& head) {
     const std::string_view type = head.value_of(http::FieldId::kContentType);
     return iequals(type.substr(0, type.find_first_of("; \t")), "text/event-stream");
 }
+
+// A client that names localhost or an IP address means this sidecar, and no public server knows that name.
+bool is_localhost_or_ip(std::string_view authority) {
+    const std::string_view host = authority.substr(0, authority.find(':'));
+    return host.starts_with('[') || host.find_first_not_of("0123456789.") == std::string_view::npos ||
+           iequals(host, "localhost");
+}
+
+// Returns the Host that `endpoint` gets.
+std::string_view authority_for(const filters::Context& context, const EndpointAddress& endpoint) {
+    if (!endpoint.public_authority.empty() && context.route->rewrite.host.empty() &&
+        is_localhost_or_ip(context.authority))
+        return endpoint.public_authority;
+    if (!context.authority.empty()) return context.authority;
+    return endpoint.address.is_unix() ? "localhost" : std::string_view(endpoint.id);
+}
 }  // namespace
 
 // ---- the request ------------------------------------------------------------------------------------------
@@ -39,7 +55,7 @@ void Call::attempt_ready(Attempt& attempt) {
     attempt.sending();
     request_->sent = true;
     ++history_.delivered;
-    start_request(attempt.stream());
+    start_request(attempt.stream(), *attempt.endpoint());
     RequestBody& body = request_->body;
     if (const std::string_view text = body.text(); !text.empty()) {
         attempt.stream().write_body({&text, 1}, false);
@@ -56,14 +72,9 @@ void Call::attempt_ready(Attempt& attempt) {
 
 // The deadline fields state only a total limit, because the upstream ends its whole response at that time.
 // per_try_timeout and the default timeout end earlier, and would cut a stream that makes progress.
-void Call::start_request(http::ClientStream& stream) const {
+void Call::start_request(http::ClientStream& stream, const Endpoint& endpoint) const {
     const filters::Context& context = request_->context;
-    std::string_view authority = context.authority;
-    if (authority.empty()) {
-        const Endpoint* const endpoint = request_->endpoint.get();
-        const bool named = endpoint != nullptr && !endpoint->address.address.is_unix();
-        authority = named ? std::string_view(endpoint->address.id) : "localhost";
-    }
+    const std::string_view authority = authority_for(context, endpoint.address);
     stream.start_request(request_->head(), context.target, authority,
                          context.edits.added.bytes() + kOwnFieldsMax, [&](http::HeadWriter& out) {
                              for (const http::Field& f : context.edits.added.all())

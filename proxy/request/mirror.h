@@ -45,6 +45,7 @@ class Mirror final : public Linked, private http::ClientHandler, private Timer {
     static Mirror* start(Mirrors& mirrors, const Ref<WorkerCluster>& cluster, std::uint64_t hash,
                          const http::RequestHead& head, const Options& options);
     http::ClientStream& stream() { return *upstream_; }
+    const Endpoint& endpoint() const { return *endpoint_; }
     void body(std::span<const std::string_view> slices);
     // Marks the request as complete. The mirror deletes itself when the shadow has responded or failed.
     void finish();

@@ -8,6 +8,7 @@
 #include "base/log.h"
 #include "base/tls/context.h"
 #include "base/uv/acceptor.h"
+#include "base/uv/identity_files.h"
 #include "config/syntax.h"
 #include "filters/policy/dns_refresh.h"
 
@@ -32,7 +33,28 @@ std::string prefetch_name(const config::ClusterSettings& cluster) {
     return named ? name : std::string();
 }
 
+// Browsers leave the default port out, and some servers know their name only in that form.
+std::string https_authority(const std::string& name, const uv::SocketAddress& address) {
+    const std::uint16_t port = address.is_unix() ? 443 : address.port();
+    const std::string authority =
+        endpoint_id(name.ends_with('.') ? name.substr(0, name.size() - 1) : name, port);
+    return port == 443 ? authority.substr(0, authority.rfind(':')) : authority;
+}
+
 }  // namespace
+
+Result<void> check_roots(const std::vector<config::ClusterSettings>& clusters,
+                         const std::vector<config::ClusterSettings>& in_use) {
+    std::unordered_set<std::string_view> known;
+    for (const config::ClusterSettings& cluster : in_use)
+        known.insert(cluster.ca);
+    for (const config::ClusterSettings& cluster : clusters) {
+        if (cluster.ca.empty() || !known.insert(cluster.ca).second) continue;
+        if (const auto roots = uv::read_identity({"", "", cluster.ca}); !roots)
+            return Error{"cluster " + cluster.name + ": " + roots.error()};
+    }
+    return {};
+}
 
 JoinedEndpoints join_endpoints(const std::vector<EndpointAddress>& literals,
                                std::span<const std::vector<policy::BalancerEndpoint>* const> found) {
@@ -99,6 +121,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
                                 settings_.discover->kind == config::DiscoverKind::kDnsSrv});
         }
         take_instances();
+        follow_roots();
         rebuild();
         if (inherited_ && !inherited_->empty()) warn_if_still_inherited();
         for (std::size_t i = 0; i < sources_.size(); ++i)
@@ -108,11 +131,16 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
     // Until its own sources resolve, the cluster uses the endpoints from the previous configuration.
     void inherit(EndpointSet endpoints) { inherited_ = std::move(endpoints); }
     void use_tls(const config::ClusterSettings& next) {
-        if (settings_.tls == next.tls && settings_.server_name == next.server_name) return;
+        const bool same_roots = settings_.ca == next.ca;
+        if (settings_.tls == next.tls && settings_.server_name == next.server_name && same_roots) return;
         settings_ = next;
+        if (!same_roots) follow_roots();
         rebuild();
     }
-    void stop() { owner_ = nullptr; }
+    void stop() {
+        owner_ = nullptr;
+        roots_.reset();
+    }
     void refresh_leaders() {
         rebuild();
         owner_->on_change_(settings_.name, set_);
@@ -277,6 +305,13 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         set_ = std::move(set);
     }
 
+    void follow_roots() {
+        roots_.reset();
+        if (settings_.ca.empty()) return;
+        roots_ = std::make_unique<uv::IdentityFiles>(owner_->loop_, "cluster " + settings_.name);
+        roots_->follow(tls::Files{"", "", settings_.ca});
+    }
+
     // Each endpoint carries the cluster's TLS options, so requests, health checks and pipelined connections
     // all use them.
     void add_tls(std::vector<EndpointAddress>& endpoints) const {
@@ -285,13 +320,16 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
             for (const policy::BalancerEndpoint& e : source.refresh.endpoints())
                 hosts.emplace(e.id, source.name);
         }
-        if (settings_.tls == tls::Mode::kPublic) tls::Context::system();  // spares workers the disk read
+        const bool is_public = settings_.tls == tls::Mode::kPublic;
+        if (is_public && !roots_) tls::Context::system();  // spares workers the disk read
         for (EndpointAddress& e : endpoints) {
             if (const auto it = hosts.find(e.id); it != hosts.end() && e.host.empty()) e.host = it->second;
             const std::string& name = settings_.server_name.empty() ? e.host : settings_.server_name;
             e.tls = settings_.tls == tls::Mode::kOff
                         ? tls::Options{}
                         : tls::Options{settings_.tls, owner_->identity_, tls::Offer::kHttp1, name};
+            if (roots_) e.tls.roots = roots_->identity();
+            e.public_authority = is_public && !name.empty() ? https_authority(name, e.address) : "";
         }
     }
 
@@ -300,6 +338,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
     std::vector<EndpointAddress> literals_;
     std::vector<Source> sources_;
     policy::Roster roster_;
+    std::unique_ptr<uv::IdentityFiles> roots_;  // null without `ca`
     EndpointSet set_;
     EndpointSet inherited_;
     bool truncated_ = false;  // too many endpoints; logged
@@ -335,6 +374,7 @@ void Discovery::prepare(const std::vector<config::ClusterSettings>& clusters) {
     for (const auto* const list : {&std::as_const(configured_), &clusters}) {
         for (config::ClusterSettings cluster : *list) {
             cluster.name = prefetch_name(cluster);
+            cluster.ca.clear();  // this cluster never connects
             if (!cluster.name.empty()) prepared_.try_emplace(cluster.name, cluster);
         }
     }

@@ -42,6 +42,10 @@ JoinedEndpoints join_endpoints(const std::vector<EndpointAddress>& literals,
 std::string advertised_address(const config::Settings& settings,
                                const std::vector<std::pair<std::string, uv::SocketAddress>>& bound);
 
+// Tests the `ca` file of each cluster. Skips a file that `in_use` names, whose last good roots stay in use.
+Result<void> check_roots(const std::vector<config::ClusterSettings>& clusters,
+                         const std::vector<config::ClusterSettings>& in_use = {});
+
 class Discovery {
   public:
     using OnChange = std::function<void(const std::string& cluster, const EndpointSet& endpoints)>;

@@ -44,6 +44,7 @@ class HealthChecker::Check final : private Timer {
   private:
     void on_timeout(Instant now) override;
     void send_probe();
+    void probe_own_port();
     bool shared() const;
     void update_subject();
     bool prober_says(bool healthy) const;
@@ -61,6 +62,7 @@ class HealthChecker::Check final : private Timer {
     Instant out_since_{};
     std::string last_reason_;
     Instant probed_at_{};
+    bool own_port_refused_ = false;  // only with `port`
     std::uint64_t subject_ = 0;
     bool last_refused_ = false;
     bool prober_healthy_ = false;
@@ -88,9 +90,14 @@ class HealthChecker::Cluster final : private Timer {
         settings_ = settings.health.value_or(tcp_check_settings());
         protocol = settings.protocol;
         signature =
-            fmt::format("{} {} {} {} {} {} {} {} {}", name_, static_cast<int>(settings_.kind), settings_.path,
-                        settings_.host, settings_.service, settings_.timeout.count(),
-                        static_cast<int>(protocol), static_cast<int>(settings.tls), settings.server_name);
+            fmt::format("{} {} {} {} {} {} {} {} {} {} {} {}", name_, static_cast<int>(settings_.kind),
+                        settings_.path, settings_.host, settings_.service, settings_.timeout.count(),
+                        static_cast<int>(protocol), static_cast<int>(settings.tls), settings.server_name,
+                        settings.ca, settings_.port, settings_.expect_body);
+        for (const std::string& status : settings_.expect_status)
+            signature.append("\n").append(status);
+        for (const auto& [field, value] : settings_.headers)
+            signature.append("\n").append(field).append(": ").append(value);
         health_->configure(settings);
         for (const auto& [id, check] : checks_)
             check->configure();
@@ -196,6 +203,7 @@ void HealthChecker::Check::configure() {
 void HealthChecker::Check::notice_refusal() {
     const Instant now = checker_.loop_.now();
     if (!health_->refused()) return;
+    own_port_refused_ = cluster_.settings().port != 0;
     const bool was_healthy = detector_.healthy();
     detector_.on_refused();
     if (!was_healthy) return;
@@ -257,11 +265,22 @@ void HealthChecker::Check::send_probe() {
         if (prober_healthy_ && last_reason_.empty()) return;
         if (!prober_healthy_ && now < probed_at_ + kDoubtIntervals * cluster_.settings().interval) return;
     }
+    if (own_port_refused_) return probe_own_port();
     probed_at_ = now;
     probe_ = start_probe(checker_.loop_, cluster_.settings(), endpoint_, cluster_.protocol,
                          [this](ProbeResult result, const std::string& reason, const std::string& applied) {
                              if (!applied.empty()) checker_.on_applied_(cluster_.name(), applied);
                              on_result(result, reason);
+                         });
+}
+
+void HealthChecker::Check::probe_own_port() {
+    probe_ = start_probe(checker_.loop_, tcp_check_settings(), endpoint_, cluster_.protocol,
+                         [this](ProbeResult result, const std::string& reason, const std::string&) {
+                             if (result != ProbeResult::kPassed) return on_result(result, reason);
+                             own_port_refused_ = false;
+                             send_probe();
+                             arm();
                          });
 }
 

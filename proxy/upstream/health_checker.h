@@ -7,10 +7,9 @@
 // the cluster's own check, or else a TCP connection. So no request is spent on finding out. That
 // connection must stay open for policy::kProbeTime, because a port forwarder accepts without its application.
 //
-// A check must succeed within `timeout`, which includes connecting. A tcp check needs an established
-// connection. An http check needs a 2xx response to GET path, with a body that ends within 64 KiB. Redirects
-// fail, because they may point to another server. Each check opens its own connection, so it also tests
-// whether the endpoint accepts.
+// probe.h says when a check passes. Each check opens its own connection, so it also tests whether the
+// endpoint accepts. A check of another `port` cannot test that, so after a refusal a TCP connection to the
+// endpoint's own port precedes it.
 //
 // With prober = "emergent-leader", a check is skipped while the prober's fresh result agrees with this
 // sidecar's own. The prober's result alone never changes an endpoint's health.

@@ -1,7 +1,9 @@
 #include "proxy/upstream/probe.h"
 
+#include <algorithm>
 #include <utility>
 
+#include "base/bytes.h"
 #include "base/http/field_names.h"
 #include "base/http/grpc.h"
 #include "filters/policy/attempt_result.h"
@@ -70,12 +72,22 @@ ProbeOutcome judge_failed_probe(const http::FetchFailure& failure) {
             std::move(reason)};
 }
 
-ProbeOutcome judge_probe(const http::FetchResult& response, config::HealthKind kind) {
+bool is_expected(int status, const config::HealthSettings& settings) {
+    const std::string exact = std::to_string(status);
+    const std::string its_class = std::to_string(status / 100) + "xx";
+    return std::ranges::any_of(settings.expect_status, [&](const std::string& entry) {
+        return entry == exact || entry == its_class;
+    });
+}
+
+ProbeOutcome judge_probe(const http::FetchResult& response, const config::HealthSettings& settings) {
     if (response.failure) return judge_failed_probe(*response.failure);
-    if (const int status = response.head.status; status >= 300)
+    if (const int status = response.head.status; !is_expected(status, settings))
         return {ProbeResult::kFailed,
-                "status " + std::to_string(status) + (status < 400 ? ", a redirect" : "")};
-    if (kind != config::HealthKind::kGrpc) return {};
+                "status " + std::to_string(status) + (status / 100 == 3 ? ", a redirect" : "")};
+    if (response.body.find(settings.expect_body) == std::string::npos)
+        return {ProbeResult::kFailed, "the body lacks the text of expect_body"};
+    if (settings.kind != config::HealthKind::kGrpc) return {};
     // A call that fails at once has its code in the head, and no message.
     const grpc::Code code = grpc::code_of(response.head)
                                 .value_or(grpc::code_of(response.trailers).value_or(grpc::Code::kUnknown));
@@ -98,6 +110,34 @@ ProbeOutcome judge_tcp_probe(const http::FetchResult& result, Duration stay_open
     return judge_failed_probe(*result.failure);
 }
 
+std::string probe_authority(const config::HealthSettings& settings, const EndpointAddress& endpoint) {
+    if (!settings.host.empty()) return settings.host;
+    const bool is_public = !endpoint.public_authority.empty();
+    if (endpoint.address.is_unix()) return is_public ? endpoint.public_authority : "localhost";
+    if (settings.port == 0 || settings.port == endpoint.address.port())
+        return is_public ? endpoint.public_authority : endpoint.id;
+    return config::to_string(config::HostPort{is_public ? endpoint.tls.server_name : endpoint.address.ip(),
+                                              static_cast<std::uint16_t>(settings.port)});
+}
+
+// Returns the lines of `headers`, and the default lines that `headers` does not replace.
+std::string probe_fields(const config::HealthSettings& settings) {
+    std::string fields;
+    const auto add_default = [&](std::string_view name, std::string_view value) {
+        if (std::ranges::none_of(settings.headers, [&](const auto& own) { return iequals(own.first, name); }))
+            fields.append(name).append(": ").append(value).append("\r\n");
+    };
+    add_default("User-Agent", "outrider-health");
+    if (settings.kind == config::HealthKind::kGrpc) {
+        add_default("Content-Type", "application/grpc");
+    } else {
+        add_default("Accept", "*/*");
+    }
+    for (const auto& [name, value] : settings.headers)
+        fields.append(name).append(": ").append(value).append("\r\n");
+    return fields;
+}
+
 }  // namespace
 
 const char* refusal_reason(const http::FetchFailure& failure) {
@@ -111,10 +151,15 @@ const char* refusal_reason(const http::FetchFailure& failure) {
 http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
                         const EndpointAddress& endpoint, config::Protocol protocol, ProbeDone done) {
     http::FetchTarget target{endpoint.address, endpoint.tls};
-    http::FetchRequest request{.authority = !settings.host.empty()       ? settings.host
-                                            : endpoint.address.is_unix() ? "localhost"
-                                                                         : endpoint.id,
-                               .fields = "User-Agent: outrider-health\r\n",
+    // After a reload, a cluster may still have the Unix socket of its former settings.
+    const bool other_port =
+        settings.port != 0 && !endpoint.address.is_unix() && settings.port != endpoint.address.port();
+    if (other_port)
+        target.server = *uv::SocketAddress::to_connect(
+            endpoint.address.is_localhost ? "localhost" : endpoint.address.ip(),
+            static_cast<std::uint16_t>(settings.port));
+    http::FetchRequest request{.authority = probe_authority(settings, endpoint),
+                               .fields = probe_fields(settings),
                                .timeout = settings.timeout,
                                .body_bytes_max = kProbeBodyMax};
     switch (settings.kind) {
@@ -122,30 +167,32 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
             target.tls.offer = tls::Offer::kBoth;  // gRPC servers may refuse HTTP/1.1
             request.connect_only = true;
             // A TLS handshake already shows that the application is behind the port.
-            if (endpoint.health->unhealthy() && endpoint.tls.mode == tls::Mode::kOff)
+            if (endpoint.health->unhealthy() && endpoint.tls.mode == tls::Mode::kOff && !other_port)
                 request.stay_open = policy::kProbeTime;
             break;
         case config::HealthKind::kHttp:
-            target.http2 = protocol == config::Protocol::kHttp2;
+            // The management port of a gRPC server seldom speaks HTTP/2.
+            target.http2 = protocol == config::Protocol::kHttp2 && !other_port;
             request.path = settings.path;
-            request.fields += "Accept: */*\r\nConnection: close\r\n";
+            request.fields += "Connection: close\r\n";
             break;
         case config::HealthKind::kGrpc:
             target.http2 = true;
             request.method = "POST";
             request.path = "/grpc.health.v1.Health/Check";
-            request.fields += "Content-Type: application/grpc\r\nTE: trailers\r\n";
+            request.fields += "TE: trailers\r\n";
             request.body = health_check_request(settings.service);
             break;
     }
     http::FetchSink sink;
-    sink.on_head = [](const http::ResponseHead& head) {
-        return head.status < 300 ? http::FetchStep::kContinue : http::FetchStep::kStop;
+    sink.on_head = [settings](const http::ResponseHead& head) {
+        return is_expected(head.status, settings) ? http::FetchStep::kContinue : http::FetchStep::kStop;
     };
-    sink.on_done = [kind = settings.kind, stay_open = request.stay_open,
+    sink.on_done = [settings, stay_open = request.stay_open,
                     report = std::move(done)](const http::FetchResult& response) {
-        const ProbeOutcome outcome = kind == config::HealthKind::kTcp ? judge_tcp_probe(response, stay_open)
-                                                                      : judge_probe(response, kind);
+        const ProbeOutcome outcome = settings.kind == config::HealthKind::kTcp
+                                         ? judge_tcp_probe(response, stay_open)
+                                         : judge_probe(response, settings);
         report(outcome.result, outcome.reason, std::string(response.head.value_of(http::kAppliedField)));
     };
     return http::fetch(loop, std::move(target), std::move(request), std::move(sink));

@@ -2,7 +2,8 @@
 //
 // A probe must pass within `timeout`, which includes connecting. Kind tcp needs an established connection.
 // An unhealthy endpoint must also keep that connection open (probe_connections.h).
-// Kind http needs a 2xx status and a body that ends within 64 KiB. Kind grpc needs the status SERVING.
+// Kind http needs a status of expect_status, and a body that ends within 64 KiB and contains expect_body.
+// Kind grpc needs the status SERVING.
 #pragma once
 
 #include <cstdint>
