@@ -3,10 +3,16 @@
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
+#include <filesystem>
+#include <optional>
+#include <system_error>
+#include <utility>
 
+#include <nlohmann/json.hpp>
 #include <unistd.h>
 
 #include "base/log.h"
+#include "base/process_limits.h"
 #include "base/uv/identity_files.h"
 #include "base/uv/loop.h"
 #include "cli/admin_client.h"
@@ -23,6 +29,7 @@ namespace outrider::cli {
 namespace {
 using namespace std::chrono_literals;
 constexpr Duration kPoll = 100ms;
+constexpr const char* kShorthandName = "(command line)";  // in place of a path
 
 int failed(const std::string& reason) {
     std::fprintf(stderr, "outrider: %s\n", reason.c_str());
@@ -31,6 +38,28 @@ int failed(const std::string& reason) {
 
 std::string unreachable_message(const config::HostPort& address, const std::string& reason) {
     return "no outrider responds at " + config::to_string(address) + ": " + reason;
+}
+
+// Prints the diagnostics of a configuration that has errors. Returns false for a valid one.
+bool print_errors(const config::LoadResult& loaded) {
+    if (loaded.settings) return false;
+    for (const config::Diagnostic& d : loaded.diagnostics)
+        std::fprintf(stderr, "%s\n", config::to_string(d).c_str());
+    return true;
+}
+
+int serve(std::string config_path, std::optional<std::string> text) {
+    proxy::Server server(std::move(config_path), std::move(text));
+    const std::vector<std::string> problems = server.start();
+    if (!problems.empty()) {
+        for (const std::string& p : problems)
+            std::fprintf(stderr, "%s\n", p.c_str());
+        std::fflush(nullptr);
+        flush_log();
+        // Workers may be running already; there is nothing to serve.
+        ::_exit(1);
+    }
+    return server.run();
 }
 
 }  // namespace
@@ -47,17 +76,27 @@ int run_sidecar(const std::string& config_path) {
         return failed(config_path + " configures a node of the quorum; start it with: outrider control -c " +
                       config_path);
     }
-    proxy::Server server(config_path);
-    const std::vector<std::string> problems = server.start();
-    if (!problems.empty()) {
-        for (const std::string& p : problems)
-            std::fprintf(stderr, "%s\n", p.c_str());
-        std::fflush(nullptr);
-        flush_log();
-        // Workers may be running already; there is nothing to serve.
-        ::_exit(1);
+    return serve(config_path, std::nullopt);
+}
+
+int run_shorthand(const config::Shorthand& options, bool print_only) {
+    std::error_code error;
+    const std::string directory = std::filesystem::current_path(error).string();
+    if (error) return failed("cannot find the current directory: " + error.message());
+    const Result<std::string> text = config::file_for(options, directory, config::process_environment());
+    if (!text) {
+        failed(text.error());
+        return 2;
     }
-    return server.run();
+    if (!print_only) {
+        init_log();
+        return serve(kShorthandName, *text);
+    }
+    if (print_errors(config::parse(*text, kShorthandName, config::process_environment(), config::host_name(),
+                                   memory_limit())))
+        return 1;
+    if (std::fputs(text->c_str(), stdout) >= 0 && std::fflush(stdout) == 0) return 0;
+    return failed(std::string("cannot write the configuration: ") + std::strerror(errno));
 }
 
 int run_control(const std::string& config_path) {
@@ -140,6 +179,28 @@ int drain(const AdminTarget& target, Duration timeout, Duration wait) {
         pause_for(kPoll);
     }
     return wait > 0s ? failed("still running after " + to_string(wait)) : 0;
+}
+
+int reload(const AdminTarget& target, Duration timeout) {
+    // A file with mistakes names no admin endpoint, and the sidecar would refuse it anyway.
+    if (!target.config_path.empty() && print_errors(config::load_file(target.config_path)))
+        return failed("the sidecar was not asked to reload");
+    const auto address = admin_address(target);
+    if (!address) return failed(address.error());
+    const auto response = admin_call(*address, "POST", "/reload", timeout);
+    if (!response) {
+        const char* const hint =
+            target.config_path.empty() ? "" : "; a change of [admin] in the file needs a restart";
+        return failed(unreachable_message(*address, response.error()) + hint);
+    }
+    const auto result = nlohmann::json::parse(response->body, nullptr, false);
+    if (!result.contains("messages")) return failed("reload refused: " + response->body);
+    for (const nlohmann::json& message : result["messages"]) {
+        if (message.is_string()) std::fprintf(stderr, "%s\n", message.get<std::string>().c_str());
+    }
+    if (response->status != 200) return failed("reload refused; the former configuration stays in use");
+    std::printf("OK\n");
+    return 0;
 }
 
 int wait_and_exec(const AdminTarget& target, Duration timeout, const std::vector<std::string>& command) {

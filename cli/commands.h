@@ -6,10 +6,13 @@
 #include <vector>
 
 #include "base/time.h"
+#include "config/shorthand.h"
 
 namespace outrider::cli {
 
 int run_sidecar(const std::string& config_path);
+// Serves the file for which the options stand, or only prints that file. Returns 2 for a wrong option.
+int run_shorthand(const config::Shorthand& options, bool print_only);
 // Runs one node of the control plane's quorum.
 int run_control(const std::string& config_path);
 
@@ -32,6 +35,8 @@ struct AdminTarget {
 int ready(const AdminTarget& target, Duration timeout);
 // Requests a drain. With `wait`, returns when the sidecar's admin endpoint is gone, or fails after `wait`.
 int drain(const AdminTarget& target, Duration timeout, Duration wait);
+// Asks the sidecar to read its file again, and prints the mistakes and warnings.
+int reload(const AdminTarget& target, Duration timeout);
 // Polls /ready until it returns 200, then execs `command`.
 int wait_and_exec(const AdminTarget& target, Duration timeout, const std::vector<std::string>& command);
 // Shows /overview each second; only once if `once` is set or stdout is not a terminal.

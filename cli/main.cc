@@ -58,9 +58,31 @@ int main(int argc, char** argv) {
     int code = 0;
 
     std::string config_path;
-    auto* run = app.add_subcommand("run", "Run the sidecar");
-    run->add_option("-c,--config,file", config_path, "Configuration file (TOML)")->required();
-    run->callback([&] { code = cli::run_sidecar(config_path); });
+    auto* run = app.add_subcommand("run", "Run the sidecar: run --to 3000, or run -c FILE");
+    outrider::config::Shorthand shorthand;
+    bool print_config = false;
+    auto* file = run->add_option("-c,--config,file", config_path, "Configuration file (TOML)");
+    auto* to = run->add_option("--to", shorthand.to,
+                               "Serve this application without a file: PORT, HOST:PORT, URL or unix:/path")
+                   ->excludes(file);
+    // An unset shell variable must not turn the keys off unnoticed.
+    const auto not_empty = [](const std::string& text) {
+        return std::string(text.empty() ? "is empty" : "");
+    };
+    run->add_option("--listen", shorthand.listen, "Where clients connect (default 127.0.0.1:8080)")
+        ->needs(to);
+    run->add_option("--keys", shorthand.keys,
+                    "Keep idempotency keys in this directory, or at this redis:// URL")
+        ->needs(to)
+        ->check(not_empty);
+    run->add_option("--admin", shorthand.admin, "Admin endpoint (default 127.0.0.1:9901, or any free port)")
+        ->needs(to);
+    run->add_flag("--print-config", print_config, "Print these options as a configuration file, and exit")
+        ->needs(to);
+    run->callback([&] {
+        if (file->empty() && to->empty()) throw CLI::RequiredError("--to or --config");
+        code = to->empty() ? cli::run_sidecar(config_path) : cli::run_shorthand(shorthand, print_config);
+    });
 
     auto* control = app.add_subcommand("control", "Run one node of the control plane's quorum");
     control->add_option("-c,--config,file", config_path, "Configuration file of the node (TOML)")->required();
@@ -100,6 +122,14 @@ int main(int argc, char** argv) {
     drain->callback([&] {
         code = cli::drain(target, *outrider::parse_duration(timeout), *outrider::parse_duration(wait));
     });
+
+    std::string reload_timeout = "30s";
+    auto* reload =
+        app.add_subcommand("reload", "Ask the sidecar to read its file again; prints the mistakes");
+    cli::add_admin_options(*reload, target);
+    reload->add_option("--timeout", reload_timeout, "Wait at most this long for the response")
+        ->check(check_duration);
+    reload->callback([&] { code = cli::reload(target, *outrider::parse_duration(reload_timeout)); });
 
     std::string wait_timeout = "60s";
     std::vector<std::string> command;

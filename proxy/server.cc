@@ -40,8 +40,9 @@ client::ClientOptions quorum_options(const config::Settings& settings,
 
 }  // namespace
 
-Server::Server(std::string config_path)
+Server::Server(std::string config_path, std::optional<std::string> text)
     : config_path_(std::move(config_path)),
+      fixed_text_(std::move(text)),
       drain_(loop_, {.close_listeners = [this] { close_listeners(); },
                      .load = [this] { return Drain::Load{connections(), in_flight()}; },
                      .on_done = [this] { finish(kSpanFlushTimeout); }}) {}
@@ -105,8 +106,7 @@ std::vector<std::string> Server::start() {
     if (auto ok = open_leadership(settings); !ok) return {ok.error()};
     if (auto ok = open_rollouts(settings); !ok) return {ok.error()};
     if (auto ok = open_gossip(settings); !ok) return {ok.error()};
-    admin_ = std::make_unique<Admin>(*this);
-    if (auto ok = admin_->listen(settings.admin); !ok) return {ok.error()};
+    if (auto ok = open_admin(settings.admin); !ok) return {ok.error()};
     register_metrics();
     trim_memory();
     started_with_ = settings;
@@ -124,6 +124,17 @@ std::vector<std::string> Server::start() {
         log_info("listener {} on {}", name, address.text());
     log_info("outrider {} serves with {} worker{}, admin on {}", OUTRIDER_VERSION, workers,
              workers == 1 ? "" : "s", admin_->address_text());
+    return {};
+}
+
+// Without a file nobody chose the default admin port, so a second sidecar on this machine takes another one.
+Result<void> Server::open_admin(const config::AdminSettings& settings) {
+    admin_ = std::make_unique<Admin>(*this);
+    Result<void> first = admin_->listen(settings);
+    if (first || !fixed_text_ || settings != config::AdminSettings{}) return first;
+    if (auto ok = admin_->listen({{settings.listen.host, 0}, std::nullopt}); !ok) return ok;
+    log_warning("{}; commands such as `outrider top` reach this sidecar only with --admin {}", first.error(),
+                admin_->address_text());
     return {};
 }
 

@@ -42,7 +42,9 @@ struct ReloadResult {
 
 class Server {
   public:
-    explicit Server(std::string config_path);
+    // With `text`, the sidecar has no file: `config_path` only names the text in messages, and reloads are
+    // refused.
+    explicit Server(std::string config_path, std::optional<std::string> text = {});
     ~Server();
 
     // Reads the configuration, opens every socket and starts the workers. Returns the errors, one line each.
@@ -104,6 +106,7 @@ class Server {
     void activate(std::shared_ptr<const Snapshot> snapshot);
     Result<void> open_leadership(const config::Settings& settings);
     Result<void> open_gossip(const config::Settings& settings);
+    Result<void> open_admin(const config::AdminSettings& settings);
     void check_leaders_health();
     bool stores_settled() const;
     void collect_health(Samples& samples) const;
@@ -115,6 +118,7 @@ class Server {
     void close_parts(Duration span_flush_timeout);
 
     std::string config_path_;
+    const std::optional<std::string> fixed_text_;
     std::string own_text_;  // as last accepted
     uv::Loop loop_;
     uv::IdentityFiles certificates_{loop_, [this] {

@@ -61,9 +61,16 @@ std::string leadership_differs(const config::Settings& now, const config::Settin
 }  // namespace
 
 ReloadResult Server::reload(bool dry_run) {
+    ReloadResult result{false, {}, snapshot_->generation};
+    if (fixed_text_) {
+        result.messages.emplace_back(
+            "this sidecar was started with --to and has no file; save the output of --print-config, and "
+            "restart with -c FILE");
+        if (!dry_run) log_warning("reload refused: {}", result.messages.back());
+        return result;
+    }
     std::string text;
     if (dry_run) return check(load_own_file(text));
-    ReloadResult result{false, {}, snapshot_->generation};
     if (draining()) {
         result.messages.emplace_back("draining: the configuration is not changed any more");
         return result;

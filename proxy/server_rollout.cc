@@ -77,7 +77,8 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
 
 config::LoadResult Server::load_own_file(std::string& text) const {
     using Severity = config::Diagnostic::Severity;
-    Result<std::string> read = config::read_file(config_path_);
+    Result<std::string> read =
+        fixed_text_ ? Result<std::string>(*fixed_text_) : config::read_file(config_path_);
     if (!read) return {std::nullopt, {{Severity::kError, config_path_, 0, 0, "", read.error()}}};
     text = std::move(*read);
     const rollout::Version version = rollouts_ ? rollouts_->participant().serving() : rollout::Version{};

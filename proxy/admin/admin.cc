@@ -184,9 +184,10 @@ Result<void> Admin::listen(const config::AdminSettings& settings) {
     const auto open = [&](const config::HostPort& where, bool status_only) -> Result<void> {
         const auto address = uv::SocketAddress::to_listen(where.host, where.port);
         if (!address) return Error{"admin: " + address.error()};
-        ports_.push_back(std::make_unique<Port>(*this, status_only));
-        if (auto ok = ports_.back()->listen(*address, uv::Descriptors::kReserved); !ok)
+        auto port = std::make_unique<Port>(*this, status_only);
+        if (auto ok = port->listen(*address, uv::Descriptors::kReserved); !ok)
             return Error{"admin: " + ok.error()};
+        ports_.push_back(std::move(port));
         return {};
     };
     host_ = settings.listen.host;

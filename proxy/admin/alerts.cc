@@ -190,7 +190,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
         std::vector<std::string> why = rejection->messages;
         if (why.size() > kDetailsMax) why.resize(kDetailsMax);
         out.push_back({"configuration", false, "The new configuration was rejected; the old one stays in use",
-                       "Correct " + server.config_path() + ", then send SIGHUP or POST /reload.",
+                       "Correct " + server.config_path() + ", then run `outrider reload` or send SIGHUP.",
                        std::move(why), rejection->since});
     }
     return out;

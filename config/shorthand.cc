@@ -1,0 +1,145 @@
+#include "config/shorthand.h"
+
+#include <cstddef>
+#include <string_view>
+
+#include "base/bytes.h"
+#include "config/environment.h"
+#include "config/field_printer.h"
+#include "config/redis_url.h"
+#include "config/syntax.h"
+
+namespace outrider::config {
+namespace {
+
+constexpr std::string_view kDefaultListen = "127.0.0.1:8080";
+
+std::string string_literal(std::string_view text) {
+    return toml_string(escape_environment(text));
+}
+
+std::string absolute_path(std::string_view path, const std::string& directory) {
+    if (path.starts_with('/')) return std::string(path);
+    while (path.starts_with("./"))
+        path.remove_prefix(2);
+    return (directory.ends_with('/') ? directory : directory + "/") + std::string(path);
+}
+
+struct TypedAddress {
+    HostPort address;
+    bool https = false;
+};
+
+Result<TypedAddress> parse_http_url(std::string_view scheme, std::string_view rest) {
+    const bool https = iequals(scheme, "https");
+    if (!https && !iequals(scheme, "http")) return Error{"a URL must begin with http:// or https://"};
+    if (rest.ends_with('/')) rest.remove_suffix(1);
+    if (rest.find_first_of("/?#") != std::string_view::npos) {
+        return Error{
+            "the URL must end after the port, because requests keep their own paths; a file can add a prefix "
+            "with `rewrite`"};
+    }
+    const Result<HostPort> address = parse_host_port_or(rest, https ? 443 : 80);
+    if (!address) return Error{address.error()};
+    return TypedAddress{*address, https};
+}
+
+// Spells a typed address as a file does. "3000" gets `port_host`, and ":3000" gets `colon_host`.
+std::string spell_out(std::string_view text, std::string_view port_host, std::string_view colon_host,
+                      const std::string& directory) {
+    if (parse_decimal(text)) return std::string(port_host) + ":" + std::string(text);
+    if (text.starts_with(':') && parse_decimal(text.substr(1)))
+        return std::string(colon_host) + std::string(text);
+    if (text.starts_with("unix://")) return "unix:" + absolute_path(text.substr(7), directory);
+    if (text.starts_with("unix:")) return "unix:" + absolute_path(text.substr(5), directory);
+    const bool is_path = text.find(':') == std::string_view::npos &&
+                         (text.starts_with('/') || text.starts_with('.') || text.ends_with(".sock"));
+    return is_path ? "unix:" + absolute_path(text, directory) : std::string(text);
+}
+
+Result<TypedAddress> parse_typed(std::string_view text, Result<HostPort> (*grammar)(std::string_view)) {
+    if (!is_unix_socket(text) && text.find('@') != std::string_view::npos)
+        return Error{"an address takes neither a user nor a password"};
+    if (const std::size_t end = text.find("://"); end != std::string_view::npos)
+        return parse_http_url(text.substr(0, end), text.substr(end + 3));
+    const Result<HostPort> address = grammar(text);
+    if (!address) return Error{address.error()};
+    return TypedAddress{*address};
+}
+
+Result<TypedAddress> parse_upstream(std::string_view text, const std::string& directory) {
+    Result<TypedAddress> to =
+        parse_typed(spell_out(text, "localhost", "localhost", directory), parse_endpoint);
+    // Servers print the wildcard address on which they listen, and users copy that line.
+    if (to && (to->address.host == "0.0.0.0" || to->address.host == "::")) to->address.host = "localhost";
+    return to;
+}
+
+// As in most servers, ":8080" means every address. A port alone stays on loopback.
+Result<HostPort> parse_own_address(std::string_view text, const std::string& directory) {
+    const Result<TypedAddress> typed =
+        parse_typed(spell_out(text, "127.0.0.1", "0.0.0.0", directory), parse_listen_or_unix);
+    if (!typed) return Error{typed.error()};
+    if (typed->https)
+        return Error{"https needs a certificate, which only a file can name; see --print-config"};
+    return parse_listen_or_unix(to_string(typed->address));
+}
+
+bool reaches(const HostPort& to, const HostPort& listen) {
+    const auto plain = [](const std::string& host) { return host == "localhost" ? "127.0.0.1" : host; };
+    return to.port == listen.port && (plain(to.host) == plain(listen.host) ||
+                                      (listen.host == "0.0.0.0" && plain(to.host) == "127.0.0.1"));
+}
+
+// Returns the keys of the store's table.
+Result<std::string> store_for(const std::string& keys, const std::string& directory, const EnvLookup& env) {
+    const Expansion expanded = expand_environment(keys, env);
+    if (!expanded.errors.empty() || expanded.text.empty())
+        return Error{"a ${NAME} is malformed, or its environment variable is not set"};
+    // A colon before the first slash ends a scheme (RFC 3986 section 4.2). So a mistyped URL never becomes a
+    // directory.
+    if (expanded.text.find(':') < expanded.text.find('/')) {
+        if (const Result<RedisUrl> url = parse_redis_url(expanded.text); !url) return Error{url.error()};
+        return "kind = \"redis\"\nurl  = " + toml_string(keys) + "\n";
+    }
+    const Result<std::string> path = parse_directory(absolute_path(expanded.text, directory));
+    if (!path) return Error{path.error()};
+    return "kind = \"log\"\npath = " + string_literal(*path) + "\n";
+}
+
+}  // namespace
+
+Result<std::string> file_for(const Shorthand& options, const std::string& directory, const EnvLookup& env) {
+    const Result<TypedAddress> to = parse_upstream(options.to, directory);
+    if (!to) return Error{"--to: " + to.error()};
+    const Result<HostPort> listen = parse_own_address(
+        options.listen.empty() ? kDefaultListen : std::string_view(options.listen), directory);
+    if (!listen) return Error{"--listen: " + listen.error()};
+    if (reaches(to->address, *listen)) {
+        return Error{"--to: outrider itself would listen on " + to_string(*listen) +
+                     "; choose another address with --listen"};
+    }
+
+    std::string text = "[[listener]]\nname   = \"inbound\"\n";
+    text += "listen = " + string_literal(to_string(*listen)) + "\n";
+    text += "\n[[route]]\nname     = \"app\"";
+    if (!options.keys.empty()) text += "    # keys are stored under this name";
+    text += "\nlistener = \"inbound\"\ncluster  = \"app\"\n";
+    if (!options.keys.empty()) text += "\n[route.idempotency]\nstore = \"keys\"\n";
+    text += "\n[[cluster]]\nname      = \"app\"\n";
+    text += "endpoints = [" + string_literal(to_string(to->address)) + "]\n";
+    if (to->https) text += "tls       = \"public\"\n";
+    if (!options.keys.empty()) {
+        const Result<std::string> store = store_for(options.keys, directory, env);
+        if (!store) return Error{"--keys: " + store.error()};
+        text += "\n[store.keys]\n" + *store;
+    }
+    if (!options.admin.empty()) {
+        const Result<HostPort> admin = parse_own_address(options.admin, directory);
+        if (!admin) return Error{"--admin: " + admin.error()};
+        text += "\n[admin]\nlisten = " + string_literal(to_string(*admin)) + "\n";
+    }
+    return text;
+}
+
+}  // namespace outrider::config

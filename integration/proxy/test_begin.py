@@ -1,0 +1,111 @@
+"""`outrider run --to`, and `outrider reload`. tests/config/shorthand_test.cc has the forms of addresses."""
+import contextlib
+import re
+import signal
+import socket
+
+import pytest
+
+from harness import free_port
+from harness.pki import ROOT, TlsUpstream
+from harness.sidecar import PROGRAM, Sidecar, app, route, run, wait_until
+
+
+class WithoutFile(Sidecar):
+    """With `admin=False` the sidecar chooses its admin port, and the test reads it from the log."""
+
+    def __init__(self, *options, admin=True, **keys):
+        super().__init__("", **keys)
+        self.options = [*map(str, options)]
+        self.own_admin = admin
+
+    def arguments(self):
+        admin = ["--admin", str(self.admin_port)] if self.own_admin else []
+        return ["run", *self.options, "--listen", str(self.port), *admin]
+
+    def command(self):
+        return [PROGRAM, *self.arguments()]
+
+    def ready(self):
+        if found := re.search(r"admin on 127.0.0.1:(\d+)", self.log()):
+            self.admin_port = int(found[1])
+        return found and super().ready()
+
+    def stop(self):
+        self.signal(signal.SIGINT)  # skips the default drain.delay
+        assert self.wait() == 0
+        super().stop()
+
+
+def pay(sidecar):
+    return sidecar.get("/pay", method="POST", body=b"100", fields=[("Idempotency-Key", "order-1")])
+
+
+def test_the_printed_file_is_the_same_configuration_and_finds_the_same_keys(tmp_path):
+    with app() as upstream:
+        with WithoutFile("--to", upstream.port, "--keys", tmp_path / "keys") as first:
+            assert (pay(first).body, pay(first).one("idempotent-replayed")) == (b"100", b"true")
+            served = first.admin("/config").body
+            printed = run(*first.arguments(), "--print-config")
+            assert (printed.returncode, printed.stderr) == (0, "")
+        second = WithoutFile()
+        second.port, second.admin_port = first.port, first.admin_port
+        second.text = lambda: printed.stdout
+        second.arguments = lambda: ["run", "-c", str(second.config)]
+        with second:
+            assert second.admin("/config").body == served
+            assert pay(second).one("idempotent-replayed") == b"true"
+        assert len(upstream.requests) == 1
+
+
+def test_https_is_served_although_the_admin_port_is_taken():
+    with TlsUpstream(asks=False) as api, socket.socket() as holder:
+        with contextlib.suppress(OSError):  # another process holds it
+            holder.bind(("127.0.0.1", 9901))
+        with WithoutFile("--to", f"https://localhost:{api.port}", admin=False,
+                         environment={"SSL_CERT_FILE": str(ROOT.ca)}) as sidecar:
+            assert sidecar.get("/a", host="127.0.0.1:8080").body == b"/a"
+            assert api.heads[0].one("host") == b"localhost:%d" % api.port
+            assert f"only with --admin 127.0.0.1:{sidecar.admin_port}" in sidecar.log()
+
+
+def test_without_a_file_a_reload_is_refused_and_a_password_is_never_shown():
+    with app() as upstream, \
+            WithoutFile("--to", upstream.port, "--keys", f"redis://:sesame@127.0.0.1:{free_port()}") as sidecar:
+        refused = pay(sidecar)
+        assert refused.status == 503
+        sidecar.signal(signal.SIGHUP)
+        wait_until(lambda: "reload refused" in sidecar.log())
+        result = run("reload", "--admin", f"127.0.0.1:{sidecar.admin_port}")
+        assert result.returncode == 1 and "--print-config" in result.stderr
+        assert sidecar.get().status == 200
+        pages = [sidecar.admin(path).body for path in ("/config", "/server_info", "/overview", "/idempotency")]
+        assert b"sesame" not in b"".join([*pages, refused.body, sidecar.log(None).encode()])
+
+
+@pytest.mark.parametrize("arguments, words", [
+    (["--to", "8080"], "--listen"), (["--to", "1", "-c", "file"], "excludes"),
+    (["-c", "file", "--keys", "keys"], "requires --to"), (["--to", "1", "--keys", ""], "--keys")])
+def test_wrong_options_exit_with_2(arguments, words):
+    result = run("run", *arguments)
+    assert result.returncode == 2 and words in result.stderr and not result.stdout, result
+
+
+def test_reload_prints_every_mistake_and_exits_with_1():
+    with Sidecar(route(respond={"body": "old"})) as sidecar:
+        ways = (["--admin", f"127.0.0.1:{sidecar.admin_port}"], ["-c", sidecar.config])
+        sidecar.body = route(respond={"body": "new"}, tiemout="1s", safe=3)
+        sidecar.write()
+        for way in ways:
+            result = run("reload", *way)
+            assert result.returncode == 1 and "tiemout" in result.stderr and "safe" in result.stderr, result
+        assert sidecar.get().body == b"old"
+
+        sidecar.body = route(respond={"body": "new"})
+        sidecar.runtime["workers"] = 2
+        sidecar.write()
+        result = run("reload", *ways[1])
+        assert (result.returncode, result.stdout) == (0, "OK\n") and "runtime.workers" in result.stderr
+        assert sidecar.get().body == b"new"
+    result = run("reload", *ways[0])
+    assert result.returncode == 1 and "no outrider responds" in result.stderr

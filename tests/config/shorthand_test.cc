@@ -1,0 +1,101 @@
+#include "config/shorthand.h"
+
+#include <optional>
+#include <string>
+#include <utility>
+
+#include <gtest/gtest.h>
+
+namespace outrider::config {
+namespace {
+
+std::optional<std::string> shorthand_environment(const std::string& name) {
+    return name == "PASSWORD" ? std::optional<std::string>("sesame") : std::nullopt;
+}
+
+Settings settings_for(const Shorthand& options) {
+    const Result<std::string> text = file_for(options, "/srv", shorthand_environment);
+    const LoadResult loaded = parse(text.value(), "text", shorthand_environment, "host");
+    EXPECT_TRUE(loaded.diagnostics.empty()) << *text;
+    return loaded.settings.value();
+}
+
+TEST(ConfigShorthand, TakesTheApplicationsAddressAsUsersTypeIt) {
+    const std::pair<const char*, const char*> plain[] = {{"3000", "localhost:3000"},
+                                                         {":3000", "localhost:3000"},
+                                                         {"localhost:3000", "localhost:3000"},
+                                                         {"0.0.0.0:3000", "localhost:3000"},
+                                                         {"[::1]:3000", "[::1]:3000"},
+                                                         {"10.0.0.1:8080", "10.0.0.1:8080"},
+                                                         {"http://127.0.0.1:3000/", "127.0.0.1:3000"},
+                                                         {"http://[::]:3000", "localhost:3000"},
+                                                         {"HTTP://app", "app:80"},
+                                                         {"unix:/run/app", "unix:/run/app"},
+                                                         {"unix:///run/app", "unix:/run/app"},
+                                                         {"unix:app", "unix:/srv/app"},
+                                                         {"/run/app@1", "unix:/run/app@1"},
+                                                         {"./app", "unix:/srv/app"},
+                                                         {"tmp/app.sock", "unix:/srv/tmp/app.sock"}};
+    for (const auto& [typed, meant] : plain) {
+        const ClusterSettings cluster = settings_for({typed}).clusters.at(0);
+        EXPECT_EQ(to_string(cluster.endpoints.at(0)), meant);
+        EXPECT_EQ(cluster.tls, tls::Mode::kOff) << typed;
+    }
+    const ClusterSettings secured = settings_for({"https://api.example"}).clusters.at(0);
+    EXPECT_EQ(to_string(secured.endpoints.at(0)), "api.example:443");
+    EXPECT_EQ(secured.tls, tls::Mode::kPublic);
+}
+
+TEST(ConfigShorthand, ListensOnLoopbackUnlessToldOtherwise) {
+    const std::pair<const char*, const char*> cases[] = {
+        {"", "127.0.0.1:8080"}, {"81", "127.0.0.1:81"},   {":81", "0.0.0.0:81"},
+        {"[::]:81", "[::]:81"}, {"./in", "unix:/srv/in"}, {"http://localhost:81", "localhost:81"}};
+    for (const auto& [typed, meant] : cases)
+        EXPECT_EQ(to_string(settings_for({"3000", typed}).listeners.at(0).listen), meant);
+}
+
+// An update with another name would not find the keys in a user's store.
+TEST(ConfigShorthand, StoresKeysUnderAFixedNameAndAnAbsolutePath) {
+    const Settings settings = settings_for({.to = "3000", .keys = "my \"keys\""});
+    EXPECT_EQ(settings.routes.at(0).name, "app");
+    EXPECT_EQ(settings.routes.at(0).idempotency.value().store, settings.stores.at(0).name);
+    EXPECT_EQ(settings.stores.at(0).kind, StoreKind::kLog);
+    EXPECT_EQ(settings.stores.at(0).path, "/srv/my \"keys\"");
+}
+
+TEST(ConfigShorthand, LeavesAPasswordInTheEnvironment) {
+    const Shorthand options{.to = "3000", .keys = "redis://:${PASSWORD}@cache/1"};
+    EXPECT_EQ(settings_for(options).stores.at(0).url.password, "sesame");
+    EXPECT_EQ(file_for(options, "/", shorthand_environment)->find("sesame"), std::string::npos);
+}
+
+TEST(ConfigShorthand, NamesTheWrongOptionAndNoPassword) {
+    const std::pair<Shorthand, const char*> cases[] = {
+        {{""}, "--to: "},
+        {{"0"}, "--to: "},
+        {{"70000"}, "--to: "},
+        {{"app"}, "lacks a port"},
+        {{"ftp://app"}, "http://"},
+        {{"http://app/api?token=sesame"}, "end after the port"},
+        {{"https://ada:sesame@app"}, "password"},
+        {{"8080"}, "--listen"},
+        {{"127.0.0.1:81", ":81"}, "--listen"},
+        {{"./app", "unix:/srv/app"}, "--listen"},
+        {{"3000", "https://localhost"}, "certificate"},
+        {{"3000", "http://app:81"}, "--listen: "},
+        {{"3000", "", "localhost:6379"}, "--keys: "},
+        {{"3000", "", "redis:/:sesame@cache"}, "--keys: "},
+        {{"3000", "", "rediss://:sesame@cache"}, "not supported"},
+        {{"3000", "", "redis://:${sesame@cache"}, "--keys: "},
+        {{"3000", "", "${UNSET}"}, "not set"},
+        {{"3000", "", "", "nonsense"}, "--admin: "}};
+    for (const auto& [options, words] : cases) {
+        const Result<std::string> text = file_for(options, "/srv", shorthand_environment);
+        ASSERT_FALSE(text.ok()) << *text;
+        EXPECT_NE(text.error().find(words), std::string::npos) << text.error();
+        EXPECT_EQ(text.error().find("sesame"), std::string::npos) << text.error();
+    }
+}
+
+}  // namespace
+}  // namespace outrider::config
