@@ -175,7 +175,9 @@ int drain(const AdminTarget& target, Duration timeout, Duration wait) {
     if (!response) return failed(unreachable_message(*address, response.error()));
     if (response->status != 200) return failed("drain refused: " + response->body);
     for (Instant end = uv::read_clock() + wait; wait > 0s && uv::read_clock() < end;) {
-        if (!admin_call(*address, "GET", "/live", timeout)) return 0;
+        // On an inherited admin socket, the next process responds.
+        const auto state = admin_call(*address, "GET", "/ready", timeout);
+        if (!state || state->body.find("draining") == std::string::npos) return 0;
         pause_for(kPoll);
     }
     return wait > 0s ? failed("still running after " + to_string(wait)) : 0;

@@ -13,6 +13,7 @@ foreach(unit outrider outrider-control)
   file(WRITE ${CMAKE_BINARY_DIR}/units/${unit}.service "${text}")
   install(FILES ${CMAKE_BINARY_DIR}/units/${unit}.service DESTINATION lib/systemd/system)
 endforeach()
+install(FILES deploy/outrider.socket DESTINATION lib/systemd/system)
 
 # The licences of the linked libraries, as Debian's packages state them.
 string(REGEX MATCH "^[0-9]+" compiler "${CMAKE_CXX_COMPILER_VERSION}")

@@ -26,11 +26,13 @@ set(release
     # Other suites and the unit tests run the same code under sanitizers, and these would take minutes.
     children cli clients_view control control_disks control_history control_members coordination ctl demo failover
     overview page patroni quorum_view
+    # This suite needs systemd's tools.
+    systemd
     # These wait for a minute or more.
     grpc_go grpc_slow http2_timeouts leadership_faults slow uploads_slow)
 
 set(threads admin collapse everything idempotency_stores reload_storm signals workers)
-set(nightly grpc_go grpc_slow http2_timeouts leadership_faults page patroni slow uploads_slow)
+set(nightly grpc_go grpc_slow http2_timeouts leadership_faults page patroni slow systemd uploads_slow)
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
 set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin

@@ -13,15 +13,18 @@ namespace {
 // Members forward requests until they learn of the hand-over. A listener that closes meanwhile may reset
 // their new connections.
 constexpr Duration kLeaderDelayMin = std::chrono::milliseconds(500);
+constexpr Duration kStreamGrace = std::chrono::seconds(1);
 constexpr Duration kLoadPollInterval = std::chrono::milliseconds(50);
 }  // namespace
 
-void Drain::start(const config::DrainSettings& settings, Leadership& leadership) {
+void Drain::start(const config::DrainSettings& settings, uv::SocketOrigin origin, Leadership& leadership) {
     require(!started(), "a sidecar drains once");
     phase_ = Phase::kHandOver;
     timeout_ = settings.timeout;
+    ends_streams_ = origin == uv::SocketOrigin::kInherited;
+    const Duration for_callers = origin == uv::SocketOrigin::kInherited ? Duration(0) : settings.delay;
     const bool leads = std::ranges::any_of(leadership.view(), &Leadership::View::leads);
-    leadership.drain([this, delay = std::max(settings.delay, leads ? kLeaderDelayMin : Duration(0))] {
+    leadership.drain([this, delay = std::max(for_callers, leads ? kLeaderDelayMin : Duration(0))] {
         if (phase_ != Phase::kHandOver) return;
         phase_ = Phase::kDelay;
         log_info("draining: not ready any more, listeners close in {}", to_string(delay));
@@ -42,12 +45,13 @@ void Drain::on_timeout(Instant now) {
         return loop_.schedule(*this, kLoadPollInterval);
     }
     const Load load = hooks_.load();
-    if (load.connections == 0 && load.exchanges == 0) {
+    if (!load.accepting && load.connections == 0 && load.exchanges == 0) {
         log_info("drained");
     } else if (now - closed_at_ >= timeout_) {
         log_warning("drain.timeout is over with {} connections open, {} exchanges in flight",
                     load.connections, load.exchanges);
     } else {
+        if (ends_streams_ && now - closed_at_ >= kStreamGrace) hooks_.end_streams();
         return loop_.schedule(*this, kLoadPollInterval);
     }
     phase_ = Phase::kDone;

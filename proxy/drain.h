@@ -3,6 +3,9 @@
 //   1. Each leadership is handed over (docs/leadership.md).
 //   2. The sidecar serves for drain.delay more, so that its callers notice that it is not ready.
 //   3. The listeners close, and the requests in flight get drain.timeout to end.
+//
+// With an inherited socket, new clients wait in its queue until this process has ended. So step 2 is skipped,
+// and event streams and tunnels get only one second in step 3.
 #pragma once
 
 #include <cstdint>
@@ -10,6 +13,7 @@
 #include <utility>
 
 #include "base/timer_wheel.h"
+#include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
 #include "config/settings.h"
 
@@ -20,11 +24,14 @@ class Leadership;
 class Drain final : private Timer {
   public:
     struct Load {
+        bool accepting = false;  // a listener is still open
         std::int64_t connections = 0;
         std::int64_t exchanges = 0;  // with detached requests
     };
     struct Hooks {
         std::function<void()> close_listeners;
+        // Runs repeatedly, because a request in flight may become a stream later.
+        std::function<void()> end_streams;
         std::function<Load()> load;
         // Runs when no load is left, or when drain.timeout is over.
         std::function<void()> on_done;
@@ -33,7 +40,7 @@ class Drain final : private Timer {
     Drain(uv::Loop& loop, Hooks hooks) : loop_(loop), hooks_(std::move(hooks)) {}
 
     // Requires !started().
-    void start(const config::DrainSettings& settings, Leadership& leadership);
+    void start(const config::DrainSettings& settings, uv::SocketOrigin origin, Leadership& leadership);
     // Skips the remaining steps: no hook runs any more. The drain counts as started afterwards.
     void abort();
     bool started() const { return phase_ != Phase::kServing; }
@@ -45,6 +52,7 @@ class Drain final : private Timer {
     uv::Loop& loop_;
     const Hooks hooks_;
     Phase phase_ = Phase::kServing;
+    bool ends_streams_ = false;
     Duration timeout_{};
     Instant closed_at_{};
 };

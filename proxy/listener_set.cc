@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <iterator>
+#include <map>
 
 #include <unistd.h>
 
@@ -42,12 +43,27 @@ bool ListenerSet::owns(const uv::SocketAddress& address) const {
            });
 }
 
+// 0.0.0.0 and [::] may find the same dual-stack socket. Each listener would then get the other's clients.
+Result<void> ListenerSet::check_inherited(const Wanted& wanted) const {
+    std::map<const uv::InheritedSocket*, std::string> users;
+    for (const config::ListenerSettings& settings : wanted) {
+        const auto address = uv::SocketAddress::to_listen(settings.listen.host, settings.listen.port);
+        const uv::InheritedSocket* const found = address ? inherited_.find(*address) : nullptr;
+        if (found == nullptr || users.try_emplace(found, settings.name).second) continue;
+        return listener_error(
+            settings, "listener " + users[found] + " uses the inherited socket " + found->address.text() +
+                          "; set BindIPv6Only=ipv6-only, and pass a socket for each listener");
+    }
+    return {};
+}
+
 Result<void> ListenerSet::check(const Wanted& wanted) const {
+    if (auto ok = check_inherited(wanted); !ok) return ok;
     for (const config::ListenerSettings& settings : wanted) {
         if (has(settings)) continue;
         const auto address = uv::SocketAddress::to_listen(settings.listen.host, settings.listen.port);
         if (!address) return listener_error(settings, address.error());
-        if (owns(*address)) continue;
+        if (owns(*address) || inherited_.find(*address) != nullptr) continue;
         if (auto ok = uv::check_can_listen(*address); !ok) return listener_error(settings, ok.error());
     }
     return {};
@@ -57,10 +73,13 @@ Result<ListenerSet::Listener> ListenerSet::open_one(const config::ListenerSettin
     const auto address = uv::SocketAddress::to_listen(settings.listen.host, settings.listen.port);
     if (!address) return Error{address.error()};
     Listener listener{settings.name, settings.listen, *address, {}};
+    const uv::InheritedSocket* const inherited = inherited_.find(*address);
+    if (inherited != nullptr) listener.origin = uv::SocketOrigin::kInherited;
     for (std::size_t i = 0; i < workers_.size(); ++i) {
         // The first socket checks that the port is free, and resolves port 0 for all the others.
         // A Unix socket is one for all workers.
-        const auto fd = address->is_unix() && i != 0
+        const auto fd = inherited != nullptr ? uv::share_socket(inherited->fd)
+                        : address->is_unix() && i != 0
                             ? uv::share_socket(listener.sockets.front().fd())
                             : uv::open_listening_socket(listener.address, true, i == 0 && !owns(*address));
         if (!fd) return Error{fd.error()};
@@ -71,6 +90,7 @@ Result<ListenerSet::Listener> ListenerSet::open_one(const config::ListenerSettin
 }
 
 Result<std::vector<ListenerSet::Listener>> ListenerSet::open(const Wanted& wanted) const {
+    if (auto ok = check_inherited(wanted); !ok) return Error{ok.error()};
     std::vector<Listener> opened;
     for (const config::ListenerSettings& settings : wanted) {
         if (has(settings)) continue;
@@ -98,7 +118,7 @@ void ListenerSet::apply(const Wanted& wanted, std::vector<Listener> opened) {
 void ListenerSet::accept() {
     for (Listener& listener : listeners_) {
         for (std::size_t i = 0; i < listener.sockets.size(); ++i)
-            workers_[i]->listen(listener.name, listener.sockets[i].release());
+            workers_[i]->listen(listener.name, listener.sockets[i].release(), listener.origin);
         listener.sockets.clear();
     }
 }
@@ -113,6 +133,11 @@ std::vector<std::pair<std::string, uv::SocketAddress>> ListenerSet::bound() cons
     for (const Listener& listener : listeners_)
         out.emplace_back(listener.name, listener.address);
     return out;
+}
+
+bool ListenerSet::uses_inherited_socket() const {
+    return std::ranges::any_of(listeners_,
+                               [](const Listener& l) { return l.origin == uv::SocketOrigin::kInherited; });
 }
 
 }  // namespace outrider::proxy

@@ -2,6 +2,8 @@
 //
 // A change takes four steps: check(), open(), apply() and accept(). Only the first two can fail, and neither
 // changes the set. A listener is identified by its name together with its configured address.
+//
+// A listener whose address has an inherited socket uses copies of that socket, one for each worker.
 #pragma once
 
 #include <memory>
@@ -10,6 +12,8 @@
 #include <vector>
 
 #include "base/result.h"
+#include "base/uv/acceptor.h"
+#include "base/uv/service_manager.h"
 #include "base/uv/tcp_stream.h"
 #include "config/settings.h"
 
@@ -39,11 +43,13 @@ class ListenerSet {
         config::HostPort configured;
         uv::SocketAddress address;        // with port 0 resolved
         std::vector<OpenSocket> sockets;  // one per worker, until accept()
+        uv::SocketOrigin origin = uv::SocketOrigin::kOwn;
     };
 
-    // Both arguments must outlive this object.
-    ListenerSet(uv::Loop& loop, const std::vector<std::unique_ptr<Worker>>& workers)
-        : loop_(loop), workers_(workers) {}
+    // All arguments must outlive this object.
+    ListenerSet(uv::Loop& loop, const std::vector<std::unique_ptr<Worker>>& workers,
+                const uv::InheritedSockets& inherited)
+        : loop_(loop), workers_(workers), inherited_(inherited) {}
 
     // Tests whether the new listeners could be opened. No client can connect to them meanwhile.
     Result<void> check(const Wanted& wanted) const;
@@ -58,14 +64,17 @@ class ListenerSet {
 
     // Returns each listener's name and the address that it is bound to.
     std::vector<std::pair<std::string, uv::SocketAddress>> bound() const;
+    bool uses_inherited_socket() const;
 
   private:
     bool has(const config::ListenerSettings& settings) const;
     bool owns(const uv::SocketAddress& address) const;
+    Result<void> check_inherited(const Wanted& wanted) const;
     Result<Listener> open_one(const config::ListenerSettings& settings) const;
 
     uv::Loop& loop_;
     const std::vector<std::unique_ptr<Worker>>& workers_;
+    const uv::InheritedSockets& inherited_;
     std::vector<Listener> listeners_;
     // The workers finish the last handshakes of a removed listener, so its address stays in use for a moment.
     struct Removed {

@@ -23,6 +23,7 @@ using namespace std::chrono_literals;
 constexpr Duration kMemoryTrimInterval = 10s;
 // The trace collector gets this long for the last spans at shutdown.
 constexpr Duration kSpanFlushTimeout = 2s;
+constexpr Duration kStorePollInterval = 5ms;
 constexpr std::int64_t kBurst = 100;  // connections closed since the peak
 
 client::ClientOptions quorum_options(const config::Settings& settings,
@@ -44,7 +45,8 @@ Server::Server(std::string config_path, std::optional<std::string> text)
     : config_path_(std::move(config_path)),
       fixed_text_(std::move(text)),
       drain_(loop_, {.close_listeners = [this] { close_listeners(); },
-                     .load = [this] { return Drain::Load{connections(), in_flight()}; },
+                     .end_streams = [this] { end_streams(); },
+                     .load = [this] { return remaining_load(); },
                      .on_done = [this] { finish(kSpanFlushTimeout); }}) {}
 Server::~Server() = default;
 
@@ -65,6 +67,9 @@ std::vector<std::string> Server::start() {
     const config::Settings& settings = *loaded.settings;
     if (auto level = set_log_level(settings.log.level); !level) return {level.error()};
     started_at_ = loop_.now();
+    if (auto ok = inherited_.take(); !ok) return {ok.error()};
+    for (const uv::InheritedSocket& one : inherited_.all())
+        log_info("inherited a socket on {}", one.address.text());
     certificates_.follow(settings.tls);
     if (auto ok = check_roots(settings.clusters); !ok) return {ok.error()};
     const unsigned workers = config::worker_count(settings.runtime, processor_count());
@@ -115,19 +120,46 @@ std::vector<std::string> Server::start() {
     for (auto& worker : workers_)
         worker->start();
     activate(make_snapshot(loaded));
-    // Until the service's version is known, connections wait in the kernel: the routes of the own file may be
-    // stale.
-    if (!rollouts_) listeners_.accept();
+    // The handlers come first, because an unhandled SIGTERM would lose the accepted requests.
     signals_ = std::make_unique<uv::Signals>(
         loop_, std::initializer_list<int>{SIGTERM, SIGINT, SIGHUP, SIGUSR1}, [this](int s) { on_signal(s); });
+    // Until the service's version is known, connections wait in the kernel: the routes of the own file may be
+    // stale.
+    if (!rollouts_) begin_accepting();
     for (const auto& [name, address] : listeners_.bound())
         log_info("listener {} on {}", name, address.text());
     log_info("outrider {} serves with {} worker{}, admin on {}", OUTRIDER_VERSION, workers,
              workers == 1 ? "" : "s", admin_->address_text());
+    warn_of_unused_sockets();
+    // Units that are ordered after this one need open ports. They must not wait for /ready, which may depend
+    // on them.
+    uv::notify_service_manager("READY=1");
     return {};
 }
 
-// Without a file nobody chose the default admin port, so a second sidecar on this machine takes another one.
+// The clients in the queue of an inherited socket never asked /ready. Their keyed requests would get 503
+// while the workers still connect to the store.
+void Server::begin_accepting() {
+    if (draining()) return;
+    if (!listeners_.uses_inherited_socket() || stores_settled()) return listeners_.accept();
+    loop_.after(kStorePollInterval, [this] { begin_accepting(); });
+}
+
+void Server::warn_of_unused_sockets() const {
+    const auto bound = listeners_.bound();
+    for (const uv::InheritedSocket& one : inherited_.all()) {
+        const auto has_it = [&](const auto& listener) {
+            return listener.second.text() == one.address.text();
+        };
+        if (admin_->listens_on(one.address) || std::ranges::any_of(bound, has_it)) continue;
+        log_warning(
+            "no listener has the address of the inherited socket {}, so its clients wait unserved; "
+            "correct `listen` or the socket unit",
+            one.address.text());
+    }
+}
+
+// Without a file the user did not choose the admin port, so a second sidecar on this machine takes another.
 Result<void> Server::open_admin(const config::AdminSettings& settings) {
     admin_ = std::make_unique<Admin>(*this);
     Result<void> first = admin_->listen(settings);
@@ -361,7 +393,10 @@ void Server::set_health_override(bool failing) {
 
 void Server::begin_drain() {
     if (draining()) return;
-    drain_.start(snapshot_->settings.drain, *leadership_);
+    uv::notify_service_manager("STOPPING=1");
+    drain_.start(snapshot_->settings.drain,
+                 listeners_.uses_inherited_socket() ? uv::SocketOrigin::kInherited : uv::SocketOrigin::kOwn,
+                 *leadership_);
     if (gossip_) gossip_->refresh();
     if (rollouts_) rollouts_->refresh();
 }
@@ -372,7 +407,20 @@ void Server::close_listeners() {
         worker->drain();
 }
 
+void Server::end_streams() {
+    for (auto& worker : workers_)
+        worker->end_streams();
+}
+
+// The sockets are read first: a worker counts its last connections before it reports a socket as closed.
+Drain::Load Server::remaining_load() const {
+    const bool accepting =
+        std::ranges::any_of(workers_, [](const auto& worker) { return worker->accepting(); });
+    return {accepting, connections(), in_flight()};
+}
+
 void Server::shutdown_now() {
+    if (!draining()) uv::notify_service_manager("STOPPING=1");
     log_info("shutting down immediately");
     drain_.abort();
     finish(Duration(0));

@@ -14,6 +14,7 @@
 #include "base/uv/acceptor.h"
 #include "base/uv/identity_files.h"
 #include "base/uv/loop.h"
+#include "base/uv/service_manager.h"
 #include "config/load.h"
 #include "proxy/descriptor_budget.h"
 #include "proxy/drain.h"
@@ -87,6 +88,7 @@ class Server {
     // Sums the workers' reports by endpoint. `done` runs later, on the main thread.
     void collect_reports(std::function<void(WorkerReport)> done);
     const ListenerSet& listeners() const { return listeners_; }
+    const uv::InheritedSockets& inherited_sockets() const { return inherited_; }
     const uv::OpenFiles& open_files() const { return descriptors_.open_files(); }
 
   private:
@@ -107,6 +109,8 @@ class Server {
     Result<void> open_leadership(const config::Settings& settings);
     Result<void> open_gossip(const config::Settings& settings);
     Result<void> open_admin(const config::AdminSettings& settings);
+    void begin_accepting();
+    void warn_of_unused_sockets() const;
     void check_leaders_health();
     bool stores_settled() const;
     void collect_health(Samples& samples) const;
@@ -114,6 +118,8 @@ class Server {
     void trim_memory();
     void on_signal(int signum);
     void close_listeners();
+    void end_streams();
+    Drain::Load remaining_load() const;
     void finish(Duration span_flush_timeout);
     void close_parts(Duration span_flush_timeout);
 
@@ -129,7 +135,8 @@ class Server {
     std::unique_ptr<TraceExporter> traces_;
     std::unique_ptr<Placement> placement_;
     std::vector<std::unique_ptr<Worker>> workers_;
-    ListenerSet listeners_{loop_, workers_};
+    uv::InheritedSockets inherited_;
+    ListenerSet listeners_{loop_, workers_, inherited_};
     DescriptorBudget descriptors_;
     std::unique_ptr<HealthChecker> health_;
     std::unique_ptr<Stores> stores_;

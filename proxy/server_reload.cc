@@ -93,6 +93,7 @@ ReloadResult Server::reload(bool dry_run) {
     }
     rejection_.reset();
     own_text_ = std::move(text);
+    warn_of_unused_sockets();
     if (rollouts_) rollouts_->reloaded();
     (void)set_log_level(snapshot_->settings.log.level);
     log_info("configuration generation {} is in use", result.generation);

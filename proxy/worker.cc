@@ -50,14 +50,18 @@ class Worker::Listener final : public http2::ServerHandler {
         limits_ = entry->limits;
     }
 
-    void open(int fd) {
+    void open(int fd, uv::SocketOrigin origin) {
         close();           // an older socket may linger
         retired_ = false;  // it was possibly removed before
-        acceptor_ = new uv::Acceptor(worker_.loop(), fd,
-                                     [this](int accepted) { worker_.on_accept(*this, accepted); });
+        acceptor_ = new uv::Acceptor(
+            worker_.loop(), fd, [this](int accepted) { worker_.on_accept(*this, accepted); },
+            uv::Descriptors::kShared, origin);
     }
     void close() {
-        if (acceptor_ != nullptr) uv::Acceptor::close(acceptor_);
+        if (acceptor_ != nullptr) {
+            uv::Acceptor::close(acceptor_);
+            --worker_.listening_sockets_;
+        }
         acceptor_ = nullptr;
         forget_routes();
     }
@@ -382,8 +386,9 @@ void Worker::health_changed(const std::string& cluster) {
     });
 }
 
-void Worker::listen(const std::string& name, int fd) {
-    loop_.post([this, name, fd] { listeners_.at(name)->open(fd); });
+void Worker::listen(const std::string& name, int fd, uv::SocketOrigin origin) {
+    ++listening_sockets_;
+    loop_.post([this, name, fd, origin] { listeners_.at(name)->open(fd, origin); });
 }
 
 void Worker::unlisten(const std::string& name) {

@@ -100,7 +100,7 @@ class Worker {
     void abort_guarded(const std::string& group, AbortScope which);
     // `listener` must be in the last published snapshot. Every worker gets that snapshot before any worker
     // gets a socket.
-    void listen(const std::string& listener, int fd);
+    void listen(const std::string& listener, int fd, uv::SocketOrigin origin = uv::SocketOrigin::kOwn);
     void unlisten(const std::string& listener);
     // Stops accepting. Connections close after their response.
     void drain();
@@ -113,6 +113,8 @@ class Worker {
     // Requests in flight, readable from any thread.
     std::int64_t in_flight() const { return in_flight_.load(std::memory_order_relaxed); }
     std::int64_t connections() const { return placement_.open[index_].value.load(std::memory_order_relaxed); }
+    // True until every socket from listen() is closed. Afterwards the worker accepts no connection.
+    bool accepting() const { return listening_sockets_.load() != 0; }
     Outcomes& outcomes() { return outcomes_; }
 
     // --- the worker's own thread
@@ -197,6 +199,7 @@ class Worker {
     List<Exchange> detached_exchanges_;
     List<Call::Link> open_calls_;
     std::atomic<std::int64_t> in_flight_{0};
+    std::atomic<unsigned> listening_sockets_{0};
     bool draining_ = false;
     bool stopped_ = false;  // handed-over connections are closed
     std::thread thread_;

@@ -11,6 +11,14 @@ Result<void> Server::listen(const uv::SocketAddress& address, uv::Descriptors fr
     return {};
 }
 
+Result<void> Server::listen_inherited(int fd, uv::Descriptors from) {
+    const auto copy = uv::share_socket(fd);
+    if (!copy) return Error{copy.error()};
+    acceptor_ = new uv::Acceptor(
+        loop_, *copy, [this](int accepted) { serve(accepted); }, from, uv::SocketOrigin::kInherited);
+    return {};
+}
+
 void Server::serve(int fd) {
     const uv::Loop::Event event(loop_);
     make_room(fd);

@@ -25,6 +25,8 @@ class Server : public ServerHandler {
     ~Server() override { stop_listening(); }
 
     Result<void> listen(const uv::SocketAddress& address, uv::Descriptors from = uv::Descriptors::kShared);
+    // Listens on a copy of an inherited socket.
+    Result<void> listen_inherited(int fd, uv::Descriptors from);
     uv::SocketAddress address() const { return acceptor_->address(); }  // while it listens
     std::size_t connections() const { return connection_count_; }
 

@@ -111,6 +111,20 @@ Result<void> check_can_listen(const SocketAddress& address) {
     return Error{"cannot listen on " + address.text() + ": " + error_text(-error)};
 }
 
+void set_client_options(int fd) {
+    const int on = 1;
+    // Accepted sockets inherit this limit. Otherwise the kernel buffers up to tcp_wmem's maximum (4 MiB) for
+    // each client that does not read. 600 such clients put a 24 GiB machine under TCP memory pressure.
+    const int unsent_max = kUnsentMax;
+    ::setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_max, sizeof unsent_max);
+    // Keepalive is inherited too. It detects a client that vanished without a FIN, even on an idle
+    // connection.
+    ::setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
+    ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &kSilentSeconds, sizeof kSilentSeconds);
+    ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &kProbeSeconds, sizeof kProbeSeconds);
+    ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPCNT, &kProbes, sizeof kProbes);
+}
+
 Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port, bool check_in_use) {
     const auto failed = [&](const char* what, int fd) {
         const int error = errno;
@@ -133,16 +147,7 @@ Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port,
     ::setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
     if (reuse_port) ::setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &on, sizeof on);
     if (address.storage.ss_family == AF_INET6) ::setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on);
-    // Accepted sockets inherit this limit. Otherwise the kernel buffers up to tcp_wmem's maximum (4 MiB) for
-    // each client that does not read. 600 such clients put a 24 GiB machine under TCP memory pressure.
-    const int unsent_max = kUnsentMax;
-    ::setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_max, sizeof unsent_max);
-    // Keepalive is inherited too. It detects a client that vanished without a FIN, even on an idle
-    // connection.
-    ::setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
-    ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &kSilentSeconds, sizeof kSilentSeconds);
-    ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &kProbeSeconds, sizeof kProbeSeconds);
-    ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPCNT, &kProbes, sizeof kProbes);
+    set_client_options(fd);
     if (::bind(fd, address.raw(), address.size()) != 0) return failed("listen on", fd);
     if (::listen(fd, kBacklog) != 0) return failed("listen on", fd);
     return fd;
@@ -161,8 +166,13 @@ SocketAddress local_address(int fd) {
     return out;
 }
 
-Acceptor::Acceptor(Loop& loop, int fd, OnAccept on_accept, Descriptors from)
-    : loop_(loop), fd_(fd), spare_fd_(open_spare_fd()), on_accept_(std::move(on_accept)), from_(from) {
+Acceptor::Acceptor(Loop& loop, int fd, OnAccept on_accept, Descriptors from, SocketOrigin origin)
+    : loop_(loop),
+      fd_(fd),
+      spare_fd_(open_spare_fd()),
+      on_accept_(std::move(on_accept)),
+      from_(from),
+      origin_(origin) {
     require(uv_poll_init(loop.raw(), &poll_, fd) == 0, "a listening socket can be polled");
     poll_.data = this;
     listen();
@@ -237,6 +247,11 @@ bool Acceptor::shed_one() {
 }
 
 void Acceptor::refuse_new() {
+    if (origin_ == SocketOrigin::kInherited) {
+        uv_poll_stop(&poll_);
+        loop_.cancel(*this);
+        return;
+    }
     if (address().is_unix()) return;  // no handshake to wait for
     // A classic BPF filter on the listening socket drops segments with SYN and without ACK. The final ACKs of
     // handshakes pass. A dropped client retries a second later, and is refused by then.
@@ -252,7 +267,7 @@ void Acceptor::refuse_new() {
 }
 
 void Acceptor::close(Acceptor* acceptor) {
-    {
+    if (acceptor->origin_ == SocketOrigin::kOwn) {
         const Loop::Event event(acceptor->loop_);
         acceptor->accept_some(4 * kBacklog);
     }

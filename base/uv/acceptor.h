@@ -20,6 +20,9 @@ Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port,
 // Predicts whether open_listening_socket() would fail for the address. It does not listen, so no client can
 // connect, and it neither creates nor removes a Unix socket's file.
 Result<void> check_can_listen(const SocketAddress& address);
+// Sets the TCP options that a listening socket passes on to its connections. open_listening_socket() calls
+// it.
+void set_client_options(int fd);
 // Another descriptor of the same listening socket.
 Result<int> share_socket(int fd);
 SocketAddress local_address(int fd);
@@ -40,13 +43,18 @@ bool is_reserved_fd(int fd);
 // limit is process-wide.
 enum class Descriptors : std::uint8_t { kShared, kReserved };
 
+// An inherited socket outlives the process (service_manager.h). Its acceptor only stops accepting, and leaves
+// new and queued connections to the next process.
+enum class SocketOrigin : std::uint8_t { kOwn, kInherited };
+
 class Acceptor final : private Timer {
   public:
     // `on_accept` gets a connected, non-blocking socket that it owns from then on.
     using OnAccept = std::function<void(int fd)>;
 
     // Takes over a listening socket.
-    Acceptor(Loop& loop, int fd, OnAccept on_accept, Descriptors from = Descriptors::kShared);
+    Acceptor(Loop& loop, int fd, OnAccept on_accept, Descriptors from = Descriptors::kShared,
+             SocketOrigin origin = SocketOrigin::kOwn);
     // Starts a graceful close: new handshakes are dropped, and those in progress are still accepted. Call
     // close() a moment later. Closing at once would reset connections in mid-handshake.
     void refuse_new();
@@ -73,6 +81,7 @@ class Acceptor final : private Timer {
     int spare_fd_;
     OnAccept on_accept_;
     Descriptors from_;
+    SocketOrigin origin_;
 };
 
 // Returns a seed for Random from the kernel. It never fails.

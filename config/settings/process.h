@@ -126,7 +126,8 @@ inline void describe(FieldVisitor& v, DrainSettings& s) {
         "delay", s.delay, {0s, 24h},
         {.doc =
              "After SIGTERM `/ready` returns 503 while requests are still accepted: time for load balancers "
-             "to notice. A delay that is too short loses requests; a longer one only slows the stop."});
+             "to notice. A delay that is too short loses requests; a longer one only slows the stop. With "
+             "[socket activation](operations.md#restarts-of-outrider) there is no delay."});
     v.field("timeout", s.timeout, {0s, 24h},
             {.doc = "How long exchanges may then take before they are cut. `delay` and `timeout` together "
                     "must stay below the orchestrator's own limit (Kubernetes: 30 s)."});

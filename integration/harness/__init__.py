@@ -108,6 +108,7 @@ class Process:
     """One child process. Subclasses define `command` and `ready`."""
 
     name = "process"
+    pass_fds = ()
 
     def __init__(self):
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix=f"{self.name}-"))
@@ -125,7 +126,7 @@ class Process:
             # The child dies with the test, also when ctest kills the test on a timeout.
             command = ["setpriv", "--pdeathsig", "KILL", *self.command()]
             self.child = children.Child(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                        cwd=self.directory, process_group=0)
+                                        cwd=self.directory, process_group=0, pass_fds=self.pass_fds)
         self.child.read_log = self.log
         RUNNING.append(self)
         deadline = time.monotonic() + START_TIMEOUT

@@ -70,8 +70,8 @@ def test_https_is_served_although_the_admin_port_is_taken():
 
 
 def test_without_a_file_a_reload_is_refused_and_a_password_is_never_shown():
-    with app() as upstream, \
-            WithoutFile("--to", upstream.port, "--keys", f"redis://:sesame@127.0.0.1:{free_port()}") as sidecar:
+    url = f"redis://:sesame@127.0.0.1:{free_port()}"
+    with app() as upstream, WithoutFile("--to", upstream.port, "--keys", url) as sidecar:
         refused = pay(sidecar)
         assert refused.status == 503
         sidecar.signal(signal.SIGHUP)
@@ -79,7 +79,8 @@ def test_without_a_file_a_reload_is_refused_and_a_password_is_never_shown():
         result = run("reload", "--admin", f"127.0.0.1:{sidecar.admin_port}")
         assert result.returncode == 1 and "--print-config" in result.stderr
         assert sidecar.get().status == 200
-        pages = [sidecar.admin(path).body for path in ("/config", "/server_info", "/overview", "/idempotency")]
+        pages = [sidecar.admin(path).body
+                 for path in ("/config", "/server_info", "/overview", "/idempotency")]
         assert b"sesame" not in b"".join([*pages, refused.body, sidecar.log(None).encode()])
 
 

@@ -115,7 +115,8 @@ def test_a_public_server_gets_its_own_name(sidecar):
         assert (api.heads[0].one("user-agent"), api.heads[0].one("host")) == (b"outrider-health", own)
         for host in ("shop.example", "localhost.example", "1.example:80"):
             assert sidecar.get(host=host).body == host.encode()
-        use(sidecar, to(api.port, {"rewrite": {"host": "127.0.0.9"}}, tls="public", server_name="api.example"))
+        use(sidecar, to(api.port, {"rewrite": {"host": "127.0.0.9"}},
+                        tls="public", server_name="api.example"))
         assert sidecar.get(host="localhost").body == b"127.0.0.9"
         use(sidecar, to(f"localhost:{api.port}", tls="public"))
         assert sidecar.get(host="127.0.0.1").body == b"localhost:%d" % api.port

@@ -185,8 +185,11 @@ Result<void> Admin::listen(const config::AdminSettings& settings) {
         const auto address = uv::SocketAddress::to_listen(where.host, where.port);
         if (!address) return Error{"admin: " + address.error()};
         auto port = std::make_unique<Port>(*this, status_only);
-        if (auto ok = port->listen(*address, uv::Descriptors::kReserved); !ok)
-            return Error{"admin: " + ok.error()};
+        const uv::InheritedSocket* const inherited = server_.inherited_sockets().find(*address);
+        const Result<void> ok = inherited != nullptr
+                                    ? port->listen_inherited(inherited->fd, uv::Descriptors::kReserved)
+                                    : port->listen(*address, uv::Descriptors::kReserved);
+        if (!ok) return Error{"admin: " + ok.error()};
         ports_.push_back(std::move(port));
         return {};
     };
@@ -203,6 +206,11 @@ void Admin::close() {
 
 std::string Admin::address_text() const {
     return ports_.front()->address().text();
+}
+
+bool Admin::listens_on(const uv::SocketAddress& address) const {
+    return std::ranges::any_of(ports_,
+                               [&](const auto& port) { return port->address().text() == address.text(); });
 }
 
 bool Admin::is_own_name(std::string_view authority) const {

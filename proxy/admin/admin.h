@@ -51,6 +51,7 @@ class Admin {
     Result<void> listen(const config::AdminSettings& settings);
     void close();
     std::string address_text() const;
+    bool listens_on(const uv::SocketAddress& address) const;  // before close()
     // True for an IP address, localhost, or this node's configured name or address. A port is ignored.
     bool is_own_name(std::string_view authority) const;
 
