@@ -21,6 +21,10 @@ Result<config::HostPort> admin_address(const AdminTarget& target);
 Result<HttpResponse> admin_call(const config::HostPort& address, const std::string& method,
                                 const std::string& path, Duration timeout);
 
+std::string unreachable_message(const config::HostPort& address, const std::string& reason);
+// Prints the reason on stderr, and returns the exit code 1.
+int failed(const std::string& reason);
+
 // Blocks between two polls; a command has nothing else to do meanwhile.
 void pause_for(Duration d);
 

@@ -31,15 +31,6 @@ using namespace std::chrono_literals;
 constexpr Duration kPoll = 100ms;
 constexpr const char* kShorthandName = "(command line)";  // in place of a path
 
-int failed(const std::string& reason) {
-    std::fprintf(stderr, "outrider: %s\n", reason.c_str());
-    return 1;
-}
-
-std::string unreachable_message(const config::HostPort& address, const std::string& reason) {
-    return "no outrider responds at " + config::to_string(address) + ": " + reason;
-}
-
 // Prints the diagnostics of a configuration that has errors. Returns false for a valid one.
 bool print_errors(const config::LoadResult& loaded) {
     if (loaded.settings) return false;
@@ -63,6 +54,15 @@ int serve(std::string config_path, std::optional<std::string> text) {
 }
 
 }  // namespace
+
+int failed(const std::string& reason) {
+    std::fprintf(stderr, "outrider: %s\n", reason.c_str());
+    return 1;
+}
+
+std::string unreachable_message(const config::HostPort& address, const std::string& reason) {
+    return "no outrider responds at " + config::to_string(address) + ": " + reason;
+}
 
 void pause_for(Duration d) {
     uv::Loop loop;

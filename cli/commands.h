@@ -39,6 +39,10 @@ int drain(const AdminTarget& target, Duration timeout, Duration wait);
 int reload(const AdminTarget& target, Duration timeout);
 // Polls /ready until it returns 200, then execs `command`.
 int wait_and_exec(const AdminTarget& target, Duration timeout, const std::vector<std::string>& command);
+// Runs `command` while the sidecar holds the requests of `clusters`; without any, those of the application.
+// Returns the command's exit code if the command fails.
+int pause_and_run(const AdminTarget& target, const std::vector<std::string>& clusters, Duration timeout,
+                  const std::vector<std::string>& command);
 // Shows /overview each second; only once if `once` is set or stdout is not a terminal.
 int top(const AdminTarget& target, bool once);
 

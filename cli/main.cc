@@ -11,6 +11,7 @@
 #include "cli/demo/demo.h"
 #include "cli/demo/ledger/ledger_command.h"
 #include "cli/inject/inject.h"
+#include "config/syntax.h"
 
 #ifndef OUTRIDER_VERSION
 #define OUTRIDER_VERSION "0.0.0"
@@ -24,6 +25,11 @@ namespace cli = outrider::cli;
 // Checks a duration for CLI11.
 std::string check_duration(const std::string& text) {
     const auto parsed = outrider::parse_duration(text);
+    return parsed ? std::string() : parsed.error();
+}
+
+std::string check_cluster_name(const std::string& text) {
+    const auto parsed = outrider::config::parse_name(text);
     return parsed ? std::string() : parsed.error();
 }
 
@@ -140,6 +146,22 @@ int main(int argc, char** argv) {
     wait_for->add_option("command", command, "What to run");
     wait_for->callback(
         [&] { code = cli::wait_and_exec(target, *outrider::parse_duration(wait_timeout), command); });
+
+    std::vector<std::string> clusters;
+    auto* pause = app.add_subcommand(
+        "pause", "Hold requests while a command restarts the application: pause -- CMD ARG…");
+    cli::add_admin_options(*pause, target);
+    pause
+        ->add_option("--cluster", clusters, "Pause this cluster; repeatable (default: those on this machine)")
+        ->allow_extra_args(false)
+        ->check(check_cluster_name);
+    pause->add_option("--timeout", wait_timeout, "Resume after this long at the latest (default 60s)")
+        ->check(check_duration);
+    pause->add_option("command", command, "What to run; it must return only when the old application is gone")
+        ->required();
+    pause->callback([&] {
+        code = cli::pause_and_run(target, clusters, *outrider::parse_duration(wait_timeout), command);
+    });
 
     bool once = false;
     auto* top = app.add_subcommand("top", "Show what is wrong, the last hour, routes and clusters");

@@ -29,10 +29,12 @@ set(release
     # This suite needs systemd's tools.
     systemd
     # These wait for a minute or more.
-    grpc_go grpc_slow http2_timeouts leadership_faults slow uploads_slow)
+    grpc_go grpc_slow http2_timeouts leadership_faults slow uploads_slow
+    # This one waits for leases, and restarts gunicorn under load.
+    pause_slow)
 
-set(threads admin collapse everything idempotency_stores reload_storm signals workers)
-set(nightly grpc_go grpc_slow http2_timeouts leadership_faults page patroni slow systemd uploads_slow)
+set(threads admin collapse everything idempotency_stores pause reload_storm signals workers)
+set(nightly grpc_go grpc_slow http2_timeouts leadership_faults page patroni pause_slow slow systemd uploads_slow)
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
 set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin

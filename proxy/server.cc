@@ -106,6 +106,8 @@ std::vector<std::string> Server::start() {
                                                  for (auto& worker : workers_)
                                                      worker->publish_endpoints(cluster, checked);
                                              });
+    pauses_ = std::make_unique<Pauses>(loop_, workers_, *health_, *discovery_,
+                                       [this]() -> const Snapshot& { return *snapshot_; });
     stores_ = std::make_unique<Stores>(loop_, *metrics_);
     if (auto ok = stores_->open(settings.stores); !ok) return {ok.error()};
     if (auto ok = open_leadership(settings); !ok) return {ok.error()};
@@ -397,6 +399,8 @@ void Server::begin_drain() {
     drain_.start(snapshot_->settings.drain,
                  listeners_.uses_inherited_socket() ? uv::SocketOrigin::kInherited : uv::SocketOrigin::kOwn,
                  *leadership_);
+    // Held requests must end before drain.timeout aborts them, which would make their keys unknown.
+    pauses_->end_within(snapshot_->settings.drain.timeout / 2);
     if (gossip_) gossip_->refresh();
     if (rollouts_) rollouts_->refresh();
 }
@@ -429,6 +433,7 @@ void Server::shutdown_now() {
 void Server::finish(Duration span_flush_timeout) {
     if (finishing_) return;
     finishing_ = true;
+    pauses_->close();
     if (rollouts_) rollouts_->leave();
     auto left = std::make_shared<std::size_t>(workers_.size());
     auto total = std::make_shared<std::size_t>(0);

@@ -21,6 +21,7 @@
 #include "proxy/leadership/leader_poll.h"
 #include "proxy/leadership/leadership.h"
 #include "proxy/listener_set.h"
+#include "proxy/pause.h"
 #include "proxy/snapshot.h"
 #include "proxy/stores.h"
 #include "proxy/telemetry/access_log_writer.h"
@@ -69,6 +70,8 @@ class Server {
     const HealthChecker& health() const { return *health_; }
     const uv::IdentityFiles& certificates() const { return certificates_; }
     const Rollouts* rollouts() const { return rollouts_.get(); }  // null without [control]
+    Pauses& pauses() { return *pauses_; }
+    const Pauses& pauses() const { return *pauses_; }
     Stores& stores() { return *stores_; }
     Leadership& leadership() { return *leadership_; }
     Gossip* gossip() { return gossip_.get(); }  // null without [gossip]
@@ -144,6 +147,7 @@ class Server {
     std::unique_ptr<Leadership> leadership_;
     LeaderPoll leader_poll_{loop_, certificates_.identity()};
     std::unique_ptr<Discovery> discovery_;
+    std::unique_ptr<Pauses> pauses_;
     std::unique_ptr<Gossip> gossip_;
     std::unique_ptr<Admin> admin_;
     std::unique_ptr<Rollouts> rollouts_;

@@ -250,7 +250,8 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
     Ref<WorkerSnapshot> next(new WorkerSnapshot);
     next->shared = snapshot;
     loop_.spin(snapshot->settings.runtime.spin);
-    std::erase_if(clusters_, [](const auto& entry) { return entry.second.is_unique(); });
+    std::erase_if(clusters_,
+                  [](const auto& entry) { return entry.second.is_unique() && !entry.second->paused(); });
     std::unordered_set<std::string_view> configured;
     for (const ClusterEntry& entry : snapshot->clusters) {
         const std::string& name = entry.settings->name;

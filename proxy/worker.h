@@ -106,6 +106,12 @@ class Worker {
     void drain();
     // Ends the event streams, tunnels and gRPC streams that are open now (Call::end_stream).
     void end_streams();
+    // Holds the cluster's requests until resume(). The cluster must be in the last published snapshot.
+    void pause(const std::string& name);
+    // Ends the paused clusters' streams up to the kind `streams`, and counts their attempts in flight. A
+    // cluster without any loses its connections. `done` runs on the worker's thread.
+    void empty_paused(policy::StreamKind streams, std::function<void(std::size_t in_flight)> done);
+    void resume(const std::string& name, bool refuse_held);
     // Aborts all remaining work and ends the thread. `aborted` gets the number of aborted exchanges.
     void stop(std::function<void(std::size_t aborted)> aborted);
     void join();

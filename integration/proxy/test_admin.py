@@ -23,7 +23,7 @@ WITH_NAMES = ["/idempotency/{store}/{key}", "/idempotency/{store}/{key}/forget",
               "/leader/{group}", "/leader/{group}/transfer",
               "/leader/{group}/{partition}"]  # test_leadership.py
 POSTS = ["/reload", "/reload?dry_run", "/drain", "/logging?level=info", "/health/fail", "/health/ok",
-         "/shutdown"]
+         "/shutdown", "/pause", "/pause/{id}/renew", "/pause/{id}/release"]
 JSON_PAGES = ["/help", "/clusters", "/listeners", "/routes", "/leader", "/idempotency", "/server_info",
               "/certificates"]
 OPEN_METRICS = "application/openmetrics-text; version=1.0.0"

@@ -18,7 +18,7 @@ from harness import free_port
 from harness.sidecar import PROGRAM, Sidecar, cluster, route, run, wait_until
 from harness.upstream import ScriptedUpstream
 
-COMMANDS = ["run", "validate", "ready", "drain", "reload", "wait", "ctl"]
+COMMANDS = ["run", "validate", "ready", "drain", "reload", "wait", "pause", "ctl"]
 BODY = route("all", respond={"body": "hello"})
 
 
@@ -67,6 +67,7 @@ def test_each_command_has_help(command):
 @pytest.mark.parametrize("arguments", [
     [], ["frobnicate"], ["run"], ["validate"], ["validate", "-c"], ["run", "--fast", "-c", "x"],
     ["ready", "extra"], ["ready", "--timeout", "soon"], ["ready", "--timeout", "-1s"],
+    ["pause"], ["pause", "--timeout", "x", "--", "true"], ["pause", "--cluster", "a&b", "--", "true"],
     ["drain", "--wait", "5"], ["wait", "--timeout", "x"], ["ready", "--admin", "nonsense"],
     ["drain", "--admin", "127.0.0.1:0"], ["wait", "--admin", "127.0.0.1:99999"],
     ["ready", "--admin", "127.0.0.1:1", "-c", "x"], ["run", "-c", "a", "run", "-c", "b"]])

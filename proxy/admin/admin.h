@@ -83,6 +83,9 @@ class Admin {
     AdminReply avoid_endpoint(const AdminRequest& request);
     AdminReply allow_endpoint(const AdminRequest& request);
     AdminReply drain(const AdminRequest& request);
+    AdminReply begin_pause(const AdminRequest& request);
+    AdminReply renew_pause(const AdminRequest& request);
+    AdminReply release_pause(const AdminRequest& request);
     AdminReply logging(const AdminRequest& request);
     AdminReply fail_health(const AdminRequest& request);
     AdminReply restore_health(const AdminRequest& request);

@@ -36,6 +36,12 @@ void check_route(std::vector<Alert>& out, const std::string& route, const Traffi
     }
 }
 
+std::string pause_detail(policy::PauseState state) {
+    if (state == policy::PauseState::kWaiting) return "The pause waits for the requests in flight.";
+    return state == policy::PauseState::kPaused ? "The command runs."
+                                                : "The application does not respond yet.";
+}
+
 void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterEntry& cluster) {
     const std::string& name = cluster.settings->name;
     const std::vector<EndpointStatus> statuses = cluster.health->statuses();
@@ -84,7 +90,17 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
     std::int64_t waiting = 0;
     for (const ClusterMetrics& metrics : cluster.metrics)
         waiting += metrics.pending->value();
-    if (waiting > 0) {
+    const Pauses::Pause* const pause = server.pauses().current();
+    if (pause != nullptr && std::ranges::count(pause->clusters, name) != 0) {
+        out.push_back({"paused " + name,
+                       false,
+                       "Cluster " + name + " is paused and holds " +
+                           count_of(static_cast<std::uint64_t>(waiting), "request"),
+                       "`outrider pause` restarts the application. The pause ends by itself, at the latest "
+                       "at its timeout.",
+                       {pause_detail(pause->course.state())},
+                       pause->since});
+    } else if (waiting > 0) {
         out.push_back(
             {"waiting " + name,
              usable == 0,

@@ -4,6 +4,7 @@
 
 #include "base/expect.h"
 #include "filters/policy/hedge.h"
+#include "filters/policy/pause.h"
 #include "filters/selector.h"
 #include "proxy/request/mirror.h"
 #include "proxy/worker.h"
@@ -19,6 +20,9 @@ constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
 
 // A mirrored copy may take this long if its request has no total time limit.
 constexpr Duration kMirrorTime = std::chrono::minutes(5);
+
+// The requests that a pause has held start a few at a time. They get this long for that, even without `hold`.
+constexpr Duration kHoldAfterPauseMin = std::chrono::seconds(5);
 
 }  // namespace
 
@@ -141,6 +145,7 @@ void Call::begin_attempt(AttemptOptions options) {
         wait_for(admission);
         return;
     }
+    if (was_paused_ && too_late_after_pause()) return fail(Failure::kPausedTooLong);
     try_endpoint(first_, endpoint, options.fresh);
 }
 
@@ -228,9 +233,11 @@ void Call::wait_for(Admission why) {
         fail(Failure::kTooManyRequests);
         return;
     }
-    if (why == Admission::kNoEndpoint) {
+    const bool paused = held_by_pause();
+    if (paused && cluster_->pause() == ClusterPause::kRefusing) return fail(Failure::kPausedTooLong);
+    if (why == Admission::kNoEndpoint && !paused) {
         if (held_until_ == Instant{}) held_until_ = now + hold();
-        if (hold() == Duration(0) || now >= held_until_) {
+        if (now >= held_until_) {
             fail(no_connection_.value_or(Failure::kNoEndpoint));
             return;
         }
@@ -248,7 +255,28 @@ void Call::wait_for(Admission why) {
     release_permit();
     phase_ = Phase::kWaiting;
     sink_.on_progress(Progress::kWaiting);
-    if (held || why == Admission::kNoEndpoint) worker_.loop().schedule(*this, held_until_ - now);
+    if (!paused && (held || why == Admission::kNoEndpoint)) worker_.loop().schedule(*this, held_until_ - now);
+}
+
+// A follower read has its own limit, and goes to the leader instead of waiting.
+bool Call::held_by_pause() const {
+    return cluster_->paused() && !(hooks_ && hooks_->hold_until());
+}
+
+// `hold` begins again, because the application's health checks have rested.
+void Call::on_pause_ended() {
+    if (phase_ != Phase::kWaiting) return;
+    if (cluster_->pause() == ClusterPause::kRefusing) return fail(Failure::kPausedTooLong);
+    was_paused_ = true;
+    const Duration time = std::max(hold(), kHoldAfterPauseMin);
+    held_until_ = worker_.loop().now() + time;
+    worker_.loop().schedule(*this, time);
+}
+
+bool Call::too_late_after_pause() const {
+    const std::optional<Duration> left = request_->time_left(worker_.loop().now());
+    return request_->owns_key() && !request_->sent && left &&
+           !policy::has_time_after_pause(*left, *request_->context.time_left);
 }
 
 void Call::on_may_start() {
@@ -264,7 +292,7 @@ bool Call::acquire_permit() {
     const Instant now = worker_.loop().now();
     permit_ = filters::ConcurrencyPermit::take(concurrency, now);
     if (permit_) return true;
-    if (held_until_ != Instant{} && now < held_until_) {
+    if (held_by_pause() || (held_until_ != Instant{} && now < held_until_)) {
         wait_for(Admission::kNoEndpoint);
     } else {
         metrics().shed->add();
@@ -303,6 +331,7 @@ void Call::leave_phase() {
 void Call::on_timeout(Instant) {
     const uv::Loop::Event event(worker_.loop());
     const Phase phase = phase_;
+    if (phase == Phase::kWaiting && held_by_pause()) return;
     // `hold` is over. If an endpoint is back, the request keeps its position in the list and waits for its
     // turn.
     if (phase == Phase::kWaiting && !cluster_->no_endpoint()) {

@@ -61,6 +61,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     // Each of these may destroy the call.
     void on_reload() { end_if_caller_removed(winner_ != nullptr); }
     void on_leader_change(const LeaderChange& change);
+    void on_pause_ended();
     // Ends a call whose stream_kind() is not kNone, in the way that makes its client reconnect.
     void end_stream();
     void fail(Failure failure, std::string_view detail = {}, Duration retry_after = {});
@@ -101,6 +102,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     }
     Admission admit(Ref<Endpoint>& endpoint);
     void wait_for(Admission why);
+    bool held_by_pause() const;
+    bool too_late_after_pause() const;
     std::optional<Failure> forbidden() const;
     bool abort_if_revoked();
     bool acquire_permit();
@@ -173,7 +176,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     std::optional<Failure> no_connection_;  // the last connect failure
     Phase phase_ = Phase::kNone;
     bool was_held_ = false;  // was on the waiting list
-    bool fresh_ = false;     // next attempt connects afresh
+    bool was_paused_ = false;
+    bool fresh_ = false;  // next attempt connects afresh
     bool tunnel_ = false;
     bool event_stream_ = false;
     bool speaks_grpc_ = false;      // by the response's content type

@@ -234,7 +234,7 @@ policy::StreamKind Call::stream_kind() const {
 }
 
 // After a complete response, an EventSource discards a partial event and reconnects (HTML, "Server-sent
-// events"). After a broken response it may give up. Every other stream must look truncated.
+// events"). After a broken response it may stay closed. Every other stream must look truncated.
 void Call::end_stream() {
     if (tunnel_ || stream_kind() != policy::StreamKind::kSubscription) return fail(Failure::kStreamEnded);
     link_.leave_list();

@@ -7,6 +7,14 @@ void Mirrors::cancel_all() {
         first->drop();
 }
 
+void Mirrors::cancel_to(const WorkerCluster& cluster) {
+    for (auto next = all_.begin(); next != all_.end();) {
+        Mirror& mirror = *next;
+        ++next;
+        if (&mirror.cluster() == &cluster) mirror.abandon();
+    }
+}
+
 void Mirrors::add(Mirror& mirror) {
     all_.push_back(mirror);
     ++count_;
@@ -73,8 +81,12 @@ void Mirror::cancel() {
 
 // Without a timeout, a shadow that never ends its responses would eventually hold all connections.
 void Mirror::on_timeout(Instant) {
-    if (upstream_ == nullptr) return;
     const uv::Loop::Event event(cluster_->loop());
+    abandon();
+}
+
+void Mirror::abandon() {
+    if (upstream_ == nullptr) return;
     lose();
     if (!owned_) delete this;
 }

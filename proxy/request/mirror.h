@@ -23,6 +23,8 @@ class Mirrors {
     bool full() const { return count_ >= kMax; }
     // Cancels all copies in flight. The worker ends its exchanges first.
     void cancel_all();
+    // Cancels the copies to one cluster. Their requests go on.
+    void cancel_to(const WorkerCluster& cluster);
     void add(Mirror& mirror);
     void on_deleted() { --count_; }
 
@@ -51,6 +53,9 @@ class Mirror final : public Linked, private http::ClientHandler, private Timer {
     void finish();
     // Cancels the copy and deletes the mirror, because the request was aborted or the worker stops.
     void drop();
+    // Cancels the copy and counts it as lost. After finish(), this deletes the mirror.
+    void abandon();
+    const WorkerCluster& cluster() const { return *cluster_; }
 
   private:
     Mirror(Mirrors& mirrors, const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endpoint,

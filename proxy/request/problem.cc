@@ -93,6 +93,10 @@ Problem problem_for(Failure failure) {
                     "connection_terminated",
                     "The proxy ended this stream for a restart; connect again.",
                     {}};
+        case Failure::kPausedTooLong:
+            return {503, "destination_unavailable",
+                    "The application's restart takes too long. Nothing was done; send the request again.",
+                    Flag::kUH, true};
         case Failure::kMisdirected:
             return {421, "destination_unavailable", "This member of the group does not lead.", Flag::kNL};
         case Failure::kWrongMember:

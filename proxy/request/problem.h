@@ -42,6 +42,7 @@ enum class Failure : std::uint8_t {
     kRetryRefused,  // an earlier attempt possibly executed
     kInternal,      // an expect() failed
     kStreamEnded,   // by a drain or a pause
+    kPausedTooLong,
     // Guarded routes:
     kNotLeading,   // leadership lost before sending
     kMisdirected,  // forwarded to a non-leader

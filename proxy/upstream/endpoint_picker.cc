@@ -24,13 +24,13 @@ policy::BalancerKind kind_of(config::Balance balance) {
     }
     return policy::BalancerKind::kLeastRequest;
 }
+}  // namespace
 
-bool is_local(const uv::SocketAddress& address) {
+bool is_local_address(const uv::SocketAddress& address) {
     const std::string ip = address.ip();
     // The kernel connects the wildcard addresses to loopback.
     return address.is_unix() || config::is_loopback(ip) || ip == "0.0.0.0" || ip == "::";
 }
-}  // namespace
 
 void EndpointPicker::configure(const config::ClusterSettings& settings,
                                std::shared_ptr<ClusterHealth> health) {
@@ -68,7 +68,7 @@ std::vector<Ref<Endpoint>> EndpointPicker::set_endpoints(const EndpointSet& set)
         loads_.push_back(endpoint ? old_loads[endpoint->index] : policy::EndpointLoad{});
         if (!endpoint) endpoint = Ref<Endpoint>(new Endpoint);
         endpoint->address = address;
-        endpoint->local = is_local(address.address);
+        endpoint->local = is_local_address(address.address);
         endpoint->index = endpoints_.size();
         endpoints_.push_back(std::move(endpoint));
     }

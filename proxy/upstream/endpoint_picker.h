@@ -19,6 +19,9 @@
 
 namespace outrider::proxy {
 
+// True for loopback and for a Unix socket.
+bool is_local_address(const uv::SocketAddress& address);
+
 class EndpointPicker {
   public:
     explicit EndpointPicker(Random& random) : random_(random) {}

@@ -37,6 +37,7 @@ class HealthChecker::Check final : private Timer {
     void configure();
     // Notices that a request could not connect to the endpoint.
     void notice_refusal();
+    void on_pause_changed();
     // A reload may change how an endpoint with the same id is reached.
     void set_endpoint(const EndpointAddress& endpoint) { endpoint_ = endpoint; }
     void on_prober_results(const std::map<std::uint64_t, bool>& results);
@@ -141,6 +142,11 @@ class HealthChecker::Cluster final : private Timer {
             check->on_prober_results(results);
     }
 
+    void on_pause_changed() {
+        for (const auto& [id, check] : checks_)
+            check->on_pause_changed();
+    }
+
     bool settled() const {
         return std::all_of(checks_.begin(), checks_.end(), [](const auto& c) { return c.second->known(); });
     }
@@ -212,6 +218,14 @@ void HealthChecker::Check::notice_refusal() {
     arm();
 }
 
+void HealthChecker::Check::on_pause_changed() {
+    probe_.cancel();
+    // A new process listens after the pause, so its first success decides.
+    if (!detector_.healthy()) detector_.on_refused();
+    out_since_ = next_probe_ = checker_.loop_.now();
+    arm();
+}
+
 bool HealthChecker::Check::shared() const {
     return checker_.sharing_.publish && cluster_.settings().prober == config::Prober::kEmergentLeader;
 }
@@ -246,7 +260,7 @@ Duration HealthChecker::Check::wait() const {
 
 // Arms the timer for the next probe. While a probe is in flight, its result does so.
 void HealthChecker::Check::arm() {
-    if (probe_.in_flight()) {
+    if (probe_.in_flight() || checker_.paused_.contains(cluster_.name())) {
         checker_.loop_.cancel(*this);
     } else {
         checker_.loop_.schedule(*this, std::max(Duration(0), next_probe_ - checker_.loop_.now()));
@@ -378,6 +392,15 @@ void HealthChecker::avoid(std::vector<std::string> marked) {
 
 bool HealthChecker::settled() const {
     return std::all_of(clusters_.begin(), clusters_.end(), [](const auto& c) { return c.second->settled(); });
+}
+
+void HealthChecker::set_paused(const std::string& cluster, bool paused) {
+    if (paused) {
+        paused_.insert(cluster);
+    } else {
+        paused_.erase(cluster);
+    }
+    if (const auto it = clusters_.find(cluster); it != clusters_.end()) it->second->on_pause_changed();
 }
 
 void HealthChecker::changed(const std::string& cluster) {

@@ -56,6 +56,9 @@ class HealthChecker {
     std::set<std::string> unhealthy(const std::string& cluster) const;
     // True when every endpoint of the clusters with [cluster.health] has been checked once.
     bool settled() const;
+    // A paused cluster is not checked, so its endpoints keep their health. Afterwards they are checked at
+    // once.
+    void set_paused(const std::string& cluster, bool paused);
 
     // --- for gossip
     struct Sharing {
@@ -84,6 +87,7 @@ class HealthChecker {
     std::function<void(const std::string&, const std::string&)> on_applied_;
     Sharing sharing_;  // empty without gossip
     std::vector<std::string> marked_;
+    std::set<std::string> paused_;
     Random random_;
     std::unordered_map<std::string, std::unique_ptr<Cluster>> clusters_;
     std::shared_ptr<bool> alive_;

@@ -91,6 +91,7 @@ void WorkerCluster::close_idle() {
 
 Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol,
                                Downstream* client, Ref<Endpoint>& endpoint) {
+    if (paused()) return Admission::kNoEndpoint;
     endpoint = picker_.pick(hash, avoid);
     if (!endpoint) return Admission::kNoEndpoint;
     const bool is_http2 = protocol == config::Protocol::kHttp2;

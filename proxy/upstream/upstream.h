@@ -33,6 +33,9 @@ enum class Admission : std::uint8_t {
     kRequestsBusy,     // max_requests are in flight
 };
 
+// Says what `outrider pause` does to a cluster's requests.
+enum class ClusterPause : std::uint8_t { kNone, kHolding, kRefusing };
+
 struct EndpointReport {
     std::string id;
     std::uint32_t in_flight = 0;
@@ -73,6 +76,15 @@ class WorkerCluster final : public ClusterCapacity {
         close_idle();
     }
 
+    // A paused cluster has no usable endpoint, so it admits no request.
+    void set_pause(ClusterPause state) {
+        pause_ = state;
+        pending_.release_soon();
+    }
+    ClusterPause pause() const { return pause_; }
+    bool paused() const { return pause_ != ClusterPause::kNone; }
+    std::size_t in_flight() const { return requests_.own(); }
+
     uv::Loop& loop() { return context_.loop; }
     const std::string& name() const { return context_.name; }
     const ClusterMetrics& metrics() const { return context_.metrics; }
@@ -110,7 +122,7 @@ class WorkerCluster final : public ClusterCapacity {
 
     // --- endpoints (see EndpointPicker and ClusterHealth)
     const std::vector<Ref<Endpoint>>& all() const { return picker_.all(); }
-    bool no_endpoint() override { return picker_.usable_count() == 0; }
+    bool no_endpoint() override { return paused() || picker_.usable_count() == 0; }
     // True if another endpoint than this one is usable.
     bool has_other(const Endpoint& endpoint);
     bool panic() const { return picker_.panic(); }
@@ -159,6 +171,7 @@ class WorkerCluster final : public ClusterCapacity {
     Http2Pool http2_;
     ProbeConnections probes_{context_};
     SharedCount requests_;  // in flight
+    ClusterPause pause_ = ClusterPause::kNone;
 };
 
 }  // namespace outrider::proxy

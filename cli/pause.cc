@@ -1,0 +1,184 @@
+// `outrider pause` asks the sidecar to hold requests, runs a command, and waits until the sidecar has
+// resumed. The sidecar keeps all deadlines (filters/policy/pause.h), so it also resumes if this process is
+// killed.
+#include "filters/policy/pause.h"
+
+#include <cerrno>
+#include <csignal>
+#include <cstdio>
+#include <ctime>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include <fmt/ranges.h>
+#include <nlohmann/json.hpp>
+#include <spawn.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "base/units.h"
+#include "base/uv/loop.h"
+#include "cli/admin_client.h"
+#include "cli/commands.h"
+
+namespace outrider::cli {
+
+namespace {
+using policy::PauseState;
+
+constexpr Duration kStatePoll = std::chrono::milliseconds(20);
+constexpr Duration kRenewInterval = std::chrono::milliseconds(250);
+
+// Blocks the signals that would end this process before it has released the pause. They stay blocked, because
+// the process exits afterwards.
+class BlockedSignals {
+  public:
+    BlockedSignals() {
+        // With an inherited SIG_IGN, the kernel would discard the command's exit status.
+        std::signal(SIGCHLD, SIG_DFL);
+        sigemptyset(&blocked_);
+        for (const int number : {SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM}) {
+            struct sigaction action{};
+            ::sigaction(number, nullptr, &action);
+            if (action.sa_handler != SIG_IGN) sigaddset(&blocked_, number);  // as under nohup
+        }
+        ::pthread_sigmask(SIG_BLOCK, &blocked_, &before_);
+    }
+
+    // Waits for at most `time`, which is below a second. The end of a child cuts the wait short. Returns any
+    // other signal.
+    std::optional<siginfo_t> wait(Duration time) const {
+        const timespec limit{0, static_cast<long>(time / std::chrono::nanoseconds(1))};
+        siginfo_t info{};
+        const int number = ::sigtimedwait(&blocked_, &info, &limit);
+        return number > 0 && number != SIGCHLD ? std::optional(info) : std::nullopt;
+    }
+    const sigset_t& mask_before() const { return before_; }
+
+  private:
+    sigset_t blocked_{};
+    sigset_t before_{};
+};
+
+// Knows the pause as the sidecar last reported it.
+class RemotePause {
+  public:
+    explicit RemotePause(config::HostPort admin) : admin_(std::move(admin)) {}
+
+    Result<void> begin(const std::vector<std::string>& clusters, Duration timeout) {
+        return post(
+            fmt::format("/pause?timeout={}&cluster={}", to_string(timeout), fmt::join(clusters, ",")));
+    }
+    Result<void> renew() { return post("/pause/" + id_ + "/renew"); }
+    Result<void> release() { return post("/pause/" + id_ + "/release"); }
+
+    bool is(PauseState state) const { return state_ == policy::to_string(state); }
+    const std::string& clusters() const { return clusters_; }
+
+  private:
+    Result<void> post(const std::string& path) {
+        const auto response = admin_call(admin_, "POST", path, policy::Pause::kLease);
+        if (!response) return Error{unreachable_message(admin_, response.error())};
+        const auto json = nlohmann::json::parse(response->body, nullptr, false);
+        const std::string status = "the sidecar responded with status " + std::to_string(response->status);
+        if (!json.is_object()) return Error{status};
+        if (response->status != 200) return Error{json.value("detail", status)};
+        id_ = json.value("id", "");
+        state_ = json.value("state", "");
+        const auto names = json.value("clusters", std::vector<std::string>());
+        clusters_ = fmt::format("{}", fmt::join(names, ", "));
+        return {};
+    }
+
+    const config::HostPort admin_;
+    std::string id_;
+    std::string state_;
+    std::string clusters_;
+};
+
+Result<void> wait_while(RemotePause& remote, PauseState state, const BlockedSignals& signals) {
+    while (remote.is(state)) {
+        if (signals.wait(kStatePoll)) return Error{"interrupted by a signal"};
+        if (auto renewed = remote.renew(); !renewed) return renewed;
+    }
+    return {};
+}
+
+// The command shares this process's terminal, so that it can ask for a password. It outlives this process,
+// because a restart that is cut short could leave no application at all.
+Result<pid_t> spawn_command(const std::vector<std::string>& command, const BlockedSignals& signals) {
+    std::vector<char*> argv;
+    for (const std::string& word : command)
+        argv.push_back(const_cast<char*>(word.c_str()));
+    argv.push_back(nullptr);
+    posix_spawnattr_t attributes;
+    ::posix_spawnattr_init(&attributes);
+    ::posix_spawnattr_setsigmask(&attributes, &signals.mask_before());
+    ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETSIGMASK);
+    pid_t pid = -1;
+    const int error = ::posix_spawnp(&pid, argv[0], nullptr, &attributes, argv.data(), environ);
+    ::posix_spawnattr_destroy(&attributes);
+    if (error != 0) return Error{"cannot start " + command[0] + ": " + uv::error_text(-error)};
+    return pid;
+}
+
+// Returns the command's exit code as a shell reports it, or 1 if the pause did not last until its end.
+int run_paused(RemotePause& remote, const std::vector<std::string>& command, const BlockedSignals& signals) {
+    const Result<pid_t> pid = spawn_command(command, signals);
+    if (!pid) return failed(pid.error());
+    int status = 0;
+    int code = 0;
+    while (::waitpid(*pid, &status, WNOHANG) == 0) {
+        // A terminal sends its signals to the command, too.
+        if (const auto info = signals.wait(kRenewInterval); info && info->si_code != SI_KERNEL)
+            ::kill(*pid, info->si_signo);
+        // The lease survives a renewal that fails.
+        if (code == 0 && remote.renew() && !remote.is(PauseState::kPaused))
+            code = failed("the pause has ended before the command; waiting for " + command[0]);
+    }
+    const int own = WIFSIGNALED(status) ? 128 + WTERMSIG(status) : WEXITSTATUS(status);
+    if (own == 0) return code;
+    failed(command[0] + " failed with exit code " + std::to_string(own));
+    return own;
+}
+
+Result<void> wait_for_turn(RemotePause& remote, const BlockedSignals& signals) {
+    if (auto waited = wait_while(remote, PauseState::kWaiting, signals); !waited) return waited;
+    if (remote.is(PauseState::kBusy)) return Error{"requests in flight needed more than half of the timeout"};
+    if (!remote.is(PauseState::kPaused)) return Error{"the pause has ended early"};
+    return {};
+}
+
+Result<void> wait_for_resume(RemotePause& remote, const BlockedSignals& signals) {
+    if (auto released = remote.release(); !released) return released;
+    if (auto waited = wait_while(remote, PauseState::kResuming, signals); !waited) return waited;
+    if (remote.is(PauseState::kResumed)) return {};
+    const std::string why = remote.is(PauseState::kNoResponse)
+                                ? "cluster " + remote.clusters() + " did not respond"
+                                : "the command did not end";
+    return Error{why + " within the timeout; held requests got 503, and the sidecar has resumed"};
+}
+
+}  // namespace
+
+int pause_and_run(const AdminTarget& target, const std::vector<std::string>& clusters, Duration timeout,
+                  const std::vector<std::string>& command) {
+    const auto address = admin_address(target);
+    if (!address) return failed(address.error());
+    const BlockedSignals signals;
+    RemotePause remote(*address);
+    if (const auto begun = remote.begin(clusters, timeout); !begun)
+        return failed("cannot pause: " + begun.error());
+    if (const auto turn = wait_for_turn(remote, signals); !turn) {
+        (void)remote.release();
+        return failed(turn.error() + "; the command did not run");
+    }
+    const int code = run_paused(remote, command, signals);
+    const auto resumed = wait_for_resume(remote, signals);
+    const int resume_code = resumed ? 0 : failed(resumed.error());
+    return code != 0 ? code : resume_code;
+}
+
+}  // namespace outrider::cli

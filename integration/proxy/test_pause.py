@@ -1,0 +1,360 @@
+"""`outrider pause` holds requests while a command restarts the application."""
+import contextlib
+import json
+import signal
+import socket
+import threading
+
+import pytest
+
+from harness import free_port, grpc_peers, toml_table
+from harness.keyed import keyed_route, post, posted, state_of
+from harness.pause import Pause, wait_for_log, wait_until_held
+from harness.resilience import endpoint_of, wait_until_idle
+from harness.sidecar import Sidecar, cluster, request_bytes, route, run, wait_until
+from harness.upstream import ScriptedUpstream, respond_ok
+from harness.wire import Truncated
+
+STORE = toml_table("[store.keys]", {"kind": "memory"})
+EVENTS = (b"HTTP/1.1 200 OK\r\nContent-Type: Text/Event-Stream; charset=utf-8\r\n"
+          b"Transfer-Encoding: chunked\r\n\r\n9\r\ndata: 1\n\n\r\n")
+
+
+class Application(ScriptedUpstream):
+    """/slow responds when `go` is set. /events and /tunnel never end."""
+
+    def __init__(self, port=0):
+        self.go = threading.Event()
+        super().__init__(self.serve, port)
+
+    def serve(self, exchange):
+        body, target = exchange.read_body(), exchange.request.target
+        if target in (b"/events", b"/tunnel"):
+            exchange.send(EVENTS if target == b"/events" else
+                          b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: echo\r\nConnection: Upgrade\r\n\r\n")
+            exchange.connection.wait_closed(60)
+            return
+        if target == b"/slow":
+            self.go.wait(60)
+        exchange.reply(body=body or target)
+
+    def targets(self):
+        return [request.target.decode() for request in self.requests]
+
+    def wait_for_request(self, target, times=1):
+        assert self.wait_for(lambda: self.targets().count(target) >= times, 20)
+
+    def stop(self):
+        self.go.set()
+        super().stop()
+
+
+@pytest.fixture
+def keep():
+    """Enters a context that lasts until the end of the test."""
+    with contextlib.ExitStack() as stack:
+        yield stack.enter_context
+
+
+@pytest.fixture
+def app(keep):
+    return keep(Application())
+
+
+@pytest.fixture
+def send(keep):
+    """Sends a request on a new connection, and returns the client."""
+    def send(sidecar, *arguments, **options):
+        client = keep(sidecar.client(timeout=20))
+        client.send(request_bytes(*arguments, **options))
+        return client
+    return send
+
+
+def plain(port, **keys):
+    return route(cluster="app") + cluster("app", port, **keys)
+
+
+def keyed(port, route_keys=None, **keys):
+    return keyed_route(**(route_keys or {})) + cluster("app", port, **keys) + STORE
+
+
+def paused(keep, sidecar, *options):
+    pause = keep(Pause(sidecar, *options))
+    assert pause.command_started()
+    return pause
+
+
+def all_closed(app):
+    return app.wait_for(lambda: all(one.closed_by_proxy.is_set() for one in app.connections), 20)
+
+
+def assert_refused(response):
+    assert response.status == 503 and response.one("retry-after"), response
+    assert b"restart takes too long" in response.body
+
+
+@pytest.mark.parametrize("mode", ["pooled", "pipelined"])
+def test_a_restart_from_beginning_to_end(keep, app, send, mode):
+    sidecar = keep(Sidecar(keyed(app.port, limits={"hold": "0s"}, channel={"mode": mode}), workers=2))
+    slow = send(sidecar, "/slow")
+    app.wait_for_request("/slow")
+    for _ in range(4):
+        assert send(sidecar, "/idle").response().status == 200
+    pause = keep(Pause(sidecar))
+    wait_for_log(sidecar, "pause: holding the requests of cluster app for at most 1m")
+    held = [send(sidecar, f"/{number}") for number in range(6)] + [keep(posted(sidecar, "k"))]
+    wait_until_held(sidecar, 7)
+    assert not pause.command_started(0.1)
+    app.go.set()
+    assert slow.response().status == 200
+    assert pause.command_started()
+    assert all_closed(app)
+    assert len(app.requests) == 5
+
+    (alert,) = sidecar.json("/overview")["alerts"]
+    assert alert["what"] == "Cluster app is paused and holds 7 requests"
+    assert sidecar.admin("/ready").status == 200
+    second = run("pause", "-c", sidecar.config, "--", "echo", "second")
+    assert (second.returncode, second.stdout) == (1, "") and "another pause is in progress" in second.stderr
+
+    app.stop()
+    pause.end_command()
+    wait_for_log(sidecar, "pause: waiting for the application to respond")
+    wait_until_held(sidecar, 7)
+    successor = keep(Application(app.port))
+    assert [client.response().status for client in held] == [200] * 7
+    assert pause.exit_code() == 0, pause.errors
+    assert sorted(successor.targets()) == ["/0", "/1", "/2", "/3", "/4", "/5", "/pay"]
+    assert not sidecar.json("/overview")["alerts"]
+
+
+def test_event_streams_and_tunnels_end(keep, app, send):
+    shadow = keep(Application())
+    sidecar = keep(Sidecar(route(cluster="app", mirror={"cluster": "shadow"}) + cluster("app", app.port)
+                           + cluster("shadow", shadow.port), workers=2))
+    events, result = send(sidecar, "/events"), send(sidecar, "/events", method="POST", body=b"")
+    tunnel = send(sidecar, "/tunnel", fields=[("Connection", "Upgrade"), ("Upgrade", "echo")])
+    assert tunnel.wire.response_head().status == 101
+    app.wait_for_request("/events", 2)
+    shadow.wait_for_request("/events", 2)
+    pause = keep(Pause(sidecar, "--cluster", "app", "--cluster", "shadow", "--timeout", "8s"))
+    assert events.response().body == b"data: 1\n\n", "a complete response makes an EventSource reconnect"
+    tunnel.assert_closed()
+    with pytest.raises(Truncated):
+        result.response(b"POST")
+    assert pause.command_started()
+    assert all_closed(app) and all_closed(shadow)
+    pause.finish()
+
+
+def test_a_grpc_stream_ends_and_a_new_call_waits(keep):
+    def watch(requests, context):
+        ended = threading.Event()
+        context.add_callback(ended.set)
+        yield b"first"
+        ended.wait(60)
+
+    server = keep(grpc_peers.GrpcServer(watch, grpc_peers.echo))
+    sidecar = keep(Sidecar(route(cluster="app", safe=True) + cluster("app", server.port)))
+    channel = keep(grpc_peers.channel(sidecar.port))
+    stream = grpc_peers.begin(channel)
+    assert next(stream) == b"first"
+    pause = paused(keep, sidecar)
+    assert grpc_peers.result(stream).code == 14, "UNAVAILABLE"
+    wait_until(lambda: endpoint_of(sidecar, server.port)["connections"] == 0)
+    held = grpc_peers.begin(channel)
+    wait_until_held(sidecar, 1)
+    pause.finish()
+    assert grpc_peers.result(held)[:2] == (0, [b"x"])
+
+
+def test_a_slow_request_keeps_the_command_from_running(keep, app, send):
+    sidecar = keep(Sidecar(plain(app.port)))
+    slow = send(sidecar, "/slow")
+    app.wait_for_request("/slow")
+    pause = keep(Pause(sidecar, "--timeout", "1s"))
+    wait_for_log(sidecar, "pause: holding")
+    held = send(sidecar)
+    assert pause.exit_code() == 1 and "more than half of the timeout" in pause.errors
+    assert not pause.command_started()
+    assert held.response().status == 200
+    app.go.set()
+    assert slow.response().status == 200
+
+
+def test_at_the_timeout_held_requests_get_503_and_their_keys_are_released(keep, app, send):
+    batched = keyed_route("batched", match={"path": "/item"}, batch={"format": "json-array", "path": "/bulk"})
+    shared = route("shared", match={"path": "/shared"}, cluster="app", collapse={})
+    sidecar = keep(Sidecar(batched + shared + keyed(app.port)))
+    pause = paused(keep, sidecar, "--timeout", "3s")
+    held = [keep(posted(sidecar, "k")), keep(posted(sidecar, "a", "/item", b"1")), send(sidecar, "/shared")]
+    wait_until_held(sidecar, 3)
+    # These two wait behind a held call, outside the cluster's queue.
+    held += [keep(posted(sidecar, "b", "/item", b"2")), send(sidecar, "/shared")]
+    for client in held:
+        assert_refused(client.response())
+    assert not app.requests
+    wait_until(lambda: sidecar.get().status == 200)
+    assert [post(sidecar, "k").status, post(sidecar, "b", "/item", b"2").status] == [200, 200]
+    assert pause.child.poll() is None, "the command is not killed"
+    pause.end_command()
+    assert pause.exit_code() == 1 and "the command did not end within the timeout" in pause.errors
+
+
+def test_a_port_that_only_listens_is_no_response(keep):
+    """gunicorn listens before it has loaded the application, and resets its queue if that fails."""
+    listener = keep(socket.create_server(("127.0.0.1", 0)))
+    port = listener.getsockname()[1]
+    sidecar = keep(Sidecar(keyed(port)))
+    pause = paused(keep, sidecar)
+    held = keep(posted(sidecar, "k"))
+    wait_until_held(sidecar, 1)
+    pause.end_command()
+    wait_until(lambda: unaccepted_fin(port), 20, "the probe's FIN")
+    listener.close()
+    successor = keep(Application(port))
+    assert held.response().status == 200 and successor.targets() == ["/pay"]
+    assert pause.exit_code() == 0, pause.errors
+
+
+def unaccepted_fin(port):
+    """Returns whether a connection to the port is in CLOSE_WAIT."""
+    with open("/proc/net/tcp") as table:
+        return any(row[1].endswith(f":{port:04X}") and row[3] == "08" for row in map(str.split, table))
+
+
+def test_an_application_that_stays_away(keep):
+    sidecar = keep(Sidecar(plain(free_port())))
+    result = run("pause", "-c", sidecar.config, "--timeout", "2s", "--", "true")
+    assert result.returncode == 1 and "cluster app did not respond within the timeout" in result.stderr
+
+
+def test_health_checks_rest_and_then_say_when_to_resume(keep, app, send):
+    health = {"path": "/healthz", "interval": "50ms", "timeout": "50ms"}
+    other = keep(Application())
+    sidecar = keep(Sidecar(plain(app.port, health={**health, "interval": "5s", "timeout": "5s"})
+                           + cluster("other", other.port, health=health)))
+    pause = paused(keep, sidecar)
+    # The pause outlasts a reload, which also makes checks frequent.
+    frequent = plain(app.port, health=health) + cluster("other", other.port, health=health)
+    assert sidecar.reload(frequent)[0] == 200
+    app.clear(lambda exchange: exchange.reply(503))
+    held = send(sidecar, "/held")
+    other.wait_for_request("/healthz", len(other.requests) + 5)
+    assert not app.heads and endpoint_of(sidecar, app.port)["state"] == "healthy"
+    pause.end_command()
+    assert app.wait_for(lambda: len(app.heads) >= 3, 20)
+    assert {head.target for head in app.heads} == {b"/healthz"}
+    assert endpoint_of(sidecar, app.port)["state"] == "healthy"
+    app.script = respond_ok
+    assert held.response().status == 200
+    assert pause.exit_code() == 0, pause.errors
+
+
+def test_held_requests_keep_their_own_limits(keep, app, send):
+    hurried = keyed_route("hurried", match={"path": "/hurried"}, timeout="200ms")
+    sidecar = keep(Sidecar(hurried + keyed(app.port, limits={"max_pending": 2}), workers=2))
+    pause = paused(keep, sidecar)
+    assert post(sidecar, "h", "/hurried").status == 504
+    assert state_of(sidecar, "h", route="hurried") == "absent"
+    leaving = [send(sidecar, "/left"), keep(posted(sidecar, "k"))]
+    wait_until_held(sidecar, 2)
+    assert b"Too many requests wait" in sidecar.get().body
+    for client in leaving:
+        client.reset()
+    wait_until_held(sidecar, 1)
+    pause.finish()
+    wait_until_idle(sidecar)
+    assert app.targets() == ["/pay"], "only a request with a key goes on without its client"
+
+
+def test_a_key_with_little_time_left_is_not_sent(keep, app):
+    clock = route("clock", match={"path": "/clock"}, cluster="app", timeout="1100ms")
+    sidecar = keep(Sidecar(clock + keyed(app.port, {"timeout": "2s"})))
+    pause = paused(keep, sidecar)
+    held = keep(posted(sidecar, "k", "/slow"))
+    wait_until_held(sidecar, 1)
+    assert sidecar.get("/clock").status == 504
+    pause.finish()
+    assert held.response().status in (503, 504)
+    assert state_of(sidecar, "k") == "absent" and not app.requests
+
+
+def test_a_command_that_fails_or_gets_a_signal(keep, app, send):
+    sidecar = keep(Sidecar(plain(app.port)))
+    missing = run("pause", "-c", sidecar.config, "--", "/no/such/program")
+    assert missing.returncode == 1 and "cannot start /no/such/program" in missing.stderr
+    assert run("pause", "-c", sidecar.config, "--", "sh", "-c", "exit 7").returncode == 7
+    pause = paused(keep, sidecar)
+    held = send(sidecar)
+    pause.child.send_signal(signal.SIGTERM)
+    assert pause.exit_code() == 128 + signal.SIGTERM
+    assert held.response().status == 200
+
+    send(sidecar, "/slow")
+    app.wait_for_request("/slow")
+    pause = keep(Pause(sidecar))
+    wait_for_log(sidecar, "pause: holding", 4)
+    pause.child.send_signal(signal.SIGTERM)
+    assert pause.exit_code() == 1 and "the command did not run" in pause.errors
+    assert sidecar.get().status == 200
+    app.go.set()
+
+
+def test_only_the_applications_clusters_are_paused_by_default(keep, app):
+    def begin(query=""):
+        reply = json.loads(sidecar.admin("/pause" + query, "POST").body)
+        if "id" in reply:
+            sidecar.admin(f"/pause/{reply['id']}/release", "POST")
+            wait_until(lambda: not sidecar.json("/overview")["alerts"])
+        return reply.get("clusters") or reply["detail"]
+
+    def far(name):
+        return route(name, match={"path": "/" + name}, cluster=name) + cluster(name, "192.0.2.1:80")
+
+    sidecar = keep(Sidecar(far("a") + plain(app.port) + cluster("unused", app.port)))
+    assert begin() == ["app"]
+    assert begin("?cluster=unused,unused") == ["unused"]
+    assert begin("?cluster=nonsense") == "no cluster is named nonsense"
+    assert "above 0" in begin("?timeout=0s")
+    assert sidecar.admin("/pause/0/renew", "POST").status == 404
+    assert sidecar.reload(far("a") + far("b"))[0] == 200
+    assert "--cluster" in begin()
+    assert sidecar.reload(far("a"))[0] == 200
+    assert sidecar.json("/pause", "POST")["clusters"] == ["a"]
+
+
+def test_other_clusters_serve_and_a_reload_may_move_the_application(keep, app, send):
+    other, moved = keep(Application()), keep(Application())
+    outbound = route("out", match={"path": "/out"}, cluster="other") + cluster("other", other.port)
+    sidecar = keep(Sidecar(outbound + plain(app.port), workers=2))
+    pause = paused(keep, sidecar, "--cluster", "app")
+    assert sidecar.get("/out").status == 200
+    # A cluster that leaves and returns is still paused.
+    for body in (outbound, outbound, outbound + plain(app.port)):
+        assert sidecar.reload(body)[0] == 200
+    held = send(sidecar, "/held")
+    wait_until_held(sidecar, 1)
+    assert sidecar.reload(outbound + plain(moved.port))[0] == 200
+    pause.finish()
+    assert held.response().status == 200
+    assert (app.targets(), moved.targets()) == ([], ["/held"])
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=["drain", "shutdown"])
+def test_the_end_of_the_sidecar_releases_held_keys(keep, app, tmp_path, number):
+    body = (keyed_route() + cluster("app", app.port)
+            + toml_table("[store.keys]", {"kind": "log", "path": str(tmp_path)}))
+    sidecar = keep(Sidecar(body, drain={"timeout": "2s"}))
+    pause = paused(keep, sidecar)
+    held = keep(posted(sidecar, "k"))
+    wait_until_held(sidecar, 1)
+    sidecar.signal(number)
+    if number == signal.SIGTERM:
+        assert_refused(held.response())
+    assert sidecar.wait() == 0
+    pause.end_command()
+    assert pause.exit_code() == 1
+    sidecar.start()
+    assert post(sidecar, "k").status == 200 and app.targets() == ["/pay"]

@@ -1,0 +1,57 @@
+// /pause serves `outrider pause`, which begins a pause, renews it while its command runs, and releases it.
+#include <set>
+#include <sstream>
+#include <string>
+#include <vector>
+
+#include "base/units.h"
+#include "proxy/admin/admin.h"
+#include "proxy/admin/admin_reply.h"
+#include "proxy/server.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+AdminReply pause_reply(const Pauses::Pause* pause) {
+    if (pause == nullptr)
+        return admin_problem(404, "the sidecar does not know this pause; it may have restarted");
+    return json_reply({{"id", pause->id},
+                       {"state", std::string(policy::to_string(pause->course.state()))},
+                       {"clusters", pause->clusters}});
+}
+
+std::vector<std::string> distinct_names(const std::string& list) {
+    std::set<std::string> names;
+    std::istringstream in(list);
+    for (std::string name; std::getline(in, name, ',');)
+        names.insert(name);
+    return {names.begin(), names.end()};
+}
+
+}  // namespace
+
+AdminReply Admin::begin_pause(const AdminRequest& request) {
+    const std::string text = query_parameter(request.query, "timeout");
+    const Result<Duration> timeout = parse_duration(text.empty() ? "60s" : text);
+    if (!timeout || *timeout <= Duration(0) || *timeout > std::chrono::hours(1))
+        return admin_problem(400, "the timeout must be a duration above 0 and up to 1h, for example 60s");
+    Pauses& pauses = server_.pauses();
+    const auto chosen = pauses.choose_clusters(distinct_names(query_parameter(request.query, "cluster")));
+    if (!chosen) return admin_problem(400, chosen.error());
+    if (server_.draining()) return admin_problem(409, "the sidecar is draining");
+    if (const Pauses::Pause* const other = pauses.current())
+        return admin_problem(409, "another pause is in progress, since " + rfc3339(other->since));
+    return pause_reply(&pauses.begin(*chosen, *timeout));
+}
+
+AdminReply Admin::renew_pause(const AdminRequest& request) {
+    return pause_reply(server_.pauses().on_client_event(request.parameters[0], policy::PauseEvent::kRenewed));
+}
+
+AdminReply Admin::release_pause(const AdminRequest& request) {
+    return pause_reply(
+        server_.pauses().on_client_event(request.parameters[0], policy::PauseEvent::kReleased));
+}
+
+}  // namespace outrider::proxy
