@@ -51,14 +51,53 @@ Result<std::string> parse_limited_name(std::string_view text, std::size_t max) {
     return std::string(text);
 }
 
-// Lists the methods that llhttp knows, except RTSP's and CONNECT (outrider is not a forward proxy).
+// A file may name only these methods, so that a misspelt one is noticed. They are IANA's without CONNECT
+// (outrider is not a forward proxy), and those of UPnP, Varnish and Vault.
 const std::vector<std::string>& methods() {
-    static const std::vector<std::string> kMethods{
-        "GET",      "HEAD",      "POST",       "PUT",        "DELETE", "OPTIONS", "PATCH",
-        "TRACE",    "ACL",       "BIND",       "CHECKOUT",   "COPY",   "LINK",    "LOCK",
-        "M-SEARCH", "MERGE",     "MKACTIVITY", "MKCALENDAR", "MKCOL",  "MOVE",    "NOTIFY",
-        "PROPFIND", "PROPPATCH", "PURGE",      "REBIND",     "REPORT", "SEARCH",  "SUBSCRIBE",
-        "UNBIND",   "UNLINK",    "UNLOCK",     "UNSUBSCRIBE"};
+    static const std::vector<std::string> kMethods{"GET",
+                                                   "HEAD",
+                                                   "POST",
+                                                   "PUT",
+                                                   "DELETE",
+                                                   "OPTIONS",
+                                                   "PATCH",
+                                                   "TRACE",
+                                                   "ACL",
+                                                   "BIND",
+                                                   "CHECKOUT",
+                                                   "COPY",
+                                                   "LINK",
+                                                   "LOCK",
+                                                   "M-SEARCH",
+                                                   "MERGE",
+                                                   "MKACTIVITY",
+                                                   "MKCALENDAR",
+                                                   "MKCOL",
+                                                   "MOVE",
+                                                   "NOTIFY",
+                                                   "PROPFIND",
+                                                   "PROPPATCH",
+                                                   "PURGE",
+                                                   "REBIND",
+                                                   "REPORT",
+                                                   "SEARCH",
+                                                   "SUBSCRIBE",
+                                                   "UNBIND",
+                                                   "UNLINK",
+                                                   "UNLOCK",
+                                                   "UNSUBSCRIBE",
+                                                   "QUERY",
+                                                   "LABEL",
+                                                   "UPDATE",
+                                                   "UNCHECKOUT",
+                                                   "MKWORKSPACE",
+                                                   "VERSION-CONTROL",
+                                                   "BASELINE-CONTROL",
+                                                   "ORDERPATCH",
+                                                   "MKREDIRECTREF",
+                                                   "UPDATEREDIRECTREF",
+                                                   "BAN",
+                                                   "LIST"};
     return kMethods;
 }
 

@@ -17,6 +17,10 @@ namespace {
 // Up to four empty lines, 8 bytes, may precede a request (RFC 9112 section 2.2).
 constexpr std::uint8_t kLeadingCrlfMax = 8;
 constexpr std::size_t kFieldNameMax = 8 * 1024;
+constexpr std::size_t kMethodMax = 32;
+
+// This text follows a request's target. Each '0' stands for a digit.
+constexpr std::string_view kLineEnd = " HTTP/0.0\r\n";
 
 // Chunk framing gets a fixed allowance, plus a ratio per payload byte. A one-byte chunk costs 5 bytes of
 // framing. Real upstreams stream tiny chunks, but a client that does so is attacking.
@@ -74,29 +78,27 @@ bool is_host_and_port(std::string_view s) {
     return s[end] == ':' && is_port_or_empty(s.substr(end + 1));
 }
 
-Method method_of(std::uint8_t llhttp_method) {
-    switch (llhttp_method) {
-        case HTTP_GET:
-            return Method::kGet;
-        case HTTP_HEAD:
-            return Method::kHead;
-        case HTTP_POST:
-            return Method::kPost;
-        case HTTP_PUT:
-            return Method::kPut;
-        case HTTP_DELETE:
-            return Method::kDelete;
-        case HTTP_OPTIONS:
-            return Method::kOptions;
-        case HTTP_TRACE:
-            return Method::kTrace;
-        case HTTP_PATCH:
-            return Method::kPatch;
-        case HTTP_CONNECT:
-            return Method::kConnect;
-        default:
-            return Method::kOther;
-    }
+// Any token is a method (RFC 9110 section 9.1). But many applications take "post" for POST, so lower case
+// would evade the routes and the idempotency keys.
+constexpr bool is_method_char(char c) {
+    return (c >= 'A' && c <= 'Z') || ascii_digit(c) || c == '-' || c == '_';
+}
+
+constexpr bool is_target_char(char c) {
+    return static_cast<unsigned char>(c) > ' ' && c != 0x7F && c != '#';
+}
+
+Method method_of(std::string_view text) {
+    if (text == "GET") return Method::kGet;
+    if (text == "POST") return Method::kPost;
+    if (text == "HEAD") return Method::kHead;
+    if (text == "PUT") return Method::kPut;
+    if (text == "DELETE") return Method::kDelete;
+    if (text == "OPTIONS") return Method::kOptions;
+    if (text == "PATCH") return Method::kPatch;
+    if (text == "TRACE") return Method::kTrace;
+    if (text == "CONNECT") return Method::kConnect;
+    return Method::kOther;
 }
 
 bool bodiless_status(int status) {
@@ -147,7 +149,7 @@ struct Http1Parser::Partial {
 struct Http1Callbacks {
     static Http1Parser& self(llhttp_t* p) { return *static_cast<Http1Parser*>(p->data); }
 
-    static int on_text(llhttp_t* p, const char* at, std::size_t size) {
+    static int on_reason(llhttp_t* p, const char* at, std::size_t size) {
         Http1Parser& parser = self(p);
         const auto begin = static_cast<std::uint32_t>(at - parser.base_);
         if (parser.text_size_ == 0) parser.text_begin_ = begin;
@@ -271,8 +273,7 @@ struct Http1Callbacks {
         static const llhttp_settings_t s = [] {
             llhttp_settings_t out;
             llhttp_settings_init(&out);
-            out.on_url = on_text;
-            out.on_status = on_text;
+            out.on_status = on_reason;
             out.on_header_field = on_field;
             out.on_header_value = on_value;
             out.on_headers_complete = on_headers_complete;
@@ -282,6 +283,18 @@ struct Http1Callbacks {
             return out;
         }();
         return &s;
+    }
+
+    // Returns a parser that has read a request line, and expects the first field.
+    static const llhttp_t& after_request_line() {
+        static const llhttp_t parser = [] {
+            constexpr std::string_view kLine = "GET / HTTP/1.1\r\n";
+            llhttp_t out;
+            llhttp_init(&out, HTTP_REQUEST, settings());
+            require(llhttp_execute(&out, kLine.data(), kLine.size()) == HPE_OK, "llhttp reads a plain GET");
+            return out;
+        }();
+        return parser;
     }
 };
 
@@ -331,25 +344,34 @@ Step Http1Parser::skip_leading_crlf(std::string_view& input) {
     return {Step::Kind::kNeedMore, skipped};
 }
 
+void Http1Parser::begin_message() {
+    if (side_ == Side::kRequest) {
+        parser_ = Http1Callbacks::after_request_line();
+        state_ = State::kRequestLine;
+    } else {
+        llhttp_init(&parser_, HTTP_RESPONSE, Http1Callbacks::settings());
+        state_ = State::kHead;
+    }
+    parser_.data = this;
+    scratch_.fields.clear();
+    text_begin_ = text_size_ = 0;
+    in_value_ = head_complete_ = message_complete_ = false;
+    body_bytes_ = framing_bytes_ = 0;
+    leading_crlf_ = 0;
+}
+
 Step Http1Parser::step(std::string_view input) {
     switch (state_) {
         case State::kStart: {
             if (input.empty()) return {};
             const Step skipped = skip_leading_crlf(input);
             if (skipped.kind == Step::Kind::kError || input.empty()) return skipped;
-            llhttp_init(&parser_, side_ == Side::kRequest ? HTTP_REQUEST : HTTP_RESPONSE,
-                        Http1Callbacks::settings());
-            parser_.data = this;
-            scratch_.fields.clear();
-            text_begin_ = text_size_ = 0;
-            in_value_ = head_complete_ = message_complete_ = false;
-            body_bytes_ = framing_bytes_ = 0;
-            leading_crlf_ = 0;
-            state_ = State::kHead;
+            begin_message();
             Step step = parse_head(input);
             step.consumed += skipped.consumed;
             return step;
         }
+        case State::kRequestLine:
         case State::kHead:
             return input.empty() ? Step{} : parse_head(input);
         case State::kHeadDone:
@@ -387,17 +409,20 @@ Step Http1Parser::parse_head(std::string_view input) {
         begin = base_ + head_size_;
         scratch_.fields.swap(partial_->fields);
     }
-    const llhttp_errno_t code = llhttp_execute(&parser_, begin, piece.size());
+    const char* const end = begin + piece.size();
+    const char* next = begin;
+    if (state_ == State::kRequestLine) {
+        if (!read_request_line({base_, head_size_ + piece.size()})) return fail(error_, reason_, 0);
+        next = state_ == State::kRequestLine ? end : base_ + text_begin_ + text_size_ + kLineEnd.size();
+    }
+    const llhttp_errno_t code = llhttp_execute(&parser_, next, static_cast<std::size_t>(end - next));
     if (code == HPE_OK && !head_complete_) {
         head_size_ += static_cast<std::uint32_t>(piece.size());
         return head_unfinished(piece, piece.size());
     }
-    const char* stopped = code == HPE_OK ? begin + piece.size() : llhttp_get_error_pos(&parser_);
+    const char* stopped = code == HPE_OK ? end : llhttp_get_error_pos(&parser_);
     const auto consumed = static_cast<std::size_t>(stopped - begin);
-    if (code != HPE_OK && code != HPE_PAUSED) {
-        const bool at_token = consumed < piece.size() && is_token_char(*stopped);
-        return fail_from_llhttp(code, {base_, head_size_ + consumed}, at_token, consumed);
-    }
+    if (code != HPE_OK && code != HPE_PAUSED) return fail_from_llhttp(code, consumed);
     head_size_ += static_cast<std::uint32_t>(consumed);
     if (head_size_ > limits_->head_bytes_max) {
         return fail(ParseError::kHeadTooLarge, "request head larger than the limit", consumed);
@@ -408,10 +433,51 @@ Step Http1Parser::parse_head(std::string_view input) {
     return {Step::Kind::kHead, consumed};
 }
 
-Step Http1Parser::head_unfinished(std::string_view seen, std::size_t consumed) {
-    if (side_ == Side::kRequest && text_size_ > limits_->target_bytes_max) {
-        return fail(ParseError::kTargetTooLong, "request target longer than the limit", consumed);
+// Reads `method SP target SP version CRLF` (RFC 9112 section 3), and enters State::kHead at its end. `bytes`
+// is the head so far, of which earlier calls have read `head_size_`. The first wrong byte decides the error,
+// so the error does not depend on how the input was split.
+bool Http1Parser::read_request_line(std::string_view bytes) {
+    std::uint32_t at = head_size_;
+    if (text_begin_ == 0) {
+        while (at < bytes.size() && is_method_char(bytes[at]))
+            ++at;
+        if (at > kMethodMax) return reject(ParseError::kUnknownMethod, "method longer than the limit");
+        if (at == bytes.size()) return true;
+        if (at == 0 || bytes[at] != ' ') {
+            return is_token_char(bytes[at])
+                       ? reject(ParseError::kUnknownMethod, "method with lower case or punctuation")
+                       : reject(ParseError::kMalformed, "malformed request line");
+        }
+        text_begin_ = ++at;
     }
+    if (at == text_begin_ + text_size_) {
+        while (at < bytes.size() && is_target_char(bytes[at]))
+            ++at;
+        text_size_ = at - text_begin_;
+        if (text_size_ > limits_->target_bytes_max)
+            return reject(ParseError::kTargetTooLong, "request target longer than the limit");
+        if (at == bytes.size()) return true;
+        if (text_size_ == 0 || bytes[at] == '\r')
+            return reject(ParseError::kMalformed, "malformed request line");
+        if (bytes[at] != ' ') return reject(ParseError::kMalformed, "invalid byte in the request target");
+    }
+    return read_version(bytes.substr(text_begin_ + text_size_, kLineEnd.size()));
+}
+
+// `rest` is what has arrived of the line after the target.
+bool Http1Parser::read_version(std::string_view rest) {
+    if (rest == " HTTP/1.1\r\n" || rest == " HTTP/1.0\r\n") {
+        parser_.http_minor = rest.ends_with("1\r\n") ? 1 : 0;
+        state_ = State::kHead;
+        return true;
+    }
+    const auto fits = [](char c, char wanted) { return wanted == '0' ? ascii_digit(c) : c == wanted; };
+    if (!std::equal(rest.begin(), rest.end(), kLineEnd.begin(), fits))
+        return reject(ParseError::kMalformed, "malformed request line");
+    return rest.size() < kLineEnd.size() || reject(ParseError::kVersion, "unsupported HTTP version");
+}
+
+Step Http1Parser::head_unfinished(std::string_view seen, std::size_t consumed) {
     if (head_size_ > limits_->head_bytes_max) {
         return fail(ParseError::kHeadTooLarge, "message head larger than the limit", consumed);
     }
@@ -424,27 +490,10 @@ Step Http1Parser::head_unfinished(std::string_view seen, std::size_t consumed) {
     return {Step::Kind::kNeedMore, consumed};
 }
 
-// `before` is the head up to the failing byte. Later bytes are ignored, or the status would depend on how the
-// input was split. `at_token` says that the failing byte is valid in a method.
-Step Http1Parser::fail_from_llhttp(int code, std::string_view before, bool at_token, std::size_t consumed) {
+Step Http1Parser::fail_from_llhttp(int code, std::size_t consumed) {
     if (error_ != ParseError::kNone) return fail(error_, reason_, consumed);  // a callback's own limit
     const char* reason = llhttp_get_error_reason(&parser_);
     if (reason == nullptr || *reason == '\0') reason = llhttp_errno_name(static_cast<llhttp_errno_t>(code));
-    if (side_ == Side::kRequest && state_ == State::kHead && scratch_.fields.empty()) {
-        if (code == HPE_PAUSED_H2_UPGRADE) {
-            return fail(ParseError::kVersion, "HTTP/2 preface on an HTTP/1 port", consumed);
-        }
-        if (code == HPE_INVALID_METHOD && at_token && (before.empty() || is_token(before))) {
-            return fail(ParseError::kUnknownMethod, "unknown method", consumed);
-        }
-        if (code == HPE_INVALID_VERSION && before.size() > 9) {
-            const std::string_view version = before.substr(before.size() - 9);
-            if (version.substr(0, 6) == " HTTP/" && ascii_digit(version[6]) && version[7] == '.' &&
-                ascii_digit(version[8]) && version != " HTTP/1.0" && version != " HTTP/1.1") {
-                return fail(ParseError::kVersion, "unsupported HTTP version", consumed);
-            }
-        }
-    }
     return fail(ParseError::kMalformed, reason, consumed);
 }
 
@@ -465,7 +514,7 @@ Step Http1Parser::parse_body(std::string_view input) {
     std::size_t consumed = input.size();
     if (code != HPE_OK) {
         consumed = static_cast<std::size_t>(llhttp_get_error_pos(&parser_) - input.data());
-        if (code != HPE_PAUSED) return fail_from_llhttp(code, {}, false, consumed);
+        if (code != HPE_PAUSED) return fail_from_llhttp(code, consumed);
     }
     body_bytes_ += payload_;
     framing_bytes_ += consumed - payload_;
@@ -661,7 +710,11 @@ bool Http1Parser::finish_request_head() {
     RequestHead& head = scratch_.request;
     head = RequestHead();
     point_head_at_scratch(head);
-    if (!check_request_line(head) || !read_target(head)) return false;
+    head.method_size = static_cast<std::uint16_t>(text_begin_ - 1);
+    head.method = method_of(head.method_text());
+    head.target_begin = text_begin_;
+    head.target_size = text_size_;
+    if (!read_target(head)) return false;
     FieldFacts facts;
     if (!read_fields(head, facts)) return false;
     if (!read_transfer_coding(head, facts) || !read_content_length(head, facts)) return false;
@@ -683,37 +736,8 @@ bool Http1Parser::finish_request_head() {
     return true;
 }
 
-bool Http1Parser::check_request_line(RequestHead& head) {
-    // llhttp accepts extra spaces and other versions, so the raw line is checked (RFC 9112 section 3).
-    const std::string_view bytes(head.bytes, head.bytes_size);
-    const std::size_t space = bytes.find(' ');
-    const std::size_t target_end = std::size_t{text_begin_} + text_size_;
-    if (space == std::string_view::npos || text_begin_ != space + 1 || target_end + 11 > bytes.size()) {
-        return reject(ParseError::kMalformed, "malformed request line");
-    }
-    const std::string_view version = bytes.substr(target_end, 11);
-    if (version.substr(0, 6) != " HTTP/" || version[7] != '.' || version.substr(9) != "\r\n") {
-        return reject(ParseError::kMalformed, "malformed request line");
-    }
-    if (parser_.http_major != 1 || parser_.http_minor > 1) {
-        return reject(ParseError::kVersion, "unsupported HTTP version");
-    }
-    head.method_size = static_cast<std::uint16_t>(space);
-    head.method = method_of(parser_.method);
-    head.target_begin = text_begin_;
-    head.target_size = text_size_;
-    if (text_size_ > limits_->target_bytes_max) {
-        return reject(ParseError::kTargetTooLong, "request target longer than the limit");
-    }
-    return true;
-}
-
 bool Http1Parser::read_target(RequestHead& head) {
     const std::string_view target = head.target();
-    for (const char c : target) {
-        if (c <= 0x20 || c == 0x7F || c == '#')
-            return reject(ParseError::kMalformed, "invalid byte in the request target");
-    }
     if (target.front() == '/') {  // origin-form
         head.path_begin = head.target_begin;
         head.path_total = head.target_size;
@@ -726,6 +750,12 @@ bool Http1Parser::read_target(RequestHead& head) {
     }
     const std::string_view all = head.path_and_query();
     head.path_size = static_cast<std::uint32_t>(std::min(all.find('?'), all.size()));
+    // Routes know such a byte only by its escape. In a query it passes, because curl sends it unescaped
+    // there.
+    for (const char c : all.substr(0, head.path_size)) {
+        if (static_cast<unsigned char>(c) > 0x7F)
+            return reject(ParseError::kMalformed, "non-ASCII byte in the path");
+    }
     return true;
 }
 

@@ -1,4 +1,5 @@
 // Parses HTTP/1.x messages with llhttp, and adds the rules of RFC 9112 that llhttp 9.2 does not enforce.
+// The request line is read without llhttp, which knows only a list of methods and no query in raw UTF-8.
 //
 // This is a pull parser without side effects: step() takes bytes, returns what it found, and never calls
 // back. Ambiguous input is an error and is never repaired (docs/http.md has the table).
@@ -96,25 +97,27 @@ class Http1Parser {
     bool idle() const { return state_ == State::kStart && leading_crlf_ == 0; }
     // Only empty lines have arrived, which may precede a request (RFC 9112 section 2.2).
     bool blank() const { return state_ == State::kStart; }
-    bool in_head() const { return state_ == State::kStart || state_ == State::kHead; }
+    bool in_head() const { return state_ <= State::kHead; }
 
   private:
     friend struct Http1Callbacks;
-    enum class State : std::uint8_t { kStart, kHead, kHeadDone, kBody, kDone, kFailed };
+    enum class State : std::uint8_t { kStart, kRequestLine, kHead, kHeadDone, kBody, kDone, kFailed };
 
     struct Partial;  // an incomplete head, or trailers
 
     Step skip_leading_crlf(std::string_view& input);
+    void begin_message();
     Step parse_head(std::string_view input);
+    bool read_request_line(std::string_view bytes);
+    bool read_version(std::string_view rest);
     Step parse_body(std::string_view input);
     Step fail(ParseError error, const char* reason, std::size_t consumed);
-    Step fail_from_llhttp(int code, std::string_view before, bool at_token, std::size_t consumed);
+    Step fail_from_llhttp(int code, std::size_t consumed);
     Step head_unfinished(std::string_view seen, std::size_t consumed);
 
     bool finish_request_head();
     bool finish_response_head();
     void point_head_at_scratch(Head& head);
-    bool check_request_line(RequestHead& head);
     bool read_target(RequestHead& head);
     bool read_authority(RequestHead& head);
     struct FieldFacts;

@@ -236,7 +236,12 @@ INSTANTIATE_TEST_SUITE_P(
         Bad{"http_2_preface", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "505"},
         Bad{"http_11", "GET / HTTP/11\r\nHost: a\r\n\r\n", "400"},
         Bad{"http_lower", "GET / http/1.1\r\nHost: a\r\n\r\n", "400"},
-        Bad{"method_unknown", "FROB / HTTP/1.1\r\nHost: a\r\n\r\n", "501"},
+        Bad{"method_lower", "POSt / HTTP/1.1\r\nHost: a\r\n\r\n", "501"},
+        Bad{"method_long", std::string(33, 'A') + " / HTTP/1.1\r\nHost: a\r\n\r\n", "501"},
+        Bad{"no_target", "GET  HTTP/1.1\r\nHost: a\r\n\r\n", "400"},
+        Bad{"line_lf", "GET / HTTP/1.1\nHost: a\r\n\r\n", "400"},
+        Bad{"line_cr", "GET / HTTP/1.1\rHost: a\r\n\r\n", "400"},
+        Bad{"query_del", "GET /?\x7f HTTP/1.1\r\nHost: a\r\n\r\n", "400"},
         Bad{"method_bad", "G(T / HTTP/1.1\r\nHost: a\r\n\r\n", "400"},
         Bad{"tls_hello", "\x16\x03\x01\x02\x05\x01\x01\xfc\x03\x03", "400"},
         Bad{"target_relative", "GET x HTTP/1.1\r\nHost: a\r\n\r\n", "400"},
@@ -262,6 +267,21 @@ INSTANTIATE_TEST_SUITE_P(
             "400"},
         Bad{"chunk_end_lf", request_with("Transfer-Encoding: chunked\r\n", "0\r\n\n"), "400"}),
     [](const testing::TestParamInfo<Bad>& bad) { return bad.param.name; });
+
+TEST(Http1Request, ExtensionMethodsAndUnescapedQueriesPassHoweverTheyAreSplit) {
+    for (const std::string method : {"LIST", "VERSION-CONTROL", "GETS", "GE", "FLUSH", "X_1"}) {
+        const std::string bytes = method + " /a?q=\xc3\xa9\xff HTTP/1.0\r\nContent-Length: 1\r\n\r\nx";
+        const Seen seen = whole(bytes);
+        EXPECT_EQ(seen.method, method);
+        EXPECT_EQ(seen.target, "/a?q=\xc3\xa9\xff");
+        EXPECT_EQ(seen.body, "x");
+        EXPECT_FALSE(seen.keep_alive);
+        for (std::size_t first = 1; first < bytes.size(); ++first) {
+            EXPECT_EQ(run(bytes, {}, {first}), seen) << method << " cut at " << first;
+            EXPECT_EQ(run(bytes, {}, {first, first + 1}), seen) << method << " cut twice at " << first;
+        }
+    }
+}
 
 TEST(Http1Request, LimitsHaveTheirOwnStatuses) {
     Feed feed;
