@@ -28,6 +28,8 @@ set(release
     overview page patroni quorum_view
     # This suite needs systemd's tools.
     systemd
+    # These test real servers and clients; the suite `differential` runs the same code under a sanitizer.
+    differential_long git npm recipes recipes_long
     # These wait for a minute or more.
     grpc_go grpc_slow http2_timeouts leadership_faults slow uploads_slow
     # This one waits for leases, and restarts gunicorn under load.
@@ -35,10 +37,12 @@ set(release
 
 set(threads admin collapse everything idempotency_stores pause reload_storm signals workers)
 set(nightly grpc_go grpc_slow http2_timeouts leadership_faults page patroni pause_slow slow systemd uploads_slow)
+list(APPEND nightly differential_long npm recipes_long)  # heavy programs
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
 set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin
              unix_sockets)
+list(APPEND punctual recipes recipes_long)  # a server must restart within `hold`
 
 # A suite that takes more than 60 s is split: integration.NAME.1 and integration.NAME.2 each run half of its tests.
 set(split clients control control_disks control_members framing_roundtrip gossip idempotency idempotency_stores

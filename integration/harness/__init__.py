@@ -64,13 +64,13 @@ def free_port():
         return port
 
 
-def node_environment(package):
+def node_environment(package, profile="test"):
     """The environment in which `node` finds an npm package of scripts/setup. Skips the test without that
     package."""
     import pytest  # scripts use this module without pytest
     modules = pathlib.Path("/usr/local/lib/outrider-tests/node_modules")
     if not (modules / package).is_dir():
-        pytest.skip(f"npm's {package} is not installed (scripts/setup test)")
+        pytest.skip(f"npm's {package} is not installed (scripts/setup {profile})")
     return {"PATH": os.environ["PATH"], "NODE_PATH": str(modules)}
 
 

@@ -278,8 +278,10 @@ def pieces(data, rng):
 class RawClient:
     """One TCP connection to the proxy."""
 
-    def __init__(self, port, timeout=TIMEOUT, rng=None, receive_buffer=None):
+    def __init__(self, port, timeout=TIMEOUT, rng=None, receive_buffer=None, source=None):
         self.sock = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
+        if source:
+            self.sock.bind((source, 0))
         if receive_buffer:
             self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
         self.sock.settimeout(timeout)

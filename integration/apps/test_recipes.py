@@ -1,0 +1,25 @@
+"""The recipes of docs/recipes/ whose servers start quickly. test_recipes_long.py has the others."""
+import pytest
+
+from apps import recipes
+from apps.real_servers import COMMANDS, DOCS
+
+
+@pytest.mark.parametrize("name", ["node", "gunicorn", "apache"])
+def test_the_server_learns_the_address_and_restarts_without_a_failure(name):
+    recipes.follow(name)
+
+
+def test_nginx_also_compresses_and_redirects_to_the_sidecar():
+    def more(_):
+        assert recipes.request(fields=[("Accept-Encoding", "gzip")])[1].one("content-encoding") == b"gzip"
+        assert recipes.request(path="/old")[1].one("location") == b"/new"
+
+    recipes.follow("nginx", more)
+
+
+def test_each_server_has_a_recipe_that_warns_of_local_addresses():
+    pages = {path.stem: path.read_text() for path in (DOCS / "recipes").glob("*.md") if path.stem != "README"}
+    assert pages.keys() == COMMANDS.keys()
+    for name, text in pages.items():
+        assert "Behind any proxy all clients look local" in text, name

@@ -1,0 +1,17 @@
+"""The recipes of docs/recipes/ that test_recipes.py leaves out."""
+import pytest
+
+from apps import recipes
+
+
+@pytest.mark.parametrize("name", ["uvicorn", "puma"])
+def test_the_server_learns_the_address_and_restarts_without_a_failure(name):
+    recipes.follow(name)
+
+
+def test_tomcat_also_builds_links_with_the_port_of_the_sidecar():
+    def more(journal):
+        request_id, _ = recipes.request()
+        assert journal.received(request_id)[0]["url"] == ["http://app.example:8080/page"]
+
+    recipes.follow("tomcat", more)
