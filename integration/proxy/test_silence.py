@@ -17,6 +17,7 @@ from harness.upstream import ScriptedUpstream
 
 SPEED = 100
 PIECES = 80  # 400 s on the sidecar's clock
+SIP = 200000  # together more than sockets hold
 PATIENT = {"header_timeout": "24h", "idle_timeout": "24h", "body_idle_timeout": "24h"}
 
 
@@ -36,6 +37,10 @@ def application(exchange):
     elif kind == b"accepted":
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % PIECES)
         exchange.send(exchange.read_body())
+    elif kind == b"sips":
+        for _ in slowly():
+            exchange.connection.wire.exactly(SIP)
+        exchange.reply(body=b"x" * PIECES, framing="close")
     elif kind == b"poll":
         time.sleep(90 / SPEED)
         exchange.reply(body=b"x" * PIECES)
@@ -64,7 +69,7 @@ def sidecar(upstream, tmp_path_factory):
     clock.set_rate(SPEED - 1)
     with Http2Upstream(accepts_over_http2, early=True) as http2, Sidecar(
             on("plain") + on("total", timeout="5m") + on("keyed", idempotency={"store": "keys"})
-            + on("collapsed", collapse={}) + on("buffered", buffer_body="1MiB")
+            + on("collapsed", collapse={}) + on("buffered", buffer_body="32MiB")
             + on("retried", retry={"per_try_timeout": "4m"}) + on("http2", "http2") + on("queued", "narrow")
             + route("wake", respond={"body": "x"}) + cluster("app", upstream.port, connect_timeout="24h")
             + cluster("http2", http2.port, connect_timeout="24h", protocol="http2")
@@ -99,6 +104,10 @@ def uploads(sidecar, target):
         return client.response().body == b"x" * PIECES
 
 
+def is_read_slowly(sidecar):
+    return sidecar.get("/buffered/sips", method="POST", body=bytes(SIP * PIECES)).status == 200
+
+
 def test_a_transfer_that_makes_progress_has_no_time_limit(sidecar, upstream):
     results = at_once(sidecar, {
         "event stream": (is_whole, sidecar, "/plain/events"),
@@ -108,6 +117,7 @@ def test_a_transfer_that_makes_progress_has_no_time_limit(sidecar, upstream):
         "without a key": (is_whole, sidecar, "/keyed/events", "POST"),
         "upload": (uploads, sidecar, "/plain/echo"),
         "buffered upload": (uploads, sidecar, "/buffered/echo"),
+        "buffered body that is read slowly": (is_read_slowly, sidecar),
         "upload after the response head": (uploads, sidecar, "/plain/accepted"),
         "the same to HTTP/2": (uploads, sidecar, "/http2/accepted")})
     assert [name for name, whole in results.items() if not whole] == []
