@@ -52,7 +52,8 @@ set(long admin control_tls demo retries rollouts tls)
 
 # These suites run once more with a client that speaks HTTP/2 (over_http2.py).
 set(over_http2 collapse hedging keyed_edges reload)
-set(over_http2_nightly batch health idempotency idempotency_wire leadership limits reads restarts retries signals)
+set(over_http2_nightly activation batch health idempotency idempotency_wire leadership limits reads restarts
+                       retries signals)
 
 # add_suite(TEST_NAME SUITE LABELS [VARIABLE=VALUE…])
 function(add_suite test suite labels)

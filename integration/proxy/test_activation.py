@@ -43,8 +43,7 @@ class Activated(Sidecar):
         with self.passing():
             return super().start()
 
-    def end(self):
-        self.signal(signal.SIGTERM)
+    def wait_for_exit(self):
         assert self.wait() == 0
         self._forget()
 
@@ -80,7 +79,8 @@ def test_restarts_under_load_refuse_no_connection_and_fail_no_request():
             for _ in range(3):
                 lasting.wait_for_responses(12)
                 brief.wait_for_responses(12)
-                sidecar.end()
+                sidecar.signal(signal.SIGTERM)
+                sidecar.wait_for_exit()
                 sidecar.start()
             brief.wait_for_responses(12)
         for load in (lasting, brief):
@@ -89,6 +89,7 @@ def test_restarts_under_load_refuse_no_connection_and_fail_no_request():
         assert len(upstream.requests) == lasting.responses + brief.responses
 
 
+@pytest.mark.http1_only("HTTP/2 has no tunnels")
 def test_a_drain_ends_streams_finishes_requests_and_leaves_new_clients_to_the_next_process():
     go_on = threading.Event()
 
@@ -127,8 +128,8 @@ def test_a_drain_ends_streams_finishes_requests_and_leaves_new_clients_to_the_ne
         assert late.response().status == 200
         for client in (events, late, slow, tunnel):
             client.close()
-        assert sidecar.wait() == 0 and "aborted" not in sidecar.log()
-        sidecar._forget()
+        sidecar.wait_for_exit()
+        assert "aborted" not in sidecar.log()
         assert len(upstream.heads) == 4
         sidecar.start()
         assert queued.response().body == b"/queued"
@@ -182,8 +183,11 @@ def test_sockets_are_matched_by_address_and_survive_reloads(tmp_path):
             sidecar.listeners = listeners("renamed", "inbound")
             assert sidecar.reload()[0] == 200
             assert sidecar.get().body == b"inbound"
-            sidecar.end()
+            drain = subprocess.Popen([sidecar.program, "drain", "--wait", "10m", "--timeout", "1m",
+                                      "--admin", f"127.0.0.1:{sidecar.admin_port}"])
+            sidecar.wait_for_exit()
             sidecar.start()
+            assert drain.wait(20) == 0  # although the next process responds
             assert (sidecar.get().body, get_over_unix()) == (b"inbound", b"renamed")
         assert os.stat(path).st_ino == inode
 

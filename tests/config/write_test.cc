@@ -111,6 +111,9 @@ Settings unusual_settings() {
     b.discover = Discover{DiscoverKind::kDnsSrv, "_http._tcp.b", 0};
     b.balance = Balance::kRoundRobin;
     a.health = HealthSettings{.path = "/up", .host = "a.example:81", .interval = 10ms, .timeout = 10ms};
+    a.health->headers = {{"Authorization", "Bearer x"}, {"X-Forwarded-Proto", "https"}};
+    a.health->expect_status = {"2xx", "429"};
+    a.health->expect_body = "\"state\":\"ok\"";
     a.health->unhealthy_after = 100;
     a.health->healthy_after = 1;
     a.outlier = OutlierSettings{1, 1500ms, 100};
