@@ -142,8 +142,9 @@ std::vector<std::string> Server::start() {
 // The clients in the queue of an inherited socket never asked /ready. Their keyed requests would get 503
 // while the workers still connect to the store.
 void Server::begin_accepting() {
+    if (!listeners_.uses_inherited_socket()) return listeners_.accept();
     if (draining()) return;
-    if (!listeners_.uses_inherited_socket() || stores_settled()) return listeners_.accept();
+    if (stores_settled()) return listeners_.accept();
     loop_.after(kStorePollInterval, [this] { begin_accepting(); });
 }
 

@@ -150,7 +150,7 @@ ReloadResult Server::use(config::LoadResult& loaded) {
         log_warning("reload: {}", m);
     activate(make_snapshot(loaded));
     listeners_.apply(snapshot_->settings.listeners, std::move(*opened));
-    listeners_.accept();
+    begin_accepting();
     result.generation = snapshot_->generation;
     return result;
 }

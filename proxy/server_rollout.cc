@@ -64,7 +64,7 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
             take_warnings(loaded);
             if (ReloadResult result = use(loaded); !result.ok) return result.messages;
         }
-        listeners_.accept();
+        begin_accepting();
         return rollout::Lines{};
     };
     hooks.condition = [this] {

@@ -146,6 +146,8 @@ def test_a_queued_request_with_a_key_waits_for_the_connection_to_redis():
                             + cluster("app", upstream.port) + toml_table("[store.keys]", store), held)
         sidecar.ready = lambda: "serves with" in sidecar.log()
         with sidecar:
+            # A reload takes the same path as the first version of a rollout.
+            assert sidecar.reload()[0] == 200
             assert b"stores" in sidecar.admin("/ready").body
             assert sidecar.json("/server_info")["connections"] == 0
             redis.signal(signal.SIGCONT)
