@@ -8,6 +8,22 @@
 
 namespace outrider::config {
 
+namespace {
+// Turns "/health?token=a&full=1" into "/health?token=***&full=1".
+std::string without_query_credentials(std::string_view target) {
+    std::string out(target.substr(0, target.find('?')));
+    // Each parameter begins with its separator.
+    for (std::string_view rest = target.substr(out.size()); !rest.empty();) {
+        const std::string_view parameter = rest.substr(0, rest.find('&', 1));
+        rest.remove_prefix(parameter.size());
+        const std::string_view name = parameter.substr(0, parameter.find('='));
+        const bool secret = name.size() != parameter.size() && carries_credentials(name.substr(1));
+        out.append(name).append(secret ? std::string_view("=***") : parameter.substr(name.size()));
+    }
+    return out;
+}
+}  // namespace
+
 std::string toml_string(std::string_view text) {
     std::string out = "\"";
     for (const char c : text) {
@@ -105,7 +121,9 @@ std::optional<std::size_t> FieldPrinter::on_choice(Key key, const std::vector<st
 }
 
 void FieldPrinter::on_text(Key key, const std::string& current, Parse, const Notes& notes) {
-    on_value(key, {PrintedField::Type::kString, literal(current, notes.secret), current.empty()}, notes);
+    const bool hide = secrets() == Secrets::kHide && current.starts_with('/');
+    const std::string shown = hide ? without_query_credentials(current) : current;
+    on_value(key, {PrintedField::Type::kString, literal(shown, notes.secret), current.empty()}, notes);
 }
 
 bool FieldPrinter::on_list(Key key, const std::vector<std::string>& current, Parse, Range<std::size_t> count,

@@ -52,16 +52,18 @@ def test_status_and_body_decide(sidecar, keys, status, body, verdict):
 
 @pytest.mark.parametrize("protocol", ["http1", "http2"])
 def test_a_check_carries_query_and_headers_to_its_own_port(sidecar, protocol):
+    target = "/primary?key=sesame&lag=1MB&access_token=sesame"
     with app() as upstream, app() as management:
         use(sidecar, to(upstream.port, protocol=protocol, health={
-            **CHECK, "path": "/primary?lag=1MB", "port": management.port,
+            **CHECK, "path": target, "port": management.port,
             "headers": {"Authorization": "Bearer sesame", "accept": "application/json"}}))
         assert first_verdict(sidecar, upstream.port) == "healthy"
         check = management.heads[0]
-        assert (check.target, check.one("host")) == (b"/primary?lag=1MB", b"127.0.0.1:%d" % management.port)
+        assert (check.target, check.one("host")) == (target.encode(), b"127.0.0.1:%d" % management.port)
         assert (check.one("authorization"), check.one("accept")) == (b"Bearer sesame", b"application/json")
         assert not upstream.connections
-        assert b"sesame" not in sidecar.admin("/config").body
+        shown = sidecar.admin("/config").body
+        assert b"sesame" not in shown and b"/primary?key=***&lag=1MB&access_token=***" in shown
 
 
 def test_a_good_management_port_does_not_bring_back_an_endpoint_that_refuses(sidecar):
