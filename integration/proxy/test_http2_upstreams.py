@@ -260,8 +260,10 @@ def test_a_request_ends_on_a_connection_that_goaway_or_a_reload_retired(serve):
 
 def test_losers_of_hedges_are_reset(serve):
     with Http2Upstream(Turns(silent, Stream.reply)) as upstream:
-        assert post(serve(upstream, safe=True, retry=GENEROUS_RETRY, hedge={"after": "20ms"})).status == 200
-        wait_until(lambda: upstream.streams[0].reset_with == CANCEL)
+        # Both attempts of a keep-alive client take one connection, so they arrive in order.
+        with serve(upstream, safe=True, retry=GENEROUS_RETRY, hedge={"after": "20ms"}).client() as client:
+            assert client.request(request_bytes(method="POST", body=b"payment")).status == 200
+            wait_until(lambda: upstream.streams[0].reset_with == CANCEL)
 
 
 def test_many_resets_neither_end_a_long_request_at_the_next_sidecar_nor_block_the_cluster(serve):

@@ -31,7 +31,7 @@ def test_a_forwarded_stream_ends_when_its_frozen_leader_is_replaced():
             got = result(talk.call)
             leader.signal(signal.SIGCONT)
             talk.end()
-        assert got.code == 13
+        assert got.code == 14
 
 
 def test_a_follower_lets_a_client_repeat_a_call_with_a_key_after_the_leaders_death():
@@ -76,7 +76,7 @@ def test_a_transfer_ends_streams():
         with channel(next(one for one in group.sidecars if one is not leader).port) as through:
             (talk := Talk(through)).say(b"a")
             leader.admin("/leader/ledger/transfer", "POST")
-            assert result(talk.call).code == 13
+            assert result(talk.call).code == 14
             talk.end()
         assert call(group.leader(besides=[leader])).code == 0
 
