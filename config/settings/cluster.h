@@ -233,7 +233,8 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
            {.unset = "none",
             .values = "addresses and Unix sockets",
             .doc = "Outrider resolves a DNS name and uses each of its addresses as an endpoint. Above 4096 "
-                   "endpoints in the cluster it ignores the rest, with a warning in the log."});
+                   "endpoints in the cluster it ignores the rest, with a warning in the log. `localhost` is "
+                   "one endpoint: 127.0.0.1 first, and `::1` after a refusal."});
     v.field("discover", s.discover, parse_discover,
             {.unset = "none",
              .values = "`\"dns:NAME:PORT\"` `\"dns-srv:NAME\"` `\"registry:SERVICE\"` `\"gossip:SERVICE\"`",
@@ -274,7 +275,8 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
         "idle_timeout", s.idle_timeout, {1ms, 24h},
         {.doc = "How long an unused connection stays open. Each worker keeps 64 of them for each endpoint, "
                 "and closes others after 5 s; a client connection keeps one of its own beyond that. Keep it "
-                "below the upstream's own limit; otherwise requests find connections that are closing."});
+                "below the upstream's own limit; otherwise requests find connections that are closing. A "
+                "limit that the upstream announces in `Keep-Alive` is followed without this setting."});
     v.field(
         "panic_percent", s.panic_percent, {0, 100},
         {.doc =

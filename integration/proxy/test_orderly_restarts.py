@@ -120,6 +120,19 @@ def test_shared_connections_close_after_a_refusal_too(protocol):
         wait_until(lambda: endpoint_of(sidecar, port_of_app.port)["connections"] == 0)
 
 
+def test_a_shadow_that_refuses_loses_its_idle_connections():
+    with ScriptedUpstream() as app, ScriptedUpstream() as shadow, Forwarder(shadow.port) as port:
+        body = route(cluster="app", mirror={"cluster": "shadow"}) + cluster("app", app.port)
+        with Sidecar(body + cluster("shadow", port.port, idle_timeout="1h")) as sidecar, \
+                sidecar.client() as client:
+            assert ask(client).status == 200
+            assert shadow.wait_for(lambda: shadow.requests)
+            port.signal(signal.SIGTERM)
+            port.wait()
+            assert sidecar.get().status == 200
+            assert shadow.connections[0].closed_by_proxy.wait(20)
+
+
 # ---- port forwarders ---------------------------------------------------------------------------------------
 
 

@@ -102,7 +102,10 @@ void Mirror::on_response_end(std::span<const http::Field>) {
     on_stream_closed();
 }
 
-void Mirror::on_failed(const http::ClientFailure&) {
+void Mirror::on_failed(const http::ClientFailure& failure) {
+    // A shadow that stops in order must lose its idle connections too.
+    if (failure.error == http::ClientError::kConnectRefused)
+        cluster_->record_refusal(*endpoint_, "connection refused", cluster_->loop().wall());
     cluster_->metrics().reset->add();
     options_.lost->add();
     cluster_->end(*endpoint_, Duration(-1), Instant(), true);
