@@ -202,11 +202,13 @@ def test_at_the_timeout_held_requests_get_503_and_their_keys_are_released(keep, 
     assert pause.exit_code() == 1 and "the command did not end within the timeout" in pause.errors
 
 
-def test_a_port_that_only_listens_is_no_response(keep):
+@pytest.mark.parametrize("management_port", [False, True])
+def test_a_port_that_only_listens_is_no_response(keep, management_port):
     """gunicorn listens before it has loaded the application, and resets its queue if that fails."""
     listener = keep(socket.create_server(("127.0.0.1", 0)))
     port = listener.getsockname()[1]
-    sidecar = keep(Sidecar(keyed(port)))
+    keys = {"health": {"path": "/healthz", "port": keep(Application()).port}} if management_port else {}
+    sidecar = keep(Sidecar(keyed(port, **keys)))
     pause = paused(keep, sidecar)
     held = keep(posted(sidecar, "k"))
     wait_until_held(sidecar, 1)
@@ -215,6 +217,24 @@ def test_a_port_that_only_listens_is_no_response(keep):
     listener.close()
     successor = keep(Application(port))
     assert held.response().status == 200 and successor.targets() == ["/pay"]
+    assert pause.exit_code() == 0, pause.errors
+
+
+def test_a_probe_that_is_never_closed_is_repeated(keep, send):
+    listener = keep(socket.create_server(("127.0.0.1", 0)))
+    listener.settimeout(20)
+    port = listener.getsockname()[1]
+    sidecar = keep(Sidecar(plain(port)))
+    pause = paused(keep, sidecar)
+    held = send(sidecar)
+    wait_until_held(sidecar, 1)
+    pause.end_command()
+    probe = keep(listener.accept()[0])
+    probe.settimeout(20)
+    assert probe.recv(1) == b""
+    listener.close()
+    keep(Application(port))
+    assert held.response().status == 200
     assert pause.exit_code() == 0, pause.errors
 
 

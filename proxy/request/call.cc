@@ -259,13 +259,13 @@ void Call::wait_for(Admission why) {
 }
 
 // A follower read has its own limit, and goes to the leader instead of waiting.
-bool Call::held_by_pause() const {
-    return cluster_->paused() && !(hooks_ && hooks_->hold_until());
+bool Call::obeys_pause() const {
+    return !(hooks_ && hooks_->hold_until());
 }
 
 // `hold` begins again, because the application's health checks have rested.
 void Call::on_pause_ended() {
-    if (phase_ != Phase::kWaiting) return;
+    if (phase_ != Phase::kWaiting || !obeys_pause()) return;
     if (cluster_->pause() == ClusterPause::kRefusing) return fail(Failure::kPausedTooLong);
     was_paused_ = true;
     const Duration time = std::max(hold(), kHoldAfterPauseMin);

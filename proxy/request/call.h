@@ -102,7 +102,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     }
     Admission admit(Ref<Endpoint>& endpoint);
     void wait_for(Admission why);
-    bool held_by_pause() const;
+    bool obeys_pause() const;
+    bool held_by_pause() const { return cluster_->paused() && obeys_pause(); }
     bool too_late_after_pause() const;
     std::optional<Failure> forbidden() const;
     bool abort_if_revoked();

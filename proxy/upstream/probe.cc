@@ -7,6 +7,7 @@
 #include "base/http/field_names.h"
 #include "base/http/grpc.h"
 #include "filters/policy/attempt_result.h"
+#include "proxy/upstream/cluster_health.h"
 
 namespace outrider::proxy {
 
@@ -148,12 +149,15 @@ const char* refusal_reason(const http::FetchFailure& failure) {
                : nullptr;
 }
 
+bool checks_other_port(const config::HealthSettings& settings, const EndpointAddress& endpoint) {
+    // After a reload, a cluster may still have the Unix socket of its former settings.
+    return settings.port != 0 && !endpoint.address.is_unix() && settings.port != endpoint.address.port();
+}
+
 http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
                         const EndpointAddress& endpoint, config::Protocol protocol, ProbeDone done) {
     http::FetchTarget target{endpoint.address, endpoint.tls};
-    // After a reload, a cluster may still have the Unix socket of its former settings.
-    const bool other_port =
-        settings.port != 0 && !endpoint.address.is_unix() && settings.port != endpoint.address.port();
+    const bool other_port = checks_other_port(settings, endpoint);
     if (other_port)
         target.server = *uv::SocketAddress::to_connect(
             endpoint.address.is_localhost ? "localhost" : endpoint.address.ip(),

@@ -31,6 +31,9 @@ using ProbeDone =
 // Judges the failure of a fetch that sent nothing. Returns null unless the endpoint counts as refusing.
 const char* refusal_reason(const http::FetchFailure& failure);
 
+// Returns true if the check goes to another port than the endpoint's requests.
+bool checks_other_port(const config::HealthSettings& settings, const EndpointAddress& endpoint);
+
 http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
                         const EndpointAddress& endpoint, config::Protocol protocol, ProbeDone done);
 

@@ -32,9 +32,11 @@ class ReturnProbe::Connection final : public uv::TcpStream, private Timer {
     }
     void on_timeout(Instant) override {
         const uv::Loop::Event event(loop());
+        if (stage_ == Stage::kFinSent) return probe_.on_end(End::kIgnored);
         // A busy loop may not have read an early close yet.
         if (stage_ == Stage::kConnecting || peer_gone(true)) return probe_.on_end(End::kEarly);
         stage_ = Stage::kFinSent;
+        loop().schedule(*this, probe_.close_timeout_);
         shutdown_write();
     }
     // An HTTP/2 server sends its preface before any request.
@@ -54,10 +56,12 @@ ReturnProbe::~ReturnProbe() {
 void ReturnProbe::try_once(uv::Loop& loop, const config::ClusterSettings& cluster,
                            const EndpointAddress& endpoint) {
     if (connection_ != nullptr || check_.in_flight()) return;
-    if (cluster.health && cluster.health->kind != config::HealthKind::kTcp) {
+    if (cluster.health && cluster.health->kind != config::HealthKind::kTcp && !check_passed_) {
+        const bool decides = !checks_other_port(*cluster.health, endpoint);
         check_ = start_probe(loop, *cluster.health, endpoint, cluster.protocol,
-                             [this](ProbeResult result, const std::string&, const std::string&) {
-                                 responded_ |= result == ProbeResult::kPassed;
+                             [this, decides](ProbeResult result, const std::string&, const std::string&) {
+                                 check_passed_ = result == ProbeResult::kPassed;
+                                 responded_ |= check_passed_ && decides;
                              });
         return;
     }
@@ -71,6 +75,7 @@ void ReturnProbe::on_end(End end) {
     std::exchange(connection_, nullptr)->drop();
     responded_ |= end == End::kResponded || (end == End::kReset && was_reset_);
     was_reset_ = end == End::kReset;
+    if (end == End::kIgnored) close_timeout_ *= 2;
 }
 
 }  // namespace outrider::proxy

@@ -4,9 +4,11 @@
 // little: a port forwarder accepts and closes, and gunicorn listens before a worker has loaded the
 // application. An invented request could have effects. So the probe connects, sends nothing for 100 ms, and
 // then sends FIN. The application responds if it closes the connection only then, since it must have accepted
-// and read it.
+// and read it. A health check on another port says nothing about the endpoint's own port, so such a
+// connection follows it.
 #pragma once
 
+#include <chrono>
 #include <cstdint>
 
 #include "base/http2/fetch.h"
@@ -30,11 +32,14 @@ class ReturnProbe {
 
   private:
     class Connection;
-    enum class End : std::uint8_t { kEarly, kResponded, kReset };
+    enum class End : std::uint8_t { kEarly, kResponded, kReset, kIgnored };
     void on_end(End end);
 
     http::Fetch check_;
     Connection* connection_ = nullptr;  // deletes itself after close()
+    // Doubles whenever it expires, so that a slow server gets enough time in the end.
+    Duration close_timeout_ = std::chrono::seconds(1);
+    bool check_passed_ = false;
     bool was_reset_ = false;
     bool responded_ = false;
 };
