@@ -288,7 +288,8 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
                     "only the wait until the request leaves, and `read_timeout` then limits silence. For "
                     "keyed, collapsed and batched requests the default also limits the whole exchange."});
     v.field("buffer_body", s.buffer_body, {Bytes{0}, Bytes{64 * kMiB}},
-            {.doc = "Collects this much of a body before the request leaves, so that [slow "
+            {.shown = !s.clusters.empty(),
+             .doc = "Collects this much of a body before the request leaves, so that [slow "
                     "uploads](http.md#slow-uploads) occupy no worker of the application. gRPC calls and "
                     "upgrades leave at once. Needs a cluster."});
     v.field("safe", s.safe,
