@@ -167,7 +167,11 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
 
     void on_timeout(Instant) override {
         if (stream_ == nullptr) return fail(FetchFailure::Kind::kDns, "no DNS response in time");
-        if (request_.connect_only && stream_->connected()) return finish();
+        if (request_.connect_only && stream_->connected()) {
+            // A loop that was held up has not read the close yet. That read will fail the fetch.
+            if (target_.http2 || !static_cast<ClientConnection*>(stream_)->peer_gone(true)) finish();
+            return;
+        }
         fail(FetchFailure::Kind::kDeadline, result_.head.status != 0 ? "the response body did not end in time"
                                             : stream_->connected()   ? "no response in time"
                                                                      : "no connection in time");

@@ -4,6 +4,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <thread>
 
 #include <gtest/gtest.h>
 
@@ -146,6 +147,19 @@ TEST_F(FetchTest, ConnectOnlySendsNothing) {
     EXPECT_EQ(server_->received(), "");
     EXPECT_EQ(done_, 1);
     EXPECT_FALSE(failure_);
+}
+
+TEST_F(FetchTest, ACloseWithinStayOpenFailsTheFetchAlthoughTheLoopWasHeldUp) {
+    constexpr auto kStayOpen = 200ms;
+    connect({.connect_only = true, .stay_open = kStayOpen});
+    bool closed_in_time = false;
+    run_.in_event([&] {
+        closed_in_time = done_ == 0;
+        server_->close();
+        std::this_thread::sleep_for(kStayOpen + 20ms);
+    });
+    if (!closed_in_time) GTEST_SKIP() << "the machine is too slow";
+    EXPECT_TRUE(fails_with(Kind::kConnection));
 }
 
 }  // namespace
