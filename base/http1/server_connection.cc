@@ -160,7 +160,10 @@ bool ServerConnection::handle_step(const Step& step) {
                 head_begun_ = true;
                 phase_began_ = loop().now();
             }
-            if (receiving_) back_->request_bytes_ += step.consumed;
+            if (receiving_ && step.consumed != 0) {
+                back_->request_bytes_ += step.consumed;
+                awaits_continue_ = false;  // a chunk's size line began
+            }
             return false;
         case Step::Kind::kHead:
             if (peer_expired()) [[unlikely]] {

@@ -3,16 +3,18 @@ import concurrent.futures
 import contextlib
 import socket
 import subprocess
+import threading
 import time
 
 import pytest
 
 from harness import frames as f
+from harness.exposition import scrape
 from harness.frames import FrameClient
 from harness.http2_upstream import Http2Upstream
 from harness.pki import TlsClient, TlsSidecar
-from harness.resilience import Subject, Turns, echo, endpoints, status
-from harness.sidecar import cluster, request_bytes, route, wait_until
+from harness.resilience import Subject, Turns, echo, endpoints, silent, status
+from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient, chunked, unsent_bytes
 
 MIB = 1 << 20
@@ -129,6 +131,15 @@ def test_a_paused_response_is_delivered_although_the_upstream_resets_during_the_
         assert (response.status, response.ended, len(response.body)) == (413, True, 100000)
 
 
+def test_an_upload_that_stalls_in_its_first_chunk_line_times_out_despite_expect():
+    fields = [("Expect", "100-continue"), ("Transfer-Encoding", "chunked")]
+    with endpoints(silent) as (app,), \
+         Sidecar(route(cluster="app") + cluster("app", app.port),
+                 inbound={"body_idle_timeout": "200ms"}) as sidecar, sidecar.client() as client:
+        client.send(request_bytes("/", method="PUT", fields=fields) + b"5")
+        assert client.response().status == 408
+
+
 # ---- buffer_body -------------------------------------------------------------------------------------------
 
 
@@ -170,6 +181,28 @@ def test_the_rest_of_a_larger_body_streams(subject, rng):
             wait_until(lambda: arrived(sidecar, app) == [b"/large"])
             client.upload(stream, body[101 * 1024:])
             assert client.response(stream).body == body
+
+
+def test_a_buffered_body_counts_in_the_budget_until_the_application_has_read_it(subject):
+    size = 16 * MIB  # more than sockets hold
+    may_read = threading.Event()
+
+    def reads_late(exchange):
+        may_read.wait(60)
+        silent(exchange)
+
+    def counted():
+        return scrape(sidecar).value("outrider_budget_bytes")
+
+    with endpoints(reads_late) as (app,):
+        sidecar = subject.serve(app.port, buffer_body="16MiB")
+        with sidecar.client() as client:
+            client.send(head_of(size) + bytes(size))
+            wait_until(lambda: app.heads)
+            while_unread = counted()
+            may_read.set()
+            assert while_unread > size - MIB
+            wait_until(lambda: counted() < MIB, what="the body's release")
 
 
 def test_an_abandoned_or_late_upload_never_reaches_the_application(subject):

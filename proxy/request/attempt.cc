@@ -162,6 +162,7 @@ void Attempt::on_request_blocked() {
 }
 void Attempt::on_request_drained() {
     blocked_ = false;
+    call_.attempt_drained();
     report_progress();
     call_.request().body.resume();
 }

@@ -68,6 +68,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
 
     // The call's attempts call these.
     void attempt_ready(Attempt& attempt);
+    void attempt_drained();
     void attempt_head(Attempt& attempt, http::ResponseHead& head);
     void attempt_end(Attempt& attempt, std::span<const http::Field> trailers);
     void attempt_failed(Attempt& attempt, const http::ClientFailure& failure);

@@ -60,14 +60,19 @@ void Call::attempt_ready(Attempt& attempt) {
     if (const std::string_view text = body.text(); !text.empty()) {
         attempt.stream().write_body({&text, 1}, false);
         body.on_text_sent();
-        // Only a key or a batch keeps a buffered body. Any other exchange may go on for hours without it.
-        if (!request_->no_implicit_retry) request_->release_bytes(request_->reserved_bytes());
+        if (attempt.stream().queued() == 0) attempt_drained();
     }
     if (body.complete()) {
         finish_request(attempt);
     } else {
         body.resume();
     }
+}
+
+// A buffered body counts as memory until the upstream's socket has taken it. After that only a key or a batch
+// keeps the body. Any other exchange may go on for hours without it.
+void Call::attempt_drained() {
+    if (!request_->no_implicit_retry) request_->release_bytes(request_->reserved_bytes());
 }
 
 // The deadline fields state only a total limit, because the upstream ends its whole response at that time.
