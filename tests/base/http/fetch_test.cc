@@ -4,7 +4,6 @@
 #include <memory>
 #include <optional>
 #include <string>
-#include <thread>
 
 #include <gtest/gtest.h>
 
@@ -150,15 +149,11 @@ TEST_F(FetchTest, ConnectOnlySendsNothing) {
 }
 
 TEST_F(FetchTest, ACloseWithinStayOpenFailsTheFetchAlthoughTheLoopWasHeldUp) {
-    constexpr auto kStayOpen = 200ms;
-    connect({.connect_only = true, .stay_open = kStayOpen});
-    bool closed_in_time = false;
+    connect({.connect_only = true, .stay_open = 1min});
     run_.in_event([&] {
-        closed_in_time = done_ == 0;
         server_->close();
-        std::this_thread::sleep_for(kStayOpen + 20ms);
+        run_.loop().timers().advance(run_.loop().now() + 2min);
     });
-    if (!closed_in_time) GTEST_SKIP() << "the machine is too slow";
     EXPECT_TRUE(fails_with(Kind::kConnection));
 }
 
