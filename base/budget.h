@@ -66,10 +66,11 @@ class Budget {
         if (sockets_.add(change)) sockets_.publish(shared_->sockets, step_for(load(shared_->sockets_max)));
     }
 
-    // Returns true if the memory or the sockets are above `level`.
-    bool above(Level level) const {
+    // Returns true if the sockets, or the memory with `more_bytes`, are above `level`.
+    bool above(Level level, std::size_t more_bytes = 0) const {
         const std::int64_t sockets_left = load(shared_->sockets_max) - load(shared_->client_connections);
-        return !bytes_fit(0, level) || sockets_.total(shared_->sockets) > mark(sockets_left, level);
+        return !bytes_fit(static_cast<std::int64_t>(more_bytes), level) ||
+               sockets_.total(shared_->sockets) > mark(sockets_left, level);
     }
 
     // Records that a client was turned away. Only a shortage justifies ending a consumer that has paused.

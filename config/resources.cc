@@ -21,8 +21,8 @@ unsigned worker_count(const RuntimeSettings& runtime, unsigned processors) {
     return runtime.workers != 0 ? runtime.workers : std::min(processors, kWorkersMax);
 }
 
-Bytes held_bytes_max(unsigned workers, std::optional<Bytes> memory_limit) {
-    return share(Bytes{std::uint64_t{128 << 20} * workers}, memory_limit, 8);
+Bytes budget_bytes_max(unsigned workers, std::optional<Bytes> memory_limit) {
+    return share(Bytes{std::uint64_t{128 << 20} * workers}, memory_limit, 4);
 }
 
 Bytes access_log_bytes_max(std::optional<Bytes> memory_limit) {

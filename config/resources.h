@@ -1,6 +1,6 @@
 // Derives default bounds from the CPUs and the memory limit of the process. Pure.
 //
-// Under a memory limit a sidecar gives half to its local stores, an eighth to bodies, an eighth to the log
+// Under a memory limit a sidecar gives half to its local stores, a quarter to requests, an eighth to the log
 // segment that it reads at its start, and a 32nd to the access log. The rest is for connections and the
 // allocator. A limit never raises a default.
 #pragma once
@@ -15,8 +15,8 @@ namespace outrider::config {
 
 unsigned worker_count(const RuntimeSettings& runtime, unsigned processors);
 
-// Bounds the bodies that all workers hold for idempotency keys, batches and slow readers.
-Bytes held_bytes_max(unsigned workers, std::optional<Bytes> memory_limit);
+// Bounds the memory that the requests of all workers hold (base/budget.h).
+Bytes budget_bytes_max(unsigned workers, std::optional<Bytes> memory_limit);
 // Bounds the access-log lines that wait for a slow reader.
 Bytes access_log_bytes_max(std::optional<Bytes> memory_limit);
 

@@ -18,7 +18,7 @@ set(load clients_view control_history control_sessions demo everything failover 
          leadership_faults leadership_partitions patroni pipeline quorum_view reads reload_storm rollouts slow stripe)
 
 # Memory pools are off under AddressSanitizer, and resident memory means nothing there. So these run in both presets.
-set(both clients everything framing_roundtrip http2 http2_bounds ledger reload_storm)
+set(both budget clients everything framing_roundtrip http2 http2_bounds ledger reload_storm)
 
 set(release
     # A sanitizer's runtime would be in the way: it opens files, and reads the clock first.

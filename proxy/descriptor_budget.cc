@@ -53,6 +53,12 @@ std::int64_t DescriptorBudget::connections_max(std::uint32_t wanted) {
     return static_cast<std::int64_t>(fits);
 }
 
+std::int64_t DescriptorBudget::sockets_max() const {
+    if (open_files_.all == 0) return INT32_MAX;
+    const std::uint64_t left = open_files_.shared - std::min(open_files_.shared, set_aside_);
+    return static_cast<std::int64_t>(std::min<std::uint64_t>(left, INT32_MAX));
+}
+
 // Idle upstream connections of single clients may take half of the open files that the clients leave over.
 std::size_t DescriptorBudget::reserved_idle_max(std::int64_t clients_max, unsigned workers) const {
     if (open_files_.all == 0) return SIZE_MAX;

@@ -17,6 +17,8 @@ class DescriptorBudget {
     void set_aside(std::uint64_t more);
     // Returns how many of `wanted` client connections the limit allows, and logs a shortfall once.
     std::int64_t connections_max(std::uint32_t wanted);
+    // Returns how many sockets clients and upstreams may have together (Budget::Shared::sockets_max).
+    std::int64_t sockets_max() const;
     // Returns how many idle upstream connections of single clients each worker may keep.
     std::size_t reserved_idle_max(std::int64_t clients_max, unsigned workers) const;
     const uv::OpenFiles& open_files() const { return open_files_; }

@@ -75,7 +75,7 @@ std::vector<std::string> Server::start() {
     const unsigned workers = config::worker_count(settings.runtime, processor_count());
     if (auto opened = open_access_log(settings.log, workers); !opened) return {opened.error()};
     metrics_ = std::make_unique<Registry>(workers + 1);
-    placement_ = std::make_unique<Placement>(workers, config::held_bytes_max(workers, memory_limit()));
+    placement_ = std::make_unique<Placement>(workers, config::budget_bytes_max(workers, memory_limit()));
     traces_ = std::make_unique<TraceExporter>(loop_, workers);
     std::vector<Worker*> peers;
     for (unsigned i = 0; i < workers; ++i) {
@@ -235,6 +235,7 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     const std::int64_t clients_max =
         descriptors_.connections_max(snapshot_->settings.runtime.max_connections);
     placement_->max.store(clients_max, std::memory_order_relaxed);
+    placement_->budget.sockets_max.store(descriptors_.sockets_max(), std::memory_order_relaxed);
     placement_->reserved_idle_max.store(descriptors_.reserved_idle_max(clients_max, worker_count()),
                                         std::memory_order_relaxed);
     certificates_.follow(snapshot_->settings.tls);

@@ -78,7 +78,9 @@ class Server {
     const std::string& config_path() const { return config_path_; }
     Instant started_at() const { return started_at_; }
     unsigned worker_count() const { return static_cast<unsigned>(workers_.size()); }
-    std::int64_t connections() const { return placement_->total.load(std::memory_order_relaxed); }
+    std::int64_t connections() const {
+        return placement_->budget.client_connections.load(std::memory_order_relaxed);
+    }
     std::vector<std::int64_t> connections_by_worker() const;
     std::int64_t in_flight() const;
     std::uint64_t rejected_configurations() const { return rejected_; }
@@ -116,6 +118,7 @@ class Server {
     void warn_of_unused_sockets() const;
     void check_leaders_health();
     bool stores_settled() const;
+    void collect_budget(Samples& s) const;
     void collect_health(Samples& samples) const;
     void register_metrics();
     void trim_memory();

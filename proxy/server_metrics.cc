@@ -59,8 +59,26 @@ void Server::register_metrics() {
                       static_cast<double>(change.count),
                       {{"group", change.group}, {"reason", change.reason}});
         if (gossip_) gossip_->collect(s);
+        collect_budget(s);
         collect_health(s);
     });
+}
+
+void Server::collect_budget(Samples& s) const {
+    double bytes = 0;
+    double sockets = 0;
+    double evicted = 0;
+    for (const auto& worker : workers_) {
+        bytes += static_cast<double>(worker->budget().bytes());
+        sockets += static_cast<double>(worker->budget().sockets());
+        evicted += static_cast<double>(worker->uploads().evicted());
+    }
+    s.gauge("budget_bytes", "Memory that streams, windows and kept bodies hold.", bytes);
+    s.gauge("budget_max_bytes", "The limit of budget_bytes.",
+            static_cast<double>(placement_->budget.bytes_max));
+    s.gauge("budget_sockets", "Upstream sockets that requests hold.", sockets);
+    s.counter("stalled_requests_evicted_total", "Requests with a stalled body that were ended to make room.",
+              evicted);
 }
 
 void Server::collect_health(Samples& s) const {

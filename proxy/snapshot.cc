@@ -4,6 +4,7 @@
 #include <string_view>
 #include <unordered_map>
 
+#include "base/bytes.h"
 #include "base/check.h"
 #include "base/http2/session.h"
 #include "base/random.h"
@@ -234,7 +235,17 @@ std::shared_ptr<filters::RateLimiter> rate_limiter(const config::RouteSettings& 
     return std::make_shared<filters::RateLimiter>(*route.rate_limit, uv::random_seed());
 }
 
-http::ServerLimits limits_of(const config::ListenerSettings& s, const SnapshotParts& parts) {
+bool matches_hosts(const config::ListenerSettings& listener, const config::Settings& all) {
+    const auto is_host = [](const config::HeaderMatch& field) { return iequals(field.name, "host"); };
+    return std::any_of(all.routes.begin(), all.routes.end(), [&](const config::RouteSettings& route) {
+        const config::MatchSettings& match = route.match;
+        return route.listener == listener.name &&
+               (!match.host.empty() || std::any_of(match.headers.begin(), match.headers.end(), is_host));
+    });
+}
+
+http::ServerLimits limits_of(const config::ListenerSettings& s, const config::Settings& all,
+                             const SnapshotParts& parts) {
     http::ServerLimits limits;
     limits.parser.head_bytes_max = s.max_header_bytes.value;
     limits.parser.fields_max = s.max_headers;
@@ -248,7 +259,10 @@ http::ServerLimits limits_of(const config::ListenerSettings& s, const SnapshotPa
     limits.pipelined_max = s.max_pipelined;
     limits.pipelined_first = 1;
     limits.half_close = s.half_close;
-    limits.tls = {s.tls, parts.identity, tls::Offer::kBoth};
+    limits.http2 = s.http2;
+    limits.streams_max = s.max_streams;
+    limits.any_grpc_authority = !matches_hosts(s, all);
+    limits.tls = {s.tls, parts.identity, s.http2 ? tls::Offer::kBoth : tls::Offer::kHttp1};
     return limits;
 }
 
@@ -469,7 +483,8 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     for (const auto& listener : snapshot->settings.listeners) {
         ListenerEntry entry;
         entry.settings = &listener;
-        entry.limits = std::make_shared<const http::ServerLimits>(limits_of(listener, parts));
+        entry.limits =
+            std::make_shared<const http::ServerLimits>(limits_of(listener, snapshot->settings, parts));
         if (listener.tls != tls::Mode::kOff) add_tls_metrics(entry, parts);
         entry.unrouted = route_metrics(registry, workers, listener.name, "", "");
         for (unsigned w = 0; w < workers; ++w)

@@ -30,6 +30,12 @@ constexpr Duration kIdleMin = std::chrono::milliseconds(100);
 // Handshakes in progress get this long to finish when a listener closes.
 constexpr Duration kAcceptGrace = std::chrono::milliseconds(40);
 constexpr Duration kLogTick = std::chrono::milliseconds(250);
+
+// Names a connection that could be closed to make room, and since when it has been idle or stalled.
+struct Victim {
+    http::AcceptedConnection* connection = nullptr;
+    Instant since = Instant::max();
+};
 }  // namespace
 
 // One listener's share of this worker: its socket and its connections.
@@ -68,18 +74,17 @@ class Worker::Listener final : public http2::ServerHandler {
     // False once a removed listener has lost its last connection.
     bool has_routes() const { return entry_ != nullptr; }
 
-    // Returns the longest idle connection among the next kCandidates.
-    http::AcceptedConnection* longest_idle() {
-        http::AcceptedConnection* longest = nullptr;
+    // Offers the next kCandidates connections to `oldest`. `since_of` returns nullopt for one that must stay.
+    template <typename SinceOf>
+    void find_oldest(Victim& oldest, SinceOf since_of) {
         for (unsigned i = 0; i < kCandidates; ++i) {
             http::AcceptedConnection* const c = connections_.front();
             if (c == nullptr) break;
             connections_.push_back(*c);  // rotates the list
-            const std::optional<Instant> since = c->idle_since();
-            if (!since || worker_.loop().now() - *since < kIdleMin) continue;
-            if (longest == nullptr || *since < *longest->idle_since()) longest = c;
+            const std::optional<Instant> since = since_of(*c);
+            if (since && worker_.loop().now() - *since >= kIdleMin && *since < oldest.since)
+                oldest = {c, *since};
         }
-        return longest;
     }
 
     const std::shared_ptr<const http::ServerLimits>& limits() const override { return limits_; }
@@ -93,7 +98,9 @@ class Worker::Listener final : public http2::ServerHandler {
             return;
         }
         if (worker_.draining() || retired_) connection->drain();
-        if (refused) connection->refuse(503, "too many connections");
+        if (!refused) return;
+        worker_.budget().record_shortage(worker_.loop().now());
+        connection->refuse(503, "too many connections");
     }
 
     // The listener is gone from the configuration, or the process is draining.
@@ -157,19 +164,9 @@ class Worker::Listener final : public http2::ServerHandler {
     }
     bool connections_scarce() const override {
         const Placement& placement = worker_.placement_;
-        return placement.total.load(std::memory_order_relaxed) >
-               placement.max.load(std::memory_order_relaxed) / 2;
-    }
-    // Clients that stall their streams must leave room for requests with keys.
-    bool reserve_bytes(std::size_t bytes) override {
-        const Placement& placement = worker_.placement_;
-        return placement.held.load(std::memory_order_relaxed) + bytes <= placement.held_max / 4 * 3 &&
-               worker_.reserve_bytes(bytes);
-    }
-    void release_bytes(std::size_t bytes) override { worker_.release_bytes(bytes); }
-    bool memory_scarce() const override {
-        const Placement& placement = worker_.placement_;
-        return placement.held.load(std::memory_order_relaxed) > placement.held_max / 4;
+        return placement.budget.client_connections.load(std::memory_order_relaxed) >
+                   placement.max.load(std::memory_order_relaxed) / 2 ||
+               worker_.budget().in_shortage(worker_.loop().now());
     }
     void on_violation(http2::Violation kind) override {
         snapshot_->shared->http2[worker_.index()].violations[static_cast<std::size_t>(kind)]->add();
@@ -183,7 +180,7 @@ class Worker::Listener final : public http2::ServerHandler {
     void on_connection_closed(http::AcceptedConnection& connection) override {
         entry_->connections[worker_.index()]->add(-1);
         worker_.placement_.open[worker_.index()].value.fetch_sub(1, std::memory_order_relaxed);
-        worker_.placement_.total.fetch_sub(1, std::memory_order_relaxed);
+        worker_.placement_.budget.client_connections.fetch_sub(1, std::memory_order_relaxed);
         if (Downstream* const downstream = downstream_of(connection)) downstream->close();
         delete &connection;
         forget_routes();
@@ -206,7 +203,9 @@ Worker::Worker(unsigned index, Placement& placement, AccessLogWriter::Worker* ac
       placement_(placement),
       random_(uv::random_seed()),
       access_log_(access_log),
-      traces_(traces) {}
+      traces_(traces) {
+    budget().join(placement_.budget);
+}
 
 Worker::~Worker() {
     join();
@@ -400,20 +399,27 @@ void Worker::unlisten(const std::string& name) {
 
 // ---- connections ------------------------------------------------------------------------------------------
 
-// Closes the connection that has been idle longest. False when all of this worker's are busy.
+// Closes the connection that has been idle longest, or else the one that has been stalled longest. Returns
+// false when all of this worker's connections are busy.
 bool Worker::make_room() {
-    http::AcceptedConnection* longest = nullptr;
-    for (auto& [name, listener] : listeners_) {
-        http::AcceptedConnection* const c = listener->longest_idle();
-        if (c != nullptr && (longest == nullptr || *c->idle_since() < *longest->idle_since())) longest = c;
+    Victim oldest;
+    for (auto& [name, listener] : listeners_)
+        listener->find_oldest(oldest, std::mem_fn(&http::AcceptedConnection::idle_since));
+    if (oldest.connection != nullptr) {
+        oldest.connection->kill(http::AbortReason::kShutdown);
+        return true;
     }
-    if (longest == nullptr) return false;
-    longest->kill(http::AbortReason::kShutdown);
+    for (auto& [name, listener] : listeners_)
+        listener->find_oldest(oldest, std::mem_fn(&http::AcceptedConnection::stalled_since));
+    if (oldest.connection == nullptr) return false;
+    uploads_.record_evicted(oldest.connection->in_flight());
+    oldest.connection->kill(http::AbortReason::kBodyTimeout);
     return true;
 }
 
 void Worker::on_accept(Listener& listener, int fd) {
-    const std::int64_t total = placement_.total.fetch_add(1, std::memory_order_relaxed) + 1;
+    const std::int64_t total =
+        placement_.budget.client_connections.fetch_add(1, std::memory_order_relaxed) + 1;
     if (total > placement_.peak.load(std::memory_order_relaxed))
         placement_.peak.store(total, std::memory_order_relaxed);
     const bool full = total > placement_.max.load(std::memory_order_relaxed) && !make_room();
@@ -439,16 +445,15 @@ void Worker::serve(const std::string& name, int fd, bool full) {
     if (it == listeners_.end() || !it->second->has_routes() || stopped_) {
         ::close(fd);
         placement_.open[index_].value.fetch_sub(1, std::memory_order_relaxed);
-        placement_.total.fetch_sub(1, std::memory_order_relaxed);
+        placement_.budget.client_connections.fetch_sub(1, std::memory_order_relaxed);
         return;
     }
     it->second->serve(fd, full && !make_room());
 }
 
 bool Worker::reserve_bytes(std::size_t bytes) {
-    if (placement_.held.fetch_add(bytes, std::memory_order_relaxed) + bytes <= placement_.held_max)
-        return true;
-    release_bytes(bytes);
+    if (budget().reserve(bytes, Budget::Level::kBody)) return true;
+    budget().record_shortage(loop_.now());
     return false;
 }
 

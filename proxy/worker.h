@@ -2,7 +2,7 @@
 //
 // The main thread and a worker communicate by posting to each other's loop. Workers share and change only
 // these:
-//   * Placement: the counts of open connections and of held bytes
+//   * Placement: the counts of open connections and the budget (base/budget.h)
 //   * ClusterHealth: which endpoints of a cluster are usable
 //   * filters::RateLimiter and filters::RetryFloor: the limits of a route that hold for the whole process
 //   * SharedCount: a cluster's requests in flight and pending, for max_requests and max_pending
@@ -32,6 +32,7 @@
 #include "proxy/request/detached_request.h"
 #include "proxy/request/mirror.h"
 #include "proxy/request/request.h"
+#include "proxy/request/uploads.h"
 #include "proxy/snapshot.h"
 #include "proxy/telemetry/access_log_writer.h"
 #include "proxy/telemetry/newest_failures.h"
@@ -61,19 +62,16 @@ struct WorkerSnapshot final : RefCounted {
 
 // The workers' shared numbers: open connections, for placement at accept, and the process's limit.
 struct Placement {
-    Placement(unsigned workers, Bytes held_bytes_max) : open(workers), held_max(held_bytes_max.value) {}
+    Placement(unsigned workers, Bytes budget_bytes) : open(workers), budget(budget_bytes.value, workers) {}
     struct alignas(64) Count {
         std::atomic<std::int64_t> value{0};
     };
     std::vector<Count> open;
-    std::atomic<std::int64_t> total{0};
     std::atomic<std::int64_t> max{0};
     std::atomic<std::size_t> reserved_idle_max{SIZE_MAX};  // for each worker
     // Approximates the highest `total` since Server::trim_memory() last trimmed.
     std::atomic<std::int64_t> peak{0};
-    // Counts the bytes that are buffered for an idempotency store, for a batch, or for slow readers.
-    std::atomic<std::uint64_t> held{0};
-    const std::uint64_t held_max;
+    Budget::Shared budget;  // also counts all connections
 };
 
 struct WorkerReport {
@@ -121,6 +119,9 @@ class Worker {
     std::int64_t connections() const { return placement_.open[index_].value.load(std::memory_order_relaxed); }
     // True until every socket from listen() is closed. Afterwards the worker accepts no connection.
     bool accepting() const { return listening_sockets_.load() != 0; }
+    // Any thread may read the counts of these two.
+    Budget& budget() { return loop_.budget(); }
+    Uploads& uploads() { return uploads_; }
     Outcomes& outcomes() { return outcomes_; }
 
     // --- the worker's own thread
@@ -156,11 +157,10 @@ class Worker {
     // visited.
     void for_each_call(FunctionRef<void(Call&)> visit);
     bool draining() const { return draining_; }
-    // Counts bytes that are kept for idempotency keys, batches and shared responses. False: the bound is
-    // reached.
+    // Charges a buffered body to the budget. Returns false, and charges nothing, if the budget is full.
     bool reserve_bytes(std::size_t bytes);
     void release_bytes(std::size_t bytes) {
-        if (bytes != 0) placement_.held.fetch_sub(bytes, std::memory_order_relaxed);
+        if (bytes != 0) budget().release(bytes);
     }
 
   private:
@@ -204,6 +204,7 @@ class Worker {
     List<DetachedRequest> detached_requests_;
     List<Exchange> detached_exchanges_;
     List<Call::Link> open_calls_;
+    Uploads uploads_{loop_};
     std::atomic<std::int64_t> in_flight_{0};
     std::atomic<unsigned> listening_sockets_{0};
     bool draining_ = false;

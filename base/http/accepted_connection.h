@@ -17,6 +17,8 @@ class AcceptedConnection : public Linked {
     virtual const uv::TcpStream& transport() const = 0;
     // Returns nullopt while a request is in flight or response bytes are still queued.
     virtual std::optional<Instant> idle_since() const = 0;
+    // Returns nullopt unless requests are in flight, and all are stalled (RequestHandler::stalled_since).
+    virtual std::optional<Instant> stalled_since() = 0;
     virtual unsigned in_flight() const = 0;
     // Closes the connection once it is idle. Requests in flight get their responses first.
     virtual void drain() = 0;

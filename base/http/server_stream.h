@@ -10,6 +10,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <string_view>
 
@@ -57,6 +58,8 @@ class RequestHandler {
     virtual void on_response_drained() {}
     // The client has sent its FIN. It may still read, so the stream goes on. This call may be repeated.
     virtual void on_client_ended() {}
+    // Returns when the request's body last made progress, if the request may be ended to make room.
+    virtual std::optional<Instant> stalled_since() const { return std::nullopt; }
 
   protected:
     ~RequestHandler() = default;
@@ -73,6 +76,9 @@ class ServerStream {
     bool request_complete() const { return request_complete_; }
     std::uint64_t request_bytes() const { return request_bytes_; }  // body bytes, including framing
     Instant began() const { return began_; }
+    std::optional<Instant> stalled_since() const {
+        return handler_ != nullptr ? handler_->stalled_since() : std::nullopt;
+    }
     virtual std::string_view peer_ip() const = 0;
     // The connection, which knows the caller.
     virtual const uv::TcpStream& transport() const = 0;

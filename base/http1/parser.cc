@@ -54,30 +54,6 @@ bool is_port_or_empty(std::string_view s) {
     return number <= 65535;
 }
 
-// uri-host [ ":" port ] (RFC 9110 section 7.2) without userinfo and without the sub-delims that only confuse.
-bool is_host_and_port(std::string_view s) {
-    if (s.empty()) return false;
-    std::size_t end = 0;
-    if (s.front() == '[') {
-        end = s.find(']');
-        if (end == std::string_view::npos || end < 3) return false;
-        for (const char c : s.substr(1, end - 1)) {
-            const char lower = ascii_lower(c);
-            if (!ascii_digit(c) && !(lower >= 'a' && lower <= 'f') && c != ':' && c != '.') return false;
-        }
-        ++end;
-    } else {
-        while (end < s.size() && kRegName[static_cast<unsigned char>(s[end])])
-            ++end;
-        for (std::size_t at = s.find('%'); at < end; at = s.find('%', at + 1)) {
-            if (!(at + 2 < s.size() && is_hex_digit(s[at + 1]) && is_hex_digit(s[at + 2]))) return false;
-        }
-        if (end == 0) return false;
-    }
-    if (end == s.size()) return true;
-    return s[end] == ':' && is_port_or_empty(s.substr(end + 1));
-}
-
 // Any token is a method (RFC 9110 section 9.1). But many applications take "post" for POST, so lower case
 // would evade the routes and the idempotency keys.
 constexpr bool is_method_char(char c) {
@@ -106,6 +82,29 @@ bool bodiless_status(int status) {
 }
 
 }  // namespace
+
+bool is_host_and_port(std::string_view s) {
+    if (s.empty()) return false;
+    std::size_t end = 0;
+    if (s.front() == '[') {
+        end = s.find(']');
+        if (end == std::string_view::npos || end < 3) return false;
+        for (const char c : s.substr(1, end - 1)) {
+            const char lower = ascii_lower(c);
+            if (!ascii_digit(c) && !(lower >= 'a' && lower <= 'f') && c != ':' && c != '.') return false;
+        }
+        ++end;
+    } else {
+        while (end < s.size() && kRegName[static_cast<unsigned char>(s[end])])
+            ++end;
+        for (std::size_t at = s.find('%'); at < end; at = s.find('%', at + 1)) {
+            if (!(at + 2 < s.size() && is_hex_digit(s[at + 1]) && is_hex_digit(s[at + 2]))) return false;
+        }
+        if (end == 0) return false;
+    }
+    if (end == s.size()) return true;
+    return s[end] == ':' && is_port_or_empty(s.substr(end + 1));
+}
 
 bool may_be_trailer(std::string_view name) {
     const std::string known = cgi_name(name);
@@ -724,7 +723,8 @@ bool Http1Parser::finish_request_head() {
     if (facts.hosts > 1) return reject(ParseError::kMalformed, "repeated Host");
     if (facts.hosts == 0 && head.version_minor == 1) return reject(ParseError::kMalformed, "missing Host");
     if (facts.host != nullptr) {
-        if (!is_host_and_port(head.value(*facts.host))) return reject(ParseError::kMalformed, "invalid Host");
+        if (limits_->check_host && !is_host_and_port(head.value(*facts.host)))
+            return reject(ParseError::kMalformed, "invalid Host");
         if (!head.absolute_form) {
             head.authority_begin = facts.host->value_begin;
             head.authority_size = facts.host->value_size;

@@ -45,6 +45,9 @@ int status_for(ParseError error);
 // other punctuation count too, because CGI applications confuse them.
 bool may_be_trailer(std::string_view name);
 
+// Accepts uri-host [ ":" port ] (RFC 9110 section 7.2), without the sub-delims that only confuse.
+bool is_host_and_port(std::string_view s);
+
 struct ParserLimits {
     std::size_t head_bytes_max = 32 * 1024;  // trailers count separately
     std::uint32_t fields_max = 100;
@@ -52,6 +55,8 @@ struct ParserLimits {
     std::uint64_t body_bytes_max = 0;  // 0 = none
     // Allows this many bytes of chunk framing beyond the payload's ratio. 0 selects the side's default.
     std::uint64_t framing_grace = 0;
+    // False leaves the syntax of Host to the caller (is_host_and_port).
+    bool check_host = true;
 };
 
 struct Step {

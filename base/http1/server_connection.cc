@@ -97,8 +97,9 @@ bool ServerConnection::try_switch_to_http2(std::string_view data) {
         return false;
     }
     is_http1_ = true;
-    const bool http2 = undecided ? data.starts_with(missing) : protocol() == tls::Protocol::kHttp2;
-    if (!http2 || !limits_->http2) return false;
+    // ALPN's choice holds even if a reload has since disabled HTTP/2.
+    if (undecided ? !limits_->http2 || !data.starts_with(missing) : protocol() != tls::Protocol::kHttp2)
+        return false;
     AcceptedConnection* const next = handler_.switch_to_http2(*this, kPreface.substr(0, preface_seen_), data);
     if (next == nullptr) return false;
     replaced_ = true;

@@ -49,6 +49,11 @@ struct ServerLimits {
     // pipelined_max.
     unsigned pipelined_first = 16;
     bool http2 = true;  // if the owner supports it
+    // At most this many HTTP/2 streams of one connection are open.
+    std::uint32_t streams_max = 1000;
+    // A gRPC call over HTTP/2 may have an :authority that is no host. Set this only if no route matches
+    // hosts.
+    bool any_grpc_authority = false;
     // A FIN does not say whether the client still reads. If true, the client gets its responses however long
     // they take. If false, the client counts as gone unless a response is in progress `fin_grace` after its
     // FIN.
@@ -135,6 +140,9 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     const uv::TcpStream& transport() const override { return *this; }
     std::optional<Instant> idle_since() const override {
         return idle() && !closing() && !lingering_ && !blocked() ? std::optional(phase_began_) : std::nullopt;
+    }
+    std::optional<Instant> stalled_since() override {
+        return stream_count_ == 1 ? front_->stalled_since() : std::nullopt;
     }
     unsigned in_flight() const override { return stream_count_; }
     void drain() override;

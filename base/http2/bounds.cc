@@ -63,9 +63,20 @@ std::optional<ErrorCode> FrameMonitor::begin_frame(Instant now) {
     return std::nullopt;
 }
 
-bool FrameMonitor::within_budget(std::uint32_t useful_frames) {
+FloodAction FrameMonitor::judge(std::uint32_t useful_frames) {
     budget_ = std::min(kBudgetMax, budget_ + useful_frames * kUsefulFrameCredit);
-    return budget_ >= 0;
+    return budget_ >= 0 ? FloodAction::kNone : budget_ >= -kBurst ? FloodAction::kDrain : FloodAction::kEnd;
+}
+
+FloodAction EarlyResets::record(std::uint32_t number) {
+    if (drained_at_) {
+        if (number >= *drained_at_) ++later_resets_;
+        return later_resets_ < kStreams ? FloodAction::kDrain : FloodAction::kEnd;
+    }
+    if (opened_ - number <= kStreams) reset_[number % kStreams] = true;
+    if (reset_.count() < kStreams / 2) return FloodAction::kNone;
+    drained_at_ = opened_;
+    return FloodAction::kDrain;
 }
 
 std::optional<Instant> RateMonitor::check(Instant now, std::uint64_t bytes, const Rule& rule) {

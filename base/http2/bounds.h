@@ -13,17 +13,22 @@
 
 namespace outrider::http2 {
 
+// An honest client can exceed a limit, and its open streams must survive. So the connection is first drained.
+// Only a client that continues after the GOAWAY loses its streams.
+enum class FloodAction : std::uint8_t { kNone, kDrain, kEnd };
+
 // Reads the nine-byte header of each client frame, because nghttp2 does not report frames that it ignores.
 //
 // Frames that advance no request have a budget: a burst of 1,000, then 33 per second. Each useful frame
-// allows 10 more, since Go's gRPC clients send a PING for each response.
+// allows 10 more, since Go's gRPC clients send a PING for each response. A second burst ends the
+// connection.
 class FrameMonitor {
   public:
     // Takes the connection's next bytes, starting with the preface. Returns a connection error that nghttp2
     // misses because it forgets closed streams and ignores priorities (RFC 9113 sections 5.1, 5.1.1 and 6.3).
     std::optional<ErrorCode> read(std::string_view bytes, Instant now);
     // `useful_frames`: HEADERS, and DATA with payload, of both sides since the last call.
-    bool within_budget(std::uint32_t useful_frames);
+    FloodAction judge(std::uint32_t useful_frames);
     // Returns when the unfinished header block began, if there is one.
     std::optional<Instant> head_began() const { return head_began_; }
 
@@ -53,16 +58,16 @@ class EarlyResets {
         reset_[opened_ % kStreams] = false;
         return opened_++;
     }
-    // Records an early reset. Returns false once half of the last 1,000 streams were reset early.
-    bool tolerates(std::uint32_t number) {
-        if (opened_ - number <= kStreams) reset_[number % kStreams] = true;
-        return reset_.count() < kStreams / 2;
-    }
+    // Records an early reset. Half of the last 1,000 streams drain the connection. After that only streams
+    // that were opened later count, and 1,000 of them end the connection.
+    FloodAction record(std::uint32_t number);
 
   private:
     static constexpr std::uint32_t kStreams = 1000;
     std::bitset<kStreams> reset_;
     std::uint32_t opened_ = 0;
+    std::optional<std::uint32_t> drained_at_;  // the next stream's number
+    std::uint32_t later_resets_ = 0;
 };
 
 // Enforces a minimum rate on a client that sends or reads a body, as HTTP/1.1 does (http::ServerLimits).

@@ -37,6 +37,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     std::size_t queued() const override { return unsent_bytes(); }
     void write_body(std::span<const std::string_view> slices, bool) override {
         send_body(slices);
+        count_output();
         arm_timeout();
         if (send_blocked()) handler_->on_request_blocked();
     }
@@ -109,6 +110,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         detach_handler().on_response_end(trailers);
     }
     void on_stream_drained() override {
+        count_output();
         if (handler_ == nullptr) return;
         arm_timeout();
         handler_->on_request_drained();
@@ -118,10 +120,13 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
             detach_handler().on_failed({.error = http::ClientError::kHeadTooLarge, .unprocessed = true});
         if (handler_ != nullptr)
             detach_handler().on_failed(connection_->failure_of(code, head_sent(), state_.response_begun));
+        output_.clear();
         connection_->scratch_.requests.give(this);
     }
     void on_timeout(Instant now) override;
 
+    // Back-pressure bounds each stream's buffer, and the budget refuses new streams when the sum grows.
+    void count_output() { output_.set(connection_->loop().budget(), wire().body_out.capacity()); }
     // The read timeout runs once the request is sent or blocked, or the response has begun. It stops while we
     // pause the response.
     void arm_timeout() {
@@ -152,6 +157,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     ClientConnection* connection_ = nullptr;
     http::ClientHandler* handler_ = nullptr;
     State state_;
+    Charge output_;
 };
 
 void ClientConnection::Request::on_stream_head(FieldBlock& block, bool more) {

@@ -17,7 +17,7 @@ http::ParserLimits without_head_limits(http::ParserLimits limits) {
     return limits;
 }
 
-// nghttp2 has already rejected connection-specific fields.
+// nghttp2 has already rejected a response's connection-specific fields.
 bool may_be_metadata(std::string_view name) {
     return name != "content-length" && name != "trailer" && name != "te" && !name.starts_with("outrider-");
 }
@@ -128,7 +128,7 @@ std::optional<BadHead> FieldBlock::parse(bool more, http::Http1Parser& parser, h
     const http::Step step = parser.step(text);
     if (step.kind == http::Step::Kind::kError)
         return BadHead{http::status_for(parser.error()), parser.error_reason()};
-    // nghttp2 refuses line ends within a field. This check does not rely on that.
+    // Line ends within a field were rejected earlier. This check does not rely on that.
     if (step.kind != http::Step::Kind::kHead || step.consumed != text.size() ||
         head.field_count != facts_.lines) {
         return BadHead{400, "a header field holds a line end"};
@@ -139,12 +139,18 @@ std::optional<BadHead> FieldBlock::parse(bool more, http::Http1Parser& parser, h
 }
 
 std::optional<BadHead> FieldBlock::to_request(bool more, const http::ParserLimits& limits,
-                                              http::ParserScratch& scratch) {
+                                              bool any_grpc_authority, http::ParserScratch& scratch) {
     if (facts_.other_host) return BadHead{400, "Host differs from :authority"};
-    const http::ParserLimits rest = without_head_limits(limits);
+    http::ParserLimits rest = without_head_limits(limits);
+    // gRPC clients send the path of a Unix socket, or a list of addresses. A call goes upstream only in
+    // HTTP/2.
+    rest.check_host = !(any_grpc_authority && facts_.grpc);
     http::Http1Parser parser(http::Http1Parser::Side::kRequest, rest, scratch);
     if (const auto bad = parse(more, parser, scratch.request)) return bad;
-    // nghttp2 checks the path only for the schemes http and https.
+    if (!rest.check_host && !grpc::is_call(scratch.request) &&
+        !http::is_host_and_port(scratch.request.authority()))
+        return BadHead{400, "invalid Host"};
+    // RequestRules checks the path only for the schemes http and https.
     if (scratch.request.absolute_form) return BadHead{400, ":path is not a path"};
     return std::nullopt;
 }

@@ -36,8 +36,8 @@ class FieldBlock {
     // One of the next three is called, once. Its result points into this block.
     //
     // Fills `scratch.request`. `more` says that a body or trailers may follow; without a Content-Length the
-    // framing is then kChunked.
-    std::optional<BadHead> to_request(bool more, const http::ParserLimits& limits,
+    // framing is then kChunked. With `any_grpc_authority`, the authority of a gRPC call need not be a host.
+    std::optional<BadHead> to_request(bool more, const http::ParserLimits& limits, bool any_grpc_authority,
                                       http::ParserScratch& scratch);
     // Fills `scratch.response` in the same way. `to_head`: the request's method was HEAD.
     std::optional<BadHead> to_response(bool more, bool to_head, http::ParserScratch& scratch);

@@ -58,12 +58,6 @@ void Server::on_connection_closed(http::AcceptedConnection& connection) {
     notify_if_empty();
 }
 
-bool Server::reserve_bytes(std::size_t bytes) {
-    if (reserved_bytes_ + bytes > kWaitingBytesMax) return false;
-    reserved_bytes_ += bytes;
-    return true;
-}
-
 void Server::notify_if_empty() {
     if (connection_count_ == 0 && done_) std::exchange(done_, nullptr)();
 }

@@ -43,22 +43,17 @@ class Server : public ServerHandler {
     List<http::AcceptedConnection> connections_;  // oldest first
 
   private:
-    static constexpr std::size_t kWaitingBytesMax = std::size_t{512} << 20;  // in all streams of HTTP/2
-
     const std::shared_ptr<const http::ServerLimits>& limits() const override { return limits_; }
     void on_connection_closed(http::AcceptedConnection& connection) override;
     void on_connection_replaced(http::AcceptedConnection& connection) override {
         connections_.push_back(connection);
     }
-    bool reserve_bytes(std::size_t bytes) override;
-    void release_bytes(std::size_t bytes) override { reserved_bytes_ -= bytes; }
     void serve(int fd);
     void stop_listening();
     void notify_if_empty();
 
     const std::shared_ptr<const http::ServerLimits> limits_;
     const std::size_t connections_max_;
-    std::size_t reserved_bytes_ = 0;
     uv::Acceptor* acceptor_ = nullptr;
     std::size_t connection_count_ = 0;
     bool draining_ = false;

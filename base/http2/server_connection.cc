@@ -9,13 +9,6 @@ constexpr Duration kPingWait = std::chrono::seconds(1);  // between the two GOAW
 // Closing with unread input sends a reset, which may destroy our last bytes. So we wait for the client's FIN.
 constexpr Duration kLingerMin = std::chrono::milliseconds(250);
 constexpr Duration kLingerAfterStream = std::chrono::seconds(2);
-// An HTTP/1.1 connection may buffer as much. This allowance keeps others from starving a single-stream
-// client.
-constexpr std::size_t kUncountedBytes = 192 * 1024;
-
-std::size_t counted_part(std::size_t waiting) {
-    return waiting - std::min(waiting, kUncountedBytes);
-}
 }  // namespace
 
 http::AcceptedConnection* ServerHandler::switch_to_http2(http::ServerConnection& from,
@@ -32,6 +25,7 @@ void ServerConnection::start(http::ServerConnection& from, std::string_view earl
     idle_since_ = loop().now();
     if (!take_over(from)) return drop(http::AbortReason::kShutdown);
     keep_alive();  // streams may idle for hours
+    announce_streams_max(owner_.limits()->streams_max);
     begin();
     flush();  // SETTINGS precede any GOAWAY
     if (!earlier.empty()) on_read(earlier);
@@ -45,8 +39,17 @@ void ServerConnection::on_read(std::string_view data) {
 }
 
 void ServerConnection::on_parsed() {
-    if (!frames_.within_budget(take_useful_frames()))
+    if (!survives(frames_.judge(take_useful_frames()), Violation::kFrameFlood))
         end_with(ErrorCode::kEnhanceYourCalm, Violation::kFrameFlood);
+}
+
+// Drains the connection if `action` says so. Returns false if the caller must end the connection.
+bool ServerConnection::survives(FloodAction action, Violation kind) {
+    if (action == FloodAction::kDrain && !draining_) {
+        owner_.on_violation(kind);
+        drain();
+    }
+    return action != FloodAction::kEnd;
 }
 
 // ---- streams ----------------------------------------------------------------------------------------------
@@ -70,7 +73,12 @@ Stream* ServerConnection::accept_stream() {
         drain();
         return nullptr;
     }
-    if (open_streams() + (slots_ ? slots_->count : 0) >= kStreamsMax) return nullptr;
+    if (open_streams() + (slots_ ? slots_->count : 0) >= streams_max()) return nullptr;
+    // With HPACK one read can hold many large heads, and they are charged only when they are dispatched.
+    if (open_streams() != 0 && loop().budget().above(Budget::Level::kNewStream, decoded_bytes())) {
+        loop().budget().record_shortage(loop().now());
+        return nullptr;
+    }
     ServerStream* const stream = owner_.stream_pool().take([] { return new ServerStream; });
     stream->open(*this, resets_.opened());
     owner_.on_streams_changed(1);
@@ -80,10 +88,10 @@ Stream* ServerConnection::accept_stream() {
 bool ServerConnection::tolerates_reset(Stream* stream) {
     if (stream == nullptr) {
         owner_.on_violation(Violation::kRefusedStream);
-        return resets_.tolerates(resets_.opened());
+        return survives(resets_.record(resets_.opened()), Violation::kResets);
     }
     const auto& ours = static_cast<const ServerStream&>(*stream);
-    return !ours.early(loop().now()) || resets_.tolerates(ours.number());
+    return !ours.early(loop().now()) || survives(resets_.record(ours.number()), Violation::kResets);
 }
 
 void ServerConnection::release(ServerStream& stream) {
@@ -97,22 +105,28 @@ void ServerConnection::watch(ServerStream::Watched& stream) {
     send_later();
 }
 
-bool ServerConnection::count_waiting(std::size_t before, std::size_t after) {
-    const std::size_t total = waiting_bytes_ - before + after;
-    const std::size_t had = counted_part(waiting_bytes_);
-    const std::size_t needed = counted_part(total);
-    if (needed > had && !owner_.reserve_bytes(needed - had)) return false;
-    if (needed < had) owner_.release_bytes(had - needed);
-    waiting_bytes_ = total;
-    return true;
+std::optional<Instant> ServerConnection::stalled_since() {
+    std::optional<Instant> latest;
+    for (const Stream& stream : streams()) {
+        const std::optional<Instant> since = static_cast<const ServerStream&>(stream).stalled_since();
+        if (!since) return std::nullopt;
+        latest = std::max(latest.value_or(*since), *since);
+    }
+    return latest;
+}
+
+bool ServerConnection::has_stream_that_may_pause() {
+    for (const Stream& stream : streams()) {
+        if (static_cast<const ServerStream&>(stream).may_pause(loop().now())) return true;
+    }
+    return false;
 }
 
 // ---- deadlines --------------------------------------------------------------------------------------------
 
 RateMonitor::Rule ServerConnection::rate_rule(std::uint64_t http::ServerLimits::* rate_min) const {
     const http::ServerLimits& limits = *owner_.limits();
-    const bool scarce = owner_.connections_scarce() || owner_.memory_scarce();
-    return {limits.body_idle_timeout, limits.rate_window, scarce ? limits.*rate_min : 0};
+    return {limits.body_idle_timeout, limits.rate_window, owner_.connections_scarce() ? limits.*rate_min : 0};
 }
 
 void ServerConnection::on_flushed() {
@@ -139,6 +153,8 @@ Instant ServerConnection::check_streams(Instant now) {
 
 Instant ServerConnection::check_connection(Instant now) {
     const http::ServerLimits& limits = *owner_.limits();
+    announce_streams_max(limits.streams_max);
+    if (!limits.http2) drain();
     Instant next = Instant::max();
     if (const auto began = settings_received() ? frames_.head_began() : idle_since_) {
         next = *began + limits.header_timeout;
@@ -158,6 +174,11 @@ Instant ServerConnection::check_connection(Instant now) {
 Instant ServerConnection::check_socket(Instant now) {
     const RateMonitor::Rule rule = rate_rule(&http::ServerLimits::read_rate_min);
     if (const auto next = socket_rate_.check(now, bytes_written() - unsent(), rule)) return *next;
+    // A consumer that pauses may stop reading its socket before its windows are used up.
+    if (has_stream_that_may_pause()) {
+        socket_rate_.suspend();
+        return now + rule.grace;
+    }
     owner_.on_violation(Violation::kSlowReader);
     drop(http::AbortReason::kReadTimeout);
     return Instant::max();

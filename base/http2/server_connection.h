@@ -6,6 +6,8 @@
 //     8.7)
 //   * a request that is reset in the read that brought it never starts
 //   * the owner's new limits apply at once, since the connection may never be idle
+//   * streams count in the loop's Budget. A connection's only stream is never refused or ended for its bytes,
+//     since the same request would be served in HTTP/1.1
 #pragma once
 
 #include "base/http/accepted_connection.h"
@@ -20,11 +22,6 @@ namespace outrider::http2 {
 // An owner of connections that also takes HTTP/2.
 class ServerHandler : public http::ServerHandler {
   public:
-    // Reserves memory for bytes buffered in streams. Returns false, and reserves nothing, at the limit.
-    virtual bool reserve_bytes(std::size_t bytes) = 0;
-    virtual void release_bytes(std::size_t bytes) = 0;
-    // Says whether slow streams could lock others out, like connections_scarce().
-    virtual bool memory_scarce() const { return false; }
     virtual void on_violation(Violation) {}
     virtual void on_streams_changed(int) {}
 
@@ -53,6 +50,7 @@ class ServerConnection final : public Session, public http::AcceptedConnection, 
 
     const uv::TcpStream& transport() const override { return *this; }
     std::optional<Instant> idle_since() const override;
+    std::optional<Instant> stalled_since() override;
     unsigned in_flight() const override { return open_streams(); }
     void drain() override;
     void kill(http::AbortReason reason) override;
@@ -64,8 +62,6 @@ class ServerConnection final : public Session, public http::AcceptedConnection, 
     RateMonitor::Rule rate_rule(std::uint64_t http::ServerLimits::* rate_min) const;
     // The stream is checked at the turn's end, when its output has left.
     void watch(ServerStream::Watched& stream);
-    // Updates a stream's buffered bytes. Returns false, and changes nothing, if the memory limit is reached.
-    bool count_waiting(std::size_t before, std::size_t after);
     Ref<RefCounted> hold_stream_slot();
     void release(ServerStream& stream);
 
@@ -89,6 +85,8 @@ class ServerConnection final : public Session, public http::AcceptedConnection, 
     void on_closed() override { owner_.on_connection_closed(*this); }
     void on_timeout(Instant now) override;
 
+    bool survives(FloodAction action, Violation kind);
+    bool has_stream_that_may_pause();
     void drop(http::AbortReason reason);
     Instant check_streams(Instant now);
     Instant check_connection(Instant now);
@@ -100,8 +98,7 @@ class ServerConnection final : public Session, public http::AcceptedConnection, 
     EarlyResets resets_;
     RateMonitor socket_rate_;
     List<ServerStream::Watched> watched_;
-    Ref<HeldSlots> slots_;  // null until first used
-    std::size_t waiting_bytes_ = 0;
+    Ref<HeldSlots> slots_;                // null until first used
     Instant idle_since_{};                // the last stream's end
     Instant goaway_at_ = Instant::max();  // of the second GOAWAY
     std::optional<http::AbortReason> killed_;

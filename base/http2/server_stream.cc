@@ -6,7 +6,9 @@
 namespace outrider::http2 {
 
 namespace {
-constexpr std::size_t kHeadKept = 4096;  // in the pool, and uncounted
+constexpr std::size_t kHeadKept = 4096;  // in the pool
+// This covers a stream with a usual head, its exchange, its call and its end of an upstream connection.
+constexpr std::size_t kStreamBytes = 8 * 1024;
 constexpr BadHead kNoMemory{503, "too many bytes of requests wait for their upstreams"};
 }  // namespace
 
@@ -52,11 +54,19 @@ void ServerStream::call_handler(F&& f) {
 
 void ServerStream::on_stream_head(FieldBlock& head, bool more) {
     ServerHandler& owner = connection_->owner();
+    Budget& budget = connection_->loop().budget();
+    // The earlier streams of this read have taken their memory and sockets since this one was accepted.
+    if (connection_->open_streams() > 1 && budget.above(Budget::Level::kNewStream)) {
+        budget.record_shortage(began_);
+        owner.on_violation(Violation::kRefusedStream);
+        return reset(ErrorCode::kRefusedStream);
+    }
     const http::ParserLimits& limits = owner.limits()->parser;
-    std::optional<BadHead> bad = head.to_request(more, limits, owner.scratch());
+    std::optional<BadHead> bad =
+        head.to_request(more, limits, owner.limits()->any_grpc_authority, owner.scratch());
     // With HPACK a large head costs the client only a few bytes.
     if (!bad) state_.field_bytes = owner.scratch().request.bytes_size;
-    if (state_.field_bytes > kHeadKept && !count_memory()) bad = kNoMemory;
+    if (!count_memory()) bad = kNoMemory;
     request_ = bad ? http::RequestHead() : owner.scratch().request;
     request_.http2 = true;
     storage_.keep(request_);
@@ -202,7 +212,7 @@ void ServerStream::on_stream_closed(ErrorCode) {
         handler->on_closed();
     }
     watched_.leave_list();
-    if (state_.counted != 0) connection_->count_waiting(state_.counted, 0);
+    charge_.clear();
     storage_.clear_if_larger_than(kHeadKept);
     connection_->release(*this);
 }
@@ -212,8 +222,8 @@ void ServerStream::on_stream_closed(ErrorCode) {
 Instant ServerStream::check(Instant now) {
     watched_.leave_list();
     if (stream_closed()) return Instant::max();
-    if (end_sent()) return check_linger(now);
     check_memory();
+    if (end_sent()) return check_linger(now);
     if (send_blocked() && !std::exchange(state_.blocked_notified, true))
         call_handler([](http::RequestHandler& handler) { handler.on_response_blocked(); });
     const Instant body = check_body(now);
@@ -221,12 +231,14 @@ Instant ServerStream::check(Instant now) {
 }
 
 bool ServerStream::count_memory() {
-    const std::size_t waiting =
-        withheld_bytes() + shrink_output() + std::max(state_.field_bytes, kHeadKept) - kHeadKept;
-    if (connection_->count_waiting(state_.counted, waiting)) {
-        state_.counted = waiting;
-        return true;
-    }
+    // The growth of a window was charged when it was granted.
+    const std::size_t withheld = withheld_bytes() - std::min(withheld_bytes(), window_growth());
+    const std::size_t bytes =
+        kStreamBytes + withheld + shrink_output() + std::max(state_.field_bytes, kHeadKept) - kHeadKept;
+    Budget& budget = connection_->loop().budget();
+    if (connection_->open_streams() == 1) charge_.set(budget, bytes);
+    if (charge_.try_set(budget, bytes, Budget::Level::kStream)) return true;
+    budget.record_shortage(connection_->loop().now());
     connection_->owner().on_violation(Violation::kNoMemory);
     return false;
 }
@@ -251,6 +263,10 @@ Instant ServerStream::check_body(Instant now) {
     return Instant::max();
 }
 
+bool ServerStream::may_pause(Instant now) const {
+    return state_.disabled.response_idle && !connection_->loop().budget().in_shortage(now);
+}
+
 Instant ServerStream::check_reader(Instant now) {
     // Even the end of a body waits for the window.
     const bool waits = !stream_closed() && (unsent_bytes() != 0 || response_finished_);
@@ -259,6 +275,7 @@ Instant ServerStream::check_reader(Instant now) {
     if (!waits) return Instant::max();
     RateMonitor::Rule rule = connection_->rate_rule(&http::ServerLimits::read_rate_min);
     if (state_.disabled.response_idle) rule.idle_max.reset();
+    if (may_pause(now)) rule.rate_min = 0;
     if (const auto next = reader_rate_.check(now, payload_sent(), rule)) return *next;
     connection_->owner().on_violation(Violation::kSlowReader);
     abort_with(http::AbortReason::kReadTimeout);
@@ -267,12 +284,13 @@ Instant ServerStream::check_reader(Instant now) {
 
 // The response has ended before its request. RFC 9113 section 8.1 allows a reset at once, but curl, Java and
 // Node then drop the response. A gRPC call ends with its status, and a client that awaits 100 Continue has
-// nothing to finish.
+// nothing to finish. A full budget needs the stream's memory back at once.
 Instant ServerStream::check_linger(Instant now) {
     if (!state_.linger) state_.linger.emplace(now);
     const Instant end =
         state_.linger->deadline(connection_->rate_rule(&http::ServerLimits::body_rate_min).rate_min);
-    if (now < end && !wire().is.grpc && !state_.awaits_continue) return end;
+    const bool full = connection_->loop().budget().above(Budget::Level::kStalled);
+    if (now < end && !wire().is.grpc && !state_.awaits_continue && !full) return end;
     reset(ErrorCode::kNoError);
     return Instant::max();
 }

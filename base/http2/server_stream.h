@@ -5,6 +5,7 @@
 // client has read the rest, and has ended its request or used up its http::Linger.
 #pragma once
 
+#include "base/budget.h"
 #include "base/http/linger.h"
 #include "base/http/server_stream.h"
 #include "base/http2/bounds.h"
@@ -27,6 +28,8 @@ class ServerStream final : public http::ServerStream, public Stream {
     std::uint32_t number() const { return state_.number; }
     // A reset now would come within a second, and before the response.
     bool early(Instant now) const { return !head_sent() && now - began_ <= std::chrono::seconds(1); }
+    // Returns true while the client may leave the response unread, however long.
+    bool may_pause(Instant now) const;
     // Applies the bounds on time and memory. Returns when to call it again at the latest.
     Instant check(Instant now);
 
@@ -71,7 +74,6 @@ class ServerStream final : public http::ServerStream, public Stream {
 
     struct State {
         std::uint64_t body_bytes_max = 0;  // 0 = none
-        std::size_t counted = 0;           // waiting bytes
         std::size_t field_bytes = 0;       // of head and trailers
         std::uint32_t number = 0;
         std::optional<http::AbortReason> aborted;
@@ -85,6 +87,7 @@ class ServerStream final : public http::ServerStream, public Stream {
     };
     ServerConnection* connection_ = nullptr;
     State state_;
+    Charge charge_;
     Watched watched_{*this};
     RateMonitor body_rate_;
     RateMonitor reader_rate_;

@@ -10,7 +10,8 @@
 namespace outrider::http2 {
 
 namespace {
-// Limits the frames queued for a peer that does not read. nghttp2 itself limits only PING and SETTINGS acks.
+// Limits the frames queued for a peer that does not read, besides two for each open stream. nghttp2 itself
+// limits only PING and SETTINGS acks.
 constexpr std::size_t kQueuedFramesMax = 4000;
 // The connection's window holds no memory, and must not slow down streams whose windows have grown.
 constexpr std::int32_t kGrownConnectionWindow = 8 * kStreamWindowMax;
@@ -51,7 +52,7 @@ Session::~Session() {
 void Session::begin() {
     using Setting = nghttp2_settings_entry;
     const std::array<Setting, 3> settings = {
-        side_ == Side::kServer ? Setting{NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, kStreamsMax}
+        side_ == Side::kServer ? Setting{NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, streams_max_}
                                : Setting{NGHTTP2_SETTINGS_ENABLE_PUSH, 0},
         Setting{NGHTTP2_SETTINGS_NO_RFC7540_PRIORITIES, 1},
         Setting{NGHTTP2_SETTINGS_MAX_HEADER_LIST_SIZE,
@@ -61,6 +62,13 @@ void Session::begin() {
     begun_ = true;
     begun_at_ = loop().now();
     start_reading();
+    send_later();
+}
+
+void Session::announce_streams_max(std::uint32_t count) {
+    if (std::exchange(streams_max_, count) == count || !begun_) return;
+    const nghttp2_settings_entry setting{NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, count};
+    nghttp2_submit_settings(session_.get(), NGHTTP2_FLAG_NONE, &setting, 1);
     send_later();
 }
 
@@ -188,11 +196,12 @@ void Session::settle() {
 void Session::on_read(std::string_view data) {
     if (ended_) return;
     suspect_frames_ = 0;
+    decoded_bytes_ = 0;
     const auto result = nghttp2_session_mem_recv(
         session_.get(), reinterpret_cast<const std::uint8_t*>(data.data()), data.size());
     if (result == NGHTTP2_ERR_TOO_MANY_CONTINUATIONS) violation_ = Violation::kContinuations;
     if (result == NGHTTP2_ERR_FLOODED ||
-        nghttp2_session_get_outbound_queue_size(session_.get()) > kQueuedFramesMax) {
+        nghttp2_session_get_outbound_queue_size(session_.get()) > kQueuedFramesMax + 2 * open_streams_) {
         violation_ = blocked() ? Violation::kUnreadResponses : Violation::kFrameFlood;
     }
     if (violation_) return end_with(ErrorCode::kEnhanceYourCalm, violation_);

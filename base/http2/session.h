@@ -70,6 +70,11 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     // Call this once the socket is connected. It sends the preface and any earlier output, and starts
     // reading.
     void begin();
+    // Tells the client how many streams it may open. A server calls this before begin(), and may repeat it.
+    void announce_streams_max(std::uint32_t count);
+    std::uint32_t streams_max() const { return streams_max_; }
+    // Returns the bytes of all fields that the current socket read has decoded so far.
+    std::size_t decoded_bytes() const { return decoded_bytes_; }
     // Adds a stream for one of our requests. The session must not have ended. The object may be a recycled
     // one.
     void attach(Stream& stream);
@@ -141,6 +146,8 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     std::vector<http::Field> trailers_;
     Stream* decoding_ = nullptr;  // whose HEADERS is being read
     std::size_t unflushed_ = 0;   // bytes
+    std::size_t decoded_bytes_ = 0;
+    std::uint32_t streams_max_ = 0;
     std::uint32_t open_streams_ = 0;
     std::uint32_t useful_frames_ = 0;
     std::uint32_t suspect_frames_ = 0;  // invalid or unfinished, this read

@@ -1,5 +1,6 @@
 // Implements nghttp2's callbacks, and converts header lines to nghttp2 fields.
 #include <algorithm>
+#include <functional>
 
 #include <nghttp2/nghttp2.h>
 
@@ -72,6 +73,17 @@ struct Session::Callbacks {
         if (!session.tolerates_reset(stream)) session.violation_ = Violation::kResets;
         if (stream != nullptr && session.side_ == Side::kServer) stream->wire().drop_input();
     }
+    static void reset_for_error(Session& session, Stream& stream, ErrorCode code) {
+        count_reset(session, &stream);
+        session.submit_reset(stream, code);
+    }
+    // Resets the stream and returns true if a client's request fails `rule`. nghttp2 checks responses.
+    template <typename Rule>
+    static bool reset_if_malformed(Session& session, Stream& stream, Rule&& rule) {
+        if (session.side_ == Side::kClient || rule(stream.wire().is.rules)) return false;
+        reset_for_error(session, stream, ErrorCode::kProtocol);
+        return true;
+    }
 
     // ---- input
 
@@ -100,15 +112,21 @@ struct Session::Callbacks {
         return 0;
     }
 
-    static int on_field(nghttp2_session*, const nghttp2_frame*, const std::uint8_t* name,
-                        std::size_t name_size, const std::uint8_t* value, std::size_t value_size,
+    static int on_field(nghttp2_session*, const nghttp2_frame*, const std::uint8_t* name_bytes,
+                        std::size_t name_size, const std::uint8_t* value_bytes, std::size_t value_size,
                         std::uint8_t, void* user) {
         Session& session = self(user);
         // The stream was reset. nghttp2 then skips the rest of the block without checking each field.
         if (session.decoding_ == nullptr) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
+        const std::string_view name = text_of(name_bytes, name_size);
+        const std::string_view value = text_of(value_bytes, value_size);
+        if (reset_if_malformed(session, *session.decoding_,
+                               [&](RequestRules& rules) { return rules.add_field(name, value); }))
+            return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
+        session.decoded_bytes_ += name_size + value_size;
         Stream::Wire& wire = session.decoding_->wire();
         FieldBlock& block = wire.is.head_received ? wire.trailers_in : wire.head_in;
-        if (block.add(text_of(name, name_size), text_of(value, value_size), session.head_limits())) return 0;
+        if (block.add(name, value, session.head_limits())) return 0;
         session.violation_ = Violation::kLargeHead;
         return NGHTTP2_ERR_CALLBACK_FAILURE;
     }
@@ -116,18 +134,14 @@ struct Session::Callbacks {
     static void on_fields_complete(Session& session, Stream& stream, bool last) {
         Stream::Wire& wire = stream.wire();
         ++session.useful_frames_;
+        if (reset_if_malformed(session, stream, [&](RequestRules& rules) { return rules.end_block(last); }))
+            return;
         wire.is.grpc |= wire.head_in.is_grpc();
-        if (wire.trailers_in.too_large() || wire.interim_in.size() == kInterimMax) {
-            count_reset(session, &stream);
-            session.submit_reset(stream, ErrorCode::kEnhanceYourCalm);
-            return;
-        }
+        if (wire.trailers_in.too_large() || wire.interim_in.size() == kInterimMax)
+            return reset_for_error(session, stream, ErrorCode::kEnhanceYourCalm);
         // RFC 9113 section 8.2.1 forbids white space at the ends of a value, but gRPC's libraries send it.
-        if ((wire.head_in.padded() || wire.trailers_in.padded()) && !wire.is.grpc) {
-            count_reset(session, &stream);
-            session.submit_reset(stream, ErrorCode::kProtocol);
-            return;
-        }
+        if ((wire.head_in.padded() || wire.trailers_in.padded()) && !wire.is.grpc)
+            return reset_for_error(session, stream, ErrorCode::kProtocol);
         if (wire.head_in.interim()) {
             wire.interim_in.push_back(std::exchange(wire.head_in, {}));
         } else {
@@ -141,6 +155,9 @@ struct Session::Callbacks {
                        std::size_t size, void* user) {
         nghttp2_session_consume_connection(raw, size);
         if (Stream* const stream = find(raw, id)) {
+            if (reset_if_malformed(self(user), *stream,
+                                   [&](RequestRules& rules) { return rules.add_data(size); }))
+                return 0;
             stream->wire().body_in.push_back(text_of(bytes, size));
             self(user).mark_pending(*stream);
         }
@@ -158,6 +175,7 @@ struct Session::Callbacks {
                 if (session.suspect_frames_ != 0) --session.suspect_frames_;
                 if (frame->hd.length > frame->data.padlen) ++session.useful_frames_;
                 if (Stream* const stream = ends_stream(*frame) ? find(raw, frame->hd.stream_id) : nullptr) {
+                    if (reset_if_malformed(session, *stream, std::mem_fn(&RequestRules::end_request))) break;
                     stream->wire().is.end_received = true;
                     session.mark_pending(*stream);
                 }
@@ -281,7 +299,7 @@ nghttp2_session* Session::new_session() {
     nghttp2_option* options = nullptr;
     require(nghttp2_session_callbacks_new(&calls) == 0, "memory for nghttp2's callbacks");
     require(nghttp2_option_new(&options) == 0, "memory for nghttp2's options");
-    // No callback is set for invalid fields: with one, nghttp2 would drop the field and accept the request.
+    // No callback is set for invalid fields: with one, nghttp2 would drop the field and accept the message.
     nghttp2_session_callbacks_set_on_begin_frame_callback(calls, Callbacks::on_frame_begins);
     nghttp2_session_callbacks_set_on_begin_headers_callback(calls, Callbacks::on_fields_begin);
     nghttp2_session_callbacks_set_on_header_callback(calls, Callbacks::on_field);
@@ -294,6 +312,8 @@ nghttp2_session* Session::new_session() {
     nghttp2_session_callbacks_set_on_frame_not_send_callback(calls, Callbacks::on_frame_not_sent);
     nghttp2_option_set_no_auto_window_update(options, 1);
     nghttp2_option_set_no_closed_streams(options, 1);
+    // RequestRules checks requests instead.
+    nghttp2_option_set_no_http_messaging(options, side_ == Side::kServer ? 1 : 0);
     // Callbacks::on_fields_complete() checks this instead.
     nghttp2_option_set_no_rfc9113_leading_and_trailing_ws_validation(options, 1);
     nghttp2_option_set_max_continuations(options, kContinuationsMax);

@@ -20,6 +20,7 @@
 #include "base/http/head_writer.h"
 #include "base/http2/field_block.h"
 #include "base/http2/receive_window.h"
+#include "base/http2/request_rules.h"
 #include "base/list.h"
 
 namespace outrider::http2 {
@@ -38,7 +39,6 @@ enum class ErrorCode : std::uint32_t {
 };
 
 inline constexpr std::uint32_t kConnectionWindow = 1 << 20;
-inline constexpr std::uint32_t kStreamsMax = 100;
 
 // The session keeps its streams in a List.
 class Stream : public Linked {
@@ -63,7 +63,8 @@ class Stream : public Linked {
             bool deferred = false;  // nghttp2 awaits more body
             bool blocked = false;
             bool window_held = false;
-            bool grpc = false;  // a gRPC call
+            bool grpc = false;   // a gRPC call
+            RequestRules rules;  // only a server's
         } is;
         std::vector<FieldBlock> interim_in;
         FieldBlock head_in, trailers_in;

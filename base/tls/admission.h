@@ -8,8 +8,8 @@
 //   * a turn takes at least one step, and begins none after kTurnBudget
 //   * at most kSlots client handshakes are in progress. New ones wait in order, behind those in progress
 //   * only the oldest handshake is evicted, only for a new one, and only after its grace period
-// The grace period lets a burst of honest clients finish. Each eviction shortens it, so a flood cannot keep
-// new clients waiting.
+// The grace period lets distant clients finish. It shrinks only when so many wait that the last of them would
+// not be admitted within kWaitMax.
 #pragma once
 
 #include <algorithm>
@@ -28,7 +28,7 @@ class Admission {
     static constexpr Duration kTurnBudget = std::chrono::milliseconds(2);
     static constexpr Duration kGraceMax = std::chrono::seconds(1);
     static constexpr Duration kGraceMin = std::chrono::milliseconds(100);
-    static constexpr Duration kGraceStep = std::chrono::milliseconds(4);
+    static constexpr Duration kWaitMax = std::chrono::seconds(4);
 
     // Each handshake owns one. It calls leave() before the ticket is destroyed.
     struct Ticket {
@@ -49,6 +49,7 @@ class Admission {
         const bool newcomer = ticket.needs_slot && !ticket.slot.in_list();
         const bool behind = !begun_.empty() || (newcomer && (!newcomers_.empty() || taken_ == kSlots));
         if (behind || !has_time(turn)) {
+            if (newcomer) ++waiting_;
             (newcomer ? newcomers_ : begun_).push_back(ticket.queue);
             return false;
         }
@@ -56,12 +57,12 @@ class Admission {
         return true;
     }
     void spent(Duration time) { spent_ += time; }
-    void leave(Ticket& ticket, bool established) {
+    void leave(Ticket& ticket) {
+        if (ticket.needs_slot && ticket.queue.in_list() && !ticket.slot.in_list()) --waiting_;
         ticket.queue.leave_list();
         if (!ticket.slot.in_list()) return;
         ticket.slot.leave_list();
         --taken_;
-        if (established) grace_ = std::min(kGraceMax, grace_ + kGraceStep);
     }
 
     struct Next {
@@ -73,23 +74,29 @@ class Admission {
         if (!at || *at > now || !has_time(turn)) return {};
         if (begun_.empty() && taken_ == kSlots) {
             Ticket& oldest = slots_.front()->ticket;
-            leave(oldest, false);
-            grace_ = std::max(kGraceMin, grace_ - kGraceStep);
+            leave(oldest);
             return {&oldest.handshake, true};
         }
         Ticket& first = (begun_.empty() ? newcomers_ : begun_).front()->ticket;
-        if (begun_.empty()) acquire_slot(first, now);
+        if (begun_.empty()) {
+            --waiting_;
+            acquire_slot(first, now);
+        }
         first.queue.leave_list();
         return {&first.handshake, false};
     }
     // Returns when next() will have work, given a new turn. Returns nullopt if no handshake waits.
     std::optional<Instant> due() {
         if (begun_.empty() && newcomers_.empty()) return {};
-        return begun_.empty() && taken_ == kSlots ? slots_.front()->ticket.admitted_at + grace_
+        return begun_.empty() && taken_ == kSlots ? slots_.front()->ticket.admitted_at + grace()
                                                   : Instant::min();
     }
 
   private:
+    // Each grace period admits kSlots newcomers. At least one waits when this is called.
+    Duration grace() const {
+        return std::clamp(kWaitMax * std::int64_t{kSlots} / waiting_, kGraceMin, kGraceMax);
+    }
     bool has_time(std::uint64_t turn) {
         if (turn != turn_) spent_ = {};
         turn_ = turn;
@@ -105,7 +112,7 @@ class Admission {
     List<typename Ticket::Link> newcomers_;
     List<typename Ticket::Link> slots_;  // oldest first
     std::size_t taken_ = 0;
-    Duration grace_ = kGraceMax;
+    std::int64_t waiting_ = 0;  // in newcomers_
     Duration spent_{};
     std::uint64_t turn_ = 0;
 };

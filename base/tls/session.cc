@@ -105,7 +105,8 @@ struct Session::Callbacks {
 
     static int choose_protocol(SSL* ssl, const unsigned char** chosen, unsigned char* size,
                                const unsigned char* theirs, unsigned their_size, void*) {
-        const std::string_view ours = alpn_list(of(ssl).options_.offer);
+        const Offer offer = of(ssl).options_.offer;
+        const std::string_view ours = offer == Offer::kHttp1 ? "\x08http/1.1\x08http/1.0" : alpn_list(offer);
         if (ours.empty()) return SSL_TLSEXT_ERR_NOACK;
         const int found =
             SSL_select_next_proto(const_cast<unsigned char**>(chosen), size, unsigned_bytes(ours),

@@ -75,7 +75,8 @@ void TcpStream::Secure::on_bytes(std::string_view data) {
             state_ = State::kHandshaking;
             [[fallthrough]];
         case State::kHandshaking:
-            return request_handshake_step(data);
+            return end_ == tls::End::kServer && !session_ ? collect_hello(data)
+                                                          : request_handshake_step(data);
         case State::kOpen:
             if (session_->peer_closed() || session_->failure()) {
                 stream_->poll_input(false);
@@ -123,6 +124,19 @@ int TcpStream::Secure::on_end(int error) {
 
 // ---- the handshake ----------------------------------------------------------------------------------------
 
+// A client competes for a slot only once its first record is whole. Until then it costs no session, so a
+// flood of single bytes evicts no handshake.
+void TcpStream::Secure::collect_hello(std::string_view data) {
+    constexpr std::size_t kRecordHead = 5;  // RFC 8446 section 5.1
+    waiting_input_ += data;
+    if (waiting_input_.size() < kRecordHead) return;
+    const auto byte = [&](std::size_t at) {
+        return std::size_t{static_cast<std::uint8_t>(waiting_input_[at])};
+    };
+    if (waiting_input_.size() < std::min(kRecordHead + (byte(3) << 8 | byte(4)), kHandshakeRead)) return;
+    request_handshake_step(std::exchange(waiting_input_, {}));
+}
+
 void TcpStream::Secure::request_handshake_step(std::string_view data) {
     if (shared_.admission.enter(ticket_, stream_->loop_.turn(), stream_->loop_.now()))
         return continue_handshake(data);
@@ -151,7 +165,7 @@ void TcpStream::Secure::continue_handshake(std::string_view data) {
 
 void TcpStream::Secure::open(std::string_view rest) {
     state_ = State::kOpen;
-    shared_.admission.leave(ticket_, true);
+    shared_.admission.leave(ticket_);
     shared_.wake();
     if (session_->peer_verified()) stream_->loop_.schedule(*this, until_notice());
     send_early_output();
@@ -167,7 +181,7 @@ void TcpStream::Secure::open(std::string_view rest) {
 void TcpStream::Secure::abort_handshake(tls::Failure failure) {
     failure_ = failure;
     state_ = State::kFailed;
-    shared_.admission.leave(ticket_, false);
+    shared_.admission.leave(ticket_);
     shared_.wake();
 }
 

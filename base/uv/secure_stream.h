@@ -16,7 +16,7 @@ namespace outrider::uv {
 
 class TcpStream::Secure final : private Timer {
   public:
-    // A handshake that waits for its turn keeps one read of this size.
+    // A handshake that waits for its turn keeps at most two reads of this size.
     static constexpr std::size_t kHandshakeRead = 4096;
 
     Secure(TcpStream& stream, const tls::Options& options, tls::End end);
@@ -46,6 +46,7 @@ class TcpStream::Secure final : private Timer {
     enum class State : std::uint8_t { kFirstByte, kHandshaking, kOpen, kPlain, kFailed };
 
     void take_plain_text(std::string_view data);
+    void collect_hello(std::string_view data);
     void request_handshake_step(std::string_view data);
     void continue_handshake(std::string_view data);
     void open(std::string_view rest);

@@ -25,6 +25,8 @@ struct ListenerSettings {
     Bytes max_target_bytes{8 * 1024};
     Bytes max_body_bytes{0};
     std::uint32_t max_pipelined = 16;
+    bool http2 = true;
+    std::uint32_t max_streams = 1000;
     // The key trust_forwarded sets one of these two.
     bool trust_forwarded = false;
     std::vector<Network> trusted_networks{};
@@ -85,6 +87,13 @@ inline void describe(FieldVisitor& v, ListenerSettings& s) {
             {.doc = "Requests taken from one connection before the first of them has its response; the rest "
                     "waits in the socket. A connection begins with one, and each response that the client "
                     "reads at once allows one more."});
+    v.field("http2", s.http2,
+            {.doc = "`false`: clients must speak HTTP/1.1. ALPN does not offer `h2`, and the preface of "
+                    "HTTP/2 gets 505. gRPC clients need `true`."});
+    v.field("max_streams", s.max_streams, {1, 100'000},
+            {.doc = "Requests in flight on one HTTP/2 connection. Above it a client waits, or opens another "
+                    "connection. [The budget](operations.md#the-budget) bounds the streams of all "
+                    "connections together."});
     v.list(
         "trust_forwarded", s.trusted_networks, parse_network, {0, 256},
         {.values = "networks (`\"10.0.0.0/8\"`), addresses, `\"unix:\"`",

@@ -60,9 +60,9 @@ inline void describe(FieldVisitor& v, RuntimeSettings& s) {
                     "more workers use more cores and hold more pooled connections."});
     v.field("max_connections", s.max_connections, {1, 1'000'000},
             {.doc = "Client connections of the whole process. Above it, the connection that has been idle "
-                    "longest is closed for a new one; when none is idle, the new one gets 503. Each may need "
-                    "a second open file for its upstream. The default adapts to the limit of open files; a "
-                    "higher number of yours is reduced, with a warning."});
+                    "longest is closed for a new one, or else one whose uploads have stalled; otherwise the "
+                    "new one gets 503. Each may need a second open file for its upstream. The default adapts "
+                    "to the limit of open files; a higher number of yours is reduced, with a warning."});
     v.field("spin", s.spin, {0s, 10ms},
             {.doc = "A worker polls this long before it sleeps, while a response is outstanding or just "
                     "after one: [quicker responses for more CPU](#spin-quicker-responses-for-more-cpu)."});

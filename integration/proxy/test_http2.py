@@ -18,7 +18,7 @@ from harness import frames as f, free_port, pki
 from harness.exposition import scrape
 from harness.frames import FrameClient
 from harness.resilience import Gate, echo, line_of, silent, wait_until_idle
-from harness.sidecar import Sidecar, cluster, listener, route, wait_until
+from harness.sidecar import Sidecar, ask, cluster, listener, route, wait_until
 from harness.upstream import ScriptedUpstream
 
 LARGE = random.Random(1).randbytes(3_000_000)
@@ -69,7 +69,7 @@ def test_a_request_becomes_one_of_http1(sidecar, upstream, client):
                 b"test", b"a=1; b=2", b"1", b"http", None, None]
     assert request.framing == "none" and request.one("via").startswith(b"2 ")
     assert line_of(sidecar, "/first?q=1")["protocol"] == "HTTP/2"
-    assert client.settings == {f.MAX_CONCURRENT_STREAMS: 100, f.MAX_HEADER_LIST_SIZE: 32768,
+    assert client.settings == {f.MAX_CONCURRENT_STREAMS: 1000, f.MAX_HEADER_LIST_SIZE: 32768,
                                f.NO_RFC7540_PRIORITIES: 1}
     assert client.streams[0].window == 1 << 20
 
@@ -201,6 +201,8 @@ SMUGGLING = {
     "fragment": (f.head("/a#b"), 400),
     "byte-above-ascii-in-path": (f.head("/\xff"), 400),
     "userinfo": (f.head(authority="user@test"), 400),
+    "path-as-authority": (f.head(authority="a/b"), 400),
+    "space-in-authority": (f.head(authority="a b"), RESET),
     "list-as-authority": (f.head(authority="a,b"), 400),
     "long-target": (f.head("/" + "a" * 9000), 414),
     "unknown-method": (f.head(method="get"), 501),
@@ -213,8 +215,6 @@ def test_what_would_smuggle_never_reaches_the_upstream(upstream, client, name):
     fields, status = SMUGGLING[name]
     client.send(f.headers(client.new_id(), fields))
     response = client.response(1)
-    if name == "userinfo" and response.status is None:  # nghttp2 1.64 refuses it before outrider does
-        status = None
     assert (response.status, response.reset) == (status, None if status else f.PROTOCOL_ERROR)
     assert client.get("/fence").body == b"/fence"
     assert [request.target for request in upstream.heads] == [b"/fence"]
@@ -272,6 +272,27 @@ def test_an_open_connection_follows_a_reload(upstream):
         assert client.response(old).body == b"/old" and client.end() == f.NO_ERROR
 
 
+def test_a_reload_announces_max_streams_to_an_open_connection(upstream):
+    with Sidecar(plain(upstream)) as sidecar, FrameClient(sidecar.port) as client:
+        sidecar.inbound = {"max_streams": 7}
+        assert sidecar.reload()[0] == 200
+        wait_until(lambda: client.get().status == 200 and client.settings[f.MAX_CONCURRENT_STREAMS] == 7)
+
+
+def test_a_reload_that_disables_http2_drains_its_connections_and_refuses_the_preface(upstream):
+    gate = upstream.script = Gate()
+    with Sidecar(plain(upstream)) as sidecar, FrameClient(sidecar.port) as client:
+        old = client.request("/old")
+        sidecar.inbound = {"http2": False}
+        assert sidecar.reload()[0] == 200
+        wait_until(lambda: client.fence() or client.goaways)
+        gate.open()
+        assert client.response(old).body == b"/old" and client.end() == f.NO_ERROR
+        with sidecar.client() as other:
+            assert other.request(f.PREFACE).status == 505
+        assert sidecar.get().status == 200
+
+
 # ---- TLS ---------------------------------------------------------------------------------------------------
 
 
@@ -297,6 +318,13 @@ def test_alpn_decides_and_each_stream_has_the_caller(upstream):
             assert client.end() == f.PROTOCOL_ERROR
         with pki.TlsClient(sidecar.port, alpn=["http/1.1"]) as client:
             assert client.request(f.PREFACE).status == 505
+
+
+def test_without_http2_alpn_chooses_http1(upstream):
+    with pki.TlsSidecar(plain(upstream), inbound={"http2": False}) as sidecar:
+        for version in "http/1.1", "http/1.0":
+            with pki.TlsClient(sidecar.port, alpn=["h2", version]) as client:
+                assert client.sock.selected_alpn_protocol() == version and ask(client).status == 200
 
 
 def test_a_connection_is_drained_when_its_listener_comes_to_require_a_certificate(upstream):

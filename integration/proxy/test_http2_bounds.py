@@ -31,7 +31,7 @@ class Scene:
         return self.clients.enter_context(FrameClient(self.sidecar.port, **options))
 
     def limit(self, **keys):
-        self.sidecar.inbound = keys
+        self.sidecar.inbound = {"max_streams": 100, **keys}
         assert self.sidecar.reload()[0] == 200
         self.sidecar.json("/clusters")  # the worker responds after the reload
 
@@ -95,7 +95,7 @@ def endless(exchange):
 # ---- streams -----------------------------------------------------------------------------------------------
 
 
-def test_the_stream_above_100_is_refused(scene):
+def test_the_stream_above_max_streams_is_refused(scene):
     client = scene.client(acknowledge=False)
     streams = [client.request("/wait") for _ in range(101)]
     assert client.response(streams[-1]).reset == f.REFUSED_STREAM and scene.saw("refused_stream") == 1
@@ -126,13 +126,17 @@ def reset_requests(client, count, how=f.reset):
 
 
 @pytest.mark.parametrize("how", RESETS)
-def test_requests_that_are_reset_at_once_never_start_and_end_the_connection(scene, how):
+def test_requests_that_are_reset_at_once_never_start_and_drain_and_then_end_the_connection(scene, how):
     for _ in again_and_again():
-        with scene.client() as client:
-            for _ in range(9):
+        with scene.client(acknowledge=False) as client:
+            client.request("/wait")
+            for _ in range(10):
+                assert not client.goaways
                 client.send(reset_requests(client, 50, RESETS[how]))
                 client.fence()
-            client.send(reset_requests(client, 50, RESETS[how]))
+            client.until(lambda: client.goaways)
+            assert client.goaways[0] == (f.HIGHEST, f.NO_ERROR) and not client.streams[1].over
+            wait_until(lambda: not client.send(reset_requests(client, 1000, RESETS[how])), 20, "the close")
             assert client.end() == ENHANCE_YOUR_CALM
     assert scene.saw("resets") and scene.counted("outrider_upstream_attempts_total") == 0
 
@@ -153,13 +157,16 @@ FLOODS = {"PING": PING, "SETTINGS": f.frame(f.SETTINGS), "WINDOW_UPDATE": f.wind
 
 
 @pytest.mark.parametrize("kind", FLOODS)
-def test_a_flood_of_frames_ends_the_connection(scene, kind):
+def test_a_flood_of_frames_drains_and_then_ends_the_connection(scene, kind):
     for _ in again_and_again():
         with scene.client(stream_window=0) as client:
             client.request("/wait", "POST", end=False)
             client.send(FLOODS[kind] * 900)
             assert client.get("/own", "HEAD").status == 200
             client.send(FLOODS[kind] * 900)
+            client.until(lambda: client.goaways)
+            assert client.goaways[0] == (f.HIGHEST, f.NO_ERROR) and not client.streams[1].over
+            client.send(FLOODS[kind] * 1800)
             assert client.end() == ENHANCE_YOUR_CALM
     assert scene.saw("frame_flood")
 
@@ -209,7 +216,7 @@ def test_large_heads_count_as_waiting_bytes(scene):
         client.send(f.headers(1, bomb(8, "/wait"))
                     + b"".join(f.headers(n, repeated) for n in range(3, 200, 2)))
         client.fence()
-    assert client.response(199).status == 503 and scene.saw("no_memory")
+    assert client.response(199).reset == f.REFUSED_STREAM and scene.saw("refused_stream")
 
 
 def test_large_trailers_and_a_large_body_end_their_stream(scene):
@@ -294,14 +301,17 @@ def test_a_response_that_waits_for_its_last_byte_keeps_neither_body_nor_head():
 
 def test_waiting_bytes_are_bounded_and_then_slow_windows_are_reset(scene):
     scene.upstream.script = lambda exchange: exchange.reply(body=bytes(20000))
-    refused = []
-    for _ in range(18):
-        client = scene.client()
+    clients = [scene.client() for _ in range(18)]
+    for client in clients:
         for _ in range(100):
-            client.upload(client.request("/wait", "POST", end=False), bytes(f.WINDOW), end=False)
+            client.request("/wait", "POST", end=False)
         client.fence()
-        refused += [stream.status for stream in client.streams.values() if stream.heads]
-    assert set(refused) == {503} and scene.saw("no_memory")
+    for client in clients:
+        for stream in range(1, 200, 2):
+            client.upload(stream, bytes(f.WINDOW), end=False)
+        client.fence()
+    assert {one.status for client in clients for one in client.streams.values() if one.heads} == {503}
+    assert scene.saw("no_memory") and scrape(scene.sidecar).value("outrider_budget_bytes") <= 112 << 20
     slow = scene.client(stream_window=1)
     slow.request()
     wait_until(lambda: slow.send(f.window(1, 1)) and slow.fence() or slow.streams[1].over, 20)

@@ -91,6 +91,8 @@ def with_field(name, value="x", end=True):
 MALFORMED = {
     "8.1 trailers without END_STREAM": OPEN + headers(1, [("a", "b")], end=False),
     "8.1 a pseudo-field in trailers": OPEN + headers(1, [(":path", "/")]),
+    "8.1.1 trailers before Content-Length": with_field("content-length", "2", False) + data(1, b"x")
+    + headers(1, [("a", "b")]),
     "8.1.1 less than Content-Length": with_field("content-length", "2", False) + data(1, b"x", end=True),
     "8.1.1 more than Content-Length": with_field("content-length", "2", False) + data(1, b"xx")
     + data(1, b"x", end=True), **{f"8.2.1 the name {name!a}": with_field(name)
@@ -124,7 +126,8 @@ IGNORED = {
 def sidecar():
     waits = route("wait", match={"path": "/wait"}, cluster="app", fault={"delay": "10s"})
     with Sidecar(waits + route(respond={"body": "ok"})
-                 + '[[cluster]]\nname = "app"\nendpoints = ["127.0.0.1:1"]\n') as one:
+                 + '[[cluster]]\nname = "app"\nendpoints = ["127.0.0.1:1"]\n',
+                 inbound={"max_streams": 100}) as one:
         yield one
 
 

@@ -19,3 +19,24 @@ def test_a_grpc_call_may_keep_its_window_closed():
             client.send(f.window(call, 2000))
             response = client.response(call)
             assert (response.body, response.heads[-1].get(b"grpc-status")) == (message, b"0")
+
+
+def test_grpc_consumers_may_pause_while_connections_are_scarce():
+    """One consumer keeps its window closed, and the other does not read its socket."""
+    def feed(requests, context):
+        yield from [bytes(100_000)] * 100
+
+    with GrpcServer(feed) as app:
+        body = route("own", match={"path": "/own"},
+                     respond={"body": "too long"}) + route(cluster="app") + cluster("app", app.port)
+        with Sidecar(body, runtime={"max_connections": 4}) as sidecar, \
+             f.FrameClient(sidecar.port, stream_window=1) as closed, \
+             f.FrameClient(sidecar.port, receive_buffer=4096) as unread, \
+             f.FrameClient(sidecar.port, stream_window=1) as witness:
+            for client in closed, unread:
+                client.request("/test.Service/Feed", "POST", [("content-type", "application/grpc")])
+            for _ in range(7):  # each takes the 5 s of min_read_rate's grace
+                assert witness.get("/own").reset == f.CANCEL
+            closed.send(f.window(1, 1 << 30))
+            for client in closed, unread:
+                assert client.response(1).heads[-1].get(b"grpc-status") == b"0"

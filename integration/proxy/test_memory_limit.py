@@ -12,20 +12,24 @@ MIB = 1 << 20
 BODY = b"x" * 200_000
 
 
+def memory_limit(directory, limit):
+    """Returns a prefix that runs a program under a limit in MiB, or skips the test."""
+    (directory / "cgroup").mkdir(exist_ok=True)
+    (directory / "cgroup/memory.max").write_text(f"{limit * MIB}\n")
+    prefix = ["unshare", "-m", "sh", "-c", 'mount --bind "$0" /sys/fs/cgroup && exec "$@"',
+              str(directory / "cgroup")]
+    if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode != 0:
+        pytest.skip("this user cannot mount over /sys/fs/cgroup")
+    return prefix
+
+
 @pytest.fixture
 def limited(tmp_path):
     """Returns a function that makes a sidecar with one store under a limit in MiB."""
-    (tmp_path / "cgroup").mkdir()
-    prefix = ["unshare", "-m", "sh", "-c", 'mount --bind "$0" /sys/fs/cgroup && exec "$@"',
-              str(tmp_path / "cgroup")]
-    if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode != 0:
-        pytest.skip("this user cannot mount over /sys/fs/cgroup")
-
     def make(limit, kind):
-        (tmp_path / "cgroup/memory.max").write_text(f"{limit * MIB}\n")
         store = {"kind": kind, **({"path": str(tmp_path / "keys"), "sync": "none"} if kind == "log" else {})}
         return Sidecar(route(cluster="app", idempotency={"store": "s"}) + cluster("app", upstream.port)
-                       + toml_table("[store.s]", store), prefix=prefix)
+                       + toml_table("[store.s]", store), prefix=memory_limit(tmp_path, limit))
 
     with app() as upstream:
         yield make

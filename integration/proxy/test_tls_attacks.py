@@ -77,18 +77,29 @@ class Bytes:
         return self.tls.read(65536)
 
 
-@pytest.mark.parametrize("part", [0.5, 1], ids=["half a hello", "a whole hello"])
-def test_unfinished_handshakes_are_bounded_and_lock_no_client_out(sidecar, part):
+def test_unfinished_handshakes_are_bounded_and_lock_no_client_out(sidecar):
     hello, before, closed = Bytes().hello, sidecar.handshakes("overflow"), sidecar.handshakes("closed")
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(RawClient(sidecar.port)) for _ in range(400)]
         for client in clients:
-            client.send(hello[:int(len(hello) * part)])
+            client.send(hello)
         wait_until(lambda: sidecar.handshakes("overflow") == before + 400 - 256, 30)
-        if part < 1:
-            assert sum(not is_closed(client.sock) for client in clients) == 256
         assert get_as(WEB, sidecar).status == 200
     wait_until(lambda: sidecar.handshakes("closed") == closed + 255)
+
+
+def test_parts_of_hellos_take_no_slot_from_a_distant_client(sidecar):
+    hello, before, closed = Bytes().hello, sidecar.handshakes("overflow"), sidecar.handshakes("closed")
+    with contextlib.ExitStack() as stack:
+        distant = stack.enter_context(RawClient(sidecar.port))
+        distant.send((peer := Bytes()).hello)
+        last_flight = peer.finish(distant.sock, request_bytes(last=True))
+        for number in range(400):
+            stack.enter_context(RawClient(sidecar.port)).send(hello[:-1] if number % 2 else hello[:1])
+        assert get_as(WEB, sidecar).status == 200
+        distant.send(last_flight)
+        assert peer.rest(distant).startswith(b"HTTP/1.1 200") and sidecar.handshakes("overflow") == before
+    wait_until(lambda: sidecar.handshakes("closed") == closed + 400)
 
 
 def test_a_request_does_not_wait_for_a_crowd_of_handshakes(served):

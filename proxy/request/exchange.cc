@@ -66,6 +66,7 @@ void Exchange::identify_caller() {
 void Exchange::on_request() {
     request_->began = worker_.loop().now();
     request_->body.open(*client_);
+    if (!client_->request_complete()) begin_upload_window();
     prepare_context();
     if (const std::optional<Failed> refusal = check_transport()) return fail(*refusal);
     if (context().from_member) {

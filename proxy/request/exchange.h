@@ -18,7 +18,8 @@
 
 namespace outrider::proxy {
 
-// Linked puts an exchange into Worker::detached_exchanges().
+// Linked puts an exchange into Worker::uploads() while its body arrives, or into
+// Worker::detached_exchanges().
 class Exchange final : public http::RequestHandler, public Linked, private ResponseSink, private Timer {
   public:
     explicit Exchange(Worker& worker) : worker_(worker) {}
@@ -29,11 +30,18 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     // Ends an exchange whose stream is over, and gives it back to the pool.
     void release();
 
+    // These are for Uploads (uploads.cc). The exchange must not be detached.
+    bool awaits_response() const { return !client_->response_started() && !client_->response_finished(); }
+    std::optional<Instant> stalled_since() const override;
+    // Responds with 503, which may release this exchange.
+    void evict();
+
   private:
     // The client's side.
     void on_request() override;
-    void on_request_body(std::span<const std::string_view> slices) override { request_->body.write(slices); }
+    void on_request_body(std::span<const std::string_view> slices) override;
     void on_request_end(std::span<const http::Field> trailers) override {
+        leave_list();
         request_->body.end(trailers, request_->arena, context().route);
     }
     std::size_t request_room() override { return request_->body.limit(); }
@@ -72,6 +80,7 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     std::optional<Failed> check_head();
     std::optional<Failed> check_path();
     void route_request();
+    void begin_upload_window();
     bool waits_to_leave() const;
     void arm_timeout();
     void fail(const Failed& failed);
@@ -110,6 +119,11 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
 
     Worker& worker_;
     http::ServerStream* client_ = nullptr;  // null: detached
+    // Records when the body last made progress, and how many of its bytes had arrived by then.
+    struct UploadWindow {
+        Instant began{};
+        std::uint64_t bytes = 0;
+    } upload_;
     Delivery delivery_;
     DropTimer drop_timer_{*this};
     grpc::FirstMessage first_message_;  // of the response

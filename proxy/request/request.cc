@@ -36,7 +36,15 @@ void RequestBody::end(std::span<const http::Field> trailers, Arena& arena,
     if (reader_ != nullptr) reader_->on_request_end();
 }
 
+// A request's fixed cost covers a small copy. A body without a bound was charged when it was buffered.
+bool RequestBody::may_keep(std::size_t bytes) {
+    if (bytes > keep_max_) return false;
+    return bytes <= kHeldTextMax || keep_max_ == SIZE_MAX ||
+           copy_.try_set(budget_, bytes, Budget::Level::kOptional);
+}
+
 void RequestBody::clear() {
+    copy_.clear();
     client_ = nullptr;
     reader_ = nullptr;
     trailers_.clear();
@@ -48,7 +56,7 @@ void RequestBody::clear() {
 
 // ---- the request ------------------------------------------------------------------------------------------
 
-Request::Request(Worker& worker) : worker_(worker) {}
+Request::Request(Worker& worker) : body(worker.budget()), worker_(worker) {}
 Request::~Request() = default;
 
 void Request::set_route(const RouteEntry& entry) {

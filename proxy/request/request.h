@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "base/arena.h"
+#include "base/budget.h"
 #include "base/http/grpc.h"
 #include "base/http/server_stream.h"
 #include "base/ref.h"
@@ -31,9 +32,11 @@ struct WorkerSnapshot;
 // Buffers a request's body between the client, which sends it once, and the attempts, which may resend it.
 //
 // Invariant: a piece goes to the reader at once, or the body buffers it and pauses the client. While a retry
-// is possible, the body also keeps a copy of the sent bytes, up to a bound.
+// is possible, the body also keeps a copy of the sent bytes, up to a bound and while the budget has room.
 class RequestBody {
   public:
+    explicit RequestBody(Budget& budget) : budget_(budget) {}
+
     // Receives the client's body bytes as they arrive.
     class Reader {
       public:
@@ -87,19 +90,21 @@ class RequestBody {
     bool kept() const { return keep_max_ != 0; }
     // text() has been sent.
     void on_text_sent() {
-        if (text_.size() > keep_max_) lose();
+        if (!may_keep(text_.size())) lose();
     }
     // `slices` have been sent.
     void sent(std::span<const std::string_view> slices) {
         std::size_t total = text_.size();
         for (const std::string_view s : slices)
             total += s.size();
-        total > keep_max_ ? lose() : append(slices);
+        may_keep(total) ? append(slices) : lose();
     }
     // Frees the copy of the sent bytes, because no retry follows.
     void release_copy() {
         keep_max_ = 0;
-        if (complete_) std::string().swap(text_);
+        if (!complete_) return;
+        std::string().swap(text_);
+        copy_.clear();
     }
     // True if some bytes were sent and not kept, so that no retry can send this body.
     bool lost() const { return lost_; }
@@ -115,12 +120,16 @@ class RequestBody {
     void clear();
 
   private:
+    bool may_keep(std::size_t bytes);
     void lose() {
+        copy_.clear();
         keep_max_ = 0;
         lost_ = true;
         std::string().swap(text_);
     }
 
+    Budget& budget_;
+    Charge copy_;
     http::ServerStream* client_ = nullptr;
     Reader* reader_ = nullptr;
     std::vector<http::Field> trailers_;
@@ -230,8 +239,8 @@ class Request final : public RefCounted {
         return !head().upgrade && repeatable.value_or(http::is_idempotent(head().method));
     }
 
-    // Charges `bytes` to the shared memory bound until they are released or the request ends. Returns false,
-    // and charges nothing, if the bound is reached.
+    // Charges `bytes` to the budget until they are released or the request ends. Returns false,
+    // and charges nothing, if the budget is full.
     bool reserve_bytes(std::size_t bytes);
     void release_bytes(std::size_t bytes);
     std::size_t reserved_bytes() const { return reserved_; }

@@ -125,6 +125,7 @@ void Http1Pool::unlink(PooledConnection& connection) {
     connection.link.leave_list();
     --connection.endpoint->http1.idle_count;
     --idle_;
+    context_.loop.budget().add_sockets(1);
     if (connection.client) {
         reserved_idle_.remove(connection);
     } else {
@@ -157,6 +158,7 @@ void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
     endpoint.http1.idle.push_front(connection);
     ++endpoint.http1.idle_count;
     ++idle_;
+    context_.loop.budget().add_sockets(-1);
     if (spare && endpoint.http1.idle_count > kIdleKept)
         connection.close_when_idle_for(std::min(context_.settings.idle_timeout, kSurplusIdle));
     // This may close the connection, so the connection must be in all its other lists by now.

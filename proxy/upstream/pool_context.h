@@ -56,11 +56,14 @@ struct PoolContext {
         pending.release_soon();
     }
 
+    // A connection counts in the budget, except while it is idle in its pool.
     void count_opened(Endpoint& endpoint) const {
+        loop.budget().add_sockets(1);
         ++endpoint.connections;
         metrics.connections->add(1);
     }
     void count_closed(Endpoint& endpoint) const {
+        loop.budget().add_sockets(-1);
         --endpoint.connections;
         metrics.connections->add(-1);
     }

@@ -45,7 +45,7 @@ TEST_F(TlsAdmission, AfterTwoMillisecondsTheRestWaitsAndBegunOnesGoFirst) {
     admission.spent(1s);
     EXPECT_EQ(next(), nullptr);
     ++turn;
-    admission.leave(all[2].ticket, false);
+    admission.leave(all[2].ticket);
     EXPECT_EQ(next(), &all[3]);
     EXPECT_FALSE(admission.due());
 }
@@ -56,11 +56,11 @@ TEST_F(TlsAdmission, ABurstWaitsForPlacesButOurOwnConnectionsDoNot) {
     EXPECT_TRUE(arrive(false));
     now += 999ms;
     EXPECT_EQ(next(), nullptr);
-    admission.leave(all[7].ticket, true);
+    admission.leave(all[7].ticket);
     EXPECT_EQ(next(), &all[256]);
 }
 
-TEST_F(TlsAdmission, AFloodLosesItsOldestAndShortensTheGrace) {
+TEST_F(TlsAdmission, AFloodLosesItsOldestAndLeavesADistantClientItsSecond) {
     fill();
     now += 1s;
     for (std::size_t i = 0; i < 256; ++i) {
@@ -71,7 +71,19 @@ TEST_F(TlsAdmission, AFloodLosesItsOldestAndShortensTheGrace) {
         ASSERT_EQ(next(), &all.back());
     }
     EXPECT_FALSE(arrive());
-    EXPECT_TRUE(admission.due() == now + 100ms);
+    EXPECT_TRUE(admission.due() == now + 1s);
+}
+
+TEST_F(TlsAdmission, OnlyALongQueueShortensTheGrace) {
+    fill();
+    for (const auto& [waiting, grace] : {std::pair{1024U, 1000ms}, {4096U, 250ms}, {20000U, 100ms}}) {
+        while (all.size() < 256 + waiting)
+            ASSERT_FALSE(arrive());
+        EXPECT_TRUE(admission.due() == now + grace) << waiting;
+    }
+    for (std::size_t i = 257; i < all.size(); ++i)
+        admission.leave(all[i].ticket);
+    EXPECT_TRUE(admission.due() == now + 1s);
 }
 
 }  // namespace

@@ -84,9 +84,9 @@ TEST(Resources, ValuesOfTheFileAreKeptAndWarnedOfNearTheLimit) {
 }
 
 TEST(Resources, HeldBodiesAndTheAccessLogFollowTheMemoryLimit) {
-    EXPECT_EQ(held_bytes_max(64, {}), mib(64 * 128));
-    EXPECT_EQ(held_bytes_max(1, mib(8192)), mib(128));
-    EXPECT_EQ(held_bytes_max(64, mib(256)), mib(32));
+    EXPECT_EQ(budget_bytes_max(64, {}), mib(64 * 128));
+    EXPECT_EQ(budget_bytes_max(1, mib(8192)), mib(128));
+    EXPECT_EQ(budget_bytes_max(64, mib(256)), mib(64));
     EXPECT_EQ(access_log_bytes_max({}), mib(64));
     EXPECT_EQ(access_log_bytes_max(mib(256)), mib(8));
 }

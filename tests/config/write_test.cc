@@ -46,6 +46,8 @@ Settings unusual_settings() {
     listener.max_target_bytes = Bytes{1000};
     listener.max_body_bytes = Bytes{1ull << 40};
     listener.max_pipelined = 1;
+    listener.http2 = false;
+    listener.max_streams = 7;
     listener.trust_forwarded = true;
     listener.normalize_path = false;
     listener.normalize_path_given = true;

@@ -68,7 +68,10 @@ class Echo final : public http::RequestHandler {
 class Run final : public http2::ServerHandler {
   public:
     Run(std::string_view input, std::size_t piece) : input_(input), piece_(piece) {
+        loop_.budget().join(budget_);
         http::ServerLimits small;
+        small.streams_max = 100;
+        small.any_grpc_authority = true;
         small.parser = {
             .head_bytes_max = 1024, .fields_max = 8, .target_bytes_max = 64, .body_bytes_max = 512};
         small.header_timeout = small.idle_timeout = small.body_idle_timeout = std::chrono::hours(1);
@@ -80,7 +83,7 @@ class Run final : public http2::ServerHandler {
         loop_.post([this] { go_on(); });
         loop_.run();
         ::close(ends_[1]);
-        require(streams_ == 0 && reserved_ == 0, "every stream and byte is given back");
+        require(streams_ == 0 && loop_.budget().bytes() == 0, "every stream and byte is given back");
     }
 
   private:
@@ -101,12 +104,6 @@ class Run final : public http2::ServerHandler {
                                       http::ServerStream& stream) override {
         return *new Echo(connection, stream);
     }
-    bool reserve_bytes(std::size_t bytes) override {
-        if (reserved_ + bytes > 400'000) return false;
-        reserved_ += bytes;
-        return true;
-    }
-    void release_bytes(std::size_t bytes) override { reserved_ -= bytes; }
     void on_streams_changed(int change) override { streams_ += change; }
     void on_connection_replaced(http::AcceptedConnection&) override {}
     void on_connection_closed(http::AcceptedConnection& connection) override {
@@ -114,11 +111,11 @@ class Run final : public http2::ServerHandler {
         loop_.stop();
     }
 
+    Budget::Shared budget_{400'000, 1};
     uv::Loop loop_;
     std::shared_ptr<const http::ServerLimits> limits_;
     std::string_view input_;
     std::size_t piece_;
-    std::size_t reserved_ = 0;
     int streams_ = 0;
     int ends_[2] = {};
 };

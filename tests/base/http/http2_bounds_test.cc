@@ -19,22 +19,23 @@ FrameMonitor behind_preface() {
 }
 
 // How many empty frames a copy of the watch lets pass.
-int frames_allowed(FrameMonitor watch, Instant now) {
+int frames_allowed(FrameMonitor watch, Instant now, FloodAction until = FloodAction::kDrain) {
     for (int count = 0;; ++count) {
         watch.read(std::string(9, '\0'), now);
-        if (!watch.within_budget(0)) return count;
+        if (watch.judge(0) == until) return count;
     }
 }
 
 TEST(FrameMonitor, AllowsAThousandThen33ASecondAndTenForEachUsefulFrame) {
     FrameMonitor watch = behind_preface();
     EXPECT_EQ(frames_allowed(watch, kStart), 1000);
+    EXPECT_EQ(frames_allowed(watch, kStart, FloodAction::kEnd), 2000);
     watch.read(std::string(9 * 1000, '\0'), kStart);
     EXPECT_EQ(frames_allowed(watch, kStart + 1s), 33);
     EXPECT_EQ(frames_allowed(watch, kStart + 24h), 1000);
-    watch.within_budget(7);
+    watch.judge(7);
     EXPECT_EQ(frames_allowed(watch, kStart), 70);
-    watch.within_budget(1'000'000);
+    watch.judge(1'000'000);
     EXPECT_EQ(frames_allowed(watch, kStart), 100'000);
 }
 
@@ -52,10 +53,21 @@ TEST(EarlyResets, ForgetsAllButTheLastThousandStreams) {
     EarlyResets resets;
     for (int i = 0; i < 3000; ++i) {
         const std::uint32_t number = resets.opened();
-        ASSERT_TRUE(i % 1000 >= 499 || resets.tolerates(number)) << i;
+        ASSERT_TRUE(i % 1000 >= 499 || resets.record(number) == FloodAction::kNone) << i;
     }
-    EXPECT_TRUE(resets.tolerates(1999));
-    EXPECT_FALSE(resets.tolerates(2999));
+    EXPECT_EQ(resets.record(1999), FloodAction::kNone);
+    EXPECT_EQ(resets.record(2999), FloodAction::kDrain);
+}
+
+TEST(EarlyResets, OnlyStreamsOpenedAfterTheDrainEndTheConnection) {
+    EarlyResets resets;
+    for (int i = 0; i < 5000; ++i)
+        resets.opened();
+    for (std::uint32_t number = 5000; number-- != 0;)
+        ASSERT_NE(resets.record(number), FloodAction::kEnd);
+    for (int i = 0; i < 999; ++i)
+        ASSERT_EQ(resets.record(resets.opened()), FloodAction::kDrain);
+    EXPECT_EQ(resets.record(resets.opened()), FloodAction::kEnd);
 }
 
 TEST(RateMonitor, MeasuresTheRateAfterAGraceThatARestRenews) {

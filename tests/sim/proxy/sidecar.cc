@@ -61,8 +61,9 @@ const char* Sidecar::unfinished_work() const {
         if (worker->connections() != 0) return "client connections";
         if (cluster.in_flight->value() != 0) return "attempts in flight";
         if (cluster.pending->value() != 0) return "waiting requests";
+        if (worker->budget().bytes() != 0) return "bytes in the budget";
     }
-    return placement_.held != 0 ? "buffered bytes" : nullptr;
+    return nullptr;
 }
 
 Sidecar::Totals Sidecar::totals() const {

@@ -1,0 +1,141 @@
+"""One budget bounds the memory and the sockets of requests, however few connections carry them
+(docs/operations.md, "The budget"). Stalled uploads end first, then new streams are refused."""
+import contextlib
+import os
+import socket
+
+import pytest
+
+from harness import frames as f
+from harness.exposition import scrape
+from harness.frames import FrameClient
+from harness.resilience import echo
+from harness.sidecar import Sidecar, app, cluster, is_closed, is_sanitized, request_bytes, route, wait_until
+from test_memory_limit import MIB, memory_limit, peak_memory
+from test_workers import open_files
+
+GRPC = [("content-type", "application/grpc")]
+
+
+@pytest.fixture
+def stack():
+    with contextlib.ExitStack() as one:
+        yield one
+
+
+@pytest.fixture
+def start(stack):
+    """Returns a function that starts a sidecar. /silent never responds, and /wait never leaves."""
+    silent = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=4096))
+    upstream = stack.enter_context(app(script=echo))
+    body = (route("silent", match={"path": "/silent"}, cluster="silent")
+            + route("wait", match={"path": "/wait"}, cluster="app", timeout="5m", fault={"delay": "1m"})
+            + route("keyed", match={"path": "/keyed"}, cluster="app", idempotency={"store": "keys"})
+            + route(cluster="app") + cluster("app", upstream.port)
+            + cluster("silent", silent.getsockname()[1]) + '[store.keys]\nkind = "memory"\n')
+    return lambda **options: stack.enter_context(Sidecar(body, drain={"timeout": "100ms"}, **options))
+
+
+def metric(sidecar, name):
+    return scrape(sidecar).value("outrider_" + name)
+
+
+def open_streams(client, count, *arguments, end=True, **options):
+    """Sends all heads in one write, and returns the streams once the sidecar has started or refused them."""
+    ids = [client.new_id() for _ in range(count)]
+    fields = f.block(f.head(*arguments, **options))
+    client.send(b"".join(f.headers(n, fields, end) for n in ids))
+    client.fence()
+    client.fence()
+    return [client.streams[n] for n in ids]
+
+
+def assert_all_is_released(sidecar, clients):
+    for client in clients:
+        client.sock.close()
+    wait_until(lambda: metric(sidecar, "budget_bytes") == metric(sidecar, "budget_sockets") == 0, 20)
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_without_a_limit_each_worker_adds_128_mib(start, workers):
+    assert metric(start(workers=workers), "budget_max_bytes") == workers * 128 * MIB
+
+
+def test_retry_copies_of_unfinished_uploads_stay_within_the_budget(start, stack, tmp_path):
+    sidecar = start(prefix=memory_limit(tmp_path, 32))
+    before, clients = peak_memory(sidecar), [stack.enter_context(FrameClient(sidecar.port)) for _ in range(4)]
+    for client in clients:
+        for _ in range(100):
+            client.upload(client.request("/silent", "PUT", end=False), bytes(60000), end=False)
+        client.fence()
+    assert metric(sidecar, "budget_max_bytes") == 8 * MIB
+    assert 4 * MIB < metric(sidecar, "budget_bytes") <= 8 * MIB
+    assert is_sanitized() or peak_memory(sidecar) - before < 10 * MIB, "the bodies are 23 MiB"
+    assert_all_is_released(sidecar, clients)
+
+
+def test_streams_that_wait_for_their_upstream_stay_and_new_ones_are_refused(start, stack, tmp_path):
+    sidecar = start(prefix=memory_limit(tmp_path, 16))
+    greedy, single = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))
+    streams = open_streams(greedy, 500, "/wait")
+    assert {stream.reset for stream in streams} == {None, f.REFUSED_STREAM}
+    assert 400 < metric(sidecar, "http2_streams") < 420, "8 KiB each, in 13/16 of 4 MiB"
+    assert single.get().status == sidecar.get().status == 200
+    assert single.get("/keyed", "POST", [("idempotency-key", "keys-still-have-room")]).status == 200
+    assert not any(stream.heads for stream in streams)
+    assert_all_is_released(sidecar, [greedy, single])
+
+
+def test_stalled_calls_end_when_memory_is_short_and_a_steady_upload_stays(start, stack, tmp_path):
+    sidecar = start(prefix=memory_limit(tmp_path, 16), workers=2, inbound={"min_body_rate": "0"})
+    steady, *others = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(3))
+    upload = steady.request("/", "POST", end=False)
+    stalled = [open_streams(client, 250, "/wait", "POST", GRPC, end=False) for client in others]
+    wait_until(lambda: steady.upload(upload, b"x", end=False)
+               or metric(sidecar, "budget_bytes") <= 3 * MIB + 64 * 1024
+               and metric(sidecar, "stalled_requests_evicted_total"), 30, interval=0.1)
+    for client in others:
+        client.fence()
+    codes = [stream.heads[0][b"grpc-status"] for stream in stalled[0] + stalled[1] if stream.heads]
+    assert set(codes) == {b"14"} and len(codes) < 100, "only as many end as must"
+    steady.upload(upload, b"!")
+    assert steady.response(upload).status == 200 and "bodies have stalled" in sidecar.log()
+
+
+def test_streams_cannot_take_all_files(start, stack):
+    sidecar = start(prefix=open_files(400))
+    greedy, honest = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))
+    streams = open_streams(greedy, 500, "/silent", "POST", end=False)
+    assert {stream.reset for stream in streams} == {None, f.REFUSED_STREAM}
+    assert len(os.listdir(f"/proc/{sidecar.child.pid}/fd")) < 300
+    assert honest.get().status == sidecar.get().status == 200
+    greedy.until(lambda: streams[0].over)
+    assert streams[0].status == 503 and not streams[150].over
+    honest.request("/wait")
+    wait_until(lambda: honest.get().status == 200, what="room for a second stream")
+    assert_all_is_released(sidecar, [greedy, honest])
+
+
+def test_at_max_connections_stalled_calls_make_room_and_waiting_requests_stay(start, stack):
+    sidecar = start(runtime={"max_connections": 4})
+    waiting, old = (stack.enter_context(sidecar.client()) for _ in range(2))
+    mixed, multiplexed = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))
+    waiting.send(request_bytes("/wait"))
+    old.send(request_bytes("/wait", method="POST", fields=GRPC, body=b"12")[:-1])
+    mixed.request("/wait")
+    for client in mixed, multiplexed:
+        open_streams(client, 5, "/wait", "POST", GRPC, end=False)
+
+    def admitted():
+        client = stack.enter_context(sidecar.client())
+        if client.request(request_bytes()).status == 200:
+            client.send(request_bytes("/wait"))
+            return True
+        client.close()
+
+    for _ in range(2):
+        wait_until(admitted, 20, interval=0.2)
+    old.assert_closed()
+    multiplexed.end()
+    assert metric(sidecar, "stalled_requests_evicted_total") == 6
+    assert mixed.get().status == 200 and not is_closed(waiting.sock)

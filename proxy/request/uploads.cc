@@ -1,0 +1,78 @@
+#include "proxy/request/uploads.h"
+
+#include "base/log.h"
+#include "base/log_throttle.h"
+#include "proxy/request/exchange.h"
+#include "proxy/worker.h"
+
+namespace outrider::proxy {
+
+namespace {
+// Each worker polls, because the requests of another worker may fill the budget.
+constexpr Duration kBudgetCheckInterval = std::chrono::milliseconds(250);
+// A stream releases its bytes only at the turn's end, so evicting all at once would overshoot.
+constexpr unsigned kEvictedPerTurnMax = 16;
+}  // namespace
+
+void Uploads::move_to_back(Exchange& exchange) {
+    exchanges_.push_back(exchange);
+    if (!scheduled()) loop_.schedule(*this, kStalledAfter);
+}
+
+Exchange* Uploads::longest_stalled() {
+    while (!exchanges_.empty() && !exchanges_.front()->awaits_response())
+        exchanges_.front()->leave_list();
+    Exchange* const first = exchanges_.front();
+    return first != nullptr && first->stalled_since() ? first : nullptr;
+}
+
+void Uploads::on_timeout(Instant) {
+    const uv::Loop::Event event(loop_);
+    for (unsigned i = 0; i < kEvictedPerTurnMax; ++i) {
+        Exchange* const stalled = longest_stalled();
+        if (stalled == nullptr || !loop_.budget().above(Budget::Level::kStalled)) {
+            if (!exchanges_.empty()) loop_.schedule(*this, kBudgetCheckInterval);
+            return;
+        }
+        record_evicted(1);
+        stalled->evict();
+    }
+    loop_.schedule(*this, std::chrono::milliseconds(1));
+}
+
+void Uploads::record_evicted(unsigned requests) {
+    evicted_.store(evicted() + requests, std::memory_order_relaxed);
+    static LogThrottle throttle;
+    if (throttle.allows(loop_.now())) {
+        log_warning(
+            "ending requests whose bodies have stalled, because memory, open files or "
+            "runtime.max_connections are running out; raise that limit if these clients are honest");
+    }
+}
+
+// ---- the exchange's part ----------------------------------------------------------------------------------
+
+void Exchange::begin_upload_window() {
+    upload_ = {worker_.loop().now(), client_->request_bytes()};
+    worker_.uploads().move_to_back(*this);
+}
+
+void Exchange::on_request_body(std::span<const std::string_view> slices) {
+    const std::uint64_t bytes_min = request_->listener->settings->min_body_rate.value *
+                                    static_cast<std::uint64_t>(Uploads::kStalledAfter.count());
+    if (in_list() && client_->request_bytes() - upload_.bytes >= bytes_min) begin_upload_window();
+    request_->body.write(slices);
+}
+
+std::optional<Instant> Exchange::stalled_since() const {
+    const bool stalled =
+        in_list() && awaits_response() && worker_.loop().now() - upload_.began >= Uploads::kStalledAfter;
+    return stalled ? std::optional(upload_.began) : std::nullopt;
+}
+
+void Exchange::evict() {
+    leave_list();
+    on_bad_request(503, "the request body has stalled, and the proxy is short of memory or open files");
+}
+
+}  // namespace outrider::proxy
