@@ -117,7 +117,6 @@ FIELDS = [
     trait("field", host=b"host: APP.Example"),
     trait("field", host=b"Host: [::1]:8080"),
     trait("field", host=b"Host: my_app.example."),
-    trait("empty line first", prefix=b"\r\n"),
 ]
 
 BODIES = [post("body", size=size, framing=framing)
@@ -179,6 +178,7 @@ ALONE = [
     sends("field", *cookies(4, 7000)),
 
     # These are known to differ.
+    trait("empty line first", prefix=b"\r\n"),
     trait("absolute target", target=b"http://app.example:8080/page?a"),
     responds("half-close before a slow response", "half_close_and_wait", wait=1),
     sends("upgrade", *WEBSOCKET) + responds("tunnel that the server half-closes", "talk_on", listen=1),

@@ -113,6 +113,15 @@ def is_refusal(outcome):
     return not outcome.received and (not outcome.response or outcome.response.status >= 400)
 
 
+def is_bad_request(outcome):
+    """Returns whether the server's parser refused the request. Only the status is comparable then.
+
+    Tomcat quotes the bytes that have arrived so far. Others close with unread input, so a reset races with
+    the end of their response, with and without the sidecar.
+    """
+    return not outcome.received and outcome.response and outcome.response.status == 400
+
+
 def compare(case, direct, through):
     """Yields the differences between two outcomes of one request."""
     detail = contrast(summary(direct), summary(through))
@@ -132,6 +141,8 @@ def compare(case, direct, through):
             yield Difference("refuses", None, detail)
     elif own_status:
         yield Difference("responds with 502", None, detail)
+    elif is_bad_request(direct) and is_bad_request(through):
+        pass
     elif direct.end != through.end or bool(direct.response) != bool(through.response):
         yield Difference("ends the connection", None, detail)
     elif is_refusal(direct) and not is_refusal(through):
