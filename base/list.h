@@ -26,6 +26,7 @@ class Linked {
     template <typename T>
     friend class List;
     void put_before(Linked& other) {
+        if (&other == this) return;
         leave_list();
         previous_ = other.previous_;
         next_ = &other;

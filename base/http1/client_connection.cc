@@ -1,5 +1,6 @@
 #include "base/http1/client_connection.h"
 
+#include <cerrno>
 #include <utility>
 
 #include "base/check.h"
@@ -261,7 +262,7 @@ void ClientConnection::on_eof() {
         handler_->on_response_end({});
         return;
     }
-    if (response_begun_ && !eof_unauthenticated() && parser_.finish()) {
+    if (response_begun_ && !reset_on_write_ && !eof_unauthenticated() && parser_.finish()) {
         keep_alive_ = false;
         finish_response(false);
         return;
@@ -288,6 +289,7 @@ void ClientConnection::on_write_error(int os_error) {
     request_finished_ = false;
     read_timeout_ = kWriteErrorGrace;
     broken_ = true;
+    reset_on_write_ = os_error == -ECONNRESET;
     paused_ ? discard_request() : loop().schedule(*this, kWriteErrorGrace);
 }
 

@@ -146,6 +146,8 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     bool tunnel_ = false;
     bool paused_ = false;
     bool broken_ = false;  // write failed; still reading
+    // The kernel reports a reset only once. After a write has taken it, the reads end as if with a FIN.
+    bool reset_on_write_ = false;
 };
 
 }  // namespace outrider::http

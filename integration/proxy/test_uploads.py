@@ -131,6 +131,20 @@ def test_a_paused_response_is_delivered_although_the_upstream_resets_during_the_
         assert (response.status, response.ended, len(response.body)) == (413, True, 100000)
 
 
+def test_a_reset_during_the_upload_does_not_complete_a_response_without_a_length(subject):
+    def script(exchange):
+        exchange.connection.sock.sendall(b"HTTP/1.1 200 OK\r\n\r\n" + bytes(100000))
+        wait_until(lambda: unsent_bytes(exchange.connection.sock) == 0)
+        exchange.connection.reset()
+
+    with endpoints(script) as (app,), FrameClient(subject.serve(app.port).port, stream_window=1) as client:
+        stream = client.request("/", "POST", end=False)
+        wait_until(lambda: app.connections and app.connections[0].sock.fileno() < 0)
+        client.upload(stream, bytes(MIB))
+        client.send(f.window(stream, MIB))
+        assert not client.response(stream).ended
+
+
 def test_an_upload_that_stalls_in_its_first_chunk_line_times_out_despite_expect():
     fields = [("Expect", "100-continue"), ("Transfer-Encoding", "chunked")]
     with endpoints(silent) as (app,), \

@@ -463,7 +463,8 @@ policy::Step Call::decide(const Attempt& attempt, const policy::AttemptResult& r
         .tied = request_->context.tie != 0,
         .response_begun = winner_ != nullptr,
         .other_attempt_active = rival_of(attempt) != nullptr,
-        .hold_over = held_until_ == Instant{} ? hold() == Duration(0) : now >= held_until_,
+        .hold_over =
+            !held_by_pause() && (held_until_ == Instant{} ? hold() == Duration(0) : now >= held_until_),
         .time_left = request_->time_left(now),
         .endpoints = cluster_->all().size(),
         .other_endpoint = !pinned_endpoint() && cluster_->has_other(avoided),

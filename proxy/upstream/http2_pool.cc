@@ -66,8 +66,7 @@ class Http2Upstream final : public http2::ClientConnection {
         // An idle connection serves the next request, so it is no reason to refuse that request.
         loop().budget().add_sockets(-more_idle);
         list_ = list;
-        link_.leave_list();
-        if (list != nullptr) list->push_front(link_);
+        list != nullptr ? list->push_front(link_) : link_.leave_list();
     }
     void return_if_idle() {
         Endpoint::Http2& of_endpoint = endpoint_->http2;

@@ -34,6 +34,9 @@ TEST(List, KeepsTheOrderInWhichItsObjectsWereAdded) {
     EXPECT_EQ(numbers(list), (std::vector{1, 2, 3}));
     EXPECT_EQ(list.front(), &one);
     EXPECT_EQ(list.back(), &three);
+    list.push_front(one);
+    list.push_back(three);
+    EXPECT_EQ(numbers(list), (std::vector{1, 2, 3}));
 }
 
 TEST(List, AnObjectLeavesItWhenItIsDestroyed) {
