@@ -77,6 +77,10 @@ class ClientHandler {
     // upgrade.
     virtual void on_response_head(ResponseHead& head) = 0;
     virtual void on_response_body(std::span<const std::string_view> slices) = 0;
+    // The response is complete, but the upstream may still read the rest of the request. Return true to go on
+    // sending. on_response_end() then follows without trailers, when the request has left or the upstream has
+    // closed, reset or stalled for read_timeout. This call must not end the stream.
+    virtual bool on_early_response_end(std::span<const Field>) { return false; }
     virtual void on_response_end(std::span<const Field> trailers) = 0;
     virtual void on_failed(const ClientFailure& failure) = 0;
     // Limits the next read of a large response: return read_limit_for_sink() of the destination stream.

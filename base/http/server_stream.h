@@ -121,6 +121,12 @@ class ServerStream {
     virtual void write_body(std::span<const std::string_view> slices, bool stable) = 0;
     virtual void finish(std::span<const Field> trailers) = 0;
     void finish() { finish({}); }
+    // Call this before the head of a response that does not refuse the rest of the request. Such a head omits
+    // "Connection: close", which makes clients stop sending. Returns false if the client awaits 100 Continue.
+    virtual bool keep_receiving() = 0;
+    // Sends the response's end, while the request's body still reaches the handler. This never calls back.
+    // finish() without trailers must follow, unless the client ends the stream first with on_aborted().
+    virtual void end_early(std::span<const Field> trailers) = 0;
     // Sends a complete response.
     template <typename F>
     void respond(int status, std::string_view body, std::size_t fields_bound, F&& fields) {

@@ -52,6 +52,11 @@ void ClientConnection::request_finished() {
 // The read timeout runs once the request is sent or the response has begun, and only while we read. Progress
 // in either direction restarts it.
 void ClientConnection::arm_timeout() {
+    if (response_ended_ && !gone_) [[unlikely]] {
+        // The timer reports the end, because the caller of request_finished() expects no callback.
+        if (request_finished_ && !blocked()) return loop().schedule(*this, Duration(0));
+        loop().cancel(*this);
+    }
     if (!connected_ || gone_ || handler_ == nullptr || paused_ || tunnel_ || read_timeout_ == Duration(0))
         return;
     if (request_finished_ || response_begun_) loop().schedule(*this, read_timeout_);
@@ -91,6 +96,7 @@ void ClientConnection::fail(ClientError error, const char* reason) {
 
 void ClientConnection::fail(const ClientFailure& failure) {
     if (gone_) return;
+    if (response_ended_) return finish_response(false);
     ClientHandler* handler = handler_;
     handler_ = nullptr;
     drop();
@@ -98,7 +104,7 @@ void ClientConnection::fail(const ClientFailure& failure) {
 }
 
 void ClientConnection::pause_response() {
-    if (paused_) return;
+    if (paused_ || response_ended_) return;
     paused_ = true;
     stop_reading();
     loop().cancel(*this);  // the upstream is not late
@@ -150,6 +156,7 @@ void ClientConnection::on_read(std::string_view data) {
         handler_->on_response_body({&data, 1});
         return;
     }
+    if (response_ended_) return finish_response(false);  // unsolicited bytes
     if (bound_turn_ == loop().turn() && reused()) {
         // These bytes arrived before the request was written, so they cannot be its response.
         fail(ClientError::kReset, "the upstream sent data before the request");
@@ -178,6 +185,12 @@ void ClientConnection::on_read(std::string_view data) {
                 }
                 if (tunnel_) {
                     if (!data.empty()) handler_->on_response_body({&data, 1});
+                    return;
+                }
+                if ((!request_finished_ || blocked()) && data.empty() && !broken_ &&
+                    handler_->on_early_response_end(parser_.trailers())) {
+                    response_ended_ = true;
+                    resume_response();  // only a read reveals a close
                     return;
                 }
                 finish_response(data.empty());
@@ -226,7 +239,8 @@ void ClientConnection::begin_response() {
     if (!reused()) owner_.on_connection_first_response(*this);
 }
 
-// The response is complete.
+// The response is complete. After an early end `clean` is false, since the upstream may take the rest of the
+// body for a request.
 void ClientConnection::finish_response(bool clean) {
     ClientHandler* handler = handler_;
     handler_ = nullptr;
@@ -235,7 +249,7 @@ void ClientConnection::finish_response(bool clean) {
                           parser_.error() == ParseError::kNone;
     // The trailers live in the parser, which the next bind() resets. So the handler runs before the
     // connection returns to the pool, and any request that it starts gets another connection.
-    handler->on_response_end(parser_.trailers());
+    handler->on_response_end(response_ended_ ? std::span<const Field>() : parser_.trailers());
     if (gone_) return;
     if (!reusable) {
         drop();
@@ -262,6 +276,7 @@ void ClientConnection::on_eof() {
         handler_->on_response_end({});
         return;
     }
+    if (response_ended_) return finish_response(false);
     if (response_begun_ && !reset_on_write_ && !eof_unauthenticated() && parser_.finish()) {
         keep_alive_ = false;
         finish_response(false);
@@ -282,7 +297,7 @@ ClientError ClientConnection::disconnect_error() const {
 // An upstream may respond early and close. Our write then fails while the response is still unread (RFC 9112
 // section 9.5).
 void ClientConnection::on_write_error(int os_error) {
-    if (handler_ == nullptr || !connected_ || tunnel_ || (!reading() && !paused_)) {
+    if (handler_ == nullptr || !connected_ || tunnel_ || response_ended_ || (!reading() && !paused_)) {
         on_error(os_error);
         return;
     }
@@ -296,6 +311,7 @@ void ClientConnection::on_write_error(int os_error) {
 void ClientConnection::on_blocked() {
     if (handler_ == nullptr) return;
     kept_before_ = kept();
+    if (response_ended_) arm_timeout();
     // The read timeout also applies to an upstream that stops reading the request.
     if (connected_ && !request_finished_ && !response_begun_ && !tunnel_ && read_timeout_ != Duration(0))
         loop().schedule(*this, read_timeout_);
@@ -325,6 +341,8 @@ void ClientConnection::on_timeout(Instant) {
             fail(disconnect_error(), "the upstream closed the connection");
         } else if (blocked() && std::exchange(kept_before_, kept()) != kept()) {
             loop().schedule(*this, read_timeout_);  // the body is still leaving
+        } else if (response_ended_) {
+            finish_response(false);
         } else if (!request_finished_ && !response_begun_) {
             fail(ClientError::kWriteTimeout, "the upstream did not take the request in time");
         } else {

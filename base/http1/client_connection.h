@@ -142,6 +142,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     bool request_begun_ = false;
     bool request_finished_ = false;
     bool response_begun_ = false;
+    bool response_ended_ = false;  // the request is still leaving
     bool keep_alive_ = true;
     bool tunnel_ = false;
     bool paused_ = false;

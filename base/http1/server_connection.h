@@ -7,7 +7,7 @@
 //     reaches the front
 //   * a client that does not read its responses has at most pipelined_first requests in flight
 //   * requests after an unsafe one do not start before its response is complete (RFC 9112 section 9.3.2)
-//   * a response that ends before its request closes the connection; the rest is never parsed as a request
+//   * finish() before the request's end closes the connection; the rest is never parsed as a request
 //   * slow heads, slow bodies and slow readers are closed (ServerLimits)
 #pragma once
 
@@ -75,6 +75,8 @@ class Http1ServerStream final : public ServerStream, private BodyWriter {
     void send_informational(const ResponseHead& head) override;
     void write_body(std::span<const std::string_view> slices, bool stable) override;
     void finish(std::span<const Field> trailers) override;
+    bool keep_receiving() override;
+    void end_early(std::span<const Field> trailers) override;
     void abort() override;
     void close_after() override { keep_alive_ = false; }
     void start_tunnel() override;
@@ -101,6 +103,7 @@ class Http1ServerStream final : public ServerStream, private BodyWriter {
     bool bodiless_ = false;  // HEAD, 204, 304
     bool until_close_ = false;
     bool keep_alive_ = true;
+    bool keeps_receiving_ = false;
     bool tunnel_ = false;
 };
 

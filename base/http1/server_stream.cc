@@ -24,7 +24,7 @@ void Http1ServerStream::recycle() {
     response_bytes_ = request_bytes_ = 0;
     status_ = 0;
     front_ = started_ = request_complete_ = response_started_ = response_finished_ = false;
-    bodiless_ = chunked_ = until_close_ = tunnel_ = false;
+    bodiless_ = chunked_ = until_close_ = keeps_receiving_ = tunnel_ = false;
     keep_alive_ = true;
 }
 
@@ -69,7 +69,7 @@ HeadWriter Http1ServerStream::begin_head(int status, std::string_view reason, Fr
     const bool unknown = !bodiless_ && body != Framing::kNone && body != Framing::kLength;
     chunked_ = unknown && request_.version_minor == 1;
     until_close_ = unknown && request_.version_minor == 0;
-    if (until_close_ || !request_complete_) keep_alive_ = false;
+    if (until_close_ || (!request_complete_ && !keeps_receiving_)) keep_alive_ = false;
     HeadWriter head(reserve(fields_bound + reason.size() + 160));
     write_status(head, status, reason);
     return head;
@@ -86,7 +86,8 @@ void Http1ServerStream::end_head(HeadWriter& head, Framing body, std::uint64_t l
         head.text("Content-Length: 0\r\n");
     }
     // While draining, the last response closes the connection. Requests already received are served first.
-    if (connection_->drain_ && next_ == nullptr && !connection_->has_next_request()) keep_alive_ = false;
+    if (connection_->drain_ && !keeps_receiving_ && next_ == nullptr && !connection_->has_next_request())
+        keep_alive_ = false;
     if (status_ == 101) {
         head.text("Connection: Upgrade\r\n");
     } else if (!keep_alive_) {
@@ -107,6 +108,16 @@ void Http1ServerStream::finish(std::span<const Field> trailers) {
     write_end(trailers);
     response_finished_ = true;
     connection_->response_done(*this);
+}
+
+bool Http1ServerStream::keep_receiving() {
+    keeps_receiving_ = !request_complete_ && !connection_->awaits_continue_;
+    return keeps_receiving_;
+}
+
+void Http1ServerStream::end_early(std::span<const Field> trailers) {
+    write_end(trailers);
+    chunked_ = false;  // finish() writes nothing more
 }
 
 void Http1ServerStream::abort() {

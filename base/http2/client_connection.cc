@@ -51,6 +51,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         handler_->on_request_blocked();
     }
     void pause_response() override {
+        if (state_.response_ended) return;
         hold_window();
         arm_timeout();
     }
@@ -69,6 +70,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         bool too_large = false;
         bool finished = false;
         bool response_begun = false;
+        bool response_ended = false;  // the request is still leaving
         std::uint8_t informational = 0;
         std::size_t informational_bytes = 0;
         std::uint64_t sent_before = 0;  // when the timer was set
@@ -107,7 +109,9 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         handler_->on_response_body(slices);
     }
     void on_stream_end(std::span<const http::Field> trailers) override {
-        detach_handler().on_response_end(trailers);
+        // An upstream that wants no more of the request resets the stream (RFC 9113 section 8.1).
+        state_.response_ended = !end_sent() && !stream_closed() && handler_->on_early_response_end(trailers);
+        state_.response_ended ? resume_response() : detach_handler().on_response_end(trailers);
     }
     void on_stream_drained() override {
         count_output();
@@ -116,6 +120,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         handler_->on_request_drained();
     }
     void on_stream_closed(ErrorCode code) override {
+        if (handler_ != nullptr && state_.response_ended) detach_handler().on_response_end({});
         if (handler_ != nullptr && state_.too_large)
             detach_handler().on_failed({.error = http::ClientError::kHeadTooLarge, .unprocessed = true});
         if (handler_ != nullptr)
@@ -186,6 +191,7 @@ void ClientConnection::Request::on_timeout(Instant now) {
     const uv::Loop::Event event(connection_->loop());
     // A large body is still leaving, window by window.
     if (unsent_bytes() != 0 && payload_sent() != state_.sent_before) return arm_timeout();
+    if (state_.response_ended) return detach_handler().on_response_end({});
     // Further requests must not follow into a connection that may be dead.
     if (now - connection_->last_read_ >= state_.read_timeout / 2) connection_->stop_accepting();
     if (unsent_bytes() != 0 && !state_.response_begun) {

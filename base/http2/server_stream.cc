@@ -9,6 +9,8 @@ namespace {
 constexpr std::size_t kHeadKept = 4096;  // in the pool
 // This covers a stream with a usual head, its exchange, its call and its end of an upstream connection.
 constexpr std::size_t kStreamBytes = 8 * 1024;
+// The end of an early response waits this long for a client that has stopped sending.
+constexpr Duration kHeldEndSilence = std::chrono::seconds(1);
 constexpr BadHead kNoMemory{503, "too many bytes of requests wait for their upstreams"};
 }  // namespace
 
@@ -87,6 +89,7 @@ void ServerStream::on_stream_body(std::span<const std::string_view> slices, std:
     state_.awaits_continue = false;
     if (!state_.receiving) return;
     request_bytes_ += bytes;
+    if (state_.end_held_since) state_.end_held_since = connection_->loop().now();
     if (state_.body_bytes_max != 0 && request_bytes_ > state_.body_bytes_max)
         return reject(413, "body larger than the limit");
     connection_->watch(watched_);
@@ -99,7 +102,8 @@ void ServerStream::on_stream_end(std::span<const http::Field> trailers) {
     for (const http::Field& f : trailers)
         state_.field_bytes += f.name.size() + f.value.size();
     if (!trailers.empty()) check_memory();
-    if (stream_closed()) return;
+    if (wire().is.muted) return;
+    if (std::exchange(state_.end_held_since, std::nullopt)) send_end({});
     call_handler([&](http::RequestHandler& handler) { handler.on_request_end(trailers); });
 }
 
@@ -111,6 +115,7 @@ void ServerStream::pause_request() {
 
 void ServerStream::resume_request() {
     if (!window_held()) return;
+    if (state_.end_held_since) state_.end_held_since = connection_->loop().now();
     release_window();
     connection_->watch(watched_);
 }
@@ -155,12 +160,14 @@ http::HeadWriter ServerStream::begin_head(int status, std::string_view, http::Fr
 }
 
 void ServerStream::end_head(http::HeadWriter& head, http::Framing body, std::uint64_t length) {
-    if (body == http::Framing::kLength && status_ != 204 && status_ != 304) {
+    // curl 7 stops reading frames at the announced length, so its upload would never get another window.
+    const bool hides_length = state_.keeps_receiving && !state_.bodiless;
+    if (body == http::Framing::kLength && status_ != 204 && status_ != 304 && !hides_length) {
         head.text("content-length: ");
         head.number(length);
         head.text("\r\n");
     }
-    send_head(head, state_.bodiless);
+    send_head(head, state_.bodiless && !state_.keeps_receiving);
 }
 
 void ServerStream::write_body(std::span<const std::string_view> slices, bool) {
@@ -181,6 +188,18 @@ void ServerStream::finish(std::span<const http::Field> trailers) {
     end_response();
 }
 
+bool ServerStream::keep_receiving() {
+    state_.keeps_receiving = state_.receiving && !state_.awaits_continue;
+    return state_.keeps_receiving;
+}
+
+// Many clients stop their upload at END_STREAM, and curl 7 then hangs. So that flag waits while they send.
+void ServerStream::end_early(std::span<const http::Field> trailers) {
+    if (!state_.receiving || !trailers.empty()) return send_end(trailers);
+    state_.end_held_since = connection_->loop().now();
+    connection_->watch(watched_);
+}
+
 void ServerStream::abort() {
     send_abort();
     end_response();
@@ -192,6 +211,7 @@ void ServerStream::close_after() {
 
 void ServerStream::end_response() {
     response_finished_ = true;
+    state_.end_held_since.reset();
     // The rest of the request is discarded. A client that reads only after writing must be able to write.
     state_.receiving = false;
     release_window();
@@ -223,11 +243,21 @@ Instant ServerStream::check(Instant now) {
     watched_.leave_list();
     if (stream_closed()) return Instant::max();
     check_memory();
-    if (end_sent()) return check_linger(now);
+    if (end_sent() && response_finished_) return check_linger(now);
     if (send_blocked() && !std::exchange(state_.blocked_notified, true))
         call_handler([](http::RequestHandler& handler) { handler.on_response_blocked(); });
     const Instant body = check_body(now);
-    return std::min(body, check_reader(now));
+    return std::min({body, check_reader(now), check_held_end(now)});
+}
+
+// A client may send the rest only after the response's end, or never. A slow upstream silences it too.
+Instant ServerStream::check_held_end(Instant now) {
+    if (!state_.end_held_since) return Instant::max();
+    const Instant due = *state_.end_held_since + (window_held() ? http::Linger::kMax : kHeldEndSilence);
+    if (now < due) return due;
+    state_.end_held_since.reset();
+    send_end({});
+    return Instant::max();
 }
 
 bool ServerStream::count_memory() {

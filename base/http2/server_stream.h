@@ -42,6 +42,8 @@ class ServerStream final : public http::ServerStream, public Stream {
     void send_informational(const http::ResponseHead& head) override;
     void write_body(std::span<const std::string_view> slices, bool stable) override;
     void finish(std::span<const http::Field> trailers) override;
+    bool keep_receiving() override;
+    void end_early(std::span<const http::Field> trailers) override;
     void abort() override;
     void close_after() override;
     // A request of HTTP/2 cannot ask for an upgrade.
@@ -70,6 +72,7 @@ class ServerStream final : public http::ServerStream, public Stream {
     void check_memory();
     Instant check_body(Instant now);
     Instant check_reader(Instant now);
+    Instant check_held_end(Instant now);
     Instant check_linger(Instant now);
 
     struct State {
@@ -77,10 +80,12 @@ class ServerStream final : public http::ServerStream, public Stream {
         std::size_t field_bytes = 0;       // of head and trailers
         std::uint32_t number = 0;
         std::optional<http::AbortReason> aborted;
-        std::optional<http::Linger> linger;  // after an early response
+        std::optional<http::Linger> linger;     // after an early response
+        std::optional<Instant> end_held_since;  // or since the last progress
         http::DisabledTimeouts disabled{false, false};
         bool receiving = false;  // the handler wants more body
         bool awaits_continue = false;
+        bool keeps_receiving = false;
         bool bodiless = false;
         bool in_callback = false;
         bool blocked_notified = false;

@@ -109,7 +109,9 @@ void Session::mark_closed(Stream& stream, ErrorCode code) {
     is.code = code;
     if (is.window.growth() != 0) last_window_needed_ = is.window.needed();
     // A client still wants the partial response. A server must not start a request that was canceled.
-    if (side_ == Side::kServer) is.muted = true;
+    // After an early response, the frame that closes the stream brings the last bytes of the request.
+    const bool completed = code == ErrorCode::kNoError && is.end_sent && is.end_received;
+    if (side_ == Side::kServer && !completed) is.muted = true;
     stream.leave_list();
     --open_streams_;
     mark_pending(stream);

@@ -168,6 +168,7 @@ ALONE = [
     post("expect", b"Expect: 100-continue") + responds("early response", "expect", status=401, unread=1),
     post("body", size=100000) + responds("early response", "stall", status=413, unread=1),
     post("body", size=4000000) + responds("early response", status=413, unread=1),
+    post("body", size=100000) + responds("early acknowledgement", "send_on", status=202, late=1),
     responds("stream", "stream", stream=1, gate=1, fields="Content-Type: text/event-stream"),
     responds("crash", "stream", stream=1, gate=1, crash=1),
     responds("interim", hints=1),

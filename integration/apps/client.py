@@ -133,6 +133,14 @@ class Visit:
         self.client.send(body[len(body) // 2:])
         self.read()
 
+    def send_on(self):
+        """Sends the second half of the body only after the whole response."""
+        body = self.case.body()
+        self.client.send(self.head() + body[:len(body) // 2])
+        self.read()
+        self.client.send(body[len(body) // 2:])
+        wait_until(lambda: self.journal.received(self.ids[-1]))
+
     def stream(self):
         """The application continues only when the first piece has arrived, so a buffering proxy hangs."""
         def on_head(response):

@@ -171,7 +171,7 @@ class Findings(NamedTuple):
 
 
 def is_comparable(case, server):
-    if case.habit == "talk_on":
+    if case.habit in ("talk_on", "send_on"):
         return server == "node"
     if server == "nginx":
         return case.habit != "fire_and_forget"  # no application notes the request

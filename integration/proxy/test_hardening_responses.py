@@ -424,7 +424,8 @@ def responds_early(status, then, used):
         if exchange.request.target != b"/case":
             return respond_ok(exchange)
         used.append(exchange.connection)
-        exchange.reply(status=status, body=b"early")
+        # After a 2xx response that keeps the connection, the upload goes on (test_uploads.py).
+        exchange.reply(status=status, body=b"early", fields=[(b"Connection", b"close")] * (status == 200))
         if then == "close":
             exchange.connection.close()
         elif then == "reset":

@@ -1,4 +1,4 @@
-"""Uploads that are refused early, and slow uploads (docs/http.md, "Slow uploads")."""
+"""Uploads that are refused or acknowledged early, and slow uploads (docs/http.md, "Slow uploads")."""
 import concurrent.futures
 import contextlib
 import socket
@@ -11,9 +11,9 @@ import pytest
 from harness import frames as f
 from harness.exposition import scrape
 from harness.frames import FrameClient
-from harness.http2_upstream import Http2Upstream
+from harness.http2_upstream import NO_ERROR, Http2Upstream
 from harness.pki import TlsClient, TlsSidecar
-from harness.resilience import Subject, Turns, echo, endpoints, silent, status
+from harness.resilience import Subject, Turns, echo, endpoints, line_of, silent, status
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient, chunked, unsent_bytes
 
@@ -152,6 +152,155 @@ def test_an_upload_that_stalls_in_its_first_chunk_line_times_out_despite_expect(
                  inbound={"body_idle_timeout": "200ms"}) as sidecar, sidecar.client() as client:
         client.send(request_bytes("/", method="PUT", fields=fields) + b"5")
         assert client.response().status == 408
+
+
+# ---- early acknowledgements --------------------------------------------------------------------------------
+
+OVER_HTTP2 = {"protocol": "http2"}
+
+
+def acknowledges(code=202, framing="length", gate=None, **keys):
+    """Responds first and reads afterwards, like Node's `res.end(); req.pipe(file)`."""
+    def script(exchange):
+        exchange.reply(code, b"" if code == 204 else b"ok", framing=framing, **keys)
+        assert gate is None or gate.wait(60)
+        exchange.read_body()
+
+    return script
+
+
+@contextlib.contextmanager
+def acknowledging(subject, upstream):
+    """Yields the sidecar, and a function that returns the bodies which arrived whole."""
+    if upstream == "http2":
+        with Http2Upstream(lambda s: s.ended_by is None and s.reply(status=202), early=True) as app:
+            yield (subject.serve(app.port, cluster_keys=OVER_HTTP2),
+                   lambda: [one.body for one in app.streams if one.ended_by is not None])
+    else:
+        with endpoints(acknowledges(204 if upstream == "none" else 202, upstream)) as (app,):
+            yield subject.serve(app.port), lambda: [one.body for one in app.requests]
+
+
+def assert_succeeded(subject, path):
+    line = line_of(subject.sidecar, path, 20)
+    assert (line["status"] // 100, line["flags"]) == (2, "")
+    assert subject.counted("outrider_upstream_attempts_total", outcome="success") == 1
+
+
+@pytest.mark.parametrize("upstream", ["length", "chunked", "none", "http2"])
+@pytest.mark.parametrize("framing", ["length", "chunked"])
+def test_an_upload_goes_on_after_its_whole_response(subject, rng, upstream, framing):
+    body, path = rng.randbytes(MIB), f"/on/{upstream}/{framing}"
+    head, rest = (head_of(MIB, path), body) if framing == "length" else (
+        request_bytes(path, method="POST", fields=[("Transfer-Encoding", "chunked")]), chunked(body))
+    with acknowledging(subject, upstream) as (sidecar, bodies), sidecar.client() as client:
+        client.send(head + rest[:100])
+        assert not client.response().closes, "curl and Node would stop sending"
+        client.send(rest[100:])
+        client.close()
+        assert wait_until(bodies, 20) == [body]
+        assert_succeeded(subject, path)
+
+
+@pytest.mark.parametrize("upstream, waits", [("length", False), ("none", False), ("http2", False),
+                                             ("chunked", True)])
+def test_an_http2_upload_goes_on_after_its_response(subject, rng, upstream, waits):
+    body, path = rng.randbytes(300000), f"/on2/{upstream}"
+    with acknowledging(subject, upstream) as (sidecar, bodies), FrameClient(sidecar.port) as client:
+        stream = client.request(path, "POST", end=False)
+        one, connection = client.streams[stream], client.streams[0]
+        client.until(lambda: one.ended if waits else one.heads)
+        for at in range(0, len(body), 10000):
+            client.until(lambda: min(one.window, connection.window) >= 10000)
+            one.window -= 10000
+            connection.window -= 10000
+            client.send(f.data(stream, body[at:at + 10000], end=at + 10000 == len(body)))
+        assert client.response(stream).ended
+        assert wait_until(bodies, 20) == [body]
+        assert_succeeded(subject, path)
+
+
+@pytest.mark.parametrize("version", ["--http1.1", "--http2-prior-knowledge"])
+@pytest.mark.parametrize("upstream", ["length", "chunked", "none"])
+def test_curl_completes_an_acknowledged_upload(subject, version, upstream):
+    with acknowledging(subject, upstream) as (sidecar, bodies):
+        done = subprocess.run(["curl", "-sm20", "--noproxy", "*", version, "-HExpect:", "--data-binary", "@-",
+                               f"http://127.0.0.1:{sidecar.port}/"], input=bytes(8 * MIB),
+                              capture_output=True)
+        assert (done.returncode, done.stdout) == (0, b"" if upstream == "none" else b"ok")
+        assert [len(body) for body in wait_until(bodies, 20)] == [8 * MIB]
+
+
+def test_an_acknowledged_upload_outlives_its_client(subject):
+    gate = threading.Event()
+    with endpoints(acknowledges(gate=gate)) as (app,):
+        sidecar = subject.serve(app.port, buffer_body="16MiB")
+        with sidecar.client() as client:
+            assert client.request(head_of(16 * MIB, "/outlives") + bytes(16 * MIB)).status == 202
+            client.reset()
+        wait_until(lambda: scrape(sidecar).sum("outrider_http_downstream_connections") == 0, 20)
+        gate.set()
+        assert len(wait_until(lambda: app.requests, 20)[0].body) == 16 * MIB
+        assert_succeeded(subject, "/outlives")
+
+
+def test_a_client_that_stops_at_its_whole_response_has_not_failed(subject):
+    with endpoints(acknowledges(framing="chunked", trailers=[(b"Sum", b"1")])) as (app,):
+        with subject.serve(app.port).client() as client:
+            assert client.request(head_of(10, "/stops") + b"x").trailers == [(b"Sum", b"1")]
+        assert_succeeded(subject, "/stops")
+        wait_until(lambda: app.truncated)
+
+
+def test_a_client_that_awaits_continue_is_told_that_the_connection_closes(subject):
+    with endpoints(acknowledges()) as (app,), subject.serve(app.port).client() as client:
+        assert client.request(head_of(10, fields=[("Expect", "100-continue")])).closes
+        client.assert_closed()
+
+
+@pytest.mark.parametrize("then", ["close", "reset", "stall"])
+def test_an_upload_ends_when_the_upstream_takes_no_more(subject, then):
+    responded, over = threading.Event(), threading.Event()
+
+    def script(exchange):
+        exchange.reply(202)
+        responded.wait(60)
+        over.wait(60) if then == "stall" else getattr(exchange.connection, then)()
+
+    keys = {"read_timeout": "1s"} if then == "stall" else {}
+    with endpoints(script) as (app,), subject.serve(app.port, cluster_keys=keys).client() as client:
+        assert client.request(head_of(32 * MIB, f"/{then}")).status == 202
+        responded.set()
+        client.send(bytes(32 * MIB))
+        assert_succeeded(subject, f"/{then}")
+        over.set()
+
+
+@pytest.mark.parametrize("then", ["reset", "stall"])
+def test_an_upload_ends_when_an_http2_upstream_takes_no_more(subject, then):
+    path, keys = ("/unread", {"read_timeout": "1s"}) if then == "stall" else ("/reset2", {})
+    with Http2Upstream(lambda stream: stream.reply(status=202), early=True) as app, \
+         subject.serve(app.port, cluster_keys={**OVER_HTTP2, **keys}).client() as client:
+        assert client.request(head_of(MIB, path)).status == 202
+        if then == "reset":
+            app.streams[0].reset(NO_ERROR)
+        client.send(bytes(MIB - 1))
+        client.assert_closed()
+        assert_succeeded(subject, path)
+
+
+@pytest.mark.parametrize("then", ["read_body", "close"])
+def test_the_rest_of_an_acknowledged_upload_is_never_a_request(subject, then):
+    def script(exchange):
+        exchange.reply(202)
+        exchange.connection.close() if then == "close" else exchange.read_body()
+
+    rest = request_bytes("/smuggled")
+    with endpoints(Turns(script, echo)) as (app,), subject.serve(app.port).client() as client:
+        assert client.request(head_of(len(rest), "/first")).status == 202
+        assert client.request(rest + request_bytes("/next"), b"GET").body == b"/next"
+        assert [[head.target for head in one.requests] for one in app.connections] == [
+            [b"/first"], [b"/next"]]
 
 
 # ---- buffer_body -------------------------------------------------------------------------------------------

@@ -152,6 +152,9 @@ void Attempt::on_response_head(http::ResponseHead& head) {
 void Attempt::on_response_body(std::span<const std::string_view> slices) {
     call_.sink().on_body(slices, SliceLifetime::kEventEnd);
 }
+bool Attempt::on_early_response_end(std::span<const http::Field> trailers) {
+    return call_.attempt_early_end(trailers);
+}
 void Attempt::on_response_end(std::span<const http::Field> trailers) {
     call_.attempt_end(*this, trailers);
 }

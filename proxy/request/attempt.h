@@ -56,6 +56,7 @@ class Attempt final : private http::ClientHandler, private Timer {
     void on_connected() override;
     void on_response_head(http::ResponseHead& head) override;
     void on_response_body(std::span<const std::string_view> slices) override;
+    bool on_early_response_end(std::span<const http::Field> trailers) override;
     void on_response_end(std::span<const http::Field> trailers) override;
     void on_failed(const http::ClientFailure& failure) override;
     void on_request_blocked() override;

@@ -526,6 +526,7 @@ void Call::cancel(bool failed) {
 }
 
 void Call::cancel_attempts(bool failed) {
+    if (response_ended_ && winner_->active()) winner_->cancel(AttemptOutcome::kSuccess, false);
     if (first_.active()) first_.cancel(AttemptOutcome::kCanceled, failed);
     if (second_ && second_->active()) second_->cancel(AttemptOutcome::kCanceled, failed);
 }
@@ -549,6 +550,10 @@ void Call::expire() {
 void Call::fail(Failure failure, std::string_view detail, Duration retry_after) {
     link_.leave_list();
     cancel(false);
+    if (response_ended_) {  // only the upload is cut
+        release_permit();
+        return sink_.on_end({});
+    }
     debug("fails: {}", problem_for(failure).detail);
     timed_out_ =
         problem_for(failure).status == 504 && !(failure == Failure::kRouteTimeout && client_set_deadline());

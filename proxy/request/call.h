@@ -70,6 +70,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void attempt_ready(Attempt& attempt);
     void attempt_drained();
     void attempt_head(Attempt& attempt, http::ResponseHead& head);
+    bool attempt_early_end(std::span<const http::Field> trailers);
     void attempt_end(Attempt& attempt, std::span<const http::Field> trailers);
     void attempt_failed(Attempt& attempt, const http::ClientFailure& failure);
     Worker& worker() const { return worker_; }
@@ -182,6 +183,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     bool fresh_ = false;  // next attempt connects afresh
     bool tunnel_ = false;
     bool event_stream_ = false;
+    bool accepts_upload_ = false;   // by the response's head
+    bool response_ended_ = false;   // the request is still leaving
     bool speaks_grpc_ = false;      // by the response's content type
     bool grpc_status_due_ = false;  // in the trailers
     bool timed_out_ = false;        // no complete response in time

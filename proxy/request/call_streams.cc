@@ -157,6 +157,7 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
     // No rule discards a response below 400, so the usual response needs no decision.
     if ((head.status >= 400 || attempt.status() >= 400) && discard_response(attempt, head)) return;
     accept(attempt, head.status);
+    accepts_upload_ = accepts_upload(head) && !request_->context.grpc;
     event_stream_ = is_event_stream(head);
     if (event_stream_ && end_if_caller_removed(true)) return;
     grpc_status_due_ = request_->context.grpc && head.status == 200 && !grpc::code_of(head);
@@ -200,6 +201,14 @@ void Call::begin_tunnel(Attempt& attempt, http::ResponseHead& head) {
     request_->body.begin_tunnel();
     release_permit();  // tunnels do not hold permits
     sink_.on_head(head);
+}
+
+// An application may acknowledge an upload first and read it afterwards. Returns true if the upload goes on.
+bool Call::attempt_early_end(std::span<const http::Field> trailers) {
+    if (!accepts_upload_) return false;
+    // A sink that has buffered the whole body waits for on_end(), which brings no trailers any more.
+    response_ended_ = sink_.on_early_end(trailers) || (request_->body.complete() && trailers.empty());
+    return response_ended_;
 }
 
 void Call::attempt_end(Attempt& attempt, std::span<const http::Field> trailers) {

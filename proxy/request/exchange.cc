@@ -6,6 +6,7 @@
 #include "base/bytes.h"
 #include "base/debug_log.h"
 #include "base/http/field_names.h"
+#include "base/http/linger.h"
 #include "base/log.h"
 #include "filters/policy/deadline.h"
 #include "proxy/request/members.h"
@@ -145,6 +146,12 @@ void Exchange::on_filters_passed() {
     }
 }
 
+void Exchange::on_request_end(std::span<const http::Field> trailers) {
+    leave_list();
+    if (delivery_.discards_upload) return client_->finish();
+    request_->body.end(trailers, request_->arena, context().route);
+}
+
 // ---- the response -----------------------------------------------------------------------------------------
 
 void Exchange::on_informational(http::ResponseHead& head) {
@@ -156,6 +163,8 @@ void Exchange::on_head(http::ResponseHead& head) {
     if (context().grpc) begin_grpc_response(head);
     const bool tunnel = head.status == 101;
     if (tunnel) worker_.loop().cancel(*this);
+    if (!client_->request_complete() && accepts_upload(head) && !context().grpc)
+        delivery_.keeps_receiving = client_->keep_receiving();
     context().response = &head;
     context().status = head.status;
     worker_.chain().on_response(context());
@@ -184,8 +193,28 @@ void Exchange::on_body(std::span<const std::string_view> slices, SliceLifetime v
     if (client_->blocked()) response_->pause();
 }
 
+bool Exchange::on_early_end(std::span<const http::Field> trailers) {
+    if (detached() || !(delivery_.keeps_receiving || client_->request_complete())) return false;
+    delivery_.ended_early = true;
+    client_->end_early(trailers);
+    return true;
+}
+
+// The upstream wants no more of the request, but the head has not announced a close. A client that finishes
+// its request soon keeps its connection, because a close could cross its next request.
+void Exchange::discard_upload(std::span<const http::Field> trailers) {
+    if (!delivery_.ended_early) on_early_end(trailers);
+    delivery_.discards_upload = true;
+    request_->body.drop();
+    request_->body.resume();
+    worker_.loop().schedule(*this, http::Linger::kMin);
+}
+
 void Exchange::on_end(std::span<const http::Field> trailers) {
-    if (detached()) return;
+    if (detached()) return discard_response();
+    const http::RequestHead& head = request_->head();
+    if (delivery_.keeps_receiving && !client_->request_complete() && !head.http2 && head.keep_alive)
+        return discard_upload(trailers);
     if (context().grpc) record_grpc_code(grpc::code_of(trailers));
     client_->finish(trailers);  // last: may release this exchange
 }
@@ -285,6 +314,7 @@ void Exchange::arm_timeout() {
 void Exchange::on_timeout(Instant) {
     const uv::Loop::Event event(worker_.loop());
     if (!detached() && client_->response_finished()) return;  // queued behind earlier responses
+    if (delivery_.discards_upload) return client_->finish();
     const bool has_time = request_->time_left(worker_.loop().now()).value_or(Duration::max()) > Duration(0);
     if (has_time && !waits_to_leave()) return arm_timeout();
     response_->expire();
@@ -299,6 +329,10 @@ void Exchange::on_bad_request(int status, const char* reason) {
 }
 
 void Exchange::on_aborted(http::AbortReason reason) {
+    if (delivery_.ended_early) {  // no failure of the response
+        delivery_.client_gone = reason != http::AbortReason::kShutdown;
+        return;
+    }
     delivery_.client_gone = reason == http::AbortReason::kClientGone;
     if (delivery_.client_gone || reason == http::AbortReason::kCanceled) {
         context().flags.set(filters::Flag::kDC);

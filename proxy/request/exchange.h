@@ -40,10 +40,7 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     // The client's side.
     void on_request() override;
     void on_request_body(std::span<const std::string_view> slices) override;
-    void on_request_end(std::span<const http::Field> trailers) override {
-        leave_list();
-        request_->body.end(trailers, request_->arena, context().route);
-    }
+    void on_request_end(std::span<const http::Field> trailers) override;
     std::size_t request_room() override { return request_->body.limit(); }
     void on_bad_request(int status, const char* reason) override;
     void on_aborted(http::AbortReason reason) override;
@@ -65,6 +62,7 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     void on_informational(http::ResponseHead& head) override;
     void on_head(http::ResponseHead& head) override;
     void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;
+    bool on_early_end(std::span<const http::Field> trailers) override;
     void on_end(std::span<const http::Field> trailers) override;
     void on_failed(const Failed& failed) override;
     bool blocked() const override { return !detached() && client_->blocked(); }
@@ -81,6 +79,7 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     std::optional<Failed> check_path();
     void route_request();
     void begin_upload_window();
+    void discard_upload(std::span<const http::Field> trailers);
     bool waits_to_leave() const;
     void arm_timeout();
     void fail(const Failed& failed);
@@ -109,6 +108,9 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
         bool client_ended = false;  // it sent a FIN
         bool client_gone = false;
         bool response_discarded = false;  // while detached
+        bool keeps_receiving = false;     // after the response's head
+        bool ended_early = false;         // the client has its response
+        bool discards_upload = false;     // the source has ended
     };
     bool detached() const { return client_ == nullptr; }
     Instant drop_time() const;

@@ -4,6 +4,7 @@
 //   * a request with an idempotency key always continues
 //   * any other request is dropped when it has to wait for an endpoint or a connection
 //   * otherwise a request that arrived whole is sent, and the upstream has kUpstreamGrace to begin with it
+//   * after an early response, a request that arrived whole is sent to its end
 #include "proxy/request/exchange.h"
 #include "proxy/worker.h"
 
@@ -31,7 +32,7 @@ void Exchange::on_progress(Progress progress) {
 Instant Exchange::drop_time() const {
     const Instant now = worker_.loop().now();
     if (delivery_.response_discarded) return now;
-    if (request_->context.key || request_->forwards_key) return Instant::max();
+    if (request_->context.key || request_->forwards_key || delivery_.ended_early) return Instant::max();
     if (delivery_.progress == Progress::kWaiting) return now;
     // Until the client is gone, its connection decides how long a response may take.
     const bool expires = delivery_.progress == Progress::kSent && delivery_.client_gone;
@@ -41,7 +42,7 @@ Instant Exchange::drop_time() const {
 // Called when the stream has closed.
 bool Exchange::must_deliver() const {
     return delivery_.client_gone && response_ && delivery_.filters_passed && request_->body.complete() &&
-           !client_->response_started() && drop_time() > worker_.loop().now();
+           (!client_->response_started() || delivery_.ended_early) && drop_time() > worker_.loop().now();
 }
 
 // The timer makes sure that no source is destroyed from within its own call to this exchange.

@@ -36,6 +36,7 @@ class Relay : public ResponseSource, protected ResponseSink, protected Timer {
     void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override {
         sink_.on_body(slices, valid);
     }
+    bool on_early_end(std::span<const http::Field> trailers) override { return sink_.on_early_end(trailers); }
     void on_end(std::span<const http::Field> trailers) override { sink_.on_end(trailers); }
     void on_failed(const Failed& failed) override { sink_.on_failed(failed); }
     bool blocked() const override { return sink_.blocked(); }

@@ -39,6 +39,12 @@ enum class Progress : std::uint8_t {
     kSent,     // completely written upstream
 };
 
+// True if an upstream that sends this final head may still want the rest of the request (RFC 9112
+// section 9.5).
+inline bool accepts_upload(const http::ResponseHead& head) {
+    return head.status >= 200 && head.status < 300 && head.keep_alive;
+}
+
 // A sink receives one response: informational heads, one head, the body, and exactly one of on_end() and
 // on_failed(). A failure may come before or after the head.
 //
@@ -46,10 +52,13 @@ enum class Progress : std::uint8_t {
 // calls them last, or keeps itself alive meanwhile.
 class ResponseSink {
   public:
-    // Unlike the other functions, these two must not release the source.
+    // Unlike the other functions, these three must not release the source.
     virtual void on_progress(Progress) {}
     // Reports that the request's time limit is known. Only a sink above a FilterLayer gets this call.
     virtual void on_filters_passed() {}
+    // The response is complete, but its request is still being sent. Returns true if the sink has taken the
+    // trailers, and supplies the rest of the request. on_end() follows in either case.
+    virtual bool on_early_end(std::span<const http::Field>) { return false; }
 
     // A filter responds instead of an upstream. Only a sink above a FilterLayer gets this call.
     virtual void on_local_response(const filters::LocalResponse&) {}

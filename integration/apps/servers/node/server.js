@@ -28,8 +28,10 @@ async function gate(script) {
 async function serve(request, response) {
   const script = scriptOf(request);
   const pieces = [];
+  if (script.late) response.writeHead(Number(script.status)).end();
   if (!script.unread) for await (const piece of request) pieces.push(piece);
   record(request, script, Buffer.concat(pieces));
+  if (script.late) return response;
   if (script.wait) await gate(script);
   if (script.hangup) return request.socket.destroy();
   if (script.hints) response.writeEarlyHints({ link: '</a.css>; rel=preload' });
