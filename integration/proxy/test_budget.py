@@ -121,7 +121,7 @@ def test_at_max_connections_stalled_calls_make_room_and_waiting_requests_stay(st
     waiting, old = (stack.enter_context(sidecar.client()) for _ in range(2))
     mixed, multiplexed = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))
     waiting.send(request_bytes("/wait"))
-    old.send(request_bytes("/wait", method="POST", fields=GRPC, body=b"12")[:-1])
+    old.send(request_bytes("/wait", method="POST", fields=GRPC, body=b"12")[:-2])
     mixed.request("/wait")
     for client in mixed, multiplexed:
         open_streams(client, 5, "/wait", "POST", GRPC, end=False)
@@ -139,3 +139,29 @@ def test_at_max_connections_stalled_calls_make_room_and_waiting_requests_stay(st
     multiplexed.end()
     assert metric(sidecar, "stalled_requests_evicted_total") == 6
     assert mixed.get().status == 200 and not is_closed(waiting.sock)
+
+
+def test_an_upload_that_waits_for_a_slow_application_is_not_stalled(start, stack):
+    sidecar = start(runtime={"max_connections": 2}, inbound={"min_body_rate": "0"})
+    held = stack.enter_context(socket.create_connection(("127.0.0.1", sidecar.port), timeout=0.5))
+    held.sendall(request_bytes("/silent", method="POST", fields=[("Content-Length", 1 << 40)]))
+
+    def fill():
+        with pytest.raises(TimeoutError):
+            while True:
+                held.send(bytes(MIB))
+
+    fill()
+    stalled = stack.enter_context(sidecar.client())
+    stalled.send(request_bytes("/silent", method="POST", fields=[("Content-Length", 1)]))
+    wait_until(lambda: metric(sidecar, "budget_sockets") == 2)
+
+    def admitted():
+        fill()
+        with sidecar.client() as client:
+            return client.request(request_bytes()).status == 200
+
+    # The older upload would be the first to end.
+    wait_until(admitted, 20)
+    assert not is_closed(held)
+    stalled.assert_closed()

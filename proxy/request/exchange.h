@@ -32,7 +32,10 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
 
     // These are for Uploads (uploads.cc). The exchange must not be detached.
     bool awaits_response() const { return !client_->response_started() && !client_->response_finished(); }
+    // Returns true if the body has made no progress for Uploads::kStalledAfter, even if it is paused.
+    bool upload_is_overdue() const;
     std::optional<Instant> stalled_since() const override;
+    void begin_upload_window();
     // Responds with 503, which may release this exchange.
     void evict();
 
@@ -78,7 +81,6 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     std::optional<Failed> check_head();
     std::optional<Failed> check_path();
     void route_request();
-    void begin_upload_window();
     void discard_upload(std::span<const http::Field> trailers);
     bool waits_to_leave() const;
     void arm_timeout();

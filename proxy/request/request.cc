@@ -51,7 +51,7 @@ void RequestBody::clear() {
     if (text_.capacity() > kHeldTextMax) std::string().swap(text_);
     text_.clear();
     keep_max_ = 0;
-    complete_ = lost_ = dropped_ = false;
+    complete_ = paused_ = lost_ = dropped_ = false;
 }
 
 // ---- the request ------------------------------------------------------------------------------------------

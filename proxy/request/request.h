@@ -64,11 +64,14 @@ class RequestBody {
     void set_reader(Reader* reader) { reader_ = reader; }
     bool complete() const { return complete_; }
     void pause() {
+        paused_ = true;
         if (!complete_ && client_ != nullptr) client_->pause_request();
     }
     void resume() {
+        paused_ = false;
         if (!complete_ && client_ != nullptr) client_->resume_request();
     }
+    bool paused() const { return paused_; }
     std::span<const http::Field> trailers() const { return trailers_; }
 
     // Returns the unsent bytes, and the sent bytes that are kept for a retry.
@@ -136,6 +139,7 @@ class RequestBody {
     std::string text_;
     std::size_t keep_max_ = 0;
     bool complete_ = false;
+    bool paused_ = false;
     bool lost_ = false;
     bool dropped_ = false;
 };

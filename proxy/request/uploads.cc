@@ -20,10 +20,16 @@ void Uploads::move_to_back(Exchange& exchange) {
 }
 
 Exchange* Uploads::longest_stalled() {
-    while (!exchanges_.empty() && !exchanges_.front()->awaits_response())
-        exchanges_.front()->leave_list();
-    Exchange* const first = exchanges_.front();
-    return first != nullptr && first->stalled_since() ? first : nullptr;
+    while (Exchange* const first = exchanges_.front()) {
+        if (!first->awaits_response()) {
+            first->leave_list();
+            continue;
+        }
+        if (!first->upload_is_overdue()) break;
+        if (first->stalled_since()) return first;
+        first->begin_upload_window();  // paused by backpressure
+    }
+    return nullptr;
 }
 
 void Uploads::on_timeout(Instant) {
@@ -64,9 +70,12 @@ void Exchange::on_request_body(std::span<const std::string_view> slices) {
     request_->body.write(slices);
 }
 
+bool Exchange::upload_is_overdue() const {
+    return worker_.loop().now() - upload_.began >= Uploads::kStalledAfter;
+}
+
 std::optional<Instant> Exchange::stalled_since() const {
-    const bool stalled =
-        in_list() && awaits_response() && worker_.loop().now() - upload_.began >= Uploads::kStalledAfter;
+    const bool stalled = in_list() && awaits_response() && upload_is_overdue() && !request_->body.paused();
     return stalled ? std::optional(upload_.began) : std::nullopt;
 }
 
