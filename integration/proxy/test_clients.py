@@ -24,7 +24,8 @@ def upstream_connections(sidecar, name="app"):
 
 
 class SlowApplication:
-    """Ten requests a second, one after the other, and a pause that the test begins and ends."""
+    """Serves 25 requests a second, one after the other, unless the test pauses it. Eight clients then wait
+    about 0.3 s each, so only the pause makes them time out."""
 
     def __init__(self):
         self.turn = threading.Lock()
@@ -35,7 +36,7 @@ class SlowApplication:
         exchange.read_body()
         with self.turn:
             self.awake.wait(20)
-            time.sleep(0.1)  # the work
+            time.sleep(0.04)  # the work
         exchange.reply()
 
 
@@ -70,7 +71,7 @@ def test_an_application_recovers_from_a_pause_under_impatient_clients():
             stopping.set()
             for client in clients:
                 client.join(10)
-            assert len(late) >= 15, f"{len(late)} answers in 3 s"
+            assert len(late) >= 38, f"{len(late)} answers in 3 s"
             metrics = scrape(sidecar)
             labels = {"listener": "inbound", "route": "all", "cluster": "app"}
             # A request that the application already has is still served for a second after its client's FIN.
