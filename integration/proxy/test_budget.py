@@ -6,9 +6,10 @@ import socket
 
 import pytest
 
-from harness import frames as f
+from harness import frames as f, grpc_peers
 from harness.exposition import scrape
 from harness.frames import FrameClient
+from harness.http2_upstream import Http2Upstream
 from harness.resilience import echo
 from harness.sidecar import Sidecar, app, cluster, is_closed, is_sanitized, request_bytes, route, wait_until
 from test_memory_limit import MIB, memory_limit, peak_memory
@@ -165,3 +166,36 @@ def test_an_upload_that_waits_for_a_slow_application_is_not_stalled(start, stack
     wait_until(admitted, 20)
     assert not is_closed(held)
     stalled.assert_closed()
+
+
+def wait_for_sockets(sidecar, count):
+    wait_until(lambda: scrape(sidecar).sum("outrider_budget_sockets") == count, what=f"{count} held sockets")
+
+
+def test_an_idle_pipelined_connection_is_not_held(stack):
+    arrived = []
+    upstream = stack.enter_context(app(script=arrived.append))
+    sidecar = stack.enter_context(
+        Sidecar(route(cluster="app") + cluster("app", upstream.port, channel={"mode": "pipelined"})))
+    client = stack.enter_context(sidecar.client())
+    for count in (1, 2):
+        client.send(request_bytes())
+        wait_until(lambda: len(arrived) == count)
+        wait_for_sockets(sidecar, 1)
+        arrived[-1].reply()
+        assert client.response().status == 200
+        wait_for_sockets(sidecar, 0)
+
+
+def test_a_shared_connection_is_not_held_after_a_canceled_call(stack):
+    upstream = stack.enter_context(Http2Upstream(lambda _: None))
+    sidecar = stack.enter_context(
+        Sidecar(route(cluster="app") + cluster("app", upstream.port, reuse="always")))
+    through = stack.enter_context(grpc_peers.channel(sidecar.port))
+    for count in (1, 2):
+        running = grpc_peers.begin(through)
+        wait_until(lambda: len(upstream.streams) == count)
+        wait_for_sockets(sidecar, 1)
+        running.cancel()
+        wait_for_sockets(sidecar, 0)
+    assert len(upstream.connections) == 1

@@ -63,16 +63,21 @@ class Http2Upstream final : public http2::ClientConnection {
         Endpoint::Http2& of_endpoint = endpoint_->http2;
         const int more_idle = int{list == &of_endpoint.idle} - int{list_ == &of_endpoint.idle};
         of_endpoint.idle_count += more_idle;
-        // An idle connection serves the next request, so it is no reason to refuse that request.
-        loop().budget().add_sockets(-more_idle);
+        set_spare(list == &of_endpoint.idle);
         list_ = list;
         list != nullptr ? list->push_front(link_) : link_.leave_list();
+    }
+    // A spare connection serves the next request, so it is no reason to refuse that request.
+    void set_spare(bool spare) {
+        loop().budget().add_sockets(int{spare_} - int{spare});
+        spare_ = spare;
     }
     void return_if_idle() {
         Endpoint::Http2& of_endpoint = endpoint_->http2;
         if (owner_ || requests() != 0 || list_ == &of_endpoint.idle || !accepting()) return;
         // The server may yet end the connection for a canceled request, so no other client gets it.
         if (has_unconfirmed_head()) {
+            set_spare(list_ == &of_endpoint.shared);
             if (list_ == nullptr) retire();
             return;
         }
@@ -108,6 +113,7 @@ class Http2Upstream final : public http2::ClientConnection {
     PoolLink<Http2Upstream> link_{*this};
     Peers* list_ = nullptr;  // holds link_, unless tied
     bool displaced_ = false;
+    bool spare_ = false;  // left out of the budget
 };
 
 namespace {

@@ -3,6 +3,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/budget.h"
 #include "base/log.h"
 
 namespace outrider::proxy {
@@ -12,13 +13,16 @@ class UpstreamPipeline final : public PipelineDriver {
     using PipelineDriver::PipelineDriver;
 
     std::size_t depth() const { return pipeline().in_flight(); }
-    void update_depth_gauge() {
+    // An idle connection serves the next request, so it counts in the budget only while it has a depth.
+    void count_depth() {
         const auto now = static_cast<std::int64_t>(depth());
+        budget->add_sockets(int{now != 0} - int{counted_depth_ != 0});
         metrics.depth->add(now - std::exchange(counted_depth_, now));
     }
 
     Ref<RefCounted> cluster;  // keeps the pool alive
     Ref<Endpoint> endpoint;
+    Budget* budget = nullptr;
     PipelineMetrics metrics;  // from its opening configuration
     bool proved = false;
 
@@ -50,7 +54,7 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
     if (connection == nullptr) return nullptr;
     http::ClientStream& stream = connection->join(handler, false);
     connection->metrics.requests->add();
-    connection->update_depth_gauge();
+    connection->count_depth();
     return &stream;
 }
 
@@ -85,10 +89,12 @@ UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
                                             settings.channel.depth, start);
     connection->cluster = Ref<RefCounted>(&context_.cluster);
     connection->endpoint = endpoint;
+    connection->budget = &context_.loop.budget();
     connection->metrics = context_.metrics.pipeline;
     pipelines.connections.push_back(connection);
     context_.take_slot();
     context_.count_opened(*endpoint);
+    connection->budget->add_sockets(-1);  // it begins idle
     connection->open(endpoint->address.address,
                      {.connect = settings.connect_timeout,
                       .read = settings.read_timeout,
@@ -114,7 +120,7 @@ std::size_t PipelinePool::in_flight(const Endpoint& endpoint) {
 
 void PipelinePool::on_pipeline_progress(PipelineDriver& driver) {
     auto& connection = static_cast<UpstreamPipeline&>(driver);
-    connection.update_depth_gauge();
+    connection.count_depth();
     if (!connection.proved &&
         connection.pipeline().completed_pipelined() >= policy::PipelineSupport::kResponsesMin) {
         connection.proved = true;
@@ -124,7 +130,7 @@ void PipelinePool::on_pipeline_progress(PipelineDriver& driver) {
 
 void PipelinePool::on_pipeline_stalled(PipelineDriver& driver) {
     auto& connection = static_cast<UpstreamPipeline&>(driver);
-    connection.update_depth_gauge();
+    connection.count_depth();
     connection.metrics.stalls->add();
     ++connection.endpoint->pipelines.stalls;
 }
@@ -133,8 +139,9 @@ void PipelinePool::on_pipeline_gone(PipelineDriver& driver, bool start_alone) {
     auto& connection = static_cast<UpstreamPipeline&>(driver);
     Endpoint& endpoint = *connection.endpoint;
     Endpoint::Pipelines& pipelines = endpoint.pipelines;
-    connection.update_depth_gauge();
+    connection.count_depth();
     std::erase(pipelines.connections, &connection);
+    connection.budget->add_sockets(1);  // it ends idle
     context_.count_closed(endpoint);
     context_.release_slot();
     if (start_alone) pipelines.after_break = true;
