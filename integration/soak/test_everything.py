@@ -2,7 +2,7 @@
 failures take turns.
 
 The caller finds the members by the registry or by gossip, and reaches them by mutual TLS with either
-protocol. Keys live in Redis.
+protocol. Keys live in Redis. Meanwhile `outrider pause` restarts the members' applications.
 OUTRIDER_SEED repeats the choices of a run, and OUTRIDER_EVERYTHING_SECONDS makes it longer (`scripts/soak
 everything`).
 """
@@ -13,6 +13,7 @@ import os
 import random
 import shutil
 import signal
+import socketserver
 import threading
 import time
 
@@ -24,15 +25,23 @@ from harness.grpc_peers import begin, channel, result
 from harness.http2_upstream import Http2Upstream
 from harness.keyed import StoreKind
 from harness.ledger_group import NAMES, SECRET
+from harness.over_http2 import Http2Socket
+from harness.pause import Pause
 from harness.pki import ADMIN, LEDGER, ROOT, WEB, TlsSidecar
 from harness.resilience import GENEROUS_RETRY
 from harness.service import POLL_INTERVAL, TIMEOUT, Command
-from harness.sidecar import PROGRAM, app, cluster, request_bytes, route, wait_until
-from harness.wire import Truncated
+from harness.sidecar import PROGRAM, cluster, listener, request_bytes, route, wait_until
+from harness.upstream import ScriptedUpstream
+from harness.wire import RawClient, Truncated
 
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0))
 HEALTH = {"kind": "tcp", "interval": "2s", "timeout": "2s"}
-GAUGES = ("upstream_in_flight", "upstream_pending", "http2_streams")
+GAUGES = ("upstream_in_flight", "upstream_pending", "http2_streams", "budget_bytes", "budget_sockets")
+BUFFERS = ["0B", "0B", "32KiB", "1MiB"]
+USUAL, UNUSUAL = ["keyed", "keyed", "plain", "safe"], ["early/200", "early/413", "events/safe"]
+# An HTTP/2 connection whose last request was canceled stays with its client, and so in the budget.
+IDLE = ["20ms", "3s"]
+EVENTS = 20  # in a whole stream
 Execution = collections.namedtuple("Execution", "name member token caller")
 Success = collections.namedtuple("Success", "name began ended")
 
@@ -51,7 +60,12 @@ class Node(TlsSidecar):
                                                 "join": list(world.gossip.values()), "keys": [KEY]}))
 
     def text(self):
+        self.inbound["max_streams"] = self.rng.choice([2, 1000])
         return super().text() + self.fixed + self.routes()
+
+    def check_invariants(self):
+        """Runs before each end of the process, because a start resets the counter."""
+        assert scrape(self).samples["outrider_invariant_failures_total", frozenset()] == 0, self.log()
 
     def ready(self):
         """A member gets ready only with the others, so a start waits only for its sockets."""
@@ -61,53 +75,98 @@ class Node(TlsSidecar):
 
 
 class Caller(Node):
+    """The listener `side` comes with and without HTTP/2. gRPC clients need it, so they use the other one."""
+
     def __init__(self, world):
         super().__init__(world, "web-0", "web", WEB, tls="off")
+        self.side_port = free_port()
+
+    def text(self):
+        return super().text() + listener(self.side_port, "side", http2=self.rng.random() < 0.5)
 
     def routes(self):
         pick = self.rng.choice
         name = pick("ab")
         return (route("safe", match={"path_prefix": "/safe"}, cluster=name, safe=True,
                       retry=GENEROUS_RETRY, hedge={"after": "10ms"}, collapse={}, mirror={"cluster": name})
-                + route(cluster=name, retry=GENEROUS_RETRY)
+                + route(cluster=name, retry=GENEROUS_RETRY, buffer_body=pick(BUFFERS))
+                + route("side", listener="side", cluster=name, buffer_body=pick(BUFFERS))
                 + cluster(name, discover=pick(["registry:ledger", "gossip:ledger"]),
                           tls="mutual", server_name=LEDGER.name, protocol=pick(["http1", "http2"]),
-                          idle_timeout=pick(["20ms", "1m"]), limits={"max_connections": pick([0, 8])}))
+                          idle_timeout=pick(IDLE), limits={"max_connections": pick([0, 8])},
+                          reuse=pick(["auto", "always"])))
 
 
 class Member(Node):
-    """Has two applications, one for each protocol. Both respond with the request's name."""
+    """Has an application for HTTP/1.1 and two for HTTP/2. All respond with the request's name."""
 
     def __init__(self, world, member):
-        self.http1, self.http2 = (world.enter_context(app(script=self.serve_http1)),
-                                  world.enter_context(Http2Upstream(self.serve_http2)))
+        self.ports = {name: free_port() for name in ("HTTP1", "HTTP2", "EARLY")}
+        self.applications = world.enter_context(contextlib.ExitStack())
+        self.restart_applications()
         super().__init__(world, member, "ledger", LEDGER,
-                         environment={"HTTP1": str(self.http1.port), "HTTP2": str(self.http2.port)})
+                         environment={name: str(port) for name, port in self.ports.items()})
         self.fixed += world.store.table() + toml_table(
             "[leadership.ledger]", {"secret": SECRET, "lease": "2s", "hold": "5s", **world.agreement})
 
+    def restart_applications(self, downtime=0):
+        self.applications.close()
+        time.sleep(downtime)
+        self.applications.enter_context(ScriptedUpstream(self.serve_http1, self.ports["HTTP1"]))
+        self.applications.enter_context(Http2Upstream(self.serve_http2, port=self.ports["HTTP2"]))
+        self.applications.enter_context(Http2Upstream(self.serve_early, early=True, port=self.ports["EARLY"]))
+
     def routes(self):
         pick = self.rng.choice
-        keys = {"leader_guard": "ledger", "idempotency": {"store": "keys"},
+        keys = {"leader_guard": "ledger", "idempotency": {"store": "keys"}, "buffer_body": pick(BUFFERS),
                 "callers": pick([[WEB.name], [ADMIN.name, WEB.name], ["*"]])}
+        host, reuse = pick(["127.0.0.1", "localhost"]), pick(["auto", "always"])
         return (route("calls", match={"headers": {"x-by": "grpc"}}, cluster="http2", **keys)
+                + route("early", match={"path_prefix": "/early"}, cluster=pick(["http1", "early"]), **keys)
+                + route("events", match={"path_prefix": "/events"}, cluster="events",
+                        callers=pick([[WEB.name], ["*"], [ADMIN.name]]))
                 + route(cluster=pick(["http1", "http2"]), **keys)
-                + cluster("http1", "127.0.0.1:${HTTP1}",
+                + cluster("events", host + ":${HTTP1}", self.world.forwarder.server_address[1])
+                + cluster("early", host + ":${EARLY}", health=HEALTH, protocol="http2", reuse=reuse,
+                          idle_timeout=pick(IDLE))
+                + cluster("http1", host + ":${HTTP1}", reuse=reuse,
                           health=HEALTH, channel={"mode": pick(["pooled", "pipelined"])})
-                + cluster("http2", "127.0.0.1:${HTTP2}", health=HEALTH, protocol="http2",
-                          idle_timeout=pick(["20ms", "1m"])))
+                + cluster("http2", host + ":${HTTP2}", health=HEALTH, protocol="http2", reuse=reuse,
+                          idle_timeout=pick(IDLE)))
 
     def execute(self, path, body, field):
-        name = body.strip() or path
+        name = path if body.strip() in (b"", path) else b"misdelivered"
         self.world.executed.append(Execution(name, self.member, int(field("outrider-fencing-token")),
                                              field("outrider-caller")))
         return name, random.Random(name).choice([0, 0, 0.02, 0.2])
 
     def serve_http1(self, exchange):
-        name, delay = self.execute(exchange.request.target, exchange.read_body(),
-                                   lambda field: exchange.request.one(field).decode())
+        def field(name):
+            return exchange.request.one(name).decode()
+
+        path = exchange.request.target
+        if path.startswith(b"/events"):
+            return self.serve_events(exchange, b"data: %s\n\n" % path)
+        if path.startswith(b"/early"):
+            exchange.reply(int(path.split(b"/")[2]), self.execute(path, b"", field)[0])
+            if exchange.read_body().strip() != path:
+                self.execute(path, b"another body", field)
+            return
+        name, delay = self.execute(path, exchange.read_body(), field)
         time.sleep(delay)
         exchange.reply(body=name)
+
+    @staticmethod
+    def serve_events(exchange, event):
+        exchange.reply(fields=[(b"Content-Type", b"text/event-stream"), (b"Transfer-Encoding", b"chunked")],
+                       framing="none")
+        for _ in range(EVENTS):
+            exchange.send(b"%x\r\n%s\r\n" % (len(event), event))
+            time.sleep(0.03)
+        exchange.send(b"0\r\n\r\n")
+
+    def serve_early(self, stream):
+        stream.reply(self.execute(stream.path.encode(), b"", stream.fields.get)[0], stream.path.split("/")[2])
 
     def serve_http2(self, stream):
         is_call, body, stream.body = "x-by" in stream.fields, stream.body, b""
@@ -118,7 +177,12 @@ class Member(Node):
 class World(contextlib.ExitStack):
     def build(self, rng):
         self.rng, self.executed, self.succeeded, self.commands = rng, [], [], []
-        self.stopping = threading.Event()
+        self.stopping, self.outcomes = threading.Event(), []
+        # It accepts and closes, like a port forwarder whose application is gone.
+        self.forwarder = self.enter_context(
+            socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler))
+        threading.Thread(target=self.forwarder.serve_forever, args=[0.05], daemon=True).start()
+        self.callback(self.forwarder.shutdown)
         self.quorum, self.store = (self.enter_context(KINDS["outrider"](size=1)),
                                    self.enter_context(StoreKind("redis")))
         self.gossip = {name: f"127.0.0.1:{free_port()}" for name in (*NAMES, "web-0")}
@@ -143,23 +207,37 @@ class World(contextlib.ExitStack):
         return b"".join(got.messages) if got.code == 0 else None
 
     def by_http(self, _, rng, name, body, key):
+        kind = name[1:].rpartition("/n")[0]
+        is_unusual = kind in UNUSUAL
         data = (request_bytes(name) if "safe" in name
                 else request_bytes(name, "test", [("Idempotency-Key", key)] * bool(key), "POST", body))
-        with contextlib.suppress(ConnectionError, Truncated), self.caller.client(timeout=TIMEOUT) as client:
+        port = rng.choice([self.caller.port, self.caller.side_port]) if is_unusual else self.caller.port
+        with contextlib.suppress(ConnectionError, Truncated), RawClient(port, TIMEOUT) as client:
+            if rng.random() < 0.5:
+                client.sock = client.wire.sock = Http2Socket(client.sock)
             for piece in (data[:-3], data[-3:]):
                 client.send(piece)
                 time.sleep(rng.choice([0] * 8 + [0.01, 0.3]))
                 if rng.random() < 0.05:
                     return None
             response = client.response()
+            self.outcomes.append(f"{kind} {response.status}")
+            if kind == "events/safe" and response.status in (200, 403):
+                assert response.status == 403 or (f"data: {name}\n\n" * EVENTS).encode().startswith(
+                    response.body), response
+                return None
+            if kind == "early/413" and response.status not in (502, 503, 504):
+                assert (response.status, response.body) == (413, name.encode())
+                return None
             assert response.status in (200, 409, 502, 503, 504), response
             return response.body if response.status == 200 else None
 
-    def client(self, way, through, rng):
+    def client(self, way, kinds, through, rng):
         while not self.stopping.wait(0.2):
-            kind, number = rng.choice(["keyed", "keyed", "plain", "safe"]), str(rng.getrandbits(64))
-            name, first = f"/{kind}/{number}", time.monotonic()
-            body = name.encode().rjust(rng.choice([0] * 6 + [20_000, 90_000]))
+            kind, number = rng.choice(kinds), str(rng.getrandbits(64))
+            name = f"/{kind}/n{number}" + rng.choice(["", "", "/@a%2fb", "//b", ";id=1"])
+            body = name.encode().rjust(rng.choice([0] * 6 * (kind in USUAL) + [20_000, 90_000]))
+            first = time.monotonic()
             for key in [number] * 2 if kind == "keyed" else [None]:
                 began = time.monotonic()
                 response = way(through, rng, name, body, key)
@@ -167,6 +245,22 @@ class World(contextlib.ExitStack):
                 assert response in (None, name.encode())
                 if response:
                     self.succeeded.append(Success(response, first, time.monotonic()))
+
+    def operator(self, rng):
+        """Restarts applications beside the events, which may stop or end the sidecar during a pause."""
+        while not self.stopping.wait(1):
+            member = rng.choice(self.members)
+            name = rng.choice(["http1", "http2", "early", "events"])
+            with Pause(member, "--cluster", name, "--timeout", "2s") as pause:
+                if started := pause.command_started(TIMEOUT):
+                    if rng.random() < 0.25:
+                        pause.child.kill()
+                    member.restart_applications(rng.choice([0, 0.2]))
+                    with contextlib.suppress(BrokenPipeError):
+                        os.write(pause.child.stdin.fileno(), b"0\n")
+                code = pause.exit_code()
+                assert code in (0, 1, -signal.SIGKILL), pause.errors
+                self.outcomes.append(f"pause {'with' if started else 'without'} restart {code}")
 
     # ---- events ----
 
@@ -201,11 +295,14 @@ class World(contextlib.ExitStack):
         self.leader().admin("/leader/ledger/transfer", "POST")
 
     def drain(self, node):
+        node.check_invariants()
         node.signal(signal.SIGTERM)
         assert node.wait(TIMEOUT) == 0, node.log()
-        self.kill(node)
+        node.kill()
+        node.start()
 
     def kill(self, node):
+        node.check_invariants()
         node.kill()
         node.start()
 
@@ -234,6 +331,9 @@ class World(contextlib.ExitStack):
         for node in self.nodes:
             wait_until(lambda: not any(map(scrape(node).sum, (f"outrider_{name}" for name in GAUGES))),
                        TIMEOUT, f"the calm of {node.member}", POLL_INTERVAL)
+            node.check_invariants()
+        print(len(self.succeeded), "successes;", dict(sorted(collections.Counter(self.outcomes).items())))
+        assert b"misdelivered" not in {one.name for one in self.executed}
         writes = [one for one in self.executed if b"safe" not in one.name]
         assert [name for name, times in collections.Counter(one.name for one in writes).items()
                 if times > 1] == []
@@ -254,9 +354,11 @@ def test_everything_at_once(rng):
         world.build(rng)
         events = [world.roll_out, world.try_out, world.reload, world.renew, world.transfer, world.drain,
                   world.kill, world.pause]
-        with channel(world.caller.port) as through, concurrent.futures.ThreadPoolExecutor(6) as threads:
-            clients = [threads.submit(world.client, way, through, random.Random(rng.random()))
-                       for way in [world.by_grpc, world.by_http] * 3]
+        with channel(world.caller.port) as through, concurrent.futures.ThreadPoolExecutor(9) as threads:
+            clients = [threads.submit(world.client, way, kinds, through, random.Random(rng.random()))
+                       for way, kinds in [(world.by_grpc, USUAL), (world.by_http, USUAL)] * 3
+                       + [(world.by_http, UNUSUAL)] * 2]
+            clients.append(threads.submit(world.operator, random.Random(rng.random())))
             try:
                 for node in (world.caller, world.members[0]):
                     world.roll_out(node).ends(0)
