@@ -11,6 +11,7 @@
 #include <nlohmann/json.hpp>
 #include <unistd.h>
 
+#include "base/bytes.h"
 #include "base/log.h"
 #include "base/process_limits.h"
 #include "base/uv/identity_files.h"
@@ -76,6 +77,10 @@ int run_sidecar(const std::string& config_path) {
         return failed(config_path + " configures a node of the quorum; start it with: outrider control -c " +
                       config_path);
     }
+    const bool is_address = parse_decimal(config_path) || config_path.find(':') != std::string::npos;
+    if (is_address && ::access(config_path.c_str(), F_OK) != 0)
+        return failed("there is no file " + config_path + "; for an application at that address, use --to " +
+                      config_path);
     return serve(config_path, std::nullopt);
 }
 
@@ -92,9 +97,11 @@ int run_shorthand(const config::Shorthand& options, bool print_only) {
         init_log();
         return serve(kShorthandName, *text);
     }
-    if (print_errors(config::parse(*text, kShorthandName, config::process_environment(), config::host_name(),
-                                   memory_limit())))
-        return 1;
+    config::LoadResult loaded = config::parse(*text, kShorthandName, config::process_environment(),
+                                              config::host_name(), memory_limit());
+    for (config::Diagnostic& d : loaded.diagnostics)
+        d.line = 0;  // the user wrote no file
+    if (print_errors(loaded)) return 1;
     if (std::fputs(text->c_str(), stdout) >= 0 && std::fflush(stdout) == 0) return 0;
     return failed(std::string("cannot write the configuration: ") + std::strerror(errno));
 }

@@ -1,4 +1,5 @@
 // outrider: one binary, its subcommands. Exit codes: 0 clean, 1 configuration or start error, 2 usage.
+#include <algorithm>
 #include <cstdio>
 
 #include <CLI/CLI.hpp>
@@ -52,6 +53,14 @@ std::string unknown_command(const CLI::App& app) {
     for (const CLI::App* command : commands)
         names += (names.empty() ? "" : ", ") + command->get_name();
     return "\"" + words.front() + "\" is not a command of outrider" + path + "; there are " + names + "\n";
+}
+
+constexpr const char* kDashesHint = "put `--` before the command, so that it keeps its own options";
+
+// In `pause sh -c true`, outrider would take -c for its own option.
+void refuse_options_after_command(const CLI::App& app) {
+    const auto is_option = [](const CLI::Option* one) { return one->nonpositional(); };
+    if (!std::ranges::is_partitioned(app.parse_order(), is_option)) throw CLI::ValidationError(kDashesHint);
 }
 
 }  // namespace
@@ -144,8 +153,10 @@ int main(int argc, char** argv) {
     cli::add_admin_options(*wait_for, target);
     wait_for->add_option("--timeout", wait_timeout, "Give up after this long")->check(check_duration);
     wait_for->add_option("command", command, "What to run");
-    wait_for->callback(
-        [&] { code = cli::wait_and_exec(target, *outrider::parse_duration(wait_timeout), command); });
+    wait_for->callback([&] {
+        refuse_options_after_command(*wait_for);
+        code = cli::wait_and_exec(target, *outrider::parse_duration(wait_timeout), command);
+    });
 
     std::vector<std::string> clusters;
     auto* pause = app.add_subcommand(
@@ -160,6 +171,7 @@ int main(int argc, char** argv) {
     pause->add_option("command", command, "What to run; it must return only when the old application is gone")
         ->required();
     pause->callback([&] {
+        refuse_options_after_command(*pause);
         code = cli::pause_and_run(target, clusters, *outrider::parse_duration(wait_timeout), command);
     });
 
@@ -192,6 +204,14 @@ int main(int argc, char** argv) {
         const std::string unknown = unknown_command(app);
         if (unknown.empty()) return app.exit(e) == 0 ? 0 : 2;
         std::fputs(unknown.c_str(), stderr);
+        return 2;
+    } catch (const CLI::ExcludesError& e) {
+        // The value of an unknown option is taken for the file, which hides the real mistake.
+        app.remaining_size(true) == 0 ? app.exit(e) : app.exit(CLI::ExtrasError(app.remaining(true)));
+        return 2;
+    } catch (const CLI::ExtrasError& e) {
+        app.exit(e);
+        if (!command.empty()) cli::failed(kDashesHint);
         return 2;
     } catch (const CLI::ParseError& e) {
         return app.exit(e) == 0 ? 0 : 2;

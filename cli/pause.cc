@@ -3,7 +3,9 @@
 // killed.
 #include "filters/policy/pause.h"
 
+#include <algorithm>
 #include <cerrno>
+#include <chrono>
 #include <csignal>
 #include <cstdio>
 #include <ctime>
@@ -76,6 +78,7 @@ class RemotePause {
 
     bool is(PauseState state) const { return state_ == policy::to_string(state); }
     const std::string& clusters() const { return clusters_; }
+    bool has_health_check() const { return has_health_check_; }
 
   private:
     Result<void> post(const std::string& path) {
@@ -87,6 +90,7 @@ class RemotePause {
         if (response->status != 200) return Error{json.value("detail", status)};
         id_ = json.value("id", "");
         state_ = json.value("state", "");
+        has_health_check_ = json.value("health_check", false);
         const auto names = json.value("clusters", std::vector<std::string>());
         clusters_ = fmt::format("{}", fmt::join(names, ", "));
         return {};
@@ -96,6 +100,7 @@ class RemotePause {
     std::string id_;
     std::string state_;
     std::string clusters_;
+    bool has_health_check_ = false;
 };
 
 Result<void> wait_while(RemotePause& remote, PauseState state, const BlockedSignals& signals) {
@@ -120,8 +125,10 @@ Result<pid_t> spawn_command(const std::vector<std::string>& command, const Block
     pid_t pid = -1;
     const int error = ::posix_spawnp(&pid, argv[0], nullptr, &attributes, argv.data(), environ);
     ::posix_spawnattr_destroy(&attributes);
-    if (error != 0) return Error{"cannot start " + command[0] + ": " + uv::error_text(-error)};
-    return pid;
+    if (error == 0) return pid;
+    const bool is_script = error == ENOENT && command[0].find(' ') != std::string::npos;
+    return Error{"cannot start " + command[0] + ": " + uv::error_text(-error) +
+                 (is_script ? "; a shell command needs a shell: -- sh -c '...'" : "")};
 }
 
 // Returns the command's exit code as a shell reports it, or 1 if the pause did not last until its end.
@@ -136,7 +143,10 @@ int run_paused(RemotePause& remote, const std::vector<std::string>& command, con
             ::kill(*pid, info->si_signo);
         // The lease survives a renewal that fails.
         if (code == 0 && remote.renew() && !remote.is(PauseState::kPaused))
-            code = failed("the pause has ended before the command; waiting for " + command[0]);
+            code = failed(fmt::format(
+                "{}, but `{}` still runs; waiting for it to end",
+                remote.is(PauseState::kCommandTimeout) ? "the timeout is over" : "the pause has ended",
+                command[0]));
     }
     const int own = WIFSIGNALED(status) ? 128 + WTERMSIG(status) : WEXITSTATUS(status);
     if (own == 0) return code;
@@ -151,13 +161,20 @@ Result<void> wait_for_turn(RemotePause& remote, const BlockedSignals& signals) {
     return {};
 }
 
-Result<void> wait_for_resume(RemotePause& remote, const BlockedSignals& signals) {
+Result<void> wait_for_resume(RemotePause& remote, Instant deadline, const BlockedSignals& signals) {
     if (auto released = remote.release(); !released) return released;
+    if (remote.is(PauseState::kResuming)) {
+        const Duration left = std::max<Duration>(deadline - uv::read_clock(), Duration(0));
+        std::fprintf(stderr,
+                     "outrider: requests are held until the application responds, at most %d s more\n",
+                     static_cast<int>(std::chrono::ceil<std::chrono::seconds>(left).count()));
+    }
     if (auto waited = wait_while(remote, PauseState::kResuming, signals); !waited) return waited;
     if (remote.is(PauseState::kResumed)) return {};
-    const std::string why = remote.is(PauseState::kNoResponse)
-                                ? "cluster " + remote.clusters() + " did not respond"
-                                : "the command did not end";
+    const char* const failure =
+        remote.has_health_check() ? " did not pass its health check" : " did not respond";
+    const std::string why = remote.is(PauseState::kNoResponse) ? "cluster " + remote.clusters() + failure
+                                                               : "the command did not end";
     return Error{why + " within the timeout; held requests got 503, and the sidecar has resumed"};
 }
 
@@ -171,12 +188,13 @@ int pause_and_run(const AdminTarget& target, const std::vector<std::string>& clu
     RemotePause remote(*address);
     if (const auto begun = remote.begin(clusters, timeout); !begun)
         return failed("cannot pause: " + begun.error());
+    const Instant deadline = uv::read_clock() + timeout;
     if (const auto turn = wait_for_turn(remote, signals); !turn) {
         (void)remote.release();
         return failed(turn.error() + "; the command did not run");
     }
     const int code = run_paused(remote, command, signals);
-    const auto resumed = wait_for_resume(remote, signals);
+    const auto resumed = wait_for_resume(remote, deadline, signals);
     const int resume_code = resumed ? 0 : failed(resumed.error());
     return code != 0 ? code : resume_code;
 }

@@ -200,9 +200,12 @@ std::optional<std::size_t> TableReader::word_index(std::string_view key,
 bool TableReader::for_each_text(std::string_view key, Range<std::size_t> count, Integers integers,
                                 FunctionRef<Result<void>(std::string_view)> take) {
     const Member* member = find(key);
-    if (member == nullptr || !expect(*member, Value::Kind::kArray, "an array of strings")) {
-        return false;
-    }
+    if (member == nullptr) return false;
+    const bool lone_integer = integers == Integers::kAsText && member->value.kind == Value::Kind::kInteger;
+    const std::string wanted = lone_integer
+                                   ? "an array such as [" + std::to_string(member->value.integer) + "]"
+                                   : "an array of strings";
+    if (!expect(*member, Value::Kind::kArray, wanted)) return false;
     const std::vector<Value>& elements = member->value.elements;
     if (elements.size() < count.min) {
         error(key, "is empty; give at least one element or leave the key out");

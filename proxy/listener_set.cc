@@ -24,6 +24,18 @@ Error listener_error(const config::ListenerSettings& settings, const std::string
     return {"listener " + settings.name + ": " + reason};
 }
 
+// Returns advice to append to the failure to listen on `address`, or nothing.
+std::string inherited_port_hint(const uv::InheritedSockets& inherited, const uv::SocketAddress& address) {
+    for (const uv::InheritedSocket& one : inherited.all()) {
+        if (address.is_unix() || one.address.is_unix() || one.address.port() != address.port()) continue;
+        const std::string fitting =
+            one.dual_stack ? ":" + std::to_string(address.port()) : one.address.text();
+        return "; the inherited socket " + one.address.text() + " has this port: use `--listen " + fitting +
+               "` (in a file, listen = \"" + one.address.text() + "\"), or change the socket unit";
+    }
+    return {};
+}
+
 }  // namespace
 
 OpenSocket::~OpenSocket() {
@@ -64,7 +76,8 @@ Result<void> ListenerSet::check(const Wanted& wanted) const {
         const auto address = uv::SocketAddress::to_listen(settings.listen.host, settings.listen.port);
         if (!address) return listener_error(settings, address.error());
         if (owns(*address) || inherited_.find(*address) != nullptr) continue;
-        if (auto ok = uv::check_can_listen(*address); !ok) return listener_error(settings, ok.error());
+        if (auto ok = uv::check_can_listen(*address); !ok)
+            return listener_error(settings, ok.error() + inherited_port_hint(inherited_, *address));
     }
     return {};
 }
@@ -82,7 +95,7 @@ Result<ListenerSet::Listener> ListenerSet::open_one(const config::ListenerSettin
                         : address->is_unix() && i != 0
                             ? uv::share_socket(listener.sockets.front().fd())
                             : uv::open_listening_socket(listener.address, true, i == 0 && !owns(*address));
-        if (!fd) return Error{fd.error()};
+        if (!fd) return Error{fd.error() + inherited_port_hint(inherited_, *address)};
         listener.sockets.emplace_back(*fd);
         if (i == 0) listener.address = uv::local_address(*fd);
     }

@@ -56,7 +56,8 @@ std::vector<std::string> Server::start() {
     std::signal(SIGPIPE, SIG_IGN);
     config::LoadResult loaded = load_own_file(own_text_);
     std::vector<std::string> problems;
-    for (const auto& d : loaded.diagnostics) {
+    for (auto& d : loaded.diagnostics) {
+        if (fixed_text_) d.line = 0;  // the user wrote no file
         if (d.severity == config::Diagnostic::Severity::kError) {
             problems.push_back(config::to_string(d));
         } else {
@@ -130,6 +131,10 @@ std::vector<std::string> Server::start() {
     if (!rollouts_) begin_accepting();
     for (const auto& [name, address] : listeners_.bound())
         log_info("listener {} on {}", name, address.text());
+    if (fixed_text_) {
+        for (const config::ClusterSettings& cluster : snapshot_->settings.clusters)
+            log_info("forwarding to the application at {}", config::to_string(cluster.endpoints.front()));
+    }
     log_info("outrider {} serves with {} worker{}, admin on {}", OUTRIDER_VERSION, workers,
              workers == 1 ? "" : "s", admin_->address_text());
     warn_of_unused_sockets();

@@ -204,6 +204,8 @@ def test_unusable_sockets_stop_the_start():
         result = Activated(route(respond={}), both, listeners=listener(port, host="0.0.0.0")
                            + listener(port, "six", "[::]")).failed_start()
         assert result.returncode == 1 and "BindIPv6Only" in result.stderr, result
+        result = Activated(route(respond={}), both, listeners=listener(port)).failed_start()
+        assert f"socket [::]:{port} has this port: use `--listen :{port}`" in result.stderr, result
 
 
 @pytest.mark.parametrize("abstract", [False, True])

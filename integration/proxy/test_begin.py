@@ -86,10 +86,24 @@ def test_without_a_file_a_reload_is_refused_and_a_password_is_never_shown():
 
 @pytest.mark.parametrize("arguments, words", [
     (["--to", "8080"], "--listen"), (["--to", "1", "-c", "file"], "excludes"),
+    (["--to", "1", "--port", "80"], "--port"),
     (["-c", "file", "--keys", "keys"], "requires --to"), (["--to", "1", "--keys", ""], "--keys")])
 def test_wrong_options_exit_with_2(arguments, words):
     result = run("run", *arguments)
     assert result.returncode == 2 and words in result.stderr and not result.stdout, result
+
+
+@pytest.mark.parametrize("arguments, words", [
+    (["3000"], "use --to 3000"), (["--to", "1", "--listen", "9901"], "(command line): "),
+    (["--to", "1", "--listen", "9901", "--print-config"], "(command line): ")])
+def test_errors_speak_of_the_command_line(arguments, words):
+    result = run("run", *arguments)
+    assert result.returncode == 1 and words in result.stderr, result
+
+
+def test_the_start_log_names_the_application():
+    with WithoutFile("--to", "127.0.0.1:1") as sidecar:
+        assert "forwarding to the application at 127.0.0.1:1" in sidecar.log(None)
 
 
 def test_reload_prints_every_mistake_and_exits_with_1():

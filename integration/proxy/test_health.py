@@ -70,7 +70,7 @@ def test_down_and_up_again(serve):
         assert endpoint_of(sidecar, a.port)["state"] == "healthy" and healthy_metric(sidecar, a.port) == 1
         sick.health = status(500)
         one = wait_for_state(sidecar, a.port, "unhealthy")
-        assert one["reason"] == "status 500"
+        assert one["reason"] == "status 500; expected 2xx"
         assert abs(time.time() - time.mktime(time.strptime(one["since"], "%Y-%m-%dT%H:%M:%SZ"))
                    + time.timezone) < 5
         assert healthy_metric(sidecar, a.port) == 0

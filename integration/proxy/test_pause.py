@@ -1,6 +1,7 @@
 """`outrider pause` holds requests while a command restarts the application."""
 import contextlib
 import json
+import re
 import signal
 import socket
 import threading
@@ -117,6 +118,7 @@ def test_a_restart_from_beginning_to_end(keep, app, send, mode):
     assert sidecar.admin("/ready").status == 200
     second = run("pause", "-c", sidecar.config, "--", "echo", "second")
     assert (second.returncode, second.stdout) == (1, "") and "another pause is in progress" in second.stderr
+    assert 0 < int(re.search(r"at most (\d+) s more; .* start it without a pause", second.stderr)[1]) <= 60
 
     app.stop()
     pause.end_command()
@@ -244,10 +246,25 @@ def unaccepted_fin(port):
         return any(row[1].endswith(f":{port:04X}") and row[3] == "08" for row in map(str.split, table))
 
 
-def test_an_application_that_stays_away(keep):
-    sidecar = keep(Sidecar(plain(free_port())))
+@pytest.mark.parametrize("keys, words", [
+    ({}, "respond"), ({"health": {"path": "/"}}, "pass its health check")])
+def test_an_application_that_stays_away(keep, keys, words):
+    sidecar = keep(Sidecar(plain(free_port(), **keys)))
     result = run("pause", "-c", sidecar.config, "--timeout", "2s", "--", "true")
-    assert result.returncode == 1 and "cluster app did not respond within the timeout" in result.stderr
+    assert result.returncode == 1 and f"cluster app did not {words} within the timeout" in result.stderr
+    assert re.search("held until the application responds, at most [0-2] s more", result.stderr)
+
+
+def test_a_command_that_outlasts_the_timeout_is_named(keep, app):
+    pause = paused(keep, keep(Sidecar(plain(app.port))), "--timeout", "2s")
+    assert "the timeout is over, but `sh` still runs" in pause.child.stderr.readline()
+
+
+@pytest.mark.parametrize("words", [
+    ("pause", "sh", "-c", "true"), ("pause", "ls", "-l"), ("wait", "ls", "-l")])
+def test_a_command_with_options_needs_dashes(words):
+    result = run(*words)
+    assert result.returncode == 2 and "put `--` before the command" in result.stderr, result
 
 
 def test_health_checks_rest_and_then_say_when_to_resume(keep, app, send):
@@ -305,6 +322,7 @@ def test_a_command_that_fails_or_gets_a_signal(keep, app, send):
     sidecar = keep(Sidecar(plain(app.port)))
     missing = run("pause", "-c", sidecar.config, "--", "/no/such/program")
     assert missing.returncode == 1 and "cannot start /no/such/program" in missing.stderr
+    assert "sh -c" in run("pause", "-c", sidecar.config, "--", "echo a && echo b").stderr
     assert run("pause", "-c", sidecar.config, "--", "sh", "-c", "exit 7").returncode == 7
     pause = paused(keep, sidecar)
     held = send(sidecar)

@@ -86,6 +86,7 @@ def test_a_good_management_port_does_not_bring_back_an_endpoint_that_refuses(sid
 @pytest.mark.parametrize("endpoint, keys, words", [
     (1, {"health": {"path": "/a?b c"}}, "percent-encoded"),
     (1, {"health": {"expect_status": [101]}}, "200 to 599"),
+    (1, {"health": {"expect_status": 204}}, "[204]"),
     (1, {"health": {"headers": {"Host": "a"}}}, "host in a health check"),
     (1, {"health": {"headers": {"X-A": "a\r\nX-B: b"}}}, "line breaks"),
     (1, {"health": {"kind": "tcp", "expect_body": "a"}}, "has no effect"),

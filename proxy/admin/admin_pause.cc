@@ -1,4 +1,5 @@
 // /pause serves `outrider pause`, which begins a pause, renews it while its command runs, and releases it.
+#include <algorithm>
 #include <set>
 #include <sstream>
 #include <string>
@@ -13,12 +14,27 @@ namespace outrider::proxy {
 
 namespace {
 
-AdminReply pause_reply(const Pauses::Pause* pause) {
+AdminReply pause_reply(const Server& server, const Pauses::Pause* pause) {
     if (pause == nullptr)
         return admin_problem(404, "the sidecar does not know this pause; it may have restarted");
-    return json_reply({{"id", pause->id},
-                       {"state", std::string(policy::to_string(pause->course.state()))},
-                       {"clusters", pause->clusters}});
+    const auto awaits_check = [&](const config::ClusterSettings& cluster) {
+        return cluster.health && cluster.health->kind != config::HealthKind::kTcp &&
+               std::ranges::count(pause->clusters, cluster.name) != 0;
+    };
+    return json_reply(
+        {{"id", pause->id},
+         {"state", std::string(policy::to_string(pause->course.state()))},
+         {"clusters", pause->clusters},
+         {"health_check", std::ranges::any_of(server.snapshot().settings.clusters, awaits_check)}});
+}
+
+// Runs a copy of the pause ahead, with an application that never responds.
+int seconds_left(policy::Pause course, Instant now) {
+    int seconds = 0;
+    course.step(now, policy::PauseEvent::kEmptied);
+    while (!course.over())
+        course.step(now + std::chrono::seconds(++seconds), policy::PauseEvent::kTick);
+    return seconds;
 }
 
 std::vector<std::string> distinct_names(const std::string& list) {
@@ -40,18 +56,23 @@ AdminReply Admin::begin_pause(const AdminRequest& request) {
     const auto chosen = pauses.choose_clusters(distinct_names(query_parameter(request.query, "cluster")));
     if (!chosen) return admin_problem(400, chosen.error());
     if (server_.draining()) return admin_problem(409, "the sidecar is draining");
-    if (const Pauses::Pause* const other = pauses.current())
-        return admin_problem(409, "another pause is in progress, since " + rfc3339(other->since));
-    return pause_reply(&pauses.begin(*chosen, *timeout));
+    if (const Pauses::Pause* const other = pauses.current()) {
+        return admin_problem(409, "another pause is in progress, since " + rfc3339(other->since) +
+                                      " and for at most " +
+                                      std::to_string(seconds_left(other->course, uv::read_clock())) +
+                                      " s more; if the application is down, start it without a pause");
+    }
+    return pause_reply(server_, &pauses.begin(*chosen, *timeout));
 }
 
 AdminReply Admin::renew_pause(const AdminRequest& request) {
-    return pause_reply(server_.pauses().on_client_event(request.parameters[0], policy::PauseEvent::kRenewed));
+    return pause_reply(server_,
+                       server_.pauses().on_client_event(request.parameters[0], policy::PauseEvent::kRenewed));
 }
 
 AdminReply Admin::release_pause(const AdminRequest& request) {
     return pause_reply(
-        server_.pauses().on_client_event(request.parameters[0], policy::PauseEvent::kReleased));
+        server_, server_.pauses().on_client_event(request.parameters[0], policy::PauseEvent::kReleased));
 }
 
 }  // namespace outrider::proxy

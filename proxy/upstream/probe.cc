@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include <fmt/ranges.h>
+
 #include "base/bytes.h"
 #include "base/http/field_names.h"
 #include "base/http/grpc.h"
@@ -85,7 +87,8 @@ ProbeOutcome judge_probe(const http::FetchResult& response, const config::Health
     if (response.failure) return judge_failed_probe(*response.failure);
     if (const int status = response.head.status; !is_expected(status, settings))
         return {ProbeResult::kFailed,
-                "status " + std::to_string(status) + (status / 100 == 3 ? ", a redirect" : "")};
+                fmt::format("status {}{}; expected {}", status, status / 100 == 3 ? ", a redirect" : "",
+                            fmt::join(settings.expect_status, " or "))};
     if (response.body.find(settings.expect_body) == std::string::npos)
         return {ProbeResult::kFailed, "the body lacks the text of expect_body"};
     if (settings.kind != config::HealthKind::kGrpc) return {};
