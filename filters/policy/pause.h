@@ -58,6 +58,7 @@ class Pause {
     void end_by(Instant deadline);
 
     PauseState state() const { return state_; }
+    Instant deadline() const { return deadline_; }
     bool over() const { return state_ >= PauseState::kResumed; }
     bool refuses_held() const { return state_ >= PauseState::kCommandTimeout; }
     // Streams of this kind, and of the kinds before it, must end now. The others may still end by themselves.

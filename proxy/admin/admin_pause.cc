@@ -28,15 +28,6 @@ AdminReply pause_reply(const Server& server, const Pauses::Pause* pause) {
          {"health_check", std::ranges::any_of(server.snapshot().settings.clusters, awaits_check)}});
 }
 
-// Runs a copy of the pause ahead, with an application that never responds.
-int seconds_left(policy::Pause course, Instant now) {
-    int seconds = 0;
-    course.step(now, policy::PauseEvent::kEmptied);
-    while (!course.over())
-        course.step(now + std::chrono::seconds(++seconds), policy::PauseEvent::kTick);
-    return seconds;
-}
-
 std::vector<std::string> distinct_names(const std::string& list) {
     std::set<std::string> names;
     std::istringstream in(list);
@@ -57,9 +48,10 @@ AdminReply Admin::begin_pause(const AdminRequest& request) {
     if (!chosen) return admin_problem(400, chosen.error());
     if (server_.draining()) return admin_problem(409, "the sidecar is draining");
     if (const Pauses::Pause* const other = pauses.current()) {
+        const auto left =
+            std::chrono::ceil<std::chrono::seconds>(other->course.deadline() - uv::read_clock());
         return admin_problem(409, "another pause is in progress, since " + rfc3339(other->since) +
-                                      " and for at most " +
-                                      std::to_string(seconds_left(other->course, uv::read_clock())) +
+                                      " and for at most " + std::to_string(left.count()) +
                                       " s more; if the application is down, start it without a pause");
     }
     return pause_reply(server_, &pauses.begin(*chosen, *timeout));
