@@ -181,6 +181,7 @@ ALONE = [
     # These are known to differ.
     trait("empty line first", prefix=b"\r\n"),
     trait("absolute target", target=b"http://app.example:8080/page?a"),
+    trait("body", size=100, habit="finish_late"),
     responds("half-close before a slow response", "half_close_and_wait", wait=1),
     sends("upgrade", *WEBSOCKET) + responds("tunnel that the server half-closes", "talk_on", listen=1),
     responds("hangup", hangup=1),

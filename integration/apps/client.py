@@ -141,6 +141,15 @@ class Visit:
         self.client.send(body[len(body) // 2:])
         wait_until(lambda: self.journal.received(self.ids[-1]))
 
+    def finish_late(self):
+        """Finishes the body after the response, and then sends a second request."""
+        request = self.request()
+        self.client.send(request[:-1])
+        self.read()
+        if self.stays_open():
+            self.client.send(request[-1:])
+            self.plain()
+
     def stream(self):
         """The application continues only when the first piece has arrived, so a buffering proxy hangs."""
         def on_head(response):

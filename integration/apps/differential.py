@@ -162,7 +162,10 @@ def differences(case, server, sidecar):
         yield from compare(case, *outcomes)
     served = sum(outcome.end == "complete" and not is_refusal(outcome) for outcome in direct)
     if len(through) < served and not is_refusal(through[-1]):
-        yield Difference("ends the connection", None, contrast(served, len(through)) + " responses")
+        announced = through[-1].end == "complete" and through[-1].response.closes
+        unusual_body = announced and case.size and case.method in (b"GET", b"HEAD")
+        yield Difference("ends the connection", "unfinished body of a GET or HEAD" if unusual_body else None,
+                         contrast(served, len(through)) + " responses")
 
 
 class Findings(NamedTuple):
@@ -173,6 +176,8 @@ class Findings(NamedTuple):
 def is_comparable(case, server):
     if case.habit in ("talk_on", "send_on"):
         return server == "node"
+    if case.habit == "finish_late":
+        return server == "nginx"  # the others wait for the body
     if server == "nginx":
         return case.habit != "fire_and_forget"  # no application notes the request
     # Without a proxy, Puma 5 takes the next pipelined request for a part of the body.
