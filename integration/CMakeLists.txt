@@ -14,8 +14,9 @@ endif()
 #   threads     CI also runs it under ThreadSanitizer
 #   nightly     CI leaves it out
 
-set(load clients_view control_history control_sessions demo everything failover gossip leadership leadership_control
-         leadership_faults leadership_partitions patroni pipeline quorum_view reads reload_storm rollouts slow stripe)
+set(load clients_view control_history control_sessions demo everything failover gossip http2_bounds leadership
+         leadership_control leadership_faults leadership_partitions patroni pipeline quorum_view reads reload_storm
+         rollouts slow stripe)
 
 # Memory pools are off under AddressSanitizer, and resident memory means nothing there. So these run in both presets.
 set(both budget clients everything framing_roundtrip http2 http2_bounds ledger reload_storm)

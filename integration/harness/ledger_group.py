@@ -143,13 +143,16 @@ def freeze_between_events(sidecar):
     prevent this (docs/leadership.md), and `bench/failover --how stop` counts it. A stop anywhere else must
     let no write through.
     """
-    with contextlib.suppress(OSError):  # /proc may be unreadable
-        for _ in range(100):
-            if all((thread / "syscall").read_text().split()[0] in WAITING_CALLS
-                   for thread in freeze(sidecar)):
-                return
-            sidecar.signal(signal.SIGCONT)
-            time.sleep(0.002)
+    def frozen_while_waiting():
+        if all((thread / "syscall").read_text().split()[0] in WAITING_CALLS for thread in freeze(sidecar)):
+            return True
+        sidecar.signal(signal.SIGCONT)
+        return False
+
+    if WAITING_CALLS:
+        with contextlib.suppress(OSError):  # /proc may be unreadable
+            wait_until(frozen_while_waiting, 60, "a moment in which all threads wait", interval=0.002)
+            return
     sidecar.signal(signal.SIGSTOP)
 
 

@@ -304,11 +304,12 @@ def test_waiting_bytes_are_bounded_and_then_slow_windows_are_reset(scene):
     clients = [scene.client() for _ in range(18)]
     for client in clients:
         for _ in range(100):
-            client.request("/wait", "POST", end=False)
+            # After its first byte an upload waits for outrider, so it is never evicted as stalled.
+            client.upload(client.request("/wait", "POST", end=False), b"x", end=False)
         client.fence()
     for client in clients:
         for stream in range(1, 200, 2):
-            client.upload(stream, bytes(f.WINDOW), end=False)
+            client.upload(stream, bytes(f.WINDOW - 1), end=False)
         client.fence()
     assert {one.status for client in clients for one in client.streams.values() if one.heads} == {503}
     assert scene.saw("no_memory") and scrape(scene.sidecar).value("outrider_budget_bytes") <= 112 << 20

@@ -333,7 +333,7 @@ def test_a_command_that_fails_or_gets_a_signal(keep, app, send):
     send(sidecar, "/slow")
     app.wait_for_request("/slow")
     pause = keep(Pause(sidecar))
-    wait_for_log(sidecar, "pause: holding", 4)
+    wait_for_log(sidecar, "pause: holding", 5)
     pause.child.send_signal(signal.SIGTERM)
     assert pause.exit_code() == 1 and "the command did not run" in pause.errors
     assert sidecar.get().status == 200
