@@ -325,7 +325,8 @@ def test_conflict(subject):
         assert heads(app) == 1
 
 
-def test_a_duplicate_that_waits_may_leave(subject):
+def test_a_duplicate_whose_client_has_left_ends_with_the_first_request(subject):
+    """A request with a key continues without its client, so the duplicate goes on waiting."""
     gate = Gate(numbered())
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port)
@@ -336,10 +337,11 @@ def test_a_duplicate_that_waits_may_leave(subject):
             impatient.send(post_bytes(key))
             wait_until(lambda: waiting(sidecar) == 1)
             impatient.reset()
-            wait_until(lambda: waiting(sidecar) == 0)
             gate.open()
             first = client.response()
+        wait_until(lambda: waiting(sidecar) == 0)
         assert_replay(post(sidecar, key), first)
+        assert len(app.heads) == 1
 
 
 # ---- it never left -----------------------------------------------------------------------------------------

@@ -89,7 +89,7 @@ def test_nothing_blocks_on_a_full_pipe(upstream):
             assert sidecar.admin("/live").status == 200
             assert sidecar.get("/good").status == 200
         # More than the log may keep: these lines are dropped, and counted.
-        sidecar.write("no TOML " + "x" * 3000)
+        sidecar.write("".join(f"unknown_key_{number} = 1\n" for number in range(50)))  # 50 errors a reload
         wait_until(lambda: [sidecar.admin("/reload", "POST").status for _ in range(50)]
                    and scrape(sidecar).value("outrider_log_dropped_total") > 0, 30, "lines that are dropped")
         began = time.monotonic()
