@@ -29,7 +29,8 @@ class Linger {
         silent_at_ = now + kSilenceMax;
     }
 
-    // Beyond kMin, each second costs the client `rate_min` bytes; 0 = no minimum.
+    // The client earns one second beyond kMin for every `rate_min` bytes that it sends. If `rate_min` is 0,
+    // only silence and kMax end the wait.
     Instant deadline(std::uint64_t rate_min) const {
         Duration allowed = kMax;
         if (rate_min != 0 && bytes_ / rate_min < static_cast<std::uint64_t>(kMax / std::chrono::seconds(1)))
