@@ -36,6 +36,7 @@ constexpr FilterSet kAllFilters = ~FilterSet{0};
 struct IdempotencyKey {
     idempotency::KeyNames names;
     idempotency::Digest shared;  // see idempotency::operation_digest()
+    std::string_view text;       // as the client sent it
 };
 
 // One request and its response as the filters see them.

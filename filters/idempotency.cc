@@ -29,7 +29,7 @@ IdempotencyKey key_of(const Context& c, const config::IdempotencySettings& setti
     // The identity's range key and partition key enter the digests that the idempotency layer computes.
     const RequestIdentity identity = identity_of(c);
     return {idempotency::key_names({identity.host, identity.caller, own}, c.route->name, key),
-            idempotency::key_digest(shared, c.route->name, key)};
+            idempotency::key_digest(shared, c.route->name, key), c.arena->copy(key)};
 }
 
 class Idempotency final : public Filter {

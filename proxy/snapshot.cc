@@ -180,12 +180,14 @@ idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& r
     const config::IdempotencySettings& s = *route.idempotency;
     idempotency::IdempotencyPolicy out;
     out.window = s.window;
-    out.lease = route.timeout + kLeaseMargin;
+    out.lease = route.timeout + kLeaseMargin;  // TRANSITION: use the default
+    out.attempt = route.timeout + std::chrono::seconds(60);
     out.in_flight = s.in_flight == config::InFlight::kWait ? idempotency::InFlightPolicy::kWait
                                                            : idempotency::InFlightPolicy::kConflict;
     out.wait_timeout = std::min(s.wait_timeout, route.timeout);
     out.on_unknown = s.on_unknown == config::OnUnknown::kReject ? idempotency::OnUnknown::kReject
                                                                 : idempotency::OnUnknown::kReexecute;
+    if (s.on_unknown == config::OnUnknown::kFence) out.on_unknown = idempotency::OnUnknown::kFence;
     return out;
 }
 

@@ -23,9 +23,9 @@ enum class OnStoreError : std::uint8_t { kReject, kForward };
 inline constexpr Choice<OnStoreError> kOnStoreErrors[] = {{"reject", OnStoreError::kReject},
                                                           {"forward", OnStoreError::kForward}};
 
-enum class OnUnknown : std::uint8_t { kReject, kReexecute };
-inline constexpr Choice<OnUnknown> kOnUnknowns[] = {{"reject", OnUnknown::kReject},
-                                                    {"reexecute", OnUnknown::kReexecute}};
+enum class OnUnknown : std::uint8_t { kReject, kReexecute, kFence };
+inline constexpr Choice<OnUnknown> kOnUnknowns[] = {
+    {"reject", OnUnknown::kReject}, {"reexecute", OnUnknown::kReexecute}, {"fence", OnUnknown::kFence}};
 
 struct IdempotencySettings {
     std::string header = "Idempotency-Key";
@@ -136,9 +136,11 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
               "list in the file replaces that default");
 }
 
-enum class StoreKind : std::uint8_t { kMemory, kLog, kRedis };
-inline constexpr Choice<StoreKind> kStoreKinds[] = {
-    {"memory", StoreKind::kMemory}, {"log", StoreKind::kLog}, {"redis", StoreKind::kRedis}};
+enum class StoreKind : std::uint8_t { kMemory, kLog, kRedis, kPostgres };
+inline constexpr Choice<StoreKind> kStoreKinds[] = {{"memory", StoreKind::kMemory},
+                                                    {"log", StoreKind::kLog},
+                                                    {"redis", StoreKind::kRedis},
+                                                    {"postgres", StoreKind::kPostgres}};
 
 enum class SyncMode : std::uint8_t { kGroup, kNone };
 inline constexpr Choice<SyncMode> kSyncModes[] = {{"group", SyncMode::kGroup}, {"none", SyncMode::kNone}};
@@ -152,7 +154,7 @@ struct StoreSettings {
     SyncMode sync = SyncMode::kGroup;
     Bytes segment_bytes{64 << 20};
     RedisUrl url;
-    Duration operation_timeout = 50ms;
+    Duration operation_timeout = 1s;
     Duration connect_timeout = 1s;
     std::string prefix = "outrider:";
     friend bool operator==(const StoreSettings&, const StoreSettings&) = default;

@@ -17,7 +17,7 @@ LocalClient::~LocalClient() {
     close();
 }
 
-void LocalClient::arrive(Claimant& claimant, const RequestDigests& request, const IdempotencyPolicy& policy,
+void LocalClient::arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                          Instant arrived) {
     const bool full = outstanding_ >= store_.commands_max_;
     const Ticket ticket = take_slot(claimant);

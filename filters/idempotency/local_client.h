@@ -21,7 +21,7 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
                 const StoreMetrics& metrics);
     ~LocalClient() override;
 
-    void arrive(Claimant& claimant, const RequestDigests& request, const IdempotencyPolicy& policy,
+    void arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                 Instant arrived) override;
     void leave(Claimant& claimant) override;
     void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;

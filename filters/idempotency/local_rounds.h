@@ -44,7 +44,7 @@ struct Ticket {
 };
 
 struct ClaimCommand {
-    RequestDigests request;
+    KeyedRequest request;
     IdempotencyPolicy policy;
     OwnerToken token;
     Instant arrived{};

@@ -36,8 +36,8 @@ Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings
     if (const LocalLog* log = (*engine)->log()) {
         const StoreStatus status = (*engine)->status();
         log_info("store {}: {} keys from {} records in {} read in {} ms", settings.name,
-                 status.in_flight + status.done + status.unknown, log->recovery().records, settings.path,
-                 millis_of(uv::read_clock() - begin));
+                 status.in_flight + status.done + status.unknown.value_or(0), log->recovery().records,
+                 settings.path, millis_of(uv::read_clock() - begin));
     }
     return std::unique_ptr<LocalStore>(
         new LocalStore(std::move(*engine), settings.max_waiting + kCommandsMax, main));

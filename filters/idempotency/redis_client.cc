@@ -83,7 +83,7 @@ void RedisClient::on_link_up() {
 // Claims
 // ---------------------------------------------------------------------------------------------------------
 
-void RedisClient::arrive(Claimant& claimant, const RequestDigests& request, const IdempotencyPolicy& policy,
+void RedisClient::arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                          Instant arrived) {
     if (parts_ == nullptr) return;
     const auto pending = std::make_shared<PendingClaim>(

@@ -52,7 +52,7 @@ class RedisClient final : public StoreClient,
     RedisClient(uv::Loop& loop, std::shared_ptr<RedisShared> shared, const StoreMetrics& metrics);
     ~RedisClient() override;
 
-    void arrive(Claimant& claimant, const RequestDigests& request, const IdempotencyPolicy& policy,
+    void arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                 Instant arrived) override;
     void leave(Claimant& claimant) override;
     void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;

@@ -257,7 +257,7 @@ RedisCommand RedisScripts::begin(std::string& out, RedisScript script, ScriptBy 
 }
 
 void RedisScripts::arrive(std::string& out, const Arrive& arrive, ScriptBy by) const {
-    const RequestDigests& request = arrive.request;
+    const KeyedRequest& request = arrive.request;
     begin(out, RedisScript::kArrive, by, request.key, true, 7)
         .word(request.fingerprint.raw())
         .number(arrive.token.value)

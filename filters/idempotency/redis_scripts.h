@@ -66,7 +66,7 @@ class RedisScripts {
     explicit RedisScripts(std::string prefix) : prefix_(std::move(prefix)) {}
 
     struct Arrive {
-        RequestDigests request;
+        KeyedRequest request;
         OwnerToken token;
         Duration lease{};
         Duration window{};

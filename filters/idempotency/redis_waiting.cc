@@ -161,7 +161,8 @@ void RedisWaiting::handle_reply(const PendingClaimRef& pending, const ArriveRepl
         // The result applies to all waiters that would have sent the same claim.
         std::vector<PendingClaimRef> all;
         for (const PendingClaimRef& each : queue->waiters) {
-            if (each->request == pending->request && each->policy.on_unknown == pending->policy.on_unknown)
+            if (each->request.duplicates(pending->request) &&
+                each->policy.on_unknown == pending->policy.on_unknown)
                 all.push_back(each);
         }
         for (const PendingClaimRef& each : all)

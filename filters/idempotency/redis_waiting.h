@@ -27,7 +27,7 @@ namespace outrider::idempotency {
 // A claim that has no result yet. Claimant::store_slot points to it.
 struct PendingClaim {
     Claimant* claimant = nullptr;  // null once delivered
-    RequestDigests request;
+    KeyedRequest request;
     IdempotencyPolicy policy;
     Instant arrived{};
     bool abandoned = false;

@@ -20,6 +20,7 @@
 #include <optional>
 #include <string>
 #include <variant>
+#include <vector>
 
 #include "base/metrics.h"
 #include "base/result.h"
@@ -62,7 +63,7 @@ class StoreClient {
     virtual ~StoreClient() = default;
 
     // Claims the request's key. `arrived` is the loop time from which wait_timeout counts.
-    virtual void arrive(Claimant& claimant, const RequestDigests& request, const IdempotencyPolicy& policy,
+    virtual void arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                         Instant arrived) = 0;
     // Abandons an arrive(). The claimant still gets a result soon: Conflict if it was parked, else any
     // result.
@@ -75,30 +76,51 @@ class StoreClient {
 
 // A key as an operator sees it.
 struct KeyView {
+    Digest id;
+    KeyLabel label;
     KeyPhase phase = KeyPhase::kAbsent;
     UnknownReason why{};       // unknown
-    std::uint16_t status = 0;  // done
+    std::uint16_t status = 0;  // done; 0 if not known
     bool replayable = false;   // done
     std::uint64_t generation = 0;
     WallTime claimed{};
+    WallTime attempt_end{};
     WallTime expires{};
     std::optional<WallTime> lease_end;  // in flight
     std::uint64_t response_bytes = 0;   // done and replayable
 };
 
+// Selects keys for an operator. A key must match all the members that are set.
+struct KeyQuery {
+    std::optional<KeyPhase> phase;
+    std::optional<std::string> key;  // KeyLabel::key
+    std::string cursor;              // empty, or KeyPage::cursor
+};
+
+// One step of a listing. A step does a bounded amount of work, so it may be empty although more steps follow.
+// A key that matches throughout the listing is in at least one page. The order is not defined.
+struct KeyPage {
+    std::vector<KeyView> keys;
+    std::string cursor;  // empty after the last step
+};
+
 struct StoreStatus {
-    std::string kind;  // memory | log | redis
+    std::string kind;  // memory | log | redis | postgres
     bool ok = true;
     std::string problem;  // a sentence, unless ok
-    // Only kinds memory and log count their keys.
+    // Sentences about settings with which a working store may lose keys.
+    std::vector<std::string> risks;
+    // Unset if the store could not count them.
+    std::optional<std::uint64_t> unknown;
+    // Only kinds memory and log count their other keys.
     bool counted = false;
     std::uint64_t in_flight = 0;
     std::uint64_t done = 0;
-    std::uint64_t unknown = 0;
-    std::uint64_t waiting = 0;       // requests parked, of this process
-    unsigned clients = 0;            // redis: threads that serve requests
-    unsigned connected = 0;          // redis: clients that are connected
-    std::uint64_t memory_bytes = 0;  // memory, log
+    std::uint64_t waiting = 0;  // requests parked, of this process
+    unsigned clients = 0;       // redis: threads that serve requests
+    unsigned connected = 0;     // redis: clients that are connected
+    std::uint64_t memory_bytes = 0;
+    // 0 if the store has no known limit.
     std::uint64_t memory_bytes_max = 0;
     std::uint64_t disk_bytes = 0;    // log
     std::uint64_t segments = 0;      // log
@@ -126,6 +148,12 @@ class Store {
     // The admin endpoint calls these on the main thread. `done` runs later on that thread, exactly once.
     virtual void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) = 0;
     virtual void forget(const Digest& key, std::function<void(Result<Forgotten>)> done) = 0;
+    // TRANSITION: these two become pure virtual, and forget() goes.
+    virtual void list(const KeyQuery&, std::function<void(Result<KeyPage>)> done) { done(Error{"missing"}); }
+    virtual void resolve(const Digest&, Resolution, std::function<void(Result<Resolved>)> done) {
+        done(Error{"missing"});
+    }
+    // Does a bounded amount of work, so that a timer may call it.
     virtual void status(std::function<void(StoreStatus)> done) = 0;
 };
 

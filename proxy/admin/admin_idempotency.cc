@@ -49,10 +49,10 @@ Json store_json(const std::string& name, const idempotency::StoreStatus& status,
     if (status.counted) {
         out["in_flight"] = status.in_flight;
         out["done"] = status.done;
-        out["unknown"] = status.unknown;
         out["memory_bytes"] = status.memory_bytes;
         out["memory_bytes_max"] = status.memory_bytes_max;
     }
+    if (status.unknown) out["unknown"] = *status.unknown;
     out["waiting"] = status.waiting;
     if (status.kind == "redis") {
         out["workers"] = status.clients;

@@ -167,8 +167,11 @@ void IdempotencyLayer::IdempotentRequest::on_whole_body() {
     const idempotency::Digest print = fingerprint.finish();
     const idempotency::Digest operation =
         idempotency::operation_digest(key.shared, print, identity.partition_key);
-    layer_->store_.arrive(*this, {key.names.key, print, operation, key.names.former_key},
-                          request_->route->idempotency->policy, layer_->worker_.loop().now());
+    idempotency::KeyLabel label{request_->route->settings->name, std::string(key.text),
+                                std::string(request_->context.request_id)};
+    layer_->store_.arrive(
+        *this, {key.names.key, print, operation, key.names.former_key, key.shared, std::move(label)},
+        request_->route->idempotency->policy, layer_->worker_.loop().now());
 }
 
 void IdempotencyLayer::IdempotentRequest::on_body_refused(bool too_large) {
@@ -242,7 +245,7 @@ void IdempotencyLayer::IdempotentRequest::forward(const idempotency::Forward& al
     owner_ = allowed.owner;
     request_->context.key_outcome = KeyOutcome::kFirst;
     request_->no_implicit_retry = true;
-    request_->lease_end = allowed.lease_end;
+    request_->lease_end = allowed.attempt_end;
     inner_ = layer_->next_->handle(request_, *this);
     inner_->start();
 }

@@ -66,7 +66,7 @@ ResponseHandle Upstream::handle(const Ref<Request>& request, ResponseSink& sink)
 // A store that calls back when the test says so, never from within a call.
 class Store final : public idempotency::StoreClient {
   public:
-    void arrive(idempotency::Claimant& claimant, const idempotency::RequestDigests& request,
+    void arrive(idempotency::Claimant& claimant, const idempotency::KeyedRequest& request,
                 const idempotency::IdempotencyPolicy&, Instant) override {
         open_.push_back({&claimant, request.key.hex(), false, {}});
     }

@@ -105,13 +105,30 @@ KeyNames key_names(const Sender& sender, std::string_view route, std::string_vie
 // scope values that separate callers fully. `partition` is the value of the partition_by header field.
 Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std::string_view partition);
 
+// What an operator needs to find a request in the application's records. It has no credentials, and no rule
+// depends on it. All three are empty for a key that an earlier version claimed.
+struct KeyLabel {
+    std::string route;
+    std::string key;  // as the client sent it
+    std::string request_id;
+    friend bool operator==(const KeyLabel&, const KeyLabel&) = default;
+};
+
 // All that a store learns about a request.
-struct RequestDigests {
+struct KeyedRequest {
     Digest key;
     Digest fingerprint;
     Digest operation;
     std::optional<Digest> former_key{};
-    friend bool operator==(const RequestDigests&, const RequestDigests&) = default;
+    // The `shared_key` of operation_digest(). Requests that can affect each other have the same value.
+    Digest shared_key{};
+    KeyLabel label{};
+
+    // True if a store gives both requests the same result.
+    bool duplicates(const KeyedRequest& other) const {
+        return key == other.key && fingerprint == other.fingerprint && operation == other.operation &&
+               former_key == other.former_key;
+    }
 };
 
 // SHA-256 over length-prefixed parts.

@@ -19,7 +19,7 @@ UnknownReason why_unknown(const KeyState& key) {
     return key.phase == KeyPhase::kInFlight ? UnknownReason::kLeasePassed : key.why;
 }
 
-bool same_request(const KeyState& key, const RequestDigests& request) {
+bool same_request(const KeyState& key, const KeyedRequest& request) {
     return key.fingerprint == request.fingerprint && (!key.operation || *key.operation == request.operation);
 }
 

@@ -44,13 +44,23 @@ namespace outrider::idempotency {
 // ---------------------------------------------------------------------------------------------------------
 
 enum class InFlightPolicy : std::uint8_t { kWait, kConflict };
-enum class OnUnknown : std::uint8_t { kReject, kReexecute };
+// What becomes of a key whose owner reported no response.
+enum class OnUnknown : std::uint8_t {
+    kReject,
+    kReexecute,  // from attempt_end on
+    // The key expires at attempt_end. This suits senders that must deliver at least once, such as webhooks.
+    kRelease,
+    // The next duplicate revokes the claim, unless the application has committed its mark. PostgreSQL only.
+    kFence,
+};
 enum class OnStoreError : std::uint8_t { kReject, kForward };
 
 struct IdempotencyPolicy {
     Duration window = std::chrono::hours(24);
-    // The lease is longer than the route's longest exchange, so that it expires only if the owner is lost.
-    Duration lease = std::chrono::seconds(30);
+    // From a claim to its attempt_end. Until then the application may be at work, even if the owner is lost.
+    Duration attempt = std::chrono::seconds(90);
+    // A store that outlives its sidecars renews a claim by this much, until the report or attempt_end.
+    Duration lease = std::chrono::seconds(20);
     InFlightPolicy in_flight = InFlightPolicy::kWait;
     Duration wait_timeout = std::chrono::seconds(10);
     OnUnknown on_unknown = OnUnknown::kReject;
@@ -111,20 +121,22 @@ struct KeyState {
 // ---------------------------------------------------------------------------------------------------------
 
 struct Arrival {
-    RequestDigests request;
+    KeyedRequest request;
     OwnerToken token;   // the owner, if forwarded
     Instant arrived{};  // first arrival, even after waiting
     Instant now{};
 };
 
 // Send the request, then report exactly one of completed(), released() and aborted(). The exchange may retry
-// and hedge. Send no byte at or after lease_end, when another request may own the key; report released() if
+// and hedge. Send no byte at or after attempt_end, when another request may own the key; report released() if
 // no byte was sent before.
 struct Forward {
     Owner owner;
-    Instant lease_end{};
+    Instant attempt_end{};
     // An earlier execution may have taken effect.
     bool reexecution = false;
+    // With OnUnknown::kFence, the value of the field Outrider-Claim.
+    std::string fence{};
 };
 // Replay the recorded response.
 struct Replay {
@@ -198,6 +210,7 @@ enum class Settled : std::uint8_t {
     kRecordedWithoutResponse,  // likewise; duplicates get Conflict
     kReleased,                 // respond; the next duplicate executes
     kUnknown,                  // send the error
+    kUnmarked,                 // kFence: a 2xx without a mark
     // Another owner took over, or the key is gone. Nothing changed; send the response or error anyway.
     kTooLate,
 };
@@ -229,6 +242,19 @@ OwnerStep aborted(KeyState& key, const Owner& owner, Instant now);
 // Makes a key with an expired lease unknown, and returns true; the caller then wakes the waiters. Nothing is
 // written, since an in-flight record is read as unknown anyway.
 bool lapse(KeyState& key, Instant now);
+
+// What an operator has found out about an unknown key.
+enum class Resolution : std::uint8_t {
+    kExecuted,     // the key becomes done
+    kNotExecuted,  // the key becomes absent
+};
+// Only kResolved changes the key.
+enum class Resolved : std::uint8_t {
+    kResolved,
+    kAbsent,
+    kNotUnknown,  // in flight, or done
+    kTooEarly,    // kNotExecuted before attempt_end
+};
 
 enum class Forgotten : std::uint8_t {
     kForgotten,

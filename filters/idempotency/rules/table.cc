@@ -34,7 +34,7 @@ IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::
 // Returns nullopt if the request may claim its key.
 std::optional<ArrivalEffects> IdempotencyTable::evaluate(Entry* own, const Arrival& arrival,
                                                          const IdempotencyPolicy& policy) {
-    const RequestDigests& request = arrival.request;
+    const KeyedRequest& request = arrival.request;
     Entry* const known =
         own == nullptr && request.former_key ? lookup_live(*request.former_key, arrival.now) : own;
     if (known != nullptr && !would_forward(known->second.state, arrival, policy)) {

@@ -25,7 +25,7 @@ inline Digest digest(const std::string& name) {
 }
 
 // "k/alice" and "k/bob" are two keys with one operation.
-inline RequestDigests request_of(const std::string& key, const std::string& fingerprint = "f") {
+inline KeyedRequest request_of(const std::string& key, const std::string& fingerprint = "f") {
     return {digest(key), digest(fingerprint), digest(key.substr(0, key.find('/')))};
 }
 

@@ -64,8 +64,8 @@ class Comparison {
         const std::string body = random_.below(8) == 0 ? "other" : "same";
         // Two neighbouring keys stand for two credentials. Some requests name another partition.
         const std::string partition = random_.below(16) == 0 ? "other" : "same";
-        RequestDigests request{digest_of(number), digest(body),
-                               operation_digest(digest_of(number / 2), digest(body), partition)};
+        KeyedRequest request{digest_of(number), digest(body),
+                             operation_digest(digest_of(number / 2), digest(body), partition)};
         if (random_.below(6) == 0) request.former_key = digest_of((number + 2) % owners_.size());
         // A former key decides only if it has the request's operation.
         if (const KeyState* former = request.former_key ? table_.find(*request.former_key) : nullptr;

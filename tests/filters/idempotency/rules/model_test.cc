@@ -265,7 +265,7 @@ class World {
             if (pending.client) clients_.erase(*pending.client);
             return;
         }
-        if (!durable || now() >= pending.forward->lease_end) {  // nothing leaves; the client gets 503
+        if (!durable || now() >= pending.forward->attempt_end) {  // nothing leaves; the client gets 503
             clients_.erase(*pending.client);
             const OwnerEffects effects = table_->released(pending.key, pending.forward->owner, now());
             if (effects.wake) ask_again(list_.wake(pending.key));

@@ -18,8 +18,8 @@ Digest digest_of(const std::string& name) {
     return key_digest({}, "test", name);
 }
 
-RequestDigests from(const std::string& sender, const std::string& body = "pay",
-                    const std::string& partition = "") {
+KeyedRequest from(const std::string& sender, const std::string& body = "pay",
+                  const std::string& partition = "") {
     return {digest_of(sender), digest_of(body),
             operation_digest(digest_of("key"), digest_of(body), partition)};
 }
@@ -27,7 +27,7 @@ RequestDigests from(const std::string& sender, const std::string& body = "pay",
 class Operations : public testing::Test {
   protected:
     template <typename V>
-    bool gets(const RequestDigests& request) {
+    bool gets(const KeyedRequest& request) {
         last_ = table_->arrive({request, {++tokens_}, now_, now_}, policy_);
         write(last_.persist);
         if (const auto* forward = std::get_if<Forward>(&last_.result)) owner_ = forward->owner;
@@ -126,7 +126,7 @@ TEST_F(Operations, AKeyOfAnEarlierVersionIsFoundUnderItsFormerName) {
     write(UnknownRecord{{digest_of("alice:80"), digest_of("pay"), {1}, kAnchor.wall, expires},
                         UnknownReason::kAborted});
     restart();
-    RequestDigests request = from("alice");
+    KeyedRequest request = from("alice");
     request.former_key = digest_of("alice:80");
     ASSERT_TRUE(gets<OutcomeUnknown>(request));
     EXPECT_TRUE(std::get<OutcomeUnknown>(last_.result).former_key);

@@ -80,7 +80,7 @@ struct IdempotencyCase : testing::Test {
             owner = forward->owner;
             EXPECT_EQ(key.phase, KeyPhase::kInFlight);
             EXPECT_EQ(key.owner, owner);
-            EXPECT_EQ(forward->lease_end, arrival.now + policy.lease);
+            EXPECT_EQ(forward->attempt_end, arrival.now + policy.lease);
         }
         return std::visit(Namer{}, step.result);
     }
