@@ -1,0 +1,137 @@
+// The commands of a store that several sidecars share. SharedClient (client.h) builds a StoreClient on them:
+// it parks duplicates, renews leases, repeats reports, and releases the claims that no request will use. A
+// backend only sends commands and reads replies. It keeps no state about keys, and repeats no command that
+// may have had an effect.
+//
+// Each command is one atomic step of rules/rules.h, by the server's clock. The server's clock is not the
+// loop's, so times cross this interface as durations.
+//
+// Invariants
+//   * A backend belongs to one thread, and reconnects by itself.
+//   * A command returns false if it was not sent: the connection is down, or too many commands are
+//     outstanding. Its callback then never runs.
+//   * Otherwise the callback runs exactly once, within operation_timeout, on the loop, inside a Loop::Event.
+//     A reply that comes later is dropped. Destroying the backend drops all outstanding callbacks.
+//   * No callback, and no function of the Listener, runs from within a call to the backend or its
+//   constructor.
+//   * A callback may call the backend, but never destroys it.
+//   * A reply other than CommandFailed is as durable as the store's settings make it.
+//   * The server executes the commands of one connection in order.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <variant>
+
+#include "base/time.h"
+#include "filters/idempotency/store.h"
+
+namespace outrider::idempotency {
+
+// One attempt to claim a key. All commands about that claim get the same value.
+struct Claim {
+    KeyedRequest request;
+    IdempotencyPolicy policy;
+    // The token is random, and new for each claim() command. It identifies the claim even without a reply.
+    OwnerToken token;
+};
+
+// The backend has logged the reason.
+struct CommandFailed {
+    // The server may have executed the command, or may still execute it.
+    bool in_doubt = true;
+    // The server has no room for the write.
+    bool full = false;
+};
+
+// Replies to claim()
+// ---------------------------------------------------------------------------------------------------------
+
+struct Claimed {
+    Generation generation;  // not 0
+    bool reexecution = false;
+    std::string fence{};  // see Forward::fence
+};
+// The request must wait. This is also the reply if another transaction has locked the key.
+struct InFlight {
+    // The key may change without a report after this time. Zero means that the time is not known.
+    Duration lease_left{};
+    Digest key;  // the request's own, or another
+};
+struct Unknown {
+    UnknownReason why{};
+    Duration window_left{};
+    bool former_key = false;
+};
+struct DoneWithoutResponse {
+    std::uint16_t status = 0;  // 0 if not known
+};
+using ClaimReply = std::variant<CommandFailed, Claimed, InFlight, Mismatch, Unknown, DoneWithoutResponse,
+                                Replay, OtherCredentials>;
+
+// Replies to renew() and settle()
+// ---------------------------------------------------------------------------------------------------------
+
+// Another transaction has locked the key, and nothing changed. The client sends the command again soon.
+struct Busy {};
+struct Renewed {};
+// The claim is settled, revoked or gone, or its attempt has ended. The client stops renewing it.
+struct NotRenewed {};
+using RenewReply = std::variant<CommandFailed, Busy, Renewed, NotRenewed>;
+using SettleReply = std::variant<CommandFailed, Busy, Settled>;
+
+// An owner's report, with all that a server needs to restore a claim that it has lost.
+struct Settlement {
+    const Claim& claim;
+    // Generation 0 matches any generation. The client uses it to release a claim whose reply was lost.
+    Generation generation;
+    const Report& report;
+    // The time since claim() was sent. A restored key counts its window and its attempt from then.
+    Duration age{};
+    // An earlier command with this report is in doubt, so its effect counts as the success of this one.
+    bool again = false;
+};
+
+class Backend {
+  public:
+    class Listener {
+      public:
+        // ready() has become true, or false. The calls alternate, and on_backend_up() is the first.
+        virtual void on_backend_up() = 0;
+        virtual void on_backend_down() = 0;
+        // The first attempt to connect has succeeded or failed. This comes once.
+        virtual void on_backend_tried() = 0;
+        // A watched key may have changed.
+        virtual void on_key_changed(const Digest& key) = 0;
+
+      protected:
+        ~Listener() = default;
+    };
+
+    virtual ~Backend() = default;
+
+    // True while the backend has a connection that accepts commands.
+    virtual bool ready() const = 0;
+
+    // The arguments of these three commands are valid only during the call.
+
+    // Claims the key until now + min(policy.lease, policy.attempt), or says why not. It never waits.
+    virtual bool claim(const Claim& claim, std::function<void(ClaimReply)> done) = 0;
+    // Moves the end of the lease to min(now + policy.lease, attempt_end). It never revives a settled claim.
+    virtual bool renew(const Claim& claim, Generation generation, std::function<void(RenewReply)> done) = 0;
+    // Records a report. Settled::kTooLate means that the key does not hold this claim, and nothing changed.
+    virtual bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) = 0;
+
+    // A backend with notifications calls on_key_changed() for a key between watch() and unwatch(). They are
+    // hints, which may be lost. Without notifications, the waiting duplicates poll more often.
+    virtual bool notifies() const { return false; }
+    virtual void watch(const Digest& /*key*/) {}
+    virtual void unwatch(const Digest& /*key*/) {}
+};
+
+// Creates the backend of one client. The listener outlives the backend.
+using BackendFactory = std::function<std::unique_ptr<Backend>(Backend::Listener&)>;
+
+}  // namespace outrider::idempotency
