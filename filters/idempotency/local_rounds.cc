@@ -80,6 +80,8 @@ void LocalRounds::apply(Command command) {
 // ---------------------------------------------------------------------------------------------------------
 
 void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since) {
+    // An owner and this store end together, so the owner is alive for its whole attempt.
+    command.policy.lease = command.policy.attempt;
     const Arrival arrival{command.request, command.token, command.arrived, now_};
     const ArrivalEffects effects = table_.arrive(arrival, command.policy);
     if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = true;

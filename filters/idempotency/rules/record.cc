@@ -253,6 +253,8 @@ KeyState state_after_restart(const Record& record, const ClockAnchor& anchor, In
         state.owner = {{}, stored.generation};
         state.expires = now + std::chrono::microseconds(left);
         state.claimed = state.expires - std::chrono::microseconds(window);
+        state.attempt_end = state.claimed;
+        state.window_end = state.expires;
         return state;
     };
     return std::visit(Overloaded{

@@ -8,26 +8,17 @@
 namespace outrider::idempotency {
 namespace {
 
-// Returns the effective phase at `now`, whether or not lapse() was called.
-KeyPhase phase_at(const KeyState& key, Instant now) {
-    if (key.phase == KeyPhase::kAbsent || key.expired(now)) return KeyPhase::kAbsent;
-    return key.lease_passed(now) ? KeyPhase::kUnknown : key.phase;
-}
-
-// Expects a key whose phase_at() is kUnknown.
-UnknownReason why_unknown(const KeyState& key) {
-    return key.phase == KeyPhase::kInFlight ? UnknownReason::kLeasePassed : key.why;
-}
-
 bool same_request(const KeyState& key, const KeyedRequest& request) {
     return key.fingerprint == request.fingerprint && (!key.operation || *key.operation == request.operation);
 }
 
-ClaimResult evaluate_in_flight(const Arrival& arrival, const IdempotencyPolicy& policy) {
+// Nothing wakes a request at `wake_at`, so the request must ask again by then.
+ClaimResult evaluate_in_flight(const Arrival& arrival, const IdempotencyPolicy& policy,
+                               Instant wake_at = Instant::max()) {
     if (policy.in_flight == InFlightPolicy::kConflict) return Conflict{ConflictReason::kInFlight, 0};
     const Instant until = arrival.arrived + policy.wait_timeout;
     if (arrival.now >= until) return Conflict{ConflictReason::kWaitedTooLong, 0};
-    return Wait{until};
+    return Wait{std::min(until, wake_at)};
 }
 
 // Returns the result for a key that will not be claimed.
@@ -36,6 +27,9 @@ ClaimResult evaluate(const KeyState& key, KeyPhase phase, const Arrival& arrival
     if (!same_request(key, arrival.request)) return Mismatch{};
     if (phase == KeyPhase::kInFlight) return evaluate_in_flight(arrival, policy);
     if (phase == KeyPhase::kUnknown) {
+        // The re-execution waits for the end of the earlier attempt.
+        if (policy.on_unknown == OnUnknown::kReexecute)
+            return evaluate_in_flight(arrival, policy, key.attempt_end);
         return OutcomeUnknown{why_unknown(key), key.expires};
     }
     if (key.response == nullptr) return Conflict{ConflictReason::kDoneNotReplayable, key.status};
@@ -48,13 +42,30 @@ bool may_settle(const KeyState& key, const Owner& owner, Instant now) {
     return (phase == KeyPhase::kInFlight || phase == KeyPhase::kUnknown) && key.owner == owner;
 }
 
+void make_done(KeyState& key, Completion completion) {
+    key.phase = KeyPhase::kDone;
+    key.status = completion.status;
+    key.rejected = completion.rejected;
+    key.response = std::move(completion.response);
+    key.expires = key.window_end;
+}
+
 }  // namespace
+
+KeyPhase phase_at(const KeyState& key, Instant now) {
+    if (key.phase == KeyPhase::kAbsent || key.expired(now)) return KeyPhase::kAbsent;
+    return key.lease_passed(now) ? KeyPhase::kUnknown : key.phase;
+}
+
+UnknownReason why_unknown(const KeyState& key) {
+    return key.phase == KeyPhase::kInFlight ? UnknownReason::kLeasePassed : key.why;
+}
 
 bool would_forward(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy) {
     const KeyPhase phase = phase_at(key, arrival.now);
     if (phase == KeyPhase::kAbsent) return true;
     return phase == KeyPhase::kUnknown && policy.on_unknown == OnUnknown::kReexecute &&
-           same_request(key, arrival.request);
+           arrival.now >= key.attempt_end && same_request(key, arrival.request);
 }
 
 ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy, Generation next) {
@@ -64,19 +75,25 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
     }
     require(next > key.owner.generation, "a claim's generation must exceed all earlier ones");
     const bool reexecution = phase == KeyPhase::kUnknown;
+    const Instant attempt_end = arrival.now + policy.attempt;
+    const Instant window_end = std::max(arrival.now + policy.window, attempt_end);
     key = KeyState{.phase = KeyPhase::kInFlight,
                    .why = reexecution ? why_unknown(key) : UnknownReason{},
                    .reexecution = reexecution,
+                   .reported = false,
                    .rejected = false,
                    .status = 0,
                    .fingerprint = arrival.request.fingerprint,
                    .operation = arrival.request.operation,
                    .owner = {arrival.token, next},
                    .claimed = arrival.now,
-                   .lease_end = arrival.now + policy.lease,
-                   .expires = arrival.now + std::max(policy.window, policy.lease),
+                   .lease_end = std::min(arrival.now + policy.lease, attempt_end),
+                   .attempt_end = attempt_end,
+                   .expires = policy.on_unknown == OnUnknown::kRelease ? attempt_end : window_end,
+                   .window_end = window_end,
+                   .label = PackedLabel(arrival.request.label),
                    .response = nullptr};
-    return {Write::kState, Forward{key.owner, key.lease_end, reexecution}};
+    return {Write::kState, Forward{key.owner, attempt_end, reexecution}};
 }
 
 ClaimResult result_for_held_operation(const KeyState& holder, const Arrival& arrival,
@@ -90,13 +107,19 @@ ClaimResult result_without_store(OnStoreError policy) {
     return StoreFailed{};
 }
 
+bool renewed(KeyState& key, const Owner& owner, Duration lease, Instant now) {
+    if (!may_settle(key, owner, now) || key.reported || now >= key.attempt_end) return false;
+    key.phase = KeyPhase::kInFlight;
+    key.lease_end = std::max(key.lease_end, std::min(now + lease, key.attempt_end));
+    return true;
+}
+
 OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, Instant now) {
-    if (!may_settle(key, owner, now)) return {};
-    key.phase = KeyPhase::kDone;
-    key.status = completion.status;
-    // The execution before a re-execution may have taken effect.
-    key.rejected = completion.rejected && !key.reexecution;
-    key.response = std::move(completion.response);
+    const bool resolved = phase_at(key, now) == KeyPhase::kDone && key.status == 0 && key.owner == owner;
+    if (!resolved && !may_settle(key, owner, now)) return {};
+    // The execution before a re-execution may have taken effect, and an operator has seen an effect.
+    if (key.reexecution || resolved) completion.rejected = false;
+    make_done(key, std::move(completion));
     const bool stored = key.response != nullptr;
     return {Write::kState, stored ? Settled::kRecorded : Settled::kRecordedWithoutResponse, true};
 }
@@ -104,9 +127,11 @@ OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, In
 OwnerStep released(KeyState& key, const Owner& owner, Instant now) {
     if (!may_settle(key, owner, now)) return {};
     if (key.reexecution) {
-        // The outcome of the earlier execution stays unknown. The log's in-flight record says the same.
+        // The outcome of the earlier execution stays unknown, but that attempt ended before this claim.
         key.phase = KeyPhase::kUnknown;
-        return {Write::kNothing, Settled::kReleased, true};
+        key.reported = true;
+        key.attempt_end = key.claimed;
+        return {Write::kState, Settled::kReleased, true};
     }
     key = KeyState{};
     return {Write::kReleased, Settled::kReleased, true};
@@ -116,6 +141,7 @@ OwnerStep aborted(KeyState& key, const Owner& owner, Instant now) {
     if (!may_settle(key, owner, now)) return {};
     key.phase = KeyPhase::kUnknown;
     key.why = UnknownReason::kAborted;
+    key.reported = true;
     return {Write::kState, Settled::kUnknown, true};
 }
 
@@ -124,6 +150,19 @@ bool lapse(KeyState& key, Instant now) {
     key.phase = KeyPhase::kUnknown;
     key.why = UnknownReason::kLeasePassed;
     return true;
+}
+
+Resolved resolve(KeyState& key, Resolution resolution, Instant now) {
+    const KeyPhase phase = phase_at(key, now);
+    if (phase == KeyPhase::kAbsent) return Resolved::kAbsent;
+    if (phase != KeyPhase::kUnknown) return Resolved::kNotUnknown;
+    if (resolution == Resolution::kExecuted) {
+        make_done(key, {});
+        return Resolved::kResolved;
+    }
+    if (now < key.attempt_end) return Resolved::kTooEarly;
+    key = KeyState{};
+    return Resolved::kResolved;
 }
 
 Forgotten forget(KeyState& key, Instant now) {

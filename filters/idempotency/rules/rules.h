@@ -4,17 +4,22 @@
 //   absent --arrives--> in flight --completed--> done
 //                         |  \--never sent-----------------------> absent; a re-execution: unknown
 //                         |-----aborted, lease passed, restart---> unknown
-//   unknown --completed by the same owner--> done
-//   unknown --arrives, kReexecute----------> in flight (next generation)
-//   any but in flight --window over, or an operator forgets it--> absent
+//   unknown --completed by the same owner, or resolved as executed--> done
+//   unknown --renewed by an owner that has not reported-------------> in flight
+//   unknown, from attempt_end on --arrives, kReexecute--------------> in flight (next generation)
+//                                --resolved as not executed---------> absent
+//   done, unknown --expires--> absent
 //
-// An owner is the exchange that got Forward. Its lease says when another request may take over, and the
-// generation says whether one has. So a response after the lease is still recorded if no request took over,
-// and a former owner's response changes nothing. Generations grow with each claim of any key, so none is
-// reused while its owner may exist, even after a key was forgotten.
+// An owner is the exchange that got Forward. A claim has three times, each at or after the one before:
+//   lease_end    says how long the owner counts as alive. The owner renews the lease.
+//   attempt_end  says how long the application may be at work, even if the owner is lost. It is fixed with
+//                the claim; only a release brings it forward.
+//   expires      ends the window, which counts from the claim: "remembered for `window` after the first
+//                request". With OnUnknown::kRelease a key expires at attempt_end, unless it is done.
 //
-// The window counts from the claim and does not move with the response: "remembered for `window` after the
-// first request". A longer lease extends the window, so a key never expires in flight.
+// The generation says whether another request has taken over. So a response after the lease is still recorded
+// if no request took over, and a former owner's response changes nothing. Generations grow with each claim of
+// any key, so none is reused while its owner may exist, even after a key became absent.
 //
 // A key belongs to its sender's credentials, which may change between a request and its retry. So a key also
 // holds its operation (operation_digest()), and no other key is claimed for an operation that is held. The
@@ -24,9 +29,10 @@
 //   * At most one owner can record: the one whose token and generation the key holds.
 //   * Only an absent or expired key yields Forward, or an unknown key with OnUnknown::kReexecute. A caller
 //     that makes each claim durable first forwards a key at most once in its window.
+//   * Before attempt_end, only its owner's release lets a key be executed again.
 //   * A different fingerprint or operation is a mismatch in every state.
-//   * A result depends on `now` only through lease_end, expires and wait_timeout. It does not matter whether
-//     lapse() was called in time.
+//   * A result depends on `now` only through the claim's three times and wait_timeout. It does not matter
+//     whether lapse() was called in time.
 #pragma once
 
 #include <cstdint>
@@ -37,6 +43,7 @@
 
 #include "base/time.h"
 #include "filters/idempotency/rules/key.h"
+#include "filters/idempotency/rules/label.h"
 
 namespace outrider::idempotency {
 
@@ -99,14 +106,18 @@ struct KeyState {
     KeyPhase phase = KeyPhase::kAbsent;  // when absent, nothing else counts
     UnknownReason why{};                 // if unknown, or a reexecution
     bool reexecution = false;            // in flight, previously unknown
+    bool reported = false;               // its owner released or aborted
     bool rejected = false;               // done: see Completion
-    std::uint16_t status = 0;            // done
+    std::uint16_t status = 0;            // done; 0: an operator's resolution
     Digest fingerprint;
     std::optional<Digest> operation;  // unset in earlier versions' records
     Owner owner;
     Instant claimed{};
     Instant lease_end{};  // in flight
-    Instant expires{};    // never before lease_end
+    Instant attempt_end{};
+    Instant expires{};
+    Instant window_end{};  // becomes `expires` when done
+    PackedLabel label{};
     // Only a done key has a response. Null means that the response cannot be replayed.
     std::shared_ptr<const StoredResponse> response;
 
@@ -116,6 +127,11 @@ struct KeyState {
     // Returns when lapse() or the end of the window is due. The key must not be absent.
     Instant due() const { return phase == KeyPhase::kInFlight ? lease_end : expires; }
 };
+
+// Returns the effective phase at `now`, whether or not lapse() was called.
+KeyPhase phase_at(const KeyState& key, Instant now);
+// Expects a key whose phase_at() is kUnknown.
+UnknownReason why_unknown(const KeyState& key);
 
 // A request arrives
 // ---------------------------------------------------------------------------------------------------------
@@ -154,12 +170,12 @@ enum class ConflictReason : std::uint8_t {
 };
 struct Conflict {  // 409
     ConflictReason why{};
-    std::uint16_t status = 0;  // kDoneNotReplayable: the response's status
+    std::uint16_t status = 0;  // kDoneNotReplayable; 0 if not known
 };
 struct Mismatch {};      // 422
 struct OutcomeUnknown {  // 409: may have taken effect
     UnknownReason why{};
-    Instant until{};          // the end of its window
+    Instant until{};          // when the key expires
     bool former_key = false;  // stored under KeyNames::former_key
 };
 // 409: another key holds the operation. The request was sent before, by another caller or to another host.
@@ -178,9 +194,8 @@ using ClaimResult = std::variant<Forward, Replay, Wait, Conflict, Mismatch, Outc
 // The record to write. Nothing that follows from the step may leave the process before it is durable.
 enum class Write : std::uint8_t {
     kNothing,
-    kState,      // the key's new state
-    kReleased,   // this generation is void
-    kForgotten,  // the key is void
+    kState,     // the key's new state
+    kReleased,  // this generation is void
 };
 
 struct ArrivalStep {
@@ -229,7 +244,12 @@ struct Completion {
     bool rejected = false;
 };
 
-// A complete final response arrived.
+// Extends the lease to `now + lease`, but not beyond attempt_end, and never shortens it. Returns false, and
+// changes nothing, if the claim is settled, resolved, taken over or past attempt_end. A lease that has merely
+// passed is renewed: no request can have taken over before attempt_end, and the owner has proved to be alive.
+bool renewed(KeyState& key, const Owner& owner, Duration lease, Instant now);
+
+// A complete final response arrived. It is also recorded after an operator has resolved the key as executed.
 OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, Instant now);
 // The request was not executed: no byte was sent, or the route's not_executed lists its status.
 OwnerStep released(KeyState& key, const Owner& owner, Instant now);
@@ -255,6 +275,8 @@ enum class Resolved : std::uint8_t {
     kNotUnknown,  // in flight, or done
     kTooEarly,    // kNotExecuted before attempt_end
 };
+// After kResolved the caller records the key's new state, or that the key is absent, and wakes the waiters.
+Resolved resolve(KeyState& key, Resolution resolution, Instant now);
 
 enum class Forgotten : std::uint8_t {
     kForgotten,

@@ -109,6 +109,29 @@ OwnerEffects IdempotencyTable::settle(Entry& entry, const Owner& owner, OwnerSte
     return effects;
 }
 
+bool IdempotencyTable::renewed(const Digest& key, const Owner& owner, Duration lease, Instant now) {
+    Entry* const entry = lookup(key);
+    if (entry == nullptr) return false;
+    count(*entry, false);
+    const bool extended = outrider::idempotency::renewed(entry->second.state, owner, lease, now);
+    reinsert(*entry);
+    return extended;
+}
+
+ResolveEffects IdempotencyTable::resolve(const Digest& key, Resolution resolution, Instant now) {
+    Entry* const entry = lookup(key);
+    if (entry == nullptr) return {std::nullopt, Resolved::kAbsent};
+    KeyState& state = entry->second.state;
+    count(*entry, false);
+    ResolveEffects effects{std::nullopt, outrider::idempotency::resolve(state, resolution, now)};
+    if (effects.resolved == Resolved::kResolved) {
+        effects.persist =
+            state.phase == KeyPhase::kAbsent ? ForgottenRecord{key} : record_of(key, state, anchor_);
+    }
+    reinsert(*entry);
+    return effects;
+}
+
 ForgetEffects IdempotencyTable::forget(const Digest& key, Instant now) {
     Entry* const entry = lookup(key);
     if (entry == nullptr) return {std::nullopt, Forgotten::kAbsent};

@@ -62,6 +62,11 @@ struct ForgetEffects {              // carried out in this order
     Forgotten forgotten{};
 };
 
+struct ResolveEffects {             // carried out in this order
+    std::optional<Record> persist;  // durable BEFORE the reply
+    Resolved resolved{};            // kResolved: wake the key's waiters
+};
+
 struct Advanced {
     std::vector<Digest> lapsed;  // expired leases: wake their waiters
     std::size_t expired = 0;     // keys that are gone
@@ -94,6 +99,9 @@ class IdempotencyTable {
     OwnerEffects completed(const Digest& key, const Owner& owner, Completion completion, Instant now);
     OwnerEffects released(const Digest& key, const Owner& owner, Instant now);
     OwnerEffects aborted(const Digest& key, const Owner& owner, Instant now);
+    // Nothing is written, since an in-flight record is read as unknown anyway.
+    bool renewed(const Digest& key, const Owner& owner, Duration lease, Instant now);
+    ResolveEffects resolve(const Digest& key, Resolution resolution, Instant now);
     ForgetEffects forget(const Digest& key, Instant now);
 
     // Expires at most `steps_max` leases and windows. More are due if next_due() <= now.

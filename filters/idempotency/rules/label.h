@@ -1,0 +1,39 @@
+// A KeyLabel as a local store keeps it: one immutable allocation, which a key and its records share. Pure.
+#pragma once
+
+#include <cstddef>
+#include <memory>
+#include <string_view>
+
+#include "filters/idempotency/rules/key.h"
+
+namespace outrider::idempotency {
+
+class PackedLabel {
+  public:
+    // A longer route, key or request id is cut to this many bytes.
+    static constexpr std::size_t kPartMax = 1024;
+
+    PackedLabel() = default;
+    PackedLabel(std::string_view route, std::string_view key, std::string_view request_id);
+    explicit PackedLabel(const KeyLabel& label) : PackedLabel(label.route, label.key, label.request_id) {}
+
+    std::string_view route() const { return part(0); }
+    std::string_view key() const { return part(1); }
+    std::string_view request_id() const { return part(2); }
+    KeyLabel unpacked() const;
+    // True if the label was made from this key, which may have been cut.
+    bool has_key(std::string_view text) const { return key() == text.substr(0, kPartMax); }
+
+    // Returns the memory that the label allocates. An empty label allocates none.
+    std::size_t bytes() const { return bytes_for(route(), key(), request_id()); }
+    static std::size_t bytes_for(std::string_view route, std::string_view key, std::string_view request_id);
+
+  private:
+    std::string_view part(std::size_t index) const;
+
+    // The block has the three sizes, and then the three parts.
+    std::shared_ptr<const char[]> block_;
+};
+
+}  // namespace outrider::idempotency
