@@ -65,6 +65,11 @@ if(OUTRIDER_STATIC)
   link_directories(${CMAKE_BINARY_DIR}/archives)
   add_link_options(-static -Wl,--gc-sections)
   add_compile_options(-ffunction-sections -fdata-sections)
+  # Debian's libpq does not link statically, so this binary lacks the PostgreSQL store.
+  add_compile_definitions(OUTRIDER_NO_POSTGRES)
+else()
+  pkg_check_modules(PQ REQUIRED IMPORTED_TARGET libpq>=14)  # 14 has the pipeline mode
+  set(OUTRIDER_PQ PkgConfig::PQ)
 endif()
 pkg_check_modules(UV REQUIRED IMPORTED_TARGET libuv>=1.44)
 pkg_check_modules(LLHTTP REQUIRED IMPORTED_TARGET libllhttp>=9.2)

@@ -86,8 +86,9 @@ int main(int argc, char** argv) {
     };
     run->add_option("--listen", shorthand.listen, "Where clients connect (default 127.0.0.1:8080)")
         ->needs(to);
-    run->add_option("--keys", shorthand.keys,
-                    "Keep idempotency keys in this directory, or at this redis:// URL")
+    run->add_option(
+           "--keys", shorthand.keys,
+           "Keep idempotency keys in this directory, or at this postgres://, redis:// or rediss:// URL")
         ->needs(to)
         ->check(not_empty);
     run->add_option("--admin", shorthand.admin, "Admin endpoint (default 127.0.0.1:9901, or any free port)")

@@ -230,6 +230,7 @@ class FieldVisitor {
   private:
     static std::string print(const std::string& value) { return value; }
     std::string print(const RedisUrl& value) const { return to_string(value, secrets_); }
+    std::string print(const PostgresUrl& value) const { return to_string(value, secrets_); }
     template <typename T>
     std::string print(const std::optional<T>& value) const {
         return value ? print(*value) : std::string();

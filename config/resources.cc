@@ -31,7 +31,7 @@ Bytes access_log_bytes_max(std::optional<Bytes> memory_limit) {
 
 void fit_stores(Settings& settings, std::optional<Bytes> memory_limit, Diagnostics& diagnostics) {
     if (!memory_limit) return;
-    const auto is_local = [](const StoreSettings& store) { return store.kind != StoreKind::kRedis; };
+    const auto is_local = [](const StoreSettings& store) { return !is_shared(store.kind); };
     const auto count =
         static_cast<std::uint64_t>(std::count_if(settings.stores.begin(), settings.stores.end(), is_local));
     Bytes total;

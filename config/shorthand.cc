@@ -6,6 +6,7 @@
 #include "base/bytes.h"
 #include "config/environment.h"
 #include "config/field_printer.h"
+#include "config/postgres_url.h"
 #include "config/redis_url.h"
 #include "config/syntax.h"
 
@@ -96,6 +97,13 @@ Result<std::string> store_for(const std::string& keys, const std::string& direct
     const Expansion expanded = expand_environment(keys, env);
     if (!expanded.errors.empty() || expanded.text.empty())
         return Error{"a ${NAME} is malformed, or its environment variable is not set"};
+    // libpq's keyword=value form has a password too, so it must not become a directory either.
+    const bool pairs = expanded.text.find('=') < expanded.text.find_first_of(":/");
+    if (pairs || has_postgres_scheme(expanded.text)) {
+        if (const Result<PostgresUrl> url = parse_postgres_url(expanded.text); !url)
+            return Error{url.error()};
+        return "kind = \"postgres\"\nurl  = " + toml_string(keys) + "\n";
+    }
     // A colon before the first slash ends a scheme (RFC 3986 section 4.2). So a mistyped URL never becomes a
     // directory.
     if (expanded.text.find(':') < expanded.text.find('/')) {

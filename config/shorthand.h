@@ -18,12 +18,12 @@ namespace outrider::config {
 struct Shorthand {
     std::string to;        // 3000, :3000, HOST:PORT, an http or https URL, or a socket's path
     std::string listen{};  // likewise, without https
-    std::string keys{};    // a directory or a Redis URL
+    std::string keys{};    // a directory or a URL
     std::string admin{};   // like `listen`
 };
 
 // Relative paths are resolved against the absolute `directory`, so the text means the same in any directory.
-// A reference such as ${NAME} in a Redis URL stays in the text. An error begins with the option's name.
+// A reference such as ${NAME} in a store's URL stays in the text. An error begins with the option's name.
 Result<std::string> file_for(const Shorthand& options, const std::string& directory, const EnvLookup& env);
 
 }  // namespace outrider::config

@@ -75,10 +75,10 @@ void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagn
     }
     if (route.idempotency) {
         const StoreSettings* const store = find_named(settings.stores, route.idempotency->store);
-        if (store != nullptr && store->kind != StoreKind::kRedis)
+        if (store != nullptr && !is_shared(store->kind))
             error(path + ".idempotency.store",
                   "keeps keys in this sidecar alone, and the next leader would not know "
-                  "them; use a store of kind \"redis\"");
+                  "them; use a store of kind \"redis\" or \"postgres\"");
     }
     const auto other =
         std::find_if(settings.routes.begin(), settings.routes.end(),

@@ -29,7 +29,7 @@ const StoreSettings* find_store(const Settings& settings, const std::string& nam
 
 void check_response_fits(const IdempotencySettings& s, const StoreSettings& store, const std::string& key,
                          Diagnostics& diagnostics) {
-    if (store.kind == StoreKind::kRedis) return;
+    if (is_shared(store.kind)) return;
     const std::string size = outrider::to_string(s.max_response);
     if (s.max_response.value > store.max_memory.value / kResponsesMin) {
         diagnostics.error(diagnostics.position_of(key), key,

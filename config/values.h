@@ -63,11 +63,19 @@ struct RedisUrl {
     friend bool operator==(const RedisUrl&, const RedisUrl&) = default;
 };
 
+// A connection string of libpq (postgres_url.h).
+struct PostgresUrl {
+    std::string text{};             // as written; never printed
+    std::string without_secrets{};  // as keyword=value pairs
+    friend bool operator==(const PostgresUrl&, const PostgresUrl&) = default;
+};
+
 // kHide writes "***" for secrets, for the values of header rules and header matches that carry credentials
-// (credentials.h), and for the password in a Redis URL.
+// (credentials.h), and for the password in a store's URL.
 enum class Secrets : std::uint8_t { kHide, kShow };
 
 // Spells out ports and database. kShow parses back to the same URL. kHide also parses.
 std::string to_string(const RedisUrl& url, Secrets secrets);
+std::string to_string(const PostgresUrl& url, Secrets secrets);
 
 }  // namespace outrider::config

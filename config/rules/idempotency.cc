@@ -95,11 +95,11 @@ void refuse_foreign(TableReader& table, StoreKind kind) {
             if (table.has(key)) table.error(key, "only for kind = " + std::string(kinds));
         }
     };
-    if (kind == StoreKind::kRedis) refuse("\"memory\" or \"log\"", {"max_memory"});
+    if (is_shared(kind)) refuse("\"memory\" or \"log\"", {"max_memory"});
     if (kind != StoreKind::kLog) refuse("\"log\"", {"path", "sync", "segment_bytes"});
-    if (kind != StoreKind::kRedis) {
-        refuse("\"redis\"", {"url", "operation_timeout", "connect_timeout", "prefix"});
-    }
+    if (!is_shared(kind))
+        refuse("\"redis\" or \"postgres\"", {"url", "operation_timeout", "connect_timeout"});
+    if (kind != StoreKind::kRedis) refuse("\"redis\"", {"prefix"});
 }
 
 }  // namespace
@@ -118,6 +118,7 @@ void apply_rules(TableReader& table, StoreSettings& s) {
     refuse_foreign(table, s.kind);
     if (s.kind == StoreKind::kLog) table.require_key("path", "path = \"/var/lib/outrider/keys\"");
     if (s.kind == StoreKind::kRedis) table.require_key("url", "url = \"redis://redis:6379\"");
+    if (s.kind == StoreKind::kPostgres) table.require_key("url", "url = \"${DATABASE_URL}\"");
     if (s.kind == StoreKind::kLog && s.sync == SyncMode::kNone) {
         table.warning("sync",
                       "with \"none\" the newest keys are lost when the machine crashes or loses power: "

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "config/fields.h"
+#include "config/postgres_url.h"
 #include "config/redis_url.h"
 #include "config/syntax.h"
 
@@ -142,6 +143,11 @@ inline constexpr Choice<StoreKind> kStoreKinds[] = {{"memory", StoreKind::kMemor
                                                     {"redis", StoreKind::kRedis},
                                                     {"postgres", StoreKind::kPostgres}};
 
+// True if the keys are on a server, where all sidecars see them.
+constexpr bool is_shared(StoreKind kind) {
+    return kind == StoreKind::kRedis || kind == StoreKind::kPostgres;
+}
+
 enum class SyncMode : std::uint8_t { kGroup, kNone };
 inline constexpr Choice<SyncMode> kSyncModes[] = {{"group", SyncMode::kGroup}, {"none", SyncMode::kNone}};
 
@@ -154,6 +160,7 @@ struct StoreSettings {
     SyncMode sync = SyncMode::kGroup;
     Bytes segment_bytes{64 << 20};
     RedisUrl url;
+    PostgresUrl postgres_url;
     Duration operation_timeout = 1s;
     Duration connect_timeout = 1s;
     std::string prefix = "outrider:";
@@ -163,22 +170,32 @@ struct StoreSettings {
 inline void describe(FieldVisitor& v, StoreSettings& s) {
     const bool redis = s.kind == StoreKind::kRedis;
     const bool log = s.kind == StoreKind::kLog;
+    const bool shared = is_shared(s.kind);
     // The kind has no default, because a store that forgets its keys at a restart must be an explicit choice.
     v.field("kind", s.kind, kStoreKinds,
-            {.required = "kind = \"log\"; or \"memory\", \"redis\"",
+            {.required = "kind = \"log\"; or \"memory\", \"redis\", \"postgres\"",
              .doc = "Decides which failures the keys survive, and which sidecars see them."});
-    v.field("url", s.url, parse_redis_url,
-            {.unset = "required with `redis`",
-             .values = "a Redis URL, below",
-             .shown = redis,
-             .doc = "Only `redis`: the server, or the Sentinels that know the server."});
+    const Notes url{.unset = "required with `redis` and `postgres`",
+                    .values = "a URL, below",
+                    .shown = shared,
+                    .doc =
+                        "With `redis`: the server, or the Sentinels that know the server. With `postgres`: "
+                        "the database."};
+    if (s.kind == StoreKind::kPostgres) {
+        v.field("url", s.postgres_url, parse_postgres_url, url);
+    } else {
+        v.field("url", s.url, parse_redis_url, url);
+    }
     v.field("operation_timeout", s.operation_timeout, {1ms, 10s},
-            {.shown = redis,
-             .doc = "Only `redis`: the time limit for each command. A slower reply counts as a failure of "
+            {.shown = shared,
+             .doc = "Only `redis` and `postgres`: the time limit for each command. A slower reply counts as "
+                    "a failure of "
                     "the store (`on_store_error`). Each request with a key may wait this long twice. If it "
-                    "is too short, a slow moment of Redis causes errors."});
+                    "is too short, a slow moment of the server causes errors."});
     v.field("connect_timeout", s.connect_timeout, {1ms, 1min},
-            {.shown = redis, .doc = "Only `redis`: the time limit for opening a connection."});
+            {.shown = shared,
+             .doc = "Only `redis` and `postgres`: the time limit for opening a connection. libpq applies it "
+                    "to each host, in whole seconds and with a minimum of two."});
     v.field("prefix", s.prefix, parse_key_prefix,
             {.values = "up to 64 printable ASCII characters, no space",
              .shown = redis,
@@ -204,7 +221,7 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
              "Only `log`: the size of one file of the log. A file is deleted when all its keys have expired, "
              "so smaller files free the disk sooner. The default is at most an eighth of the memory limit."});
     v.field("max_memory", s.max_memory, {Bytes{kMiB}, Bytes{1024 * kGiB}},
-            {.shown = !redis,
+            {.shown = !shared,
              .doc = "Only `memory` and `log`: the memory for all keys and responses. The default is lower "
                     "[under a memory limit](operations.md#memory-limits). When the memory is full, "
                     "`on_store_error` decides about new keys until old ones expire. You need the rate of "

@@ -69,6 +69,16 @@ TEST(ConfigShorthand, LeavesAPasswordInTheEnvironment) {
     EXPECT_EQ(file_for(options, "/", shorthand_environment)->find("sesame"), std::string::npos);
 }
 
+TEST(ConfigShorthand, TakesBothFormsOfLibpqForPostgres) {
+    for (const char* keys : {"postgres://me:${PASSWORD}@db/shop", "host=/run/db password=${PASSWORD}"}) {
+        const Shorthand options{.to = "3000", .keys = keys};
+        const StoreSettings store = settings_for(options).stores.at(0);
+        EXPECT_EQ(store.kind, StoreKind::kPostgres);
+        EXPECT_NE(store.postgres_url.text.find("sesame"), std::string::npos);
+        EXPECT_EQ(file_for(options, "/", shorthand_environment)->find("sesame"), std::string::npos);
+    }
+}
+
 TEST(ConfigShorthand, NamesTheWrongOptionAndNoPassword) {
     const std::pair<Shorthand, const char*> cases[] = {
         {{""}, "--to: "},
@@ -85,7 +95,8 @@ TEST(ConfigShorthand, NamesTheWrongOptionAndNoPassword) {
         {{"3000", "http://app:81"}, "--listen: "},
         {{"3000", "", "localhost:6379"}, "--keys: "},
         {{"3000", "", "redis:/:sesame@cache"}, "--keys: "},
-        {{"3000", "", "rediss://:sesame@cache"}, "not supported"},
+        {{"3000", "", "postgres://me:open@sesame@db"}, "%40"},
+        {{"3000", "", "password=open sesame"}, "--keys: "},
         {{"3000", "", "redis://:${sesame@cache"}, "--keys: "},
         {{"3000", "", "${UNSET}"}, "not set"},
         {{"3000", "", "", "nonsense"}, "--admin: "}};
