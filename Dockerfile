@@ -1,17 +1,14 @@
-# The image has one binary and the CA certificates: no shell, no package to patch. From the repository's root: docker build -t outrider .
+# From the repository's root: docker build -t outrider .
+# The image has no shell and two programs. /usr/bin/outrider is linked dynamically, for libpq.
+# /usr/bin/outrider-static lacks the PostgreSQL store, and can be copied into any other container.
 FROM debian:13-slim AS build
 WORKDIR /src
 # Setup has its own layer, so it runs again only when the scripts change.
 COPY scripts/ scripts/
 RUN scripts/setup build && apt-get install -y --no-install-recommends ca-certificates
 COPY . .
-RUN cmake --preset release -B build/static -DOUTRIDER_STATIC=ON -DOUTRIDER_TESTS=OFF -DOUTRIDER_BENCH=OFF \
-    && cmake --build build/static --target outrider \
-    && mkdir -p /out/usr/bin /out/etc/ssl/certs /out/etc/outrider /out/tmp /out/usr/share/doc/outrider \
-    && strip -o /out/usr/bin/outrider build/static/cli/outrider \
-    && cp /etc/ssl/certs/ca-certificates.crt /out/etc/ssl/certs/ \
-    && cp LICENSE build/static/NOTICES /out/usr/share/doc/outrider/ \
-    && chmod 1777 /out/tmp
+RUN scripts/lib/build-program dynamic && scripts/lib/build-program static
+RUN scripts/lib/image-root build/dynamic build/static /out
 
 FROM scratch
 COPY --from=build /out/ /

@@ -36,6 +36,7 @@ set(CPACK_PACKAGE_CONTACT "The outrider authors")
 set(CPACK_PACKAGE_DESCRIPTION_SUMMARY "Sidecar proxy: safe retries, and restarts that no client notices")
 set(CPACK_DEBIAN_FILE_NAME DEB-DEFAULT)
 set(CPACK_DEBIAN_PACKAGE_SECTION net)
+set(CPACK_DEBIAN_PACKAGE_SHLIBDEPS ON)  # needs dpkg-dev and file
 set(CPACK_DEBIAN_PACKAGE_CONTROL_EXTRA ${CMAKE_BINARY_DIR}/conffiles)
 file(WRITE ${CMAKE_BINARY_DIR}/conffiles "/etc/outrider/sidecar.toml\n")
 include(CPack)
