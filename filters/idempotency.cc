@@ -67,8 +67,10 @@ class Idempotency final : public Filter {
                           "An upgrade of the connection cannot be made under an idempotency key."};
         }
         // The key lives in the arena, so that requests without a key do not pay for its size.
-        static_assert(alignof(IdempotencyKey) == 1 && std::is_trivially_destructible_v<IdempotencyKey>);
-        c.key = new (c.arena->take(sizeof(IdempotencyKey)))
+        static_assert(std::is_trivially_destructible_v<IdempotencyKey>);
+        std::size_t room = sizeof(IdempotencyKey) + alignof(IdempotencyKey);
+        void* place = c.arena->take(room);
+        c.key = new (std::align(alignof(IdempotencyKey), sizeof(IdempotencyKey), place, room))
             IdempotencyKey(key_of(c, settings, std::get<idempotency::ValidKey>(field).key));
         return Continue{};
     }
