@@ -15,12 +15,22 @@ import subprocess
 import psycopg2
 
 from harness import Process, accepts, free_port
+from harness.sidecar import wait_until
 
 SCHEMA = pathlib.Path(__file__).resolve().parents[2] / "filters/idempotency/postgres/schema.sql"
 PASSWORD = "secret"
 BIN = max(glob.glob("/usr/lib/postgresql/*/bin"), key=lambda path: float(path.split("/")[-2]), default=None)
 PGBOUNCER = shutil.which("pgbouncer", path=os.environ["PATH"] + ":/usr/sbin")
 MISSING = "" if BIN and PGBOUNCER else "postgresql and pgbouncer are not installed (scripts/setup test)"
+
+
+def state_and_parent(pid):
+    """Returns fields of proc_pid_stat(5). A process that is gone has the state X."""
+    try:
+        state, parent = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[:2]
+    except OSError:
+        return "X", 0
+    return state, int(parent)
 
 
 class Server(Process):
@@ -94,7 +104,8 @@ class Postgres(Server):
         super().start()
         self.sql("CREATE DATABASE shop", database="postgres")
         self.sql("SET password_encryption = 'scram-sha-256';"
-                 "CREATE ROLE sidecar LOGIN PASSWORD %s; CREATE ROLE app LOGIN PASSWORD %s", PASSWORD, PASSWORD)
+                 "CREATE ROLE sidecar LOGIN PASSWORD %s; CREATE ROLE app LOGIN PASSWORD %s",
+                 PASSWORD, PASSWORD)
         if self.schema:
             self.apply_schema()
         return self
@@ -109,15 +120,16 @@ class Postgres(Server):
                  f"AS $$ SELECT statement_timestamp() + interval '{seconds} seconds' $$")
 
     def signal_all(self, number):
-        """Signals the postmaster and its children, which have process groups of their own."""
+        """Signals the postmaster and each of its children, and returns the children."""
         pid = self.child.pid
         os.kill(pid, signal.SIGSTOP)  # no child starts meanwhile
-        children = [int(child) for child in subprocess.run(
-            ["ps", "-o", "pid=", "--ppid", str(pid)], stdout=subprocess.PIPE).stdout.split()]
+        children = [int(other) for other in os.listdir("/proc")
+                    if other.isdigit() and state_and_parent(other)[1] == pid]
         for child in children:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(child, number)
         self.signal(number)
+        return children
 
     def freeze(self):
         self.signal_all(signal.SIGSTOP)
@@ -127,8 +139,11 @@ class Postgres(Server):
 
     def kill(self):
         if self.alive():
-            self.signal_all(signal.SIGKILL)
+            children = self.signal_all(signal.SIGKILL)
             self.wait()
+            # A new postmaster refuses to start while an old child has the shared memory.
+            wait_until(lambda: all(state_and_parent(child)[0] in "ZX" for child in children), 20,
+                       "the end of PostgreSQL's children")
         self._forget()
 
     def stop(self):

@@ -129,7 +129,8 @@ DECLARE
     holder outrider.keys;
 BEGIN
     IF NOT outrider.try_lock(operation) THEN RETURN 'in_flight'; END IF;
-    FOR holder IN SELECT * FROM outrider.keys k WHERE k.operation = operation AND k.id <> id AND NOT k.rejected
+    FOR holder IN
+        SELECT * FROM outrider.keys k WHERE k.operation = operation AND k.id <> id AND NOT k.rejected
     LOOP
         IF outrider.state_of(holder) <> 'absent' THEN RETURN outrider.state_of(holder); END IF;
         -- The row must go, or its attempt could still mark it.
@@ -217,13 +218,15 @@ BEGIN
 END $$;
 
 -- Extends a claim's lease, at most to attempt_end. Returns renewed, busy (ask again) or lost.
-CREATE OR REPLACE FUNCTION outrider.renew(id bytea, token bigint, generation bigint, lease bigint) RETURNS text
+CREATE OR REPLACE FUNCTION outrider.renew(id bytea, token bigint, generation bigint, lease bigint)
+RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 #variable_conflict use_variable
 BEGIN
     IF NOT outrider.try_lock(id) THEN RETURN 'busy'; END IF;
     UPDATE outrider.keys k
-        SET lease_end = greatest(k.lease_end, least(outrider.clock() + outrider.duration(lease), k.attempt_end))
+        SET lease_end = greatest(k.lease_end,
+                                 least(outrider.clock() + outrider.duration(lease), k.attempt_end))
         WHERE k.id = id AND k.token = token AND k.generation = generation AND k.state = 'in_flight'
           AND k.attempt_end > outrider.clock();
     RETURN CASE WHEN FOUND THEN 'renewed' ELSE 'lost' END;
@@ -289,7 +292,8 @@ BEGIN
         IF old.state = 'unknown' THEN RETURN 'unknown'; END IF;
         DELETE FROM outrider.keys k WHERE k.id = id;
         RETURN 'released';
-    ELSIF old.fence IS NOT NULL AND NOT old.marked AND old.state <> 'done' AND status < 300 AND NOT rejected THEN
+    ELSIF old.fence IS NOT NULL AND NOT old.marked AND old.state <> 'done' AND status < 300 AND NOT rejected
+    THEN
         UPDATE outrider.keys k SET state = 'unknown', cause = 'unmarked' WHERE k.id = id;
         RETURN 'unmarked';
     ELSIF report = 'completed' THEN
@@ -414,8 +418,8 @@ BEGIN
         RAISE 'outrider.mark: the request has no Outrider-Claim field' USING ERRCODE = 'OR002',
             HINT = 'Send the request through an outrider route with on_unknown = "fence".';
     ELSIF claim !~ '^[0-9a-f]{64}\.[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN
-        RAISE 'outrider.mark: the argument is not an Outrider-Claim that outrider wrote' USING ERRCODE = 'OR002',
-            HINT = 'Pass the value of the request''s Outrider-Claim field unchanged.';
+        RAISE 'outrider.mark: the argument is not an Outrider-Claim that outrider wrote'
+            USING ERRCODE = 'OR002', HINT = 'Pass the value of the Outrider-Claim field unchanged.';
     END IF;
     key_id := decode(left(claim, 64), 'hex');
     secret := substr(claim, 66);
@@ -432,10 +436,10 @@ BEGIN
     END IF;
     IF FOUND THEN
         RAISE 'outrider.mark: this request was already marked, or has already got its response'
-            USING ERRCODE = 'OR001', HINT = 'Mark once, in the one transaction that books, before responding.';
+            USING ERRCODE = 'OR001', HINT = 'Mark once, in the transaction that books, before responding.';
     END IF;
-    RAISE 'outrider.mark: this claim was revoked, or was never issued in this database' USING ERRCODE = 'OR001',
-        HINT = 'Let the transaction roll back, and respond with a 5xx. The client''s retry is executed.';
+    RAISE 'outrider.mark: this claim was revoked, or was never issued in this database'
+        USING ERRCODE = 'OR001', HINT = 'Let the transaction roll back, and respond with a 5xx.';
 END $$;
 
 REVOKE ALL ON ALL FUNCTIONS IN SCHEMA outrider FROM PUBLIC;

@@ -1,0 +1,368 @@
+"""The SQL of the PostgreSQL store on a real server, without a sidecar: its rules, locks and grants."""
+import contextlib
+
+import psycopg2
+import pytest
+
+from harness.key_schema import ATTEMPT, LEASE, SECOND, WINDOW, Key, View, assert_one_booking_each
+from harness.postgres import MISSING, SCHEMA, Postgres, query
+
+pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+
+
+@pytest.fixture(scope="module")
+def server():
+    # A statement that waited for a lock would fail, instead of hanging its test.
+    with Postgres(lock_timeout="10s") as postgres:
+        yield postgres
+
+
+@pytest.fixture(scope="module")
+def connections(server):
+    with contextlib.ExitStack() as stack:
+        yield [stack.enter_context(contextlib.closing(server.connect(user, autocommit=user != "app")))
+               for user in ("postgres", "sidecar", "app")]
+
+
+@pytest.fixture
+def owner(connections):
+    query(connections[0], "DELETE FROM outrider.keys")
+    return connections[0]
+
+
+@pytest.fixture
+def sidecar(connections, owner):
+    return connections[1]
+
+
+@pytest.fixture
+def app(connections):
+    yield connections[2]
+    connections[2].rollback()
+
+
+@pytest.fixture
+def later(owner):
+    """Lets time pass for all keys."""
+    columns = ("claimed", "lease_end", "attempt_end", "window_end", "expires")
+    return lambda seconds: query(owner, "UPDATE outrider.keys SET " + ", ".join(
+        f"{column} = {column} - interval '{seconds} seconds'" for column in columns))
+
+
+def mark(app, claim, commit=True):
+    query(app, "SELECT outrider.mark(%s)", claim.fence)
+    if commit:
+        app.commit()
+
+
+def refusal(connection, text, *arguments):
+    with pytest.raises(psycopg2.Error) as caught:
+        query(connection, text, *arguments)
+    connection.rollback()
+    return f"{caught.value.pgcode} {caught.value.diag.message_primary}"
+
+
+def refused_mark(app, claim):
+    return refusal(app, "SELECT outrider.mark(%s)", claim.fence)
+
+
+def result_and(key, column):
+    claim = key.claim()
+    return claim.result, getattr(claim, column)
+
+
+def count_unknown(sidecar):
+    return query(sidecar, "SELECT outrider.count_unknown()")[0][0]
+
+
+# ---- the rules of all stores -------------------------------------------------------------------------------
+
+
+def test_a_response_is_replayed_for_the_same_request_until_the_window_ends(sidecar, later):
+    key = Key(sidecar)
+    first = key.claim()
+    assert (first.result, first.fence, first.reexecution) == ("claimed", None, False)
+    assert key.claim().result == "in_flight"
+    assert key.but(request="pay 2").claim().result == "mismatch"
+    assert key.complete(first) == "stored"
+    assert key.complete(first, body=b"sent again") == "stored"
+    assert key.settle(first, "released") == key.settle(first, "aborted") == "lost"
+    later(WINDOW - 100)
+    replay = key.claim()
+    assert (replay.result, replay.status, replay.headers, replay.body) == ("replay", 201, b"head", b"body")
+    later(100)
+    assert key.claim().generation > first.generation
+
+
+def test_a_response_that_was_not_stored_leaves_its_status(sidecar):
+    key = Key(sidecar)
+    assert key.settle(key.claim(), "completed", 200) == "done"
+    assert result_and(key, "status") == ("done", 200)
+
+
+def test_only_the_owner_settles_and_it_needs_no_generation(sidecar):
+    key = Key(sidecar)
+    claim = key.claim()
+    for stranger in (claim._replace(token=-1), claim._replace(generation=claim.generation + 1)):
+        assert key.settle(stranger, "released") == key.complete(stranger) == key.renew(stranger) == "lost"
+    assert key.settle(claim._replace(generation=0), "released") == "released"
+    assert key.claim().result == "claimed"
+
+
+@pytest.mark.parametrize("status, result", [(201, "other_credentials"), (409, "other_credentials"),
+                                            (402, "claimed")])
+def test_a_key_holds_its_operation_unless_it_was_rejected(sidecar, status, result):
+    key = Key(sidecar)
+    claim = key.claim()
+    assert key.but(caller="bob").claim().result == "in_flight"
+    assert key.but(caller="eve", request="pay 2").claim().result == "claimed"
+    key.complete(claim, status)
+    assert key.but(caller="bob").claim().result == result
+    assert key.claim().result == "replay"
+
+
+def test_renewals_end_at_attempt_end_and_after_a_report(sidecar, later):
+    key, cut = Key(sidecar), Key(sidecar)
+    claim, cut_claim = key.claim(), cut.claim()
+    assert cut.settle(cut_claim, "aborted") == "unknown"
+    assert cut.renew(cut_claim) == "lost"
+    assert result_and(cut, "cause") == ("unknown", "aborted")
+    later(LEASE)
+    assert result_and(key, "cause") == ("unknown", "lease_passed")
+    assert key.renew(claim, lease=WINDOW) == "renewed"
+    assert key.claim().result == "in_flight"
+    assert key.view().lease_end == key.view().attempt_end == key.view().claimed + ATTEMPT * SECOND
+    later(ATTEMPT - LEASE)
+    assert key.renew(claim) == "lost"
+    assert key.complete(claim) == "stored", "a late response still counts"
+
+
+def test_a_reexecution_waits_for_attempt_end_and_never_hides_the_first_execution(sidecar, later):
+    key = Key(sidecar, "reexecute")
+    first = key.claim()
+    key.settle(first, "aborted")
+    assert key.claim().result == "in_flight"
+    later(ATTEMPT)
+    assert key.but(caller="bob").claim().result == "other_credentials"
+    second = key.claim()
+    assert second.reexecution
+    assert key.complete(first) == "lost"
+    assert key.settle(second, "released") == "released"
+    assert (key.view().state, key.view().cause) == ("unknown", "aborted")
+    assert key.complete(key.claim(), 402) == "stored"
+    assert key.but(caller="bob").claim().result == "other_credentials"
+
+
+def test_release_frees_a_cut_key_at_attempt_end_and_keeps_the_others(sidecar, later):
+    cut, done, resolved = (Key(sidecar, "release") for _ in range(3))
+    for key in (cut, resolved):
+        key.settle(key.claim(), "aborted")
+    done.complete(done.claim())
+    assert resolved.resolve(executed=True) == "resolved"
+    assert cut.claim().result == "unknown"
+    later(ATTEMPT)
+    assert [key.claim().result for key in (cut, done, resolved)] == ["claimed", "replay", "done"]
+
+
+def test_only_unknown_keys_are_resolved(sidecar, later):
+    booked, unbooked = Key(sidecar), Key(sidecar)
+    assert booked.resolve(True) == "absent"
+    claim = booked.claim()
+    unbooked.claim()
+    assert booked.resolve(True) == booked.resolve(False) == "not_unknown"
+    later(LEASE)
+    assert (booked.resolve(True), unbooked.resolve(False)) == ("resolved", "too_early")
+    assert booked.settle(claim, "released") == "lost"
+    assert result_and(booked, "status") == ("done", 0)
+    later(ATTEMPT)
+    assert (booked.resolve(False), unbooked.resolve(False)) == ("not_unknown", "resolved")
+    assert unbooked.claim().result == "claimed"
+    assert booked.complete(claim, 402) == "stored"
+    assert booked.but(caller="bob").claim().result == "other_credentials"
+
+
+def test_the_response_of_a_lost_claim_is_stored_if_the_key_is_free(sidecar, owner):
+    free, taken, held, fenced = keys = [Key(sidecar), Key(sidecar), Key(sidecar), Key(sidecar, "fence")]
+    claims = [key.claim() for key in keys]
+    query(owner, "DELETE FROM outrider.keys")
+    taken.claim()
+    held.but(caller="bob").claim()
+    assert [key.complete(claim) for key, claim in zip(keys, claims)] == ["stored", "lost", "lost", "lost"]
+    assert (free.claim().result, fenced.claim().result) == ("replay", "claimed")
+
+
+# ---- fence -------------------------------------------------------------------------------------------------
+
+
+def test_two_attempts_book_once_in_every_interleaving(server, sidecar):
+    """test_fence_slow.py runs all three isolation levels."""
+    assert_one_booking_each(server, report=False, isolations=["READ COMMITTED"])
+
+
+@pytest.mark.parametrize("report", [("completed", 500, b"head", b"body"), ("released",), ("aborted",)])
+def test_after_a_failure_the_mark_decides(sidecar, app, report):
+    key = Key(sidecar, "fence")
+    claim = key.claim()
+    assert key.settle(claim, *report) == "released"
+    assert "OR001 outrider.mark: this claim was revoked" in refused_mark(app, claim)
+    claim = key.claim()
+    mark(app, claim)
+    assert key.claim().result == "in_flight", "the response may still come"
+    assert key.settle(claim, *report) == "done"
+    assert key.settle(claim, *report) == "done"
+    assert result_and(key, "status") == ("done", 0)
+
+
+@pytest.mark.parametrize("caller", ["ann", "bob"])
+def test_a_retry_revokes_a_claim_only_after_its_lease(sidecar, app, later, caller):
+    key = Key(sidecar, "fence")
+    claim = key.claim()
+    assert key.but(caller=caller).claim().result == "in_flight"
+    later(LEASE)
+    assert count_unknown(sidecar) == 0
+    retry = key.but(caller=caller).claim()
+    assert key.renew(claim) == "lost"
+    assert "revoked" in refused_mark(app, claim)
+    mark(app, retry)
+
+
+def test_a_claim_from_before_fence_stays_unknown(sidecar, later):
+    key = Key(sidecar)
+    key.claim()
+    later(ATTEMPT)
+    assert key.but(on_unknown="fence").claim().result == "unknown"
+
+
+def test_a_success_without_a_mark_is_unknown_until_a_mark_commits(sidecar, app, later):
+    key = Key(sidecar, "fence")
+    claim = key.claim()
+    assert key.complete(claim) == "unmarked"
+    later(ATTEMPT)
+    assert result_and(key, "cause") == ("unknown", "unmarked")
+    assert count_unknown(sidecar) == 1
+    mark(app, claim)
+    assert key.claim().result == "done"
+
+
+def test_a_mark_fails_after_a_stored_response_and_after_another_mark(sidecar, app):
+    declined, booked = Key(sidecar, "fence"), Key(sidecar, "fence")
+    claim = declined.claim()
+    assert declined.complete(claim, 402) == "stored"
+    assert "OR001 outrider.mark: this request was already marked, or" in refused_mark(app, claim)
+    claim = booked.claim()
+    mark(app, claim)
+    assert "already marked" in refused_mark(app, claim)
+    assert booked.complete(claim, 402) == "stored"
+    assert booked.but(caller="bob").claim().result == "other_credentials", "a marked 4xx took effect"
+
+
+def test_no_statement_of_a_sidecar_waits_for_an_open_mark(server, sidecar, app, later):
+    key, expired = Key(sidecar, "fence"), Key(sidecar)
+    claim = key.claim()
+    expired.claim()
+    later(WINDOW)
+    mark(app, claim, commit=False)
+    assert key.claim().result == key.but(caller="bob").claim().result == "in_flight"
+    assert key.renew(claim) == key.complete(claim) == key.resolve(False) == "busy"
+    assert key.call("delete_expired", 10) == [(1,)]
+    server.apply_schema()
+    app.rollback()
+    assert key.claim().result == "claimed"
+
+
+def test_no_claim_waits_for_another_sidecars_batch(server, sidecar):
+    done, fresh = Key(sidecar), Key(sidecar)
+    done.complete(done.claim())
+    with contextlib.closing(server.connect("sidecar", autocommit=False)) as batch:
+        assert [key.but(connection=batch).claim().result for key in (done, fresh)] == ["replay", "claimed"]
+        assert done.claim().result == "replay"
+        assert fresh.claim().result == fresh.but(caller="bob").claim().result == "in_flight"
+        batch.rollback()
+        batch.isolation_level = "REPEATABLE READ"
+        with pytest.raises(psycopg2.Error, match="must be READ COMMITTED"):
+            fresh.but(connection=batch).claim()
+
+
+def test_a_missing_or_forged_claim_fails_the_mark(sidecar, app):
+    claim, other = Key(sidecar, "fence").claim(), Key(sidecar, "fence").claim()
+    unfenced = Key(sidecar)
+    unfenced.claim()
+    for message, values in {
+        "OR002 outrider.mark: the request has no Outrider-Claim field": [None, ""],
+        "OR002 outrider.mark: the argument is not an Outrider-Claim":
+            ["undefined", claim.fence[:64], claim.fence + "\n", f"{claim.fence}, {claim.fence}"],
+        "OR001 outrider.mark: this claim was revoked, or was never issued":
+            [claim.fence[:64] + other.fence[64:], unfenced.id.hex() + claim.fence[64:]],
+    }.items():
+        for value in values:
+            assert message in refused_mark(app, claim._replace(fence=value)), value
+    mark(app, claim)
+
+
+# ---- grants and upkeep -------------------------------------------------------------------------------------
+
+
+def test_the_application_may_mark_and_nothing_else(owner, sidecar, app):
+    functions = "FROM pg_proc WHERE pronamespace = 'outrider'::regnamespace"
+    assert query(owner, f"SELECT proname {functions} AND has_function_privilege('app', oid, 'EXECUTE')") == [
+        ("mark",)]
+    assert query(owner, f"SELECT DISTINCT proconfig[1] {functions} AND prosecdef") == [
+        ("search_path=pg_catalog, pg_temp",)]
+    for statement in ("SELECT fence FROM outrider.keys", "DELETE FROM outrider.keys",
+                      "SELECT nextval('outrider.generations')", "CREATE TABLE outrider.mine ()",
+                      "SELECT outrider.delete_expired(1)"):
+        assert refusal(app, statement).startswith("42501"), statement
+
+
+def test_the_text_applies_twice_without_a_superuser_and_refuses_a_newer_schema(server):
+    server.sql("CREATE DATABASE own OWNER app")
+    with contextlib.closing(server.connect("app", database="own")) as connection:
+        query(connection, SCHEMA.read_text())
+        key = Key(connection)
+        key.complete(key.claim())
+        query(connection, SCHEMA.read_text())
+        assert key.claim().result == "replay"
+        query(connection, "CREATE OR REPLACE FUNCTION outrider.version() RETURNS int "
+                          "LANGUAGE sql AS 'SELECT 2'")
+        assert "has version 2, which is newer" in refusal(connection, SCHEMA.read_text())
+
+
+def test_expired_keys_are_deleted_in_batches(sidecar, owner, later):
+    for _ in range(5):
+        Key(sidecar).claim()
+    later(WINDOW)
+    live = Key(sidecar)
+    live.claim()
+    assert [live.call("delete_expired", 3)[0][0] for _ in range(3)] == [3, 2, 0]
+    assert query(owner, "SELECT id FROM outrider.keys") == [(live.id,)]
+
+
+def test_keys_are_listed_in_pages_by_state_and_by_the_clients_key(sidecar):
+    def listed(state=None, client_key=None):
+        found, after = [], None
+        while True:
+            rows = [View(*row) for row in query(sidecar, "SELECT * FROM outrider.list(%s, %s, %s, 2)",
+                                                state, client_key, after)]
+            after = rows.pop().id if rows and rows[-1].state == "more" else None
+            assert len(rows) <= 2
+            found += [row.id for row in rows]
+            if after is None:
+                return found
+
+    odd = b"\0\xff" * 3000
+    keys = {state: [Key(sidecar) for _ in range(3)] for state in ("in_flight", "unknown", "done")}
+    twins = [Key(sidecar, name=odd), Key(sidecar, name=odd, caller="bob", request="pay 2")]
+    keys["unknown"] += [*twins, Key(sidecar, name=odd + b"!")]
+    for state, some in keys.items():
+        for key in some:
+            claim = key.claim(lease=0 if state == "unknown" else LEASE)
+            if state == "done":
+                key.complete(claim)
+    Key(sidecar, "fence").claim(lease=0)
+    for state, some in keys.items():
+        assert listed(state) == sorted(key.id for key in some)
+    assert len(listed()) == 12
+    assert listed(client_key=odd) == listed("unknown", odd) == sorted(key.id for key in twins)
+    assert count_unknown(sidecar) == 6
+    assert keys["done"][0].view()[1:8] == (*keys["done"][0].label, "done", None, 201, True)
+    assert keys["done"][0].view().response_bytes == 8
