@@ -18,6 +18,7 @@
 #include "base/uv/loop.h"
 #include "cli/admin_client.h"
 #include "cli/inject/inject.h"
+#include "cli/postgres_schema.h"
 #include "config/control_settings.h"
 #include "config/load.h"
 #include "config/schema.h"
@@ -38,6 +39,11 @@ bool print_errors(const config::LoadResult& loaded) {
     for (const config::Diagnostic& d : loaded.diagnostics)
         std::fprintf(stderr, "%s\n", config::to_string(d).c_str());
     return true;
+}
+
+int print_schema(const char* text) {
+    if (std::fputs(text, stdout) >= 0 && std::fflush(stdout) == 0) return 0;
+    return failed(std::string("cannot write the schema: ") + std::strerror(errno));
 }
 
 int serve(std::string config_path, std::optional<std::string> text) {
@@ -119,8 +125,11 @@ int run_control(const std::string& config_path) {
 }
 
 int print_config_schema() {
-    if (std::fputs(config::json_schema().c_str(), stdout) >= 0 && std::fflush(stdout) == 0) return 0;
-    return failed(std::string("cannot write the schema: ") + std::strerror(errno));
+    return print_schema(config::json_schema().c_str());
+}
+
+int print_postgres_schema() {
+    return print_schema(kPostgresSchema);
 }
 
 int validate(const std::string& config_path) {

@@ -21,6 +21,7 @@ int run_control(const std::string& config_path);
 int validate(const std::string& config_path);
 
 int print_config_schema();
+int print_postgres_schema();
 
 // Prints the manifests in the file ("-": standard input) with the sidecar added to their workloads. Prints
 // nothing if a manifest is invalid.

@@ -108,10 +108,13 @@ int main(int argc, char** argv) {
     validate->add_option("-c,--config,file", config_path, "Configuration file (TOML)")->required();
     validate->callback([&] { code = cli::validate(config_path); });
 
-    auto* schema = app.add_subcommand("schema", "Print a JSON Schema, for editors");
+    auto* schema = app.add_subcommand("schema", "Print a schema, for editors or for PostgreSQL");
     schema->require_subcommand(1);
-    schema->add_subcommand("config", "The schema of a sidecar's configuration file")->callback([&] {
+    schema->add_subcommand("config", "The JSON Schema of a sidecar's configuration file")->callback([&] {
         code = cli::print_config_schema();
+    });
+    schema->add_subcommand("postgres", "The SQL that a store of kind postgres needs")->callback([&] {
+        code = cli::print_postgres_schema();
     });
 
     std::string manifests, image;

@@ -44,6 +44,15 @@ void check_response_fits(const IdempotencySettings& s, const StoreSettings& stor
     }
 }
 
+void check_fence(const IdempotencySettings& s, const StoreSettings& store, const std::string& key,
+                 Diagnostics& diagnostics) {
+    if (s.on_unknown != OnUnknown::kFence || store.kind == StoreKind::kPostgres) return;
+    diagnostics.error(
+        diagnostics.position_of(key), key,
+        "\"fence\" requires " + path_of(store) +
+            " to have kind = \"postgres\": the application marks the key in its own transaction");
+}
+
 // "/var/keys/./" and "/var/keys" are the same directory. Links are not followed: validation does no I/O.
 std::string normalized_directory(const std::string& path) {
     std::string text = std::filesystem::path(path).lexically_normal().string();
@@ -180,6 +189,7 @@ void check_stores(const Settings& settings, Diagnostics& diagnostics) {
         }
         if (const StoreSettings* store = find_store(settings, route.idempotency->store)) {
             check_response_fits(*route.idempotency, *store, path + ".idempotency.max_response", diagnostics);
+            check_fence(*route.idempotency, *store, path + ".idempotency.on_unknown", diagnostics);
         }
     }
 }

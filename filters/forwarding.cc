@@ -3,8 +3,8 @@
 //
 // An untrusted peer's forwarding fields and Outrider-* are dropped, so that the application can trust what it
 // reads. A load balancer passes on most fields of its clients, so only the two that it writes itself are
-// trusted: X-Forwarded-For and X-Forwarded-Proto. Outrider-Caller is always dropped: only a certificate names
-// a caller.
+// trusted: X-Forwarded-For and X-Forwarded-Proto. Outrider-Caller and Outrider-Claim are always dropped:
+// only a certificate names a caller, and only the sidecar that claims a key writes its claim.
 #include <algorithm>
 #include <optional>
 #include <string>
@@ -52,7 +52,8 @@ class Forwarding final : public Filter {
                     // The leader must see the session, so that this read is not collapsed into an older call.
                     if (c.to_member && iequals(c.request->name(f), http::kSessionField)) break;
                     f.dropped |= !c.trusted() || is_guard_field(c, f) ||
-                                 iequals(c.request->name(f), http::kCallerField);
+                                 iequals(c.request->name(f), http::kCallerField) ||
+                                 iequals(c.request->name(f), http::kClaimField);
                     break;
                 case http::FieldId::kXForwardedFor:
                     if (c.from_member) break;  // the member appended the client

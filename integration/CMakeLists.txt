@@ -27,6 +27,8 @@ set(release
     # Other suites and the unit tests run the same code under sanitizers, and these would take minutes.
     children cli clients_view control control_disks control_history control_members coordination ctl demo failover
     overview page patroni quorum_view
+    # The first runs no outrider, and the second takes minutes.
+    postgres_schema fence_slow
     # This suite needs systemd's tools.
     systemd
     # These test real servers and clients; the suite `differential` runs the same code under a sanitizer.
@@ -39,6 +41,8 @@ set(release
 set(threads admin collapse everything idempotency_stores pause reload_storm signals workers)
 set(nightly grpc_go grpc_slow http2_timeouts leadership_faults page patroni pause_slow slow systemd uploads_slow)
 list(APPEND nightly differential_long npm recipes_long)  # heavy programs
+list(APPEND nightly fence_slow)
+list(APPEND load fence_slow)
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
 set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin

@@ -199,6 +199,11 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
     auto& requests = parts.registry.counter(
         "idempotency_requests_total", "Requests with an idempotency key, or without one that was required.",
         {"route", "outcome"});
+    auto& unmarked =
+        parts.registry.counter("idempotency_unmarked_total",
+                               "Successful responses to fenced requests that committed no mark.", {"route"});
+    for (unsigned w = 0; w < parts.workers; ++w)
+        out->unmarked.push_back(&unmarked.at({route.name}, w));
     out->metrics.resize(parts.workers);
     for (unsigned w = 0; w < parts.workers; ++w)
         out->store_metrics.push_back(idempotency::store_metrics(parts.registry, route.idempotency->store, w));

@@ -105,6 +105,7 @@ struct RouteIdempotency {
     std::shared_ptr<idempotency::Store> store;
     std::vector<std::array<Counter*, filters::kKeyOutcomes.size()>> metrics;  // per worker, by outcome
     std::vector<idempotency::StoreMetrics> store_metrics;                     // per worker
+    std::vector<Counter*> unmarked;                                           // per worker
 };
 
 // The counters of one worker for [route.batch].

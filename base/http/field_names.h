@@ -7,6 +7,7 @@ namespace outrider::http {
 
 inline constexpr std::string_view kAppliedField = "Outrider-Applied";
 inline constexpr std::string_view kCallerField = "Outrider-Caller";
+inline constexpr std::string_view kClaimField = "Outrider-Claim";
 inline constexpr std::string_view kDeadlineField = "Outrider-Deadline-Ms";
 inline constexpr std::string_view kFencingTokenField = "Outrider-Fencing-Token";
 inline constexpr std::string_view kKeyField = "Outrider-Key";

@@ -113,6 +113,23 @@ void check_idempotency(TableReader& table, const IdempotencySettings& s) {
     warn_about_guarantees(table, s);
 }
 
+// The application's mark fails without a claim, and succeeds only once for each claim.
+void apply_fence_rules(TableReader& table, RouteSettings& s) {
+    IdempotencySettings& keys = *s.idempotency;
+    if (keys.on_unknown != OnUnknown::kFence) return;
+    const auto refuse = [&table](const std::string& other, const char* why) {
+        table.error("on_unknown", "\"fence\" cannot be used with " + other + ": " + why);
+    };
+    if (table.has("require") && table.valid("require") && !keys.require)
+        refuse("require = false", "a request without a key has no claim to mark");
+    keys.require = true;
+    if (keys.on_store_error == OnStoreError::kForward)
+        refuse("on_store_error = \"forward\"", "an unprotected request has no claim to mark");
+    if (s.batch) refuse("batch", "one call cannot carry the claims of several requests");
+    if (s.retry) refuse("retry", "each attempt needs its own claim, so let the client retry");
+    if (s.hedge) refuse("hedge", "each attempt needs its own claim");
+}
+
 void apply_rules(TableReader& table, StoreSettings& s) {
     if (!table.valid("kind")) return;
     refuse_foreign(table, s.kind);

@@ -135,6 +135,7 @@ void apply_policy_rules(TableReader& route, RouteSettings& s) {
     if (TableReader* table = route.child("idempotency")) check_idempotency(*table, *s.idempotency);
     if (TableReader* table = route.child("collapse")) check_collapse(*table, *s.collapse);
     if (TableReader* table = route.child("batch")) check_batch(route, *table, s.match, *s.batch);
+    if (TableReader* table = route.child("idempotency")) apply_fence_rules(*table, s);
 }
 
 }  // namespace outrider::config

@@ -30,8 +30,9 @@ void check_client_tls(TableReader& table, tls::Mode& mode, const std::string& se
 void read_header_lines(TableReader& rules, std::string_view key, bool several,
                        std::vector<std::pair<std::string, std::string>>& out);
 
-// These two are parts of the rules of a route.
+// These three are parts of the rules of a route.
 void apply_policy_rules(TableReader& route, RouteSettings& s);
 void check_idempotency(TableReader& table, const IdempotencySettings& s);
+void apply_fence_rules(TableReader& table, RouteSettings& s);
 
 }  // namespace outrider::config

@@ -117,7 +117,10 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
     v.field("on_unknown", s.on_unknown, kOnUnknowns,
             {.doc = "When the outcome of the first request is unknown (a broken connection, a crash): with "
                     "`reject` retries get 409 until the window ends or an operator decides. With `reexecute` "
-                    "the next retry is executed, **perhaps for the second time** (a warning says so)."});
+                    "the next retry is executed, **perhaps for the second time** (a warning says so). "
+                    "With `fence` the application [marks its transaction](postgres.md#exactly-once), and a "
+                    "retry is executed only if no mark was committed. `fence` needs a `postgres` store, and "
+                    "implies `require`."});
     v.list(
         "not_executed", s.not_executed, parse_not_executed, {0, 256},
         {.values =

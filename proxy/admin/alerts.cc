@@ -34,6 +34,13 @@ void check_route(std::vector<Alert>& out, const std::string& route, const Traffi
         out.push_back({"budget " + route, true, "Route " + route + ": the retry budget is spent",
                        "Fix the failing endpoints. More retries would only add to their load."});
     }
+    if (minute.unmarked != 0) {
+        out.push_back({"unmarked " + route, false,
+                       "Route " + route + ": " + count_of(minute.unmarked, "request") +
+                           " succeeded without outrider.mark() in the last minute",
+                       "Make the handler commit its mark before it responds, or set on_unknown = \"reject\". "
+                       "Until then a retry may be booked twice (docs/postgres.md)."});
+    }
 }
 
 std::string pause_detail(policy::PauseState state) {

@@ -30,6 +30,9 @@ TrafficCounts counts_of(const RouteEntry& route) {
     }
     for (const PolicyMetrics& worker : route.policy_metrics)
         sum.retries_refused += worker.budget_exhausted->value();
+    if (!route.idempotency) return sum;
+    for (const Counter* worker : route.idempotency->unmarked)
+        sum.unmarked += worker->value();
     return sum;
 }
 

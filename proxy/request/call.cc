@@ -98,7 +98,8 @@ void Call::start_mirror() {
                              .max_lag = route().mirror->max_lag,
                              .lost = request_->route->mirror_lost[worker_.index()]});
     if (mirror_ == nullptr) return;
-    start_request(mirror_->stream(), mirror_->endpoint());
+    // A shadow that got the claim could mark it in place of the application.
+    start_request(mirror_->stream(), mirror_->endpoint(), {});
     if (const std::string_view body = request_->body.text(); !body.empty()) mirror_->body({&body, 1});
     if (request_->body.complete()) std::exchange(mirror_, nullptr)->finish();
 }

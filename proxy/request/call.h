@@ -120,7 +120,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void accept(Attempt& attempt, int status);
     void begin_tunnel(Attempt& attempt, http::ResponseHead& head);
 
-    void start_request(http::ClientStream& stream, const Endpoint& endpoint) const;
+    void start_request(http::ClientStream& stream, const Endpoint& endpoint, std::string_view claim) const;
     void finish_request(Attempt& attempt) const;
 
     Attempt* running();

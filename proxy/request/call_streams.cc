@@ -1,6 +1,7 @@
 // Moves a call's data during an attempt: the request goes upstream, and the response goes to the sink.
 #include "base/bytes.h"
 #include "base/expect.h"
+#include "base/http/field_names.h"
 #include "filters/policy/deadline.h"
 #include "proxy/request/call.h"
 #include "proxy/request/mirror.h"
@@ -10,8 +11,8 @@
 namespace outrider::proxy {
 
 namespace {
-// Leaves room for the deadlines, TE, and the fields of the hooks.
-constexpr std::size_t kOwnFieldsMax = 240;
+// Leaves room for the deadlines, TE, the name of the claim's field, and the fields of the hooks.
+constexpr std::size_t kOwnFieldsMax = 260;
 
 constexpr const char* kNoGrpcStatus = "the response to a gRPC call has no grpc-status";
 
@@ -55,7 +56,7 @@ void Call::attempt_ready(Attempt& attempt) {
     attempt.sending();
     request_->sent = true;
     ++history_.delivered;
-    start_request(attempt.stream(), *attempt.endpoint());
+    start_request(attempt.stream(), *attempt.endpoint(), request_->claim);
     RequestBody& body = request_->body;
     if (const std::string_view text = body.text(); !text.empty()) {
         attempt.stream().write_body({&text, 1}, false);
@@ -77,14 +78,16 @@ void Call::attempt_drained() {
 
 // The deadline fields state only a total limit, because the upstream ends its whole response at that time.
 // per_try_timeout and the default timeout end earlier, and would cut a stream that makes progress.
-void Call::start_request(http::ClientStream& stream, const Endpoint& endpoint) const {
+void Call::start_request(http::ClientStream& stream, const Endpoint& endpoint, std::string_view claim) const {
     const filters::Context& context = request_->context;
     const std::string_view authority = authority_for(context, endpoint.address);
     stream.start_request(request_->head(), context.target, authority,
-                         context.edits.added.bytes() + kOwnFieldsMax, [&](http::HeadWriter& out) {
+                         context.edits.added.bytes() + claim.size() + kOwnFieldsMax,
+                         [&](http::HeadWriter& out) {
                              for (const http::Field& f : context.edits.added.all())
                                  out.field(f.name, f.value);
                              if (hooks_) hooks_->write_fields(out);
+                             if (!claim.empty()) out.field(http::kClaimField, claim);
                              if (context.grpc) out.field("te", "trailers");
                              if (!context.time_left) return;
                              const Duration left = *request_->time_left(worker_.loop().now());

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/debug_log.h"
 #include "base/log.h"
+#include "base/log_throttle.h"
 #include "base/overloaded.h"
 #include "base/units.h"
 #include "filters/idempotency/rules/not_executed.h"
@@ -52,6 +53,24 @@ std::string_view claim_text(const idempotency::ClaimResult& result) {
             [](const idempotency::Unprotected&) { return "the store cannot protect the key"; },
         },
         result);
+}
+
+std::string done_detail(std::uint16_t status) {
+    const std::string what =
+        status == 0 ? "took effect, but its response was lost"
+                    : "completed with status " + std::to_string(status) +
+                          "; its response was not stored: it was too large, or the store had no room for it";
+    return "The first request with this key " + what + ". Look the operation up; do not use a new key.";
+}
+
+void count_unmarked(const Request& request, Worker& worker) {
+    request.route->idempotency->unmarked[worker.index()]->add();
+    static LogThrottle throttle;
+    if (!throttle.allows(worker.loop().now())) return;
+    log_warning(
+        "route {}: request {} succeeded without a committed outrider.mark(), so its key is unknown. With "
+        "on_unknown = \"fence\", a handler that does not mark may be executed twice (docs/postgres.md)",
+        request.route->settings->name, request.context.request_id);
 }
 
 }  // namespace
@@ -245,6 +264,7 @@ void IdempotencyLayer::IdempotentRequest::forward(const idempotency::Forward& al
     owner_ = allowed.owner;
     request_->context.key_outcome = KeyOutcome::kFirst;
     request_->no_implicit_retry = true;
+    request_->claim = request_->arena.copy(allowed.fence);
     request_->lease_end = allowed.attempt_end;
     inner_ = layer_->next_->handle(request_, *this);
     inner_->start();
@@ -266,12 +286,7 @@ void IdempotencyLayer::IdempotentRequest::on_conflict(const idempotency::Conflic
     Failure failure = Failure::kKeyInFlight;
     if (conflict.why == idempotency::ConflictReason::kWaitedTooLong) failure = Failure::kKeyWaitedTooLong;
     if (conflict.why == idempotency::ConflictReason::kDoneNotReplayable) failure = Failure::kKeyDone;
-    std::string detail;
-    if (failure == Failure::kKeyDone) {
-        detail = "The first request with this key completed with status " + std::to_string(conflict.status) +
-                 "; its response was not stored: it was too large, or the store had no room for it. Look the "
-                 "operation up; do not use a new key.";
-    }
+    std::string detail = failure == Failure::kKeyDone ? done_detail(conflict.status) : std::string();
     refuse(KeyOutcome::kConflict, failure, std::move(detail), kConflictRetryAfter);
 }
 
@@ -384,6 +399,10 @@ idempotency::Report IdempotencyLayer::IdempotentRequest::outcome() const {
     if (code_ == grpc::Code::kDeadlineExceeded || code_ == grpc::Code::kCanceled)
         return idempotency::Aborted{};
     const int counted = code_ ? grpc::status_for(*code_) : status_;
+    // The store would take a failed gRPC call's 200 for a success. It releases the key only if it is
+    // unmarked.
+    if (!request_->claim.empty() && counted != status_ && !idempotency::is_rejection(counted))
+        return idempotency::Released{};
     idempotency::Completion completion;
     if (!head_too_large_) completion.response = record_;
     // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
@@ -406,10 +425,11 @@ void IdempotencyLayer::IdempotentRequest::report(idempotency::Report report) {
     layer_->store_.settle(*this, request_->context.key->names.key, owner_, std::move(report));
 }
 
-void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled, bool durable) {
+void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
     const Ref<IdempotentRequest> self = std::move(held_by_store_);
     stage_ = Stage::kDone;
     if (!durable) request_->context.flags.set(filters::Flag::kIS);
+    if (settled == idempotency::Settled::kUnmarked) count_unmarked(*request_, layer_->worker_);
     if (sink_ == nullptr) return;
     if (failed_) {
         fail_sink(*failed_);

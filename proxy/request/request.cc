@@ -77,6 +77,7 @@ void Request::restart_from(const filters::Context& earlier) {
 void Request::forget_calls() {
     no_implicit_retry = sent = other_attempt_sent = false;
     repeatable.reset();
+    claim = {};
     lease_end = Instant::max();
     hooks.reset();
 }

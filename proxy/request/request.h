@@ -176,6 +176,8 @@ class Request final : public RefCounted {
     // Overrides retryable(). If it is unset, the method decides.
     std::optional<bool> repeatable;
     Instant lease_end = Instant::max();
+    // The value of Outrider-Claim, in the arena. It is empty unless the route has on_unknown = "fence".
+    std::string_view claim;
     // True if an attempt may have been executed: a byte was sent, and no response has said otherwise.
     bool sent = false;
     // The same is true for an attempt other than the one whose response was accepted.

@@ -12,6 +12,7 @@ std::uint64_t TrafficCounts::requests() const {
 TrafficCounts& TrafficCounts::operator+=(const TrafficCounts& other) {
     failures += other.failures;
     retries_refused += other.retries_refused;
+    unmarked += other.unmarked;
     for (std::size_t i = 0; i < durations.size(); ++i)
         durations[i] += other.durations[i];
     return *this;
@@ -21,6 +22,7 @@ TrafficCounts TrafficCounts::operator-(const TrafficCounts& earlier) const {
     TrafficCounts out;
     out.failures = failures - earlier.failures;
     out.retries_refused = retries_refused - earlier.retries_refused;
+    out.unmarked = unmarked - earlier.unmarked;
     for (std::size_t i = 0; i < durations.size(); ++i)
         out.durations[i] = durations[i] - earlier.durations[i];
     return out;

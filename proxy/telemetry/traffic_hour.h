@@ -20,6 +20,7 @@ namespace outrider::proxy {
 struct TrafficCounts {
     std::uint64_t failures = 0;         // status 500 to 599
     std::uint64_t retries_refused = 0;  // by the retry budget
+    std::uint64_t unmarked = 0;         // fenced successes without a mark
     // Counts requests by duration, in the buckets of Histogram.
     std::array<std::uint64_t, Histogram::kBounds.size() + 1> durations{};
 

@@ -191,6 +191,27 @@ TEST(ConfigIdempotency, EverySettingThatWeakensTheGuaranteeIsPointedOut) {
                     {"kind = \"memory\"", ""}});
 }
 
+// A fenced route with these lines after on_unknown. The store has kind = "postgres".
+std::string fenced(std::string_view lines) {
+    return file_with_route(
+               "name = \"pay\"\ncluster = \"app\"\n[route.idempotency]\nstore = \"s\"\non_unknown = "
+               "\"fence\"\n" +
+               std::string(lines)) +
+           "[store.s]\nkind = \"postgres\"\nurl = \"postgres://db/shop\"\n";
+}
+
+TEST(ConfigIdempotency, FenceRefusesWhatSendsARequestWithoutItsOwnClaim) {
+    EXPECT_TRUE(idempotency_of(fenced("")).require);
+    check(fenced, {{"", ""},
+                   {"require = true", ""},
+                   {"require = false", "on_unknown: \"fence\" cannot be used with require = false"},
+                   {"on_store_error = \"forward\"", "cannot be used with on_store_error = \"forward\""},
+                   {"[route.batch]\nformat = \"json-array\"\npath = \"/bulk\"", "cannot be used with batch"},
+                   {"[route.retry]", "cannot be used with retry"},
+                   {"[route.hedge]\nafter = \"1s\"", "cannot be used with hedge"}});
+    check(keyed, {{"on_unknown = \"fence\"", "\"fence\" requires store.s to have kind = \"postgres\""}});
+}
+
 TEST(ConfigIdempotency, WhatHasNoEffectIsPointedOut) {
     check(keyed,
           {
