@@ -176,12 +176,15 @@ policy::RetryLimits retry_limits(const config::RetrySettings& s) {
 // for the store.
 constexpr Duration kLeaseMargin = std::chrono::seconds(5);
 
+// The attempt of a key's owner goes on this long beyond the route's timeout.
+constexpr Duration kLateResponseTime = std::chrono::seconds(60);
+
 idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& route) {
     const config::IdempotencySettings& s = *route.idempotency;
     idempotency::IdempotencyPolicy out;
     out.window = s.window;
     out.lease = route.timeout + kLeaseMargin;  // TRANSITION: use the default
-    out.attempt = route.timeout + std::chrono::seconds(60);
+    out.attempt = route.timeout + kLateResponseTime;
     out.in_flight = s.in_flight == config::InFlight::kWait ? idempotency::InFlightPolicy::kWait
                                                            : idempotency::InFlightPolicy::kConflict;
     out.wait_timeout = std::min(s.wait_timeout, route.timeout);
@@ -204,6 +207,11 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
                                "Successful responses to fenced requests that committed no mark.", {"route"});
     for (unsigned w = 0; w < parts.workers; ++w)
         out->unmarked.push_back(&unmarked.at({route.name}, w));
+    auto& late =
+        parts.registry.counter("idempotency_late_responses_total",
+                               "Responses for a key that came after the client's timeout.", {"route"});
+    for (unsigned w = 0; w < parts.workers; ++w)
+        out->late_responses.push_back(&late.at({route.name}, w));
     out->metrics.resize(parts.workers);
     for (unsigned w = 0; w < parts.workers; ++w)
         out->store_metrics.push_back(idempotency::store_metrics(parts.registry, route.idempotency->store, w));

@@ -104,6 +104,7 @@ struct RouteIdempotency {
     idempotency::IdempotencyPolicy policy;
     std::shared_ptr<idempotency::Store> store;
     std::vector<std::array<Counter*, filters::kKeyOutcomes.size()>> metrics;  // per worker, by outcome
+    std::vector<Counter*> late_responses;                                     // per worker
     std::vector<idempotency::StoreMetrics> store_metrics;                     // per worker
     std::vector<Counter*> unmarked;                                           // per worker
 };

@@ -83,6 +83,9 @@ class ClientHandler {
     virtual bool on_early_response_end(std::span<const Field>) { return false; }
     virtual void on_response_end(std::span<const Field> trailers) = 0;
     virtual void on_failed(const ClientFailure& failure) = 0;
+    // read_timeout has expired. If this returns false, the stream fails with `failure`. Otherwise the stream
+    // stays open without a read timeout, until the handler ends it. Pipelined streams always fail.
+    virtual bool on_stalled(const ClientFailure& /*failure*/) { return false; }
     // Limits the next read of a large response: return read_limit_for_sink() of the destination stream.
     virtual std::size_t response_room() { return uv::TcpStream::kRead; }
     virtual void on_request_blocked() {}

@@ -103,6 +103,13 @@ void ClientConnection::fail(const ClientFailure& failure) {
     if (handler != nullptr) handler->on_failed(failure);
 }
 
+void ClientConnection::stall(ClientError error, const char* reason) {
+    read_timeout_ = Duration(0);
+    const ClientFailure failure{
+        .error = error, .request_sent = request_begun_, .reused = reused(), .reason = reason};
+    if (!handler_->on_stalled(failure)) fail(failure);
+}
+
 void ClientConnection::pause_response() {
     if (paused_ || response_ended_) return;
     paused_ = true;
@@ -344,9 +351,9 @@ void ClientConnection::on_timeout(Instant) {
         } else if (response_ended_) {
             finish_response(false);
         } else if (!request_finished_ && !response_begun_) {
-            fail(ClientError::kWriteTimeout, "the upstream did not take the request in time");
+            stall(ClientError::kWriteTimeout, "the upstream did not take the request in time");
         } else {
-            fail(ClientError::kReadTimeout, "the upstream did not respond in time");
+            stall(ClientError::kReadTimeout, "the upstream did not respond in time");
         }
     } else {
         drop();  // idle for too long

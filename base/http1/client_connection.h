@@ -112,6 +112,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
 
     void fail(ClientError error, const char* reason);
     void fail(const ClientFailure& failure);
+    void stall(ClientError error, const char* reason);
     void finish_response(bool clean);
     void drop();
     bool on_head();

@@ -158,6 +158,11 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     void fail(http::ClientError error, const char* reason) {
         detach_handler().on_failed({.error = error, .request_sent = head_sent(), .reason = reason});
     }
+    void stall(http::ClientError error, const char* reason) {
+        state_.read_timeout = Duration(0);
+        if (!handler_->on_stalled({.error = error, .request_sent = head_sent(), .reason = reason}))
+            fail(error, reason);
+    }
 
     ClientConnection* connection_ = nullptr;
     http::ClientHandler* handler_ = nullptr;
@@ -195,9 +200,9 @@ void ClientConnection::Request::on_timeout(Instant now) {
     // Further requests must not follow into a connection that may be dead.
     if (now - connection_->last_read_ >= state_.read_timeout / 2) connection_->stop_accepting();
     if (unsent_bytes() != 0 && !state_.response_begun) {
-        fail(http::ClientError::kWriteTimeout, "the upstream did not take the request in time");
+        stall(http::ClientError::kWriteTimeout, "the upstream did not take the request in time");
     } else {
-        fail(http::ClientError::kReadTimeout, "the upstream did not respond in time");
+        stall(http::ClientError::kReadTimeout, "the upstream did not respond in time");
     }
 }
 

@@ -52,6 +52,8 @@ std::string_view to_string(ResendReason reason) {
             return "the client's login is tied to this connection";
         case ResendReason::kPushback:
             return "grpc-retry-pushback-ms forbids a retry";
+        case ResendReason::kLate:
+            return "the client has timed out";
     }
     return "unknown";
 }

@@ -83,6 +83,7 @@ enum class ResendReason : std::uint8_t {
     kNoImplicitRetry,
     kTied,
     kPushback,
+    kLate,
 };
 
 // Returns a clause for the debug log.

@@ -176,6 +176,7 @@ Step after_response(const CallHistory& history, const AttemptResult& result, con
     const bool retried_status = route && status_listed(route->limits, result.status);
     if (call.other_attempt_active && (retried_status || result.status / 100 == 5)) return await_other();
     if (!retried_status) return accept(ResendReason::kNotListed);
+    if (call.late) return accept(ResendReason::kLate);
     if (result.forbids_retry) return accept(ResendReason::kPushback);
     const RetryDecision retry = ask_route(history, result, call, *route);
     return retry.again ? resend(ResendReason::kRouteRetry, retry.wait) : accept(retry.why);
@@ -186,6 +187,7 @@ Step after_misdirected(const AttemptResult& result, const CallSituation& call) {
     if (result.delivery == Delivery::kMaybeExecuted) return fail(ResendReason::kNotSafe);
     if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
     if (call.other_attempt_active) return await_other();
+    if (call.late) return fail(ResendReason::kLate);
     if (call.hold_over) return fail(ResendReason::kHoldOver);
     return resend(ResendReason::kMisdirected, kLeaderBackoff);
 }
@@ -198,6 +200,7 @@ Step next_step(const CallHistory& history, const AttemptResult& result, const Ca
     if (result.end == AttemptEnd::kMisdirected) return after_misdirected(result, call);
     if (result.end != AttemptEnd::kStatus) {
         if (call.other_attempt_active) return await_other();
+        if (call.late) return fail(ResendReason::kLate);
         return result.probe == Probe::kNone ? after_failure(history, result, call, route)
                                             : after_probed_failure(history, result, call, route);
     }

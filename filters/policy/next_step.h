@@ -14,6 +14,7 @@
 // Invariants:
 //   * a request that is not retryable is never resent after Delivery::kMaybeExecuted
 //   * a request is never resent without its whole body, beside an active attempt, or after its response began
+//   * a late request is never resent
 //   * a request that may have been executed is resent at most twice without cost to the budget
 //   * only a resend for ResendReason::kRouteRetry is charged to the budget
 #pragma once
@@ -74,6 +75,7 @@ struct CallSituation {
     bool response_begun = false;          // a head was accepted
     bool other_attempt_active = false;    // during a hedge
     bool hold_over = false;               // may await no endpoint
+    bool late = false;                    // its client has timed out
     std::optional<Duration> time_left{};  // nullopt = no deadline
 
     std::size_t endpoints = 1;    // including unusable ones

@@ -74,8 +74,8 @@ class Pause {
     PauseState state_ = PauseState::kWaiting;
 };
 
-// Returns false if a pause has left a request with a key too little of its `timeout`. A request that times
-// out at the application has an unknown outcome, while a refused request can be sent again.
+// Returns false if a pause has left a request with a key too little of its `timeout`. After a timeout the
+// client must wait for a late response, while a refused request can be sent again.
 bool has_time_after_pause(Duration time_left, Duration timeout);
 
 }  // namespace outrider::policy

@@ -13,7 +13,7 @@ from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, digest
                            key_path, look, post, post_bytes, posted, problem_of, state_of, store_page,
                            waiting)
 from harness.resilience import (GENEROUS_RETRY, Gate, Turns, closes, echo, endpoints, flags_of, heads,
-                                line_of, ports, resets, silent, status, wait_until_idle)
+                                line_of, ports, resets, status, wait_until_idle)
 from harness.sidecar import wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
@@ -485,12 +485,15 @@ def test_a_response_that_broke_off(subject):
         subject.wait_for_outcomes(first=1, unknown=1)
 
 
-def test_no_response_in_the_routes_time(subject):
-    with endpoints(silent) as (app,):
-        sidecar = subject.serve(app.port, timeout="100ms")
+def test_a_response_after_the_timeout_reaches_the_retry(subject):
+    with endpoints(gate := Gate(numbered())) as (app,):
+        sidecar = subject.serve(app.port, cluster_keys={"read_timeout": "100ms"})
         key = fresh_key()
         assert post(sidecar, key).status == 504
-        problem_of(post(sidecar, key), 409, "unknown")
+        with posted(sidecar, key) as retry:
+            wait_until(lambda: waiting(sidecar) == 1)
+            gate.open()
+            assert retry.response().body == b"execution 1"
         assert heads(app) == 1
 
 

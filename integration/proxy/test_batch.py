@@ -456,12 +456,16 @@ def test_a_call_that_breaks_off_leaves_the_outcome_unknown(serve):
         assert len(app.requests) == 2
 
 
-def test_a_call_that_takes_too_long_leaves_the_outcome_unknown(serve):
-    with endpoints(silent) as (app,):
-        sidecar = serve(app.port, keys=True, timeout="300ms")
+def test_a_call_that_takes_too_long_keeps_its_keys_in_flight(serve):
+    with endpoints(gate := Gate(each())) as (app,):
+        sidecar = serve(app.port, keys={"in_flight": "conflict"}, timeout="300ms")
         for number in range(4):  # the call's time and its parts' end in the same turn, in any order
             key = [("Idempotency-Key", f'"slow-{number}"')]
             assert [ask_post(sidecar, number, fields=key).status for _ in range(2)] == [504, 409]
+        gate.open()
+        for number in range(4):
+            key = [("Idempotency-Key", f'"slow-{number}"')]
+            wait_until(lambda: ask_post(sidecar, number, fields=key).body == b"%d" % number)
         assert len(app.requests) == 4
 
 
@@ -518,7 +522,7 @@ def test_a_key_that_gave_up_while_it_waited_is_free_and_was_not_executed(serve):
         assert calls(app) == [[0], [2], [1]]
 
 
-def test_a_key_that_gave_up_during_its_call_is_unknown_and_its_call_is_not_repeated(serve):
+def test_a_key_that_gave_up_during_its_call_is_not_sent_again(serve):
     gate, second = Gate(each()), Gate(says(503))
     with endpoints(Turns(gate, second, each())) as (app,):
         sidecar = serve(app.port, keys=True, upstream_deduplicates=True,

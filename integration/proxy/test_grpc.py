@@ -144,7 +144,8 @@ def test_a_cancel_reaches_the_server(subject):
 @pytest.mark.parametrize("keys, sent, left", [
     ({}, {"timeout": None}, None), ({}, {"timeout": 1000}, 1000), ({"timeout": "5m"}, {"timeout": 1000}, 300),
     ({}, {"timeout": 1000, "outrider_deadline_ms": "50000"}, 50),
-    ({}, {"timeout": None, "idempotency_key": fresh_key()}, 300)])
+    ({}, {"timeout": None, "idempotency_key": fresh_key()}, 360),
+    ({}, {"timeout": 100, "idempotency_key": fresh_key()}, 360)])
 def test_the_smallest_deadline_is_rewritten(subject, keys, sent, left):
     subject.sidecar.inbound = {"trust_forwarded": True}
     with GrpcServer() as server:
@@ -352,10 +353,9 @@ def test_only_a_rejection_lets_other_credentials_execute_a_key(subject, code, ex
         assert (codes, len(server.calls)) == ([code, 0 if executions == 2 else 9], executions)
 
 
-def test_without_its_grpc_timeout_a_call_with_a_key_outlives_its_client(subject):
+def test_a_call_with_a_key_outlives_its_deadline(subject):
     with GrpcServer(slow := Hangs()) as server:
-        sidecar = subject.serve(server.port, idempotency={"store": "keys"}, more=STORE,
-                                headers={"request": {"remove": ["grpc-timeout"]}})
+        sidecar = subject.serve(server.port, idempotency={"store": "keys"}, more=STORE)
         assert call(sidecar, timeout=0.5, idempotency_key=(key := fresh_key())).code == 4
         assert not slow.ended.wait(0.1)
         slow.go.set()

@@ -53,12 +53,22 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     loop.response_awaited();
     latency_ = Duration(-1);
     head_sent_ = all_written_ = blocked_ = good_head_ = false;
+    occupies_endpoint_ = options.protocol == config::Protocol::kHttp1 && options.read_timeout != Duration(0);
     status_ = 0;
     if (call_.request().context.trace != nullptr) span_ = filters::new_span_id(call_.worker().random());
     per_try_timeout_ = per_try_timeout;
     if (per_try_timeout_ != Duration(0)) loop.schedule(*this, per_try_timeout_);
     stream_ = &cluster_->begin(endpoint_, *this, call_.request().head(), options);
     if (stream_->connected()) call_.attempt_ready(*this);
+}
+
+void Attempt::make_late() {
+    call_.worker().loop().cancel(*this);
+    cluster_->add_late(*this);
+}
+
+void Attempt::evict() {
+    call_.fail(Failure::kRouteTimeout);
 }
 
 // ---- completion -------------------------------------------------------------------------------------------
@@ -70,6 +80,9 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
     loop.response_ended();
     metric_for(cluster_->metrics(), outcome).counter->add();
     if (call_.request().context.trace != nullptr) trace(outcome, failed);
+    // A late response must not clear the timeouts of an endpoint that is always too slow.
+    failed |= late();
+    LateAttempt::leave_list();
     if (good_head_ && !failed) cluster_->record_success(*endpoint_);
     cluster_->end(*endpoint_, failed ? Duration(-1) : latency_, loop.now(), failed);
 }
@@ -122,6 +135,8 @@ void Attempt::fail_invalid_response(const char* reason) {
 
 void Attempt::cancel(AttemptOutcome outcome, bool failed) {
     http::ClientStream& stream = *stream_;
+    // A canceled request may keep its connection, but no byte may leave after attempt_end.
+    if (late() && outcome == AttemptOutcome::kCanceled) outcome = AttemptOutcome::kTimeout;
     end(outcome, failed);
     outcome == AttemptOutcome::kCanceled ? stream.cancel() : stream.abandon();
 }
@@ -137,7 +152,7 @@ void Attempt::record_result(int status) {
     status_ = status;
     good_head_ = !http::is_server_error(status);
     // Otherwise a client with short deadlines could eject every endpoint.
-    if (!good_head_ && !call_.request().at_grpc_deadline(call_.worker().loop().now())) {
+    if (!good_head_ && !late() && !call_.request().at_grpc_deadline(call_.worker().loop().now())) {
         cluster_->record_failure(*endpoint_, "status " + std::to_string(status),
                                  call_.worker().loop().wall());
     }
@@ -199,9 +214,25 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
     call_.attempt_failed(*this, failure);
 }
 
+// The call decides whether the attempt of a key's owner ends.
+bool Attempt::on_stalled(const http::ClientFailure& failure) {
+    if (!call_.request().owns_key()) return false;
+    uv::Loop& loop = call_.worker().loop();
+    const uv::Loop::Event event(loop);
+    occupies_endpoint_ = false;
+    if (late()) {
+        cluster_->release_soon();
+        return true;
+    }
+    if (at_fault(failure))
+        cluster_->record_failure(*endpoint_, classify_error(failure.error).text, loop.wall());
+    call_.attempt_failed(*this, failure);
+    return true;
+}
+
 // True when the failure of an established connection says something about the endpoint's health.
 bool Attempt::at_fault(const http::ClientFailure& failure) const {
-    if (failure.error == http::ClientError::kHeadTooLarge) return false;
+    if (late() || failure.error == http::ClientError::kHeadTooLarge) return false;
     // An upstream may close a keep-alive connection at any time.
     if (failure.reused && failure.error == http::ClientError::kReset) return false;
     const Request& request = call_.request();
@@ -232,7 +263,6 @@ void Attempt::on_timeout(Instant) {
         failure.error = http::ClientError::kConnectTimeout;
         cluster_->record_connect_timeout(*endpoint_, "no connection within per_try_timeout", wall);
     }
-    cancel(AttemptOutcome::kTimeout, true);
     call_.attempt_failed(*this, failure);
 }
 

@@ -6,6 +6,7 @@
 //     counted once
 //   * per_try_timeout runs from the start until the response head, and restarts when the whole request was
 //     sent
+//   * a late attempt has no timeout of its own, and no longer affects the endpoint's health
 #pragma once
 
 #include "base/http/client_stream.h"
@@ -18,7 +19,7 @@ namespace outrider::proxy {
 
 class Call;
 
-class Attempt final : private http::ClientHandler, private Timer {
+class Attempt final : private http::ClientHandler, private LateAttempt, private Timer {
   public:
     explicit Attempt(Call& call) : call_(call) {}
 
@@ -36,8 +37,12 @@ class Attempt final : private http::ClientHandler, private Timer {
     void sending();  // before the head is written
     // Marks the whole request as sent. From now on, the attempt waits only for the endpoint.
     void request_sent();
-    const Ref<Endpoint>& endpoint() const { return endpoint_; }
+    const Ref<Endpoint>& endpoint() const override { return endpoint_; }
     Instant began() const { return began_; }
+
+    // The attempt goes on after its client's timeout, until it ends or the cluster needs its place.
+    void make_late();
+    bool late() const { return LateAttempt::in_list(); }
 
     // The response is complete, and its connection returns to the pool.
     void succeeded();
@@ -59,10 +64,13 @@ class Attempt final : private http::ClientHandler, private Timer {
     bool on_early_response_end(std::span<const http::Field> trailers) override;
     void on_response_end(std::span<const http::Field> trailers) override;
     void on_failed(const http::ClientFailure& failure) override;
+    bool on_stalled(const http::ClientFailure& failure) override;
     void on_request_blocked() override;
     void on_request_drained() override;
     std::size_t response_room() override;
     void on_timeout(Instant now) override;
+    bool occupies_endpoint() const override { return occupies_endpoint_; }
+    void evict() override;
     bool at_fault(const http::ClientFailure& failure) const;
     void end(AttemptOutcome outcome, bool failed);
     void report_progress() const;
@@ -79,6 +87,8 @@ class Attempt final : private http::ClientHandler, private Timer {
     bool all_written_ = false;
     bool blocked_ = false;  // the upstream applies backpressure
     bool good_head_ = false;
+    // As in ClientConnection::leave(), an HTTP/1.1 endpoint counts as busy until read_timeout expires.
+    bool occupies_endpoint_ = false;
     int status_ = 0;          // of the response
     filters::SpanId span_{};  // of a traced request's attempt
 };

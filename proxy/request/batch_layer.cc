@@ -89,6 +89,8 @@ class BatchLayer::Part final : public RefCounted, public ResponseSource, private
     void expire() override;
 
     bool has_sink() const { return sink_ != nullptr; }
+    // True while a client waits for this part's response.
+    bool awaited() const { return has_sink() && !request->late; }
     ResponseSink& sink() { return *sink_; }
     MemberId id() const { return id_; }
     void enter(const Ref<Batch>& batch);
@@ -140,6 +142,8 @@ class BatchLayer::Batch final : public RefCounted, private ResponseSink, private
     // retried alone.
     void begin(std::optional<policy::CallId> queued);
     void abandon(const Part& part);
+    // Tells a part that its client's time is over. The call must have been sent.
+    void time_out(Part& part, const Failed& failed);
     bool sent() const { return request_->sent && !not_executed_; }
     bool other_attempt_sent() const { return request_->other_attempt_sent; }
 
@@ -154,10 +158,13 @@ class BatchLayer::Batch final : public RefCounted, private ResponseSink, private
     void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;
     void on_end(std::span<const http::Field> trailers) override;
     void on_failed(const Failed& failed) override;
+    void on_overdue(const Failed& failed) override;
     bool blocked() const override { return false; }
     std::size_t response_limit() const override { return uv::TcpStream::kRead; }
     void on_timeout(Instant now) override;
     void compose();
+    void expire_unless_awaited();
+    void leave_queue();
     void copy_log_fields(const Part& part) const;
     void on_rejected();
     void split_response();
@@ -351,6 +358,8 @@ void BatchLayer::Part::leave() {
 void BatchLayer::Part::expire() {
     if (own_) {
         own_->expire();
+    } else if (batch_ && batch_->sent() && request->owns_key()) {
+        batch_->time_out(*this, {Failure::kRouteTimeout, {}, {}, true});
     } else if (sink_ != nullptr) {
         fail({Failure::kRouteTimeout, {}, {}, false});
     }
@@ -445,11 +454,11 @@ void BatchLayer::Batch::begin(std::optional<policy::CallId> queued) {
 void BatchLayer::Batch::compose() {
     std::vector<const policy::BatchItem*> items;
     request_->repeatable = true;
-    request_->lease_end = Instant::max();
+    request_->attempt_end = Instant::max();
     for (const Ref<Part>& part : parts_) {
         items.push_back(&part->item);
         request_->repeatable = *request_->repeatable && part->request->repeatable.value_or(false);
-        request_->lease_end = std::min(request_->lease_end, part->request->lease_end);
+        request_->attempt_end = std::min(request_->attempt_end, part->request->attempt_end);
     }
     request_->body.replace(policy::batch_body(layer_->format_, items));
     http::RequestHead& head = request_->head();
@@ -465,14 +474,33 @@ void BatchLayer::Batch::abandon(const Part& part) {
     const auto wanted = [](const Ref<Part>& one) { return one->has_sink(); };
     if (std::none_of(parts_.begin(), parts_.end(), wanted)) {
         const Ref<Batch> self = end_call();
-        if (queued_) {
-            (void)layer_->groups_.at(group_).failed(*queued_, false);
-            layer_->changed(group_);
-        }
-    } else if (!request_->sent) {
+        leave_queue();
+        return;
+    }
+    if (!request_->sent) {
         std::erase_if(parts_, [&](const Ref<Part>& one) { return !wanted(one); });
         compose();
     }
+    expire_unless_awaited();
+}
+
+void BatchLayer::Batch::time_out(Part& part, const Failed& failed) {
+    request_->late = true;
+    copy_log_fields(part);
+    part.sink().on_overdue(failed);
+    expire_unless_awaited();
+}
+
+void BatchLayer::Batch::expire_unless_awaited() {
+    if (std::none_of(parts_.begin(), parts_.end(), [](const Ref<Part>& one) { return one->awaited(); }))
+        layer_->worker_.loop().schedule(*this, Duration(0));
+}
+
+// Lets the group's next call begin.
+void BatchLayer::Batch::leave_queue() {
+    if (!queued_) return;
+    (void)layer_->groups_.at(group_).failed(*std::exchange(queued_, std::nullopt), false);
+    layer_->changed(group_);
 }
 
 Ref<BatchLayer::Batch> BatchLayer::Batch::end_call() {
@@ -521,12 +549,17 @@ void BatchLayer::Batch::on_body(std::span<const std::string_view> slices, SliceL
 // Without a response to split, all parts fail alike.
 void BatchLayer::Batch::on_failed(const Failed& failed) {
     const Ref<Batch> self = end_call();
-    if (queued_) {
-        (void)layer_->groups_.at(group_).failed(*queued_, false);
-        layer_->changed(group_);
-    }
+    leave_queue();
     for (const Ref<Part>& part : parts_)
         if (part->has_sink()) part->fail_later(failed);
+}
+
+void BatchLayer::Batch::on_overdue(const Failed& failed) {
+    const Ref<Batch> self(this);
+    leave_queue();
+    for (const Ref<Part>& part : parts_) {
+        if (part->awaited()) part->request->owns_key() ? time_out(*part, failed) : part->fail(failed);
+    }
 }
 
 void BatchLayer::Batch::on_end(std::span<const http::Field>) {
@@ -546,7 +579,7 @@ void BatchLayer::Batch::on_rejected() {
     const bool worth_retry =
         status_ / 100 == 4 || (route.retry && policy::status_listed(request.route->retry, status_));
     const bool split =
-        queued_ && layer_->settings_.split_on_failure &&
+        parts_.size() > 1 && layer_->settings_.split_on_failure &&
         (route.safe || route.upstream_deduplicates ? worth_retry : idempotency::is_rejection(status_));
     std::vector<MemberId> one_by_one;
     if (queued_) {
@@ -561,7 +594,10 @@ void BatchLayer::Batch::on_rejected() {
     const std::string head = head_text(status_, content_type_, retry_after_);
     for (const Ref<Part>& part : parts_) {
         if (!part->has_sink()) continue;
-        if (std::find(one_by_one.begin(), one_by_one.end(), part->id()) != one_by_one.end()) {
+        if (split && part->request->late) {
+            // No call begins for a late part, and the status may be another part's fault.
+            part->fail({Failure::kRouteTimeout});
+        } else if (std::find(one_by_one.begin(), one_by_one.end(), part->id()) != one_by_one.end()) {
             part->send_alone_later();
         } else {
             part->deliver(status_, head, response_body_);

@@ -6,6 +6,9 @@
 // the most time left.
 // A group is the set of requests that may share a call, and has one queue.
 //
+// A part with a key stays in its call after its client's timeout, for the late response. A call that has only
+// such parts no longer holds up its queue.
+//
 // Calls are sent at the end of the turn, so that requests which arrive in one turn share one call.
 #pragma once
 

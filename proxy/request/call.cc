@@ -24,6 +24,9 @@ constexpr Duration kMirrorTime = std::chrono::minutes(5);
 // The requests that a pause has held start a few at a time. They get this long for that, even without `hold`.
 constexpr Duration kHoldAfterPauseMin = std::chrono::seconds(5);
 
+// A late attempt charges this to the budget, for the request state that no client connection accounts for.
+constexpr std::size_t kLateAttemptBytes = 16 * 1024;
+
 }  // namespace
 
 ResponseHandle CallLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
@@ -150,9 +153,9 @@ void Call::begin_attempt(AttemptOptions options) {
     try_endpoint(first_, endpoint, options.fresh);
 }
 
-// Returns why the request must not be sent: its idempotency lease has expired, or its hooks forbid it.
+// Returns why the request must not be sent: its attempt_end has come, or its hooks forbid it.
 std::optional<Failure> Call::forbidden() const {
-    if (worker_.loop().now() >= request_->lease_end) return Failure::kRouteTimeout;
+    if (worker_.loop().now() >= request_->attempt_end) return Failure::kRouteTimeout;
     return hooks_ ? hooks_->check_start(request_->sent) : std::nullopt;
 }
 
@@ -197,13 +200,12 @@ Duration Call::per_try_timeout() const {
 }
 
 // Only a first attempt is pipelined: retries and hedges must not wait behind other requests. A pipeline may
-// return the request for a second attempt, which no_implicit_retry allows only with [route.retry].
+// return the request for a second attempt, and cannot wait for a late response, so a key's owner stays out.
 // PipelinePool checks the method.
 bool Call::can_pipeline(const Attempt& attempt) const {
     return request_->cluster().channel.mode == config::ChannelMode::kPipelined && history_.attempts == 1 &&
            &attempt == &first_ && request_->body.complete() && !request_->body.lost() &&
-           request_->retryable() && request_->context.tie == 0 &&
-           (!request_->no_implicit_retry || route().retry);
+           request_->retryable() && request_->context.tie == 0 && !request_->no_implicit_retry;
 }
 
 Attempt* Call::running() {
@@ -378,7 +380,7 @@ void Call::arm_hedge() {
 // budget.
 void Call::hedge() {
     const RequestBody& body = request_->body;
-    if (!first_.active() || winner_ != nullptr || !body.complete() || body.lost()) return;
+    if (!first_.active() || winner_ != nullptr || request_->late || !body.complete() || body.lost()) return;
     // A larger body arrived while the first attempt was connecting, and can be sent only once.
     if (body.size() > kept_body_max()) return;
     Ref<Endpoint> endpoint;
@@ -416,6 +418,10 @@ void Call::resend_or_fail(Attempt& attempt, const http::ClientFailure& failure,
     const Instant now = worker_.loop().now();
     const ErrorClass error = classify_error(failure.error);
     const policy::Step step = decide(attempt, result, error.text);
+    if (attempt.active()) {
+        if (step.action == policy::Step::Action::kFail && continue_late(error.failure)) return;
+        attempt.cancel(AttemptOutcome::kTimeout, true);
+    }
     if (step.action == policy::Step::Action::kAwaitOther) return;
     if (step.action == policy::Step::Action::kAwaitProbe) {
         leave_phase();
@@ -466,6 +472,7 @@ policy::Step Call::decide(const Attempt& attempt, const policy::AttemptResult& r
         .other_attempt_active = rival_of(attempt) != nullptr,
         .hold_over =
             !held_by_pause() && (held_until_ == Instant{} ? hold() == Duration(0) : now >= held_until_),
+        .late = request_->late,
         .time_left = request_->time_left(now),
         .endpoints = cluster_->all().size(),
         .other_endpoint = !pinned_endpoint() && cluster_->has_other(avoided),
@@ -535,6 +542,7 @@ void Call::cancel_attempts(bool failed) {
 // A missing response counts against the endpoint only if the endpoint had the whole request and most of the
 // route's timeout. A slow client, a short deadline or a long wait before the attempt is not its fault.
 void Call::expire() {
+    if (running() != nullptr && running()->late()) return;
     uv::Loop& loop = worker_.loop();
     for (const Attempt* attempt : {&first_, second_ ? &*second_ : nullptr}) {
         if (winner_ == nullptr && attempt != nullptr && attempt->active() && request_->body.complete() &&
@@ -543,8 +551,38 @@ void Call::expire() {
             cluster_->record_failure(*attempt->endpoint(), "no response within the route's timeout",
                                      loop.wall());
     }
+    if (continue_late(Failure::kRouteTimeout)) return;
     cancel(true);
     fail(Failure::kRouteTimeout);
+}
+
+// Lets the sent attempts of a key's owner go on after a timeout. Returns false if the call must fail instead.
+bool Call::continue_late(Failure timeout) {
+    if (!request_->owns_key() || tunnel_ || response_ended_) return false;
+    const auto is_sent = [](const Attempt& attempt) { return attempt.active() && attempt.head_sent(); };
+    const Attempt* const sent = is_sent(first_)                ? &first_
+                                : second_ && is_sent(*second_) ? &*second_
+                                                               : nullptr;
+    if (sent == nullptr || worker_.budget().above(Budget::Level::kStalled, kLateAttemptBytes) ||
+        !request_->reserve_bytes(kLateAttemptBytes))
+        return false;
+    debug("times out; its attempt goes on, so that the response can be stored for its key");
+    request_->late = true;
+    if (winner_ == nullptr) request_->upstream_time = worker_.loop().now() - sent->began();
+    leave_phase();
+    for (Attempt* const attempt : {&first_, second_ ? &*second_ : nullptr}) {
+        if (attempt == nullptr || !attempt->active()) continue;
+        attempt->head_sent() ? attempt->make_late() : attempt->cancel(AttemptOutcome::kCanceled, true);
+    }
+    release_permit_after(timeout);
+    sink_.on_overdue({timeout, {}, {}, true});
+    return true;
+}
+
+void Call::release_permit_after(Failure failure) {
+    timed_out_ =
+        problem_for(failure).status == 504 && !(failure == Failure::kRouteTimeout && client_set_deadline());
+    release_permit();
 }
 
 // The sink may keep the call for a while, so all of the call's work stops first.
@@ -556,9 +594,7 @@ void Call::fail(Failure failure, std::string_view detail, Duration retry_after) 
         return sink_.on_end({});
     }
     debug("fails: {}", problem_for(failure).detail);
-    timed_out_ =
-        problem_for(failure).status == 504 && !(failure == Failure::kRouteTimeout && client_set_deadline());
-    release_permit();
+    release_permit_after(failure);
     sink_.on_failed({failure, std::string(detail), retry_after, request_->sent});
 }
 

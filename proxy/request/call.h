@@ -9,6 +9,8 @@
 //   * a call never forgets an attempt that may have been executed: a "not executed" response clears only its
 //     own attempt
 //   * body bytes in either direction are written at once, or their source is paused
+//   * a timeout does not end a sent attempt of a request that owns a key; the attempt becomes late, and no
+//     further one begins
 //   * when a call ends, it cancels its attempts, leaves the waiting list and releases its concurrency permit
 //
 // At level `debug` a call logs each of its decisions with the request's id.
@@ -72,6 +74,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void attempt_head(Attempt& attempt, http::ResponseHead& head);
     bool attempt_early_end(std::span<const http::Field> trailers);
     void attempt_end(Attempt& attempt, std::span<const http::Field> trailers);
+    // An attempt that has timed out may still be active.
     void attempt_failed(Attempt& attempt, const http::ClientFailure& failure);
     Worker& worker() const { return worker_; }
     Request& request() const { return *request_; }
@@ -115,6 +118,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void hedge();
     void enter(Phase phase, Duration time);
     void leave_phase();
+    bool continue_late(Failure timeout);
+    void release_permit_after(Failure failure);
     void cancel(bool failed);
     void cancel_attempts(bool failed);
     void accept(Attempt& attempt, int status);

@@ -90,7 +90,7 @@ void Call::start_request(http::ClientStream& stream, const Endpoint& endpoint, s
                              if (!claim.empty()) out.field(http::kClaimField, claim);
                              if (context.grpc) out.field("te", "trailers");
                              if (!context.time_left) return;
-                             const Duration left = *request_->time_left(worker_.loop().now());
+                             const Duration left = *request_->upstream_time_left(worker_.loop().now());
                              if (context.grpc) out.field("grpc-timeout", grpc::timeout_text(left));
                              out.text("Outrider-Deadline-Ms: ");
                              out.number(policy::deadline_header_ms(left));

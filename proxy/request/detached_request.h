@@ -1,5 +1,5 @@
-// The base of a source that continues after its client has gone, because a store waits for its report. It
-// ends after that report, or when its worker stops.
+// The base of a source that continues after its client has gone or timed out, because a store waits for its
+// report. It ends after that report, or when its worker stops.
 #pragma once
 
 #include <optional>
@@ -18,8 +18,8 @@ class DetachedRequest : public Linked, private Timer {
     virtual void on_worker_stop() = 0;
 
   protected:
-    // Called when the client has gone. `left` is the request's remaining time, and has no value when the
-    // store's own timeout is the bound.
+    // May be called again with another time. `left` is the request's remaining time, and has no value when
+    // the store's own timeout is the bound.
     void detach(std::optional<Duration> left);
 
   private:

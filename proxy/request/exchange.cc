@@ -353,7 +353,7 @@ void Exchange::on_closed() {
     request_->body.close();
     if (!must_deliver()) response_.reset();
     if (response_ || !request_.is_unique()) {  // the request outlives its client
-        request_->stream_slot = client_->hold_stream_slot();
+        if (!request_->late) request_->stream_slot = client_->hold_stream_slot();
         client_->release_head(request_->own_head(), request_->own_storage());
     }
     client_ = nullptr;

@@ -5,7 +5,7 @@
 // stream until the request is delivered (exchange_delivery.cc).
 //
 // Invariant: every exchange produces exactly one access-log line and one count. Both are made when the last
-// reference to its Request is released, which may be later.
+// reference to its Request is released, which may be later. They do not wait for a late attempt.
 #pragma once
 
 #include <optional>

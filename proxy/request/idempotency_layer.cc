@@ -93,7 +93,7 @@ class IdempotencyLayer::IdempotentRequest final : public RefCounted,
 
     void start() override { body_in_.start(); }
     void pause() override {
-        if (inner_) inner_->pause();
+        if (inner_ && sink_ != nullptr) inner_->pause();
     }
     void resume() override {
         if (inner_) inner_->resume();
@@ -115,8 +115,12 @@ class IdempotencyLayer::IdempotentRequest final : public RefCounted,
     void on_body_refused(bool too_large) override;
     void on_claim_result(const idempotency::ClaimResult& result) override;
     void on_settled(idempotency::Settled settled, bool durable) override;
-    void on_detached_timeout() override { expire(); }
-    void on_worker_stop() override { held_by_store_.reset(); }
+    void on_detached_timeout() override;
+    void on_worker_stop() override {
+        leave_list();
+        held_by_store_.reset();
+    }
+    void continue_without_client();
 
     void forward(const idempotency::Forward& forward);
     void replay_response(const idempotency::Replay& replay);
@@ -134,6 +138,7 @@ class IdempotencyLayer::IdempotentRequest final : public RefCounted,
     void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;
     void on_end(std::span<const http::Field> trailers) override;
     void on_failed(const Failed& failed) override;
+    void on_overdue(const Failed& failed) override;
     bool blocked() const override { return streaming_ && sink_ != nullptr && sink_->blocked(); }
     std::size_t response_limit() const override { return uv::TcpStream::kRead; }
     void stream();
@@ -153,7 +158,7 @@ class IdempotencyLayer::IdempotentRequest final : public RefCounted,
     // These hold the response until it is recorded.
     int status_ = 0;
     bool retry_after_ = false;         // the response has Retry-After
-    bool in_flight_upstream_ = false;  // the next sidecar's 409
+    bool in_flight_upstream_ = false;  // the next sidecar's 409, 504
     std::optional<grpc::Code> code_;   // of a gRPC call
     std::string head_;                 // http::serialize_head()
     std::string body_;
@@ -265,7 +270,7 @@ void IdempotencyLayer::IdempotentRequest::forward(const idempotency::Forward& al
     request_->context.key_outcome = KeyOutcome::kFirst;
     request_->no_implicit_retry = true;
     request_->claim = request_->arena.copy(allowed.fence);
-    request_->lease_end = allowed.attempt_end;
+    request_->attempt_end = allowed.attempt_end;
     inner_ = layer_->next_->handle(request_, *this);
     inner_->start();
 }
@@ -313,7 +318,9 @@ void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
         f.dropped |= f.id == http::FieldId::kTrailer;  // only gRPC trailers are recorded
     status_ = head.status;
     retry_after_ = head.find("Retry-After") != nullptr;
-    in_flight_upstream_ = head.status == 409 && proxy_asks_for_retry(head);
+    // The next sidecar's attempt goes on after its 504, as ours does.
+    in_flight_upstream_ = (head.status == 409 && proxy_asks_for_retry(head)) ||
+                          (head.status == 504 && head.find("Proxy-Status") != nullptr);
     if (request_->context.grpc) code_ = grpc::code_of(head);
     if (head.framing == http::Framing::kLength) {
         length_ = head.content_length;
@@ -382,6 +389,7 @@ void IdempotencyLayer::IdempotentRequest::on_end(std::span<const http::Field> tr
         record_ = std::make_shared<const idempotency::StoredResponse>(
             idempotency::StoredResponse{std::move(head_), std::move(body_)});
     }
+    if (request_->late) request_->route->idempotency->late_responses[layer_->worker_.index()]->add();
     report(outcome());
 }
 
@@ -449,12 +457,37 @@ void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settle
 // ---- ends -------------------------------------------------------------------------------------------------
 
 void IdempotencyLayer::IdempotentRequest::expire() {
+    if (request_->late) return;
     if (inner_) {
         if (stage_ != Stage::kReport) inner_->expire();
     } else if (sink_ != nullptr) {
         if (stage_ == Stage::kClaiming) layer_->store_.leave(*this);
         fail_sink({Failure::kRouteTimeout, {}, {}, false});
     }
+}
+
+// The key stays in flight, so the store has nothing to record before the client gets its error.
+void IdempotencyLayer::IdempotentRequest::on_overdue(const Failed& failed) {
+    request_->late = true;
+    continue_without_client();
+    if (sink_ != nullptr) fail_sink(failed);
+}
+
+void IdempotencyLayer::IdempotentRequest::continue_without_client() {
+    const Instant now = layer_->worker_.loop().now();
+    inner_->resume();
+    if (!request_->late) return detach(request_->time_left(now));
+    detach(std::max(request_->attempt_end - now, Duration(0)));
+    // The client's connection and the operator's metrics must not wait for a hung application.
+    request_->stream_slot.reset();
+    if (request_->client) request_->count();
+}
+
+void IdempotencyLayer::IdempotentRequest::on_detached_timeout() {
+    if (stage_ != Stage::kOwner) return;
+    if (!request_->late) return inner_->expire();
+    inner_.reset();
+    report(idempotency::Aborted{});
 }
 
 void IdempotencyLayer::IdempotentRequest::leave() {
@@ -466,8 +499,8 @@ void IdempotencyLayer::IdempotentRequest::leave() {
         return;
     }
     // The operation continues without its client.
-    detach(stage_ == Stage::kOwner ? request_->time_left(layer_->worker_.loop().now()) : std::nullopt);
-    if (stage_ == Stage::kOwner) inner_->resume();
+    if (stage_ == Stage::kOwner) return continue_without_client();
+    detach(std::nullopt);
     if (stage_ == Stage::kClaiming && !was_finished) layer_->store_.leave(*this);
 }
 

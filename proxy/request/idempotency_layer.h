@@ -7,6 +7,9 @@
 // The last byte of a response is sent when its record is durable. Until then the layer buffers a response of
 // up to max_response, or the last byte of a larger one. If the first request's client disconnects, the
 // request continues, and the layer still reports its outcome to the store.
+//
+// If the first request times out after it was sent, its client gets the error, and the request is late: the
+// key stays in flight, and the attempt goes on until attempt_end. Its response is recorded for the retry.
 #pragma once
 
 #include "filters/idempotency/store.h"

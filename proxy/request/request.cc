@@ -75,10 +75,10 @@ void Request::restart_from(const filters::Context& earlier) {
 }
 
 void Request::forget_calls() {
-    no_implicit_retry = sent = other_attempt_sent = false;
+    no_implicit_retry = sent = other_attempt_sent = late = false;
     repeatable.reset();
     claim = {};
-    lease_end = Instant::max();
+    attempt_end = Instant::max();
     hooks.reset();
 }
 
@@ -138,7 +138,10 @@ bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Cod
 
 // Counts and logs the finished request, then resets it for the pool, which keeps only its memory.
 void Request::on_unused() {
-    if (client) count();
+    if (client) {
+        count();
+        worker_.request_ended();
+    }
     worker_.release_bytes(reserved_);
     context.clear();
     body.clear();
@@ -146,7 +149,7 @@ void Request::on_unused() {
     listener = nullptr;
     route = nullptr;
     forget_calls();
-    is_member_poll = forwards_key = false;
+    is_member_poll = forwards_key = counted_ = false;
     own_error = {};
     partition = 0;
     branch = Branch::kNone;
@@ -165,7 +168,7 @@ void Request::on_unused() {
 }
 
 void Request::count() {
-    if (is_member_poll) return worker_.request_ended();
+    if (std::exchange(counted_, true) || is_member_poll) return;
     const unsigned worker = worker_.index();
     if (context.key_outcome != filters::KeyOutcome::kNone)
         route->idempotency->metrics[worker][static_cast<std::size_t>(context.key_outcome)]->add();
@@ -192,7 +195,6 @@ void Request::count() {
     if (http::is_server_error(client->status) && route != nullptr) [[unlikely]]
         remember_failure();
     if (worker_.access_log() != nullptr || context.trace != nullptr) log_line();
-    worker_.request_ended();
 }
 
 void Request::remember_failure() const {

@@ -1,6 +1,6 @@
 // A request holds its head, the filters' results, its body and the fields of its access-log line. The
 // exchange, the layers and the call share it by reference count. The line is written when the last reference
-// is released.
+// is released, unless the request is late.
 //
 // Invariant: a request keeps the configuration under which it began. Nothing that it needs comes from a newer
 // one.
@@ -171,13 +171,15 @@ class Request final : public RefCounted {
 
     // True for a request with an idempotency key, and for a batch. Only [route.retry] and [route.hedge]
     // resend such a request, and it uses only a connection that is known to be open. It is never sent after
-    // `lease_end`, when the store may admit another request with the same key.
+    // `attempt_end`, when the store may admit another request with the same key.
     bool no_implicit_retry = false;
     // Overrides retryable(). If it is unset, the method decides.
     std::optional<bool> repeatable;
-    Instant lease_end = Instant::max();
     // The value of Outrider-Claim, in the arena. It is empty unless the route has on_unknown = "fence".
     std::string_view claim;
+    Instant attempt_end = Instant::max();
+    // True once a client has timed out while the attempt goes on for its key. No further attempt begins.
+    bool late = false;
     // True if an attempt may have been executed: a byte was sent, and no response has said otherwise.
     bool sent = false;
     // The same is true for an attempt other than the one whose response was accepted.
@@ -230,13 +232,19 @@ class Request final : public RefCounted {
         if (!context.time_left) return {};
         return *context.time_left - (now - began);
     }
+    // Returns the time that the deadline fields give the upstream. The response for a key is still useful
+    // after the client's timeout.
+    std::optional<Duration> upstream_time_left(Instant now) const {
+        return owns_key() ? attempt_end - now : time_left(now);
+    }
     // A gRPC server ends a call at the deadline that we sent, perhaps just before our own timer does. Servers
     // round to milliseconds.
     bool at_grpc_deadline(Instant now) const {
-        return context.grpc && time_left(now).value_or(Duration::max()) < std::chrono::milliseconds(2);
+        return context.grpc &&
+               upstream_time_left(now).value_or(Duration::max()) < std::chrono::milliseconds(2);
     }
     // The request has claimed an idempotency key, or is a batch with such a request.
-    bool owns_key() const { return lease_end != Instant::max(); }
+    bool owns_key() const { return attempt_end != Instant::max(); }
     // True if the route's not_executed lists this response. The route must have [route.idempotency].
     bool not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const;
     bool is_read_only() const { return route->settings->safe || http::is_safe(head().method); }
@@ -254,6 +262,9 @@ class Request final : public RefCounted {
     // this request.
     void copy_head(const Request& other);
 
+    // Counts and logs the request, once. The exchange must have ended.
+    void count();
+
     // An exchange that ends before its request moves the received head into these.
     http::RequestHead& own_head() { return head_; }
     http::HeadStorage& own_storage() { return storage_; }
@@ -261,7 +272,6 @@ class Request final : public RefCounted {
   private:
     void on_unused() override;
     void forget_calls();
-    void count();
     void log_line() const;
     void remember_failure() const;
 
@@ -269,6 +279,7 @@ class Request final : public RefCounted {
     http::RequestHead head_;  // empty until the exchange ends
     http::HeadStorage storage_;
     std::size_t reserved_ = 0;
+    bool counted_ = false;
 };
 
 }  // namespace outrider::proxy

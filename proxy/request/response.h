@@ -68,6 +68,9 @@ class ResponseSink {
     virtual void on_body(std::span<const std::string_view> slices, SliceLifetime valid) = 0;
     virtual void on_end(std::span<const http::Field> trailers) = 0;
     virtual void on_failed(const Failed& failed) = 0;
+    // The request has timed out after it was sent, and its client must get `failed`. The response goes on
+    // until the sink releases the source. Only the sink of a request that owns a key gets this call.
+    virtual void on_overdue(const Failed& /*failed*/) {}
     // True while the sink applies backpressure. Body bytes that still arrive are buffered in memory.
     virtual bool blocked() const = 0;
     // Returns the size limit for the next read of a large response.
@@ -84,8 +87,8 @@ class ResponseSource {
     virtual void start() = 0;
     virtual void pause() = 0;
     virtual void resume() = 0;
-    // Signals the request's timeout. The sink gets on_failed() at once, or after a store has recorded the
-    // failure.
+    // Signals the request's timeout. The sink gets on_overdue() or on_failed() at once, or on_failed() after
+    // a store has recorded the failure.
     virtual void expire() = 0;
 
     struct Leave {

@@ -106,6 +106,27 @@ Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config
 
 Admission WorkerCluster::check_limits(Ref<Endpoint>& endpoint, config::Protocol protocol, Downstream* client,
                                       bool any_endpoint) {
+    const Admission admission = find_room(endpoint, protocol, client, any_endpoint);
+    if (admission == Admission::kYes) [[likely]]
+        return admission;
+    // Otherwise one hung handler or endpoint could use up a limit for a minute.
+    for (LateAttempt& attempt : late_) {
+        if (admission == Admission::kRequestsBusy || attempt.endpoint().get() != endpoint.get() ||
+            may_evict_in_place(attempt)) {
+            attempt.evict();
+            return find_room(endpoint, protocol, client, any_endpoint);
+        }
+    }
+    return admission;
+}
+
+// max_connections protects an endpoint's processes or threads, and closing a connection frees none of them.
+bool WorkerCluster::may_evict_in_place(const LateAttempt& attempt) const {
+    return context_.settings.limits.max_connections == 0 || !attempt.occupies_endpoint();
+}
+
+Admission WorkerCluster::find_room(Ref<Endpoint>& endpoint, config::Protocol protocol, Downstream* client,
+                                   bool any_endpoint) {
     if (requests_.has_reached(context_.settings.limits.max_requests)) return Admission::kRequestsBusy;
     const bool room =
         protocol == config::Protocol::kHttp2
@@ -140,8 +161,13 @@ bool WorkerCluster::free_slot_for(const Endpoint& wanted) {
 }
 
 bool WorkerCluster::connection_available() {
-    return context_.has_slot() || http1_.has_idle() ||
-           (http1_.has_canceled() && picker_.usable_count() > 1) || http2_.has_any_stream();
+    if (context_.has_slot() || http1_.has_idle() || (http1_.has_canceled() && picker_.usable_count() > 1) ||
+        http2_.has_any_stream())
+        return true;
+    for (const LateAttempt& attempt : late_) {
+        if (may_evict_in_place(attempt) || has_other(*attempt.endpoint())) return true;
+    }
+    return false;
 }
 
 bool WorkerCluster::wait(Waiter& waiter, Admission why) {

@@ -58,6 +58,20 @@ struct ClusterReport {
     bool pipelined = false;
 };
 
+// An attempt that goes on for an idempotency key after its client has timed out. It counts against the
+// cluster's limits, but gives way to a request that the limits would keep out.
+class LateAttempt : public Linked {
+  public:
+    virtual const Ref<Endpoint>& endpoint() const = 0;
+    // True if the endpoint is presumed to spend a process or a thread on this attempt's connection.
+    virtual bool occupies_endpoint() const = 0;
+    // Ends the attempt, which leaves the cluster's list.
+    virtual void evict() = 0;
+
+  protected:
+    ~LateAttempt() = default;
+};
+
 class WorkerCluster final : public ClusterCapacity {
   public:
     WorkerCluster(uv::Loop& loop, http::ParserScratch& scratch, Random& random, ReservedIdle& reserved_idle,
@@ -105,6 +119,11 @@ class WorkerCluster final : public ClusterCapacity {
                               const http::RequestHead& head, const StreamOptions& options);
     // `latency`: until the response's head; negative when there was none.
     void end(Endpoint& endpoint, Duration latency, Instant now, bool failed);
+    // The attempt must leave the list when it ends.
+    void add_late(LateAttempt& attempt) {
+        late_.push_back(attempt);
+        pending_.release_soon();
+    }
     void count_replay() {
         if (metrics().pipeline.replays != nullptr) metrics().pipeline.replays->add();
     }
@@ -160,6 +179,9 @@ class WorkerCluster final : public ClusterCapacity {
     }
     Admission check_limits(Ref<Endpoint>& endpoint, config::Protocol protocol, Downstream* client,
                            bool any_endpoint);
+    Admission find_room(Ref<Endpoint>& endpoint, config::Protocol protocol, Downstream* client,
+                        bool any_endpoint);
+    bool may_evict_in_place(const LateAttempt& attempt) const;
     bool find_stream(Ref<Endpoint>& endpoint, Downstream* client, bool any_endpoint);
     bool free_slot_for(const Endpoint& wanted);
 
@@ -170,7 +192,8 @@ class WorkerCluster final : public ClusterCapacity {
     PipelinePool pipelines_;
     Http2Pool http2_;
     ProbeConnections probes_{context_};
-    SharedCount requests_;  // in flight
+    SharedCount requests_;    // in flight
+    List<LateAttempt> late_;  // oldest first
     ClusterPause pause_ = ClusterPause::kNone;
 };
 

@@ -28,6 +28,7 @@ class Upstream final : public Layer {
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
     std::vector<Response*> running;
     std::size_t started = 0;
+    std::size_t timeouts = 0;
 };
 class Upstream::Response final : public ResponseSource {
   public:
@@ -41,6 +42,10 @@ class Upstream::Response final : public ResponseSource {
     void pause() override { paused = true; }
     void resume() override { paused = false; }
     void expire() override {
+        if (late_) return;
+        // A call lacks the budget for some late attempts.
+        late_ = request->owns_key() && ++upstream_.timeouts % 4 != 0;
+        if (late_) return sink.on_overdue({Failure::kRouteTimeout, {}, {}, true});
         over();
         sink.on_failed({Failure::kRouteTimeout, {}, {}, true});
     }
@@ -58,6 +63,7 @@ class Upstream::Response final : public ResponseSource {
         delete this;
     }
     Upstream& upstream_;
+    bool late_ = false;
 };
 ResponseHandle Upstream::handle(const Ref<Request>& request, ResponseSink& sink) {
     return ResponseHandle(new Response(*this, request, sink));
@@ -175,6 +181,7 @@ class Layers : public testing::Test, private Timer {
         settings_.batch->path = "/bulk";
         entry_.settings = &settings_;
         auto keys = std::make_shared<RouteIdempotency>();
+        keys->late_responses = {&late_responses_};
         entry_.idempotency = keys;
         batch_metrics_.size = &sizes_;
         batch_metrics_.waiting = &waiting_;
@@ -324,6 +331,7 @@ class Layers : public testing::Test, private Timer {
     SizeHistogram sizes_;
     Gauge waiting_;
     Counter collapsed_;
+    Counter late_responses_;
     BatchMetrics batch_metrics_;
     Ref<Upstream> upstream_{new Upstream};
 
@@ -353,6 +361,7 @@ TEST_F(Layers, KeysAroundBatches) {
         run(seed, Ref<Layer>(new IdempotencyLayer(worker_, store_, batches)), "POST", "{\"a\":1}");
     }
     EXPECT_EQ(waiting_.value(), 0);
+    EXPECT_GT(late_responses_.value(), 0u);
 }
 
 }  // namespace

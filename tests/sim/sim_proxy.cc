@@ -28,8 +28,9 @@ class Simulation {
     Simulation(std::uint64_t seed, bool calm, bool trace)
         : world_(seed, trace),
           scenario_(scenario_of(world_.dice().below(kScenarios))),
-          fault_rate_(calm ? 0 : world_.dice().one_of({0.0, 0.1, 0.3, 0.3, 0.5, 0.5, 0.8})),
-          ledger_(world_, scenario_, fault_rate_ == 0),
+          slow_(!calm && scenario_.stores_keys && world_.dice().chance(0.25)),
+          fault_rate_(calm || slow_ ? 0 : world_.dice().one_of({0.0, 0.1, 0.3, 0.3, 0.5, 0.5, 0.8})),
+          ledger_(world_, scenario_, conditions()),
           network_(world_, fault_rate_, [this](Socket& socket) { return accept(socket); }),
           sidecar_(world_, network_, scenario_) {}
 
@@ -52,6 +53,11 @@ class Simulation {
     }
 
   private:
+    Ledger::Conditions conditions() const {
+        if (slow_) return Ledger::Conditions::kSlow;
+        return fault_rate_ == 0 ? Ledger::Conditions::kFaultless : Ledger::Conditions::kFaulty;
+    }
+
     std::unique_ptr<Peer> accept(Socket& socket) {
         if (world_.dice().chance(fault_rate_ / 6)) return nullptr;
         // A port forwarder without its application accepts and closes.
@@ -112,6 +118,7 @@ class Simulation {
 
     World world_;
     const Scenario& scenario_;
+    const bool slow_;
     const double fault_rate_;
     Ledger ledger_;
     Network network_;

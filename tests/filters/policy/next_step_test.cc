@@ -233,6 +233,19 @@ TEST_F(NextStep, AResponseIsDeliveredUnlessTheRouteRetriesIt) {
           });
 }
 
+TEST_F(NextStep, ALateRequestIsNeverResent) {
+    const CallSituation late{.retryable = true, .late = true};
+    const AttemptResult misdirected = unprocessed(End::kMisdirected);
+    check(route(), {
+                       {kReset, late, fails(Why::kLate)},
+                       {kRefusedStream, late, fails(Why::kLate)},
+                       {unsent(End::kConnectFailed), late, fails(Why::kLate)},
+                       {misdirected, late, fails(Why::kLate)},
+                       {status(503), late, accepts(Why::kLate)},
+                       {kReset, {.other_attempt_active = true, .late = true}, kAwaits},
+                   });
+}
+
 TEST_F(NextStep, AHedgeAwaitsItsOtherAttemptAfterAFailureOrA5xx) {
     const CallSituation hedging{.retryable = true, .other_attempt_active = true};
     check({}, {

@@ -40,6 +40,10 @@ bool Ledger::is_stored(const Operation& operation) const {
 
 std::size_t Ledger::new_request() {
     Dice& dice = world_.dice();
+    if (timed_out_ && dice.chance(0.8)) {
+        requests_.push_back({*std::exchange(timed_out_, std::nullopt)});
+        return requests_.size() - 1;
+    }
     const double repeats = scenario_.stores_keys || scenario_.collapses ? 0.45 : 0.1;
     if (!operations_.empty() && dice.chance(repeats)) {
         requests_.push_back({dice.below(operations_.size())});
@@ -48,6 +52,7 @@ std::size_t Ledger::new_request() {
     Operation operation;
     operation.method = dice.one_of({"GET", "GET", "GET", "GET", "HEAD", "OPTIONS", "PUT", "DELETE", "POST",
                                     "POST", "POST", "POST", "PATCH", "LOCK"});
+    if (conditions_ == Conditions::kSlow && dice.chance(0.7)) operation.method = "POST";
     if (operation.method == "PUT" || !is_idempotent(operation.method)) {
         operation.body = make_body(operations_.size(), body_size());
         operation.keyed = dice.chance(scenario_.stores_keys ? 0.8 : 0.4);
@@ -77,8 +82,11 @@ void Ledger::on_response(std::size_t request, const MessageReader& response) {
     check_refusal(request);
     if (!number) {
         ++own_errors_;
+        requests_[request].timed_out = status == 504;
+        if (status == 504 && is_stored(operation)) timed_out_ = requests_[request].operation;
+        check_unknown(request, response);
         const bool conflict = status == 409 && is_stored(operation);
-        if (status < 400 || (faultless_ && !scenario_.limited && !conflict))
+        if (status < 400 || (must_succeed() && !conflict))
             world_.violate(fmt::format("request {} got status {} from the sidecar itself", request, status));
         return;
     }
@@ -90,6 +98,7 @@ void Ledger::on_response(std::size_t request, const MessageReader& response) {
             !(collapsible || is_stored(operation)))
             world_.violate(fmt::format("request {} got the response to request {}", request, sent.request));
         ++(collapsible ? collapsed_ : replayed_);
+        replayed_late_ += is_stored(operation) && requests_[sent.request].timed_out;
     }
     if (status != sent.status || (operation.method != "HEAD" && response.body() != sent.body))
         world_.violate(fmt::format("request {} got a changed or cut response that looks complete", request));
@@ -101,10 +110,18 @@ void Ledger::check_refusal(std::size_t request) {
         world_.violate(fmt::format("request {} was executed, but its client got a refusal", request));
 }
 
+void Ledger::check_unknown(std::size_t request, const MessageReader& response) {
+    const bool retried = may_repeat(operation_of(request)) && scenario_.attempts > 1;
+    if (conditions_ == Conditions::kFaulty || scenario_.limited || retried) return;
+    if (response.body().find("idempotency:unknown") != std::string::npos)
+        world_.violate(
+            fmt::format("the key of request {} is unknown, although its upstream responds", request));
+}
+
 void Ledger::on_no_response(std::size_t request) {
     ++incomplete_;
     world_.trace("request {} gets no complete response", request);
-    if (faultless_ && !scenario_.limited)
+    if (must_succeed())
         world_.violate(fmt::format("request {} got no response, although nothing failed", request));
 }
 
@@ -116,6 +133,8 @@ std::size_t Ledger::on_arrival(const MessageReader& message) {
         !starts_with_method(message.head(), operation_of(number).method))
         world_.violate(fmt::format("request {} reached an upstream with another method or target", number));
     const Operation& operation = operation_of(number);
+    if (is_stored(operation) && message.number_after("\noutrider-deadline-ms: ").value_or(0) < 59'000)
+        world_.violate(fmt::format("the deadline of request {} leaves no time for a late response", number));
     const bool safe = scenario_.safe || is_safe(operation.method);
     const unsigned allowed = scenario_.attempts + (is_stored(operation) ? 0 : safe ? 2 : 1);
     if (++request.arrivals > allowed)
@@ -161,6 +180,7 @@ std::vector<std::pair<std::string_view, std::uint64_t>> Ledger::counts() const {
             {"errors of the sidecar", own_errors_},
             {"cut or missing responses", incomplete_},
             {"replayed for a key", replayed_},
+            {"replayed after a timeout", replayed_late_},
             {"collapsed", collapsed_},
             {"sent again", resent},
             {"executed again (idempotent)", idempotent},

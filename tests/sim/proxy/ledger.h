@@ -12,10 +12,13 @@
 //   * a complete response is the sidecar's own error, or the unchanged response to that client's request;
 //     only collapsed requests and requests with one key share a response
 //   * without faults and limits, each request succeeds
+//   * an upstream that is merely slow makes no key unknown, unless a limit or a retry ends an attempt
+//   * the deadline of a request whose key is stored leaves room for a late response
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -42,8 +45,14 @@ class Ledger {
         std::string body;
     };
 
-    Ledger(World& world, const Scenario& scenario, bool faultless)
-        : world_(world), scenario_(scenario), faultless_(faultless) {}
+    enum class Conditions : std::uint8_t {
+        kFaultless,
+        kSlow,  // responses for keys are late
+        kFaulty,
+    };
+
+    Ledger(World& world, const Scenario& scenario, Conditions conditions)
+        : world_(world), scenario_(scenario), conditions_(conditions) {}
 
     // --- clients
     // Invents a request, and returns its number.
@@ -60,6 +69,10 @@ class Ledger {
     // --- upstreams
     // Returns the number of the request whose head has arrived.
     std::size_t on_arrival(const MessageReader& message);
+    // True if the upstream may take longer for this request than any client waits.
+    bool may_be_late(std::size_t request) const {
+        return conditions_ == Conditions::kSlow && is_stored(operation_of(request));
+    }
     void check_body(std::size_t request, const std::string& body);
     void on_execution(std::size_t request);
     // Invents a response, and returns its number, which the upstream sends as X-Response.
@@ -76,22 +89,27 @@ class Ledger {
         unsigned arrivals = 0;
         unsigned executions = 0;
         bool refused = false;  // client heard "not executed"
+        bool timed_out = false;
     };
     std::size_t body_size();
     void check_refusal(std::size_t request);
+    void check_unknown(std::size_t request, const MessageReader& response);
+    bool must_succeed() const { return conditions_ == Conditions::kFaultless && !scenario_.limited; }
     bool may_repeat(const Operation& operation) const;
     bool is_stored(const Operation& operation) const;
 
     World& world_;
     const Scenario& scenario_;
-    const bool faultless_;
+    const Conditions conditions_;
     std::vector<Operation> operations_;
     std::vector<Request> requests_;
     std::vector<Response> responses_;
+    std::optional<std::size_t> timed_out_;  // the operation to retry next
     std::size_t received_ = 0;
     std::uint64_t own_errors_ = 0;
     std::uint64_t incomplete_ = 0;
     std::uint64_t replayed_ = 0;
+    std::uint64_t replayed_late_ = 0;
     std::uint64_t collapsed_ = 0;
 };
 

@@ -39,7 +39,9 @@ void Upstream::serve() {
     if (needs_body) ledger_.check_body(*request_, reader_.body());
     if (fault_ != Fault::kEndBeforeExecuting && fault_ != Fault::kUnavailable)
         ledger_.on_execution(*request_);
-    world_.after(world_.dice().between(0ms, fault_ == Fault::kSlow ? 600ms : 3ms), [this] { respond(); });
+    Duration longest = fault_ == Fault::kSlow ? 600ms : 3ms;
+    if (ledger_.may_be_late(*request_)) longest = world_.dice().one_of<Duration>({3ms, 1s, 6s, 55s});
+    world_.after(world_.dice().between(0ms, longest), [this] { respond(); });
 }
 
 void Upstream::respond() {
