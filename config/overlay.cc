@@ -199,7 +199,7 @@ bool keeps_keys(const Settings& baseline, const RouteSettings& before, const Set
                 const RouteSettings& after) {
     const auto identity = [](const RouteSettings& route) {
         const IdempotencySettings& keys = *route.idempotency;
-        return std::tie(route.listener, keys.scope, keys.store, keys.header, keys.methods);
+        return std::tie(route.listener, keys.scope, keys.store, keys.key, keys.mode, keys.methods);
     };
     if (!after.idempotency || identity(before) != identity(after) || !shadows(after.match, before.match))
         return false;
@@ -224,11 +224,11 @@ void check_keyed_routes(const Settings& baseline, const Settings& version, Diagn
             found
                 ? indexed("route", static_cast<std::size_t>(after - version.routes.begin())) + ".idempotency"
                 : "route";
-        diagnostics.error(
-            diagnostics.position_of(key), key,
-            "route " + in_quotes(before.name) +
-                " has idempotency keys, so a trial may not change its name, scope, store, header or methods, "
-                "or take requests from it. A retry could run twice; --now allows the change");
+        diagnostics.error(diagnostics.position_of(key), key,
+                          "route " + in_quotes(before.name) +
+                              " has idempotency keys, so a trial may not change its name, scope, store, key, "
+                              "mode or methods, "
+                              "or take requests from it. A retry could run twice; --now allows the change");
     }
 }
 

@@ -6,7 +6,7 @@
 //     leak a secret.
 //   * A route reaches a guarded endpoint without its leader_guard, for requests that the file guards. A
 //     follower would write.
-//   * During a trial, a route with idempotency keys changes its name, scope, store, header or methods, or
+//   * During a trial, a route with idempotency keys changes its name, scope, store, key, mode or methods, or
 //     loses requests to another route. A retry could run twice.
 #pragma once
 

@@ -105,6 +105,14 @@ bool is_query_name(std::string_view name) {
     return !name.empty() && !has_control(name) && name.find_first_of(" &=#") == std::string_view::npos;
 }
 
+// RFC 6901 section 3. The empty pointer is refused, because it names the whole body.
+bool is_json_pointer(std::string_view text) {
+    for (std::size_t at = text.find('~'); at != std::string_view::npos; at = text.find('~', at + 1)) {
+        if (text.substr(at, 2) != "~0" && text.substr(at, 2) != "~1") return false;
+    }
+    return text.starts_with('/') && !has_control(text);
+}
+
 std::optional<Selector> parse_any_selector(std::string_view text) {
     using enum Selector::Kind;
     for (const Selector::Kind kind : {kPath, kSource, kCaller, kCredentials}) {
@@ -117,6 +125,7 @@ std::optional<Selector> parse_any_selector(std::string_view text) {
     if (word == "header" && is_token(name)) return Selector{kHeader, name};
     if (word == "cookie" && is_token(name)) return Selector{kCookie, name};
     if (word == "query" && is_query_name(name)) return Selector{kQuery, name};
+    if (word == "json" && is_json_pointer(name)) return Selector{kJson, name};
     const auto segment = parse_decimal(name);
     if (word == "path" && segment && *segment >= 1 && *segment <= kPathSegmentMax)
         return Selector{kSegment, "", static_cast<std::uint32_t>(*segment)};
@@ -281,6 +290,20 @@ Result<Selector> parse_scope_entry(std::string_view text) {
     return *entry;
 }
 
+Result<Selector> parse_key_part(std::string_view text) {
+    using enum Selector::Kind;
+    const auto part = parse_selector(text, {kHeader, kQuery, kJson});
+    if (!part || part->name.size() > kScopeNameMax) {
+        return Error{in_quotes(text) +
+                     " does not say where a key is (header:NAME, query:NAME, or json: and a JSON pointer "
+                     "such as json:/data/id)"};
+    }
+    if (part->kind != kHeader) return *part;
+    const Result<std::string> name = parse_key_header(part->name);
+    if (!name) return Error{name.error()};
+    return *part;
+}
+
 std::string to_string(const Selector& selector) {
     using enum Selector::Kind;
     switch (selector.kind) {
@@ -298,6 +321,8 @@ std::string to_string(const Selector& selector) {
             return "caller";
         case kCredentials:
             return "credentials";
+        case kJson:
+            return "json:" + selector.name;
         case kSource:
             break;
     }

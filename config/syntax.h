@@ -60,10 +60,11 @@ Result<std::string> parse_directory(std::string_view text);  // strips trailing 
 
 // Selectors have one grammar. Each setting accepts the kinds that make sense for it, and its error lists
 // them.
-Result<Selector> parse_hash_key(std::string_view text);     // all but credentials
+Result<Selector> parse_hash_key(std::string_view text);     // all but credentials and json
 Result<Selector> parse_ranges_key(std::string_view text);   // header, query, path:N
 Result<Selector> parse_rate_key(std::string_view text);     // header, source, caller
 Result<Selector> parse_scope_entry(std::string_view text);  // credentials, header, query, source, caller
+Result<Selector> parse_key_part(std::string_view text);     // header, query, json
 // Returns the text that parses to `selector`. Stored digests of idempotency keys contain this text.
 std::string to_string(const Selector& selector);
 

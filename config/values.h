@@ -27,6 +27,7 @@ struct Selector {
         kSource,       // "source": the client's address
         kCaller,       // "caller": from its certificate
         kCredentials,  // "credentials": see credentials.h
+        kJson,         // "json:POINTER": in the body
     };
     Kind kind = Kind::kSource;
     std::string name{};

@@ -25,7 +25,7 @@ bool is_json(std::string_view content_type) {
 
 bool is_key_header(const Context& c, std::string_view name) {
     return iequals(name, "Idempotency-Key") ||
-           (c.route->idempotency && iequals(name, c.route->idempotency->header));
+           (c.route->idempotency && c.route->idempotency->key_in_field(name));
 }
 
 // True for a field that describes only one request, or that the call rewrites.

@@ -52,7 +52,9 @@ FilterStatus Chain::on_request(Context& context) const {
         const auto next = static_cast<std::size_t>(std::countr_zero(left));
         context.position = next + 1;  // a filter may rewind this
         FilterStatus status = filters_[next]->on_request(context);
-        if (!std::holds_alternative<Continue>(status)) return status;
+        if (std::holds_alternative<Continue>(status)) continue;
+        if (std::holds_alternative<NeedBody>(status)) context.position = next;
+        return status;
     }
 }
 

@@ -36,7 +36,7 @@ constexpr FilterSet kAllFilters = ~FilterSet{0};
 struct IdempotencyKey {
     idempotency::KeyNames names;
     idempotency::Digest shared;  // see idempotency::operation_digest()
-    std::string_view text;       // as the client sent it
+    std::string_view text;       // see KeyLabel::key
 };
 
 // One request and its response as the filters see them.
@@ -94,6 +94,8 @@ struct Context {
     IdempotencyKey* key = nullptr;  // equal keys execute once
     std::string_view collapse_key;  // equal keys share a response
     std::string_view batch_group;   // equal groups share a call
+    // Points to the whole body while the filter that returned NeedBody runs again, and is null otherwise.
+    const std::string_view* body = nullptr;
 
     // The response path.
     http::ResponseHead* response = nullptr;  // null for a local response
@@ -103,6 +105,8 @@ struct Context {
     Flags flags;
     bool dropped_forwarding = false;  // see proxy/dropped_forwarding.h
     KeyOutcome key_outcome = KeyOutcome::kNone;
+    // Says why the request has no key, if that suggests a mistake in the route's `key`. Lives in the arena.
+    std::string_view why_keyless;
 
     // Makes the context ready for the next request. Only the memory of the edits stays.
     void clear() {
@@ -129,6 +133,8 @@ struct Continue {};
 struct Pause {
     Duration time{};
 };
+// The chain waits for the whole body, in which the idempotency key is. The same filter then runs again.
+struct NeedBody {};
 // Why a request is refused. proxy/request/problem.h maps each reason to a response.
 enum class Refusal : std::uint8_t {
     kNoRangesKey,
@@ -143,10 +149,10 @@ struct Refuse {
     Refusal why{};
     int status = 0;          // kFault only
     Duration retry_after{};  // 0 = no Retry-After
-    // Explains kNoRangesKey and kKeyMalformed. The text is static or lives in the arena.
+    // Explains a missing or malformed key. The text is static or lives in the arena.
     std::string_view detail{};
 };
-using FilterStatus = std::variant<Continue, LocalResponse, Pause, Refuse>;
+using FilterStatus = std::variant<Continue, LocalResponse, Pause, NeedBody, Refuse>;
 
 class Filter {
   public:
@@ -168,7 +174,7 @@ class Chain {
     // Call it once, before on_request().
     void identify(Context& context) const;
     // Runs the filters from context.position until one returns a status other than Continue. Call it again
-    // after a Pause.
+    // after a Pause or a NeedBody.
     FilterStatus on_request(Context& context) const;
     // Runs the filters in the opposite order.
     void on_response(Context& context) const;

@@ -1,20 +1,25 @@
 // Reads a request's idempotency key and computes a digest of the key and its sender. The idempotency layer
 // then claims the key in the store (proxy/request/idempotency_layer.h).
 #include <algorithm>
+#include <memory>
 #include <new>
 #include <string>
 #include <type_traits>
+#include <utility>
 #include <vector>
 
 #include "base/bytes.h"
 #include "config/syntax.h"
 #include "filters/filter.h"
 #include "filters/idempotency/rules/key.h"
+#include "filters/policy/body_values.h"
 #include "filters/request_identity.h"
 #include "filters/selector.h"
 
 namespace outrider::filters {
 namespace {
+
+using policy::KeyValue;
 
 IdempotencyKey key_of(const Context& c, const config::IdempotencySettings& settings, std::string_view key) {
     std::vector<idempotency::ScopeValue> own;
@@ -32,6 +37,133 @@ IdempotencyKey key_of(const Context& c, const config::IdempotencySettings& setti
             idempotency::key_digest(shared, c.route->name, key), c.arena->copy(key)};
 }
 
+// All that chooses the application's handler belongs to a delivery's key. Otherwise a forgery could take the
+// key at a handler that responds with 200 to everything. For the same reason the target counts as it is
+// spelt.
+IdempotencyKey delivery_key_of(const Context& c, const config::IdempotencySettings& settings,
+                               std::string_view key) {
+    const RequestIdentity identity = identity_of(c);
+    std::vector<idempotency::ScopeValue> scope{{"method", c.request->method_text()},
+                                               {"target", c.request->path_and_query()},
+                                               {"range", identity.range_key},
+                                               {"partition", identity.partition_key}};
+    for (const config::Selector& entry : settings.scope) {
+        if (entry.kind != config::Selector::Kind::kCredentials)
+            scope.push_back({c.arena->copy(config::to_string(entry)), select_verbatim(entry, c)});
+    }
+    const idempotency::Digest digest =
+        idempotency::key_names({identity.host, {}, scope}, c.route->name, key).key;
+    return {{digest}, digest, c.arena->copy(key)};
+}
+
+// The client chooses its key anyway, so these lines need no trust, unlike those of a scope.
+std::vector<std::string_view> lines_of(const Context& c, std::string_view name) {
+    std::vector<std::string_view> lines;
+    for (const http::FieldRef& f : c.request->all()) {
+        if (iequals(c.request->name(f), name)) lines.push_back(c.request->value(f));
+    }
+    return lines;
+}
+
+KeyValue value_of_part(const Context& c, const config::Selector& part) {
+    if (part.kind == config::Selector::Kind::kQuery) return policy::form_value(c.request->query(), part.name);
+    const std::vector<std::string_view> lines = lines_of(c, part.name);
+    if (lines.empty()) return {KeyValue::Kind::kAbsent, "is absent"};
+    if (lines.size() > 1) return {KeyValue::Kind::kMalformed, "occurs more than once"};
+    return {KeyValue::Kind::kFound, std::string(lines.front())};
+}
+
+KeyValue checked_value(KeyValue value) {
+    if (value.kind != KeyValue::Kind::kFound) return value;
+    // An empty id must not make different events one.
+    if (value.text.empty()) return {KeyValue::Kind::kAbsent, "is empty"};
+    if (value.text.size() > idempotency::kIdempotencyKeyMax)
+        return {KeyValue::Kind::kMalformed, "is longer than 255 bytes"};
+    const auto is_control = [](unsigned char byte) { return byte < 0x20 || byte == 0x7f; };
+    if (std::any_of(value.text.begin(), value.text.end(), is_control))
+        return {KeyValue::Kind::kMalformed, "holds a control byte"};
+    return value;
+}
+
+// Returns the key that the selectors name. Otherwise the text is a sentence about the first unusable value.
+KeyValue select_key_parts(const Context& c, const std::vector<config::Selector>& parts) {
+    std::vector<std::string_view> pointers;
+    for (const config::Selector& part : parts) {
+        if (part.kind == config::Selector::Kind::kJson) pointers.push_back(part.name);
+    }
+    std::vector<KeyValue> in_body;
+    if (!pointers.empty()) {
+        in_body = policy::read_body_values(
+            {c.body != nullptr ? *c.body : std::string_view(),
+             c.request->value_of(http::FieldId::kContentType), c.request->value_of("Content-Encoding")},
+            pointers);
+    }
+    auto next_in_body = in_body.begin();
+    std::vector<std::string> values;
+    for (const config::Selector& part : parts) {
+        KeyValue value = checked_value(part.kind == config::Selector::Kind::kJson ? std::move(*next_in_body++)
+                                                                                  : value_of_part(c, part));
+        if (value.kind != KeyValue::Kind::kFound)
+            return {value.kind, config::to_string(part) + " " + value.text};
+        values.push_back(std::move(value.text));
+    }
+    return {KeyValue::Kind::kFound, idempotency::join_key(values)};
+}
+
+FilterStatus refuse_malformed_key(Context& c, std::string_view reason) {
+    c.key_outcome = KeyOutcome::kMalformed;
+    return Refuse{Refusal::kKeyMalformed, 0, {}, c.arena->copy(reason)};
+}
+
+FilterStatus refuse_missing_key(Context& c, std::string_view reason) {
+    c.key_outcome = KeyOutcome::kMissing;
+    return Refuse{Refusal::kKeyMissing, 0, {}, c.arena->copy(reason)};
+}
+
+FilterStatus accept_key(Context& c, const config::IdempotencySettings& settings, std::string_view key) {
+    if (c.request->upgrade)
+        return refuse_malformed_key(c,
+                                    "An upgrade of the connection cannot be made under an idempotency key.");
+    // A gRPC call fails with the status 200, and a replay without a message would be no valid response.
+    if (c.grpc && settings.webhook())
+        return refuse_malformed_key(c, "A gRPC call cannot be the delivery of a webhook.");
+    // The key lives in the arena, so that requests without a key do not pay for its size.
+    static_assert(std::is_trivially_destructible_v<IdempotencyKey>);
+    std::size_t room = sizeof(IdempotencyKey) + alignof(IdempotencyKey);
+    void* place = c.arena->take(room);
+    c.key = new (std::align(alignof(IdempotencyKey), sizeof(IdempotencyKey), place, room))
+        IdempotencyKey(settings.webhook() ? delivery_key_of(c, settings, key) : key_of(c, settings, key));
+    return Continue{};
+}
+
+FilterStatus read_key_field(Context& c, const config::IdempotencySettings& settings) {
+    const auto syntax = settings.syntax == config::KeySyntax::kStrict ? idempotency::KeySyntax::kStrict
+                                                                      : idempotency::KeySyntax::kLenient;
+    const idempotency::KeyField field =
+        idempotency::read_idempotency_key(lines_of(c, settings.key[0].name), syntax, settings.require);
+    if (std::holds_alternative<idempotency::NoKey>(field)) return Continue{};
+    if (std::holds_alternative<idempotency::MissingKey>(field)) return refuse_missing_key(c, {});
+    if (const auto* malformed = std::get_if<idempotency::MalformedKey>(&field))
+        return refuse_malformed_key(c, malformed->reason);
+    return accept_key(c, settings, std::get<idempotency::ValidKey>(field).key);
+}
+
+FilterStatus read_key_parts(Context& c, const config::IdempotencySettings& settings) {
+    // A gRPC stream or a tunnel may never end, and holds no JSON.
+    if (settings.key_in_body() && c.body == nullptr && !c.grpc && !c.request->upgrade) return NeedBody{};
+    const KeyValue key = select_key_parts(c, settings.key);
+    if (key.kind == KeyValue::Kind::kFound) return accept_key(c, settings, key.text);
+    if (key.kind == KeyValue::Kind::kMalformed)
+        return refuse_malformed_key(c, "The idempotency key is malformed: " + key.text + ".");
+    if (settings.require)
+        return refuse_missing_key(c, "This route requires an idempotency key: " + key.text + ".");
+    c.key_outcome = KeyOutcome::kKeyless;
+    // A caller may leave its key out, but a webhook's sender never does.
+    if (settings.webhook() || key.kind == KeyValue::Kind::kUnreadable)
+        c.why_keyless = c.arena->copy(key.text);
+    return Continue{};
+}
+
 class Idempotency final : public Filter {
     bool applies_to(const config::RouteSettings& route) const override {
         return route.idempotency.has_value();
@@ -42,37 +174,7 @@ class Idempotency final : public Filter {
         const std::string_view method = c.request->method_text();
         if (std::find(settings.methods.begin(), settings.methods.end(), method) == settings.methods.end())
             return Continue{};
-        std::vector<std::string_view> lines;
-        for (const http::FieldRef& f : c.request->all()) {
-            if (iequals(c.request->name(f), settings.header)) lines.push_back(c.request->value(f));
-        }
-        const auto syntax = settings.syntax == config::KeySyntax::kStrict ? idempotency::KeySyntax::kStrict
-                                                                          : idempotency::KeySyntax::kLenient;
-        const idempotency::KeyField field =
-            idempotency::read_idempotency_key(lines, syntax, settings.require);
-        if (std::holds_alternative<idempotency::NoKey>(field)) return Continue{};
-        if (std::holds_alternative<idempotency::MissingKey>(field)) {
-            c.key_outcome = KeyOutcome::kMissing;
-            return Refuse{Refusal::kKeyMissing, 0, {}, {}};
-        }
-        if (const auto* malformed = std::get_if<idempotency::MalformedKey>(&field)) {
-            c.key_outcome = KeyOutcome::kMalformed;
-            return Refuse{Refusal::kKeyMalformed, 0, {}, c.arena->copy(malformed->reason)};
-        }
-        if (c.request->upgrade) {
-            c.key_outcome = KeyOutcome::kMalformed;
-            return Refuse{Refusal::kKeyMalformed,
-                          0,
-                          {},
-                          "An upgrade of the connection cannot be made under an idempotency key."};
-        }
-        // The key lives in the arena, so that requests without a key do not pay for its size.
-        static_assert(std::is_trivially_destructible_v<IdempotencyKey>);
-        std::size_t room = sizeof(IdempotencyKey) + alignof(IdempotencyKey);
-        void* place = c.arena->take(room);
-        c.key = new (std::align(alignof(IdempotencyKey), sizeof(IdempotencyKey), place, room))
-            IdempotencyKey(key_of(c, settings, std::get<idempotency::ValidKey>(field).key));
-        return Continue{};
+        return settings.key_has_syntax() ? read_key_field(c, settings) : read_key_parts(c, settings);
     }
 };
 

@@ -18,15 +18,16 @@ enum class KeyOutcome : std::uint8_t {
     kOtherCredentials,  // 409: sent with other credentials
     kMismatch,          // 422: key reused, different request
     kMissing,           // 400: required key is missing
+    kKeyless,           // forwarded: `key` selected nothing
     kMalformed,         // 400: invalid or disallowed key
     kTooLarge,          // 413: a body above max_request
     kStoreError,        // 503: store failed or full
     kUnprotected,       // on_store_error = "forward"
 };
 
-inline constexpr std::array<std::string_view, 13> kKeyOutcomes{
-    "",         "first",   "replayed",  "waited",    "conflict",    "unknown",    "other_credentials",
-    "mismatch", "missing", "malformed", "too_large", "store_error", "unprotected"};
+inline constexpr std::array<std::string_view, 14> kKeyOutcomes{
+    "",         "first",   "replayed", "waited",    "conflict",  "unknown",     "other_credentials",
+    "mismatch", "missing", "keyless",  "malformed", "too_large", "store_error", "unprotected"};
 static_assert(static_cast<std::size_t>(KeyOutcome::kUnprotected) + 1 == kKeyOutcomes.size());
 
 inline constexpr std::string_view key_outcome_name(KeyOutcome outcome) {

@@ -100,7 +100,7 @@ std::optional<std::string_view> credentials(const Context& c) {
         if (!c.route->leader_guard.empty() && iequals(name, http::kSessionField)) continue;
         // A member that forwards the request drops these fields, and a retry may pass through a member.
         if (!c.route->leader_guard.empty() && !c.trusted() && http::is_forwarding_field(name)) continue;
-        if (iequals(name, c.route->idempotency->header) || iequals(name, "Idempotency-Key")) continue;
+        if (c.route->idempotency->key_in_field(name) || iequals(name, "Idempotency-Key")) continue;
         lines.push_back(to_lower(name).append(": ").append(c.request->value(f)));
     }
     if (c.tie != 0) lines.push_back("connection: " + std::to_string(c.tie));
@@ -167,6 +167,8 @@ Value select_verbatim(const config::Selector& selector, const Context& context) 
             return context.caller;
         case Kind::kCredentials:
             return credentials(context);
+        case Kind::kJson:
+            return std::nullopt;  // see policy/body_values.h
         case Kind::kSource:
             break;
     }

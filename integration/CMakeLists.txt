@@ -32,7 +32,7 @@ set(release
     # This suite needs systemd's tools.
     systemd
     # These test real servers and clients; the suite `differential` runs the same code under a sanitizer.
-    differential_long git npm recipes recipes_long
+    differential_long git npm recipes recipes_long webhook_recipes
     # These wait for a minute or more.
     grpc_go grpc_slow http2_timeouts keys_late_slow leadership_faults slow uploads_slow
     # This one waits for leases, and restarts gunicorn under load.
@@ -41,7 +41,7 @@ set(release
 set(threads admin collapse everything idempotency_stores pause reload_storm signals workers)
 set(nightly grpc_go grpc_slow http2_timeouts leadership_faults page patroni pause_slow slow systemd uploads_slow)
 list(APPEND nightly keys_late_slow)
-list(APPEND nightly differential_long npm recipes_long)  # heavy programs
+list(APPEND nightly differential_long npm recipes_long webhook_recipes)  # heavy programs
 list(APPEND nightly fence_slow)
 list(APPEND load fence_slow)
 

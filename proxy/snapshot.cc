@@ -191,6 +191,7 @@ idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& r
     out.on_unknown = s.on_unknown == config::OnUnknown::kReject ? idempotency::OnUnknown::kReject
                                                                 : idempotency::OnUnknown::kReexecute;
     if (s.on_unknown == config::OnUnknown::kFence) out.on_unknown = idempotency::OnUnknown::kFence;
+    if (s.webhook()) out.on_unknown = idempotency::OnUnknown::kRelease;
     return out;
 }
 
@@ -200,7 +201,7 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
     out->policy = idempotency_policy(route);
     out->store = parts.store(route.idempotency->store);
     auto& requests = parts.registry.counter(
-        "idempotency_requests_total", "Requests with an idempotency key, or without one that was required.",
+        "idempotency_requests_total", "Requests with an idempotency key, or without one that was expected.",
         {"route", "outcome"});
     auto& unmarked =
         parts.registry.counter("idempotency_unmarked_total",

@@ -26,6 +26,7 @@
 #include "filters/rate_limiter.h"
 #include "filters/route_policies.h"
 #include "proxy/dropped_forwarding.h"
+#include "proxy/keyless_requests.h"
 #include "proxy/upstream/shared_count.h"
 
 namespace outrider::proxy {
@@ -107,6 +108,7 @@ struct RouteIdempotency {
     std::vector<Counter*> late_responses;                                     // per worker
     std::vector<idempotency::StoreMetrics> store_metrics;                     // per worker
     std::vector<Counter*> unmarked;                                           // per worker
+    mutable KeylessRequests keyless;
 };
 
 // The counters of one worker for [route.batch].

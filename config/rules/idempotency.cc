@@ -2,6 +2,7 @@
 #include <algorithm>
 #include <initializer_list>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/bytes.h"
@@ -28,23 +29,53 @@ void check_methods(TableReader& table, const std::vector<std::string>& methods) 
     }
 }
 
-void check_scope(TableReader& table, const std::vector<Selector>& scope) {
-    if (scope.empty()) {
+void warn_about_repeats(TableReader& table, std::string_view key, const std::vector<Selector>& list) {
+    for (std::size_t i = 0; i < list.size(); ++i) {
+        const auto same = [&](const Selector& other) {
+            return other.kind == list[i].kind &&
+                   (other.kind == Selector::Kind::kHeader ? iequals(other.name, list[i].name)
+                                                          : other.name == list[i].name);
+        };
+        const auto before = list.begin() + static_cast<std::ptrdiff_t>(i);
+        if (std::find_if(list.begin(), before, same) != before) {
+            table.warning(key, in_quotes(to_string(list[i])) + " is listed twice");
+        }
+    }
+}
+
+void check_scope(TableReader& table, const IdempotencySettings& s) {
+    if (s.scope.empty() && !s.webhook()) {
         table.warning("scope",
                       "is empty: all callers share their keys, so a caller that sends another caller's key "
                       "and request gets that caller's response");
     }
-    for (std::size_t i = 0; i < scope.size(); ++i) {
-        const auto same = [&](const Selector& other) {
-            return other.kind == scope[i].kind &&
-                   (other.kind == Selector::Kind::kHeader ? iequals(other.name, scope[i].name)
-                                                          : other.name == scope[i].name);
-        };
-        const auto before = scope.begin() + static_cast<std::ptrdiff_t>(i);
-        if (std::find_if(scope.begin(), before, same) != before) {
-            table.warning("scope", in_quotes(to_string(scope[i])) + " is listed twice");
-        }
+    warn_about_repeats(table, "scope", s.scope);
+}
+
+void apply_key_rules(TableReader& table, IdempotencySettings& s) {
+    if (table.has("header") && table.has("key")) {
+        table.error("header", "cannot be combined with key; list \"header:NAME\" in key instead");
+    } else if (table.valid("header")) {
+        s.key = {{Selector::Kind::kHeader, std::exchange(s.header, {})}};
     }
+    warn_about_repeats(table, "key", s.key);
+    if (table.has("syntax") && !s.key_has_syntax()) {
+        table.error("syntax",
+                    "only for a key in one header field, and not with mode = \"webhook\"; other keys are "
+                    "taken as they were sent");
+    }
+}
+
+void apply_webhook_rules(TableReader& table, IdempotencySettings& s) {
+    const auto refuse = [&](const char* key, const char* because) {
+        table.error(key, std::string("cannot be used with mode = \"webhook\": ") + because);
+    };
+    if (table.has("not_executed")) refuse("not_executed", "every status other than 2xx frees the key");
+    if (table.has("on_unknown")) refuse("on_unknown", "a delivery that was cut frees its key by itself");
+    if (s.in_flight == InFlight::kConflict)
+        refuse("in_flight", "a genuine delivery must wait while a forged one is in flight");
+    // A sender cannot make its events smaller, so the default is the largest value.
+    if (!table.has("max_request")) s.max_request = Bytes{16 * kMiB};
 }
 
 // Servers and their libraries send these statuses while a handler is at work, or after it has failed.
@@ -104,9 +135,11 @@ void refuse_foreign(TableReader& table, StoreKind kind) {
 
 }  // namespace
 
-void check_idempotency(TableReader& table, const IdempotencySettings& s) {
+void apply_idempotency_rules(TableReader& table, IdempotencySettings& s) {
+    apply_key_rules(table, s);
+    if (s.webhook()) apply_webhook_rules(table, s);
     check_methods(table, s.methods);
-    check_scope(table, s.scope);
+    check_scope(table, s);
     if (s.in_flight == InFlight::kConflict && table.has("wait_timeout")) {
         table.warning("wait_timeout", "has no effect: with in_flight = \"conflict\" no request waits");
     }

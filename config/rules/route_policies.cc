@@ -132,7 +132,7 @@ void apply_policy_rules(TableReader& route, RouteSettings& s) {
     if (TableReader* table = route.child("rate_limit")) apply_rate_limit_rules(*table, *s.rate_limit);
     if (TableReader* table = route.child("concurrency")) check_concurrency(*table, *s.concurrency);
     if (TableReader* table = route.child("fault")) check_fault(route, *table, *s.fault);
-    if (TableReader* table = route.child("idempotency")) check_idempotency(*table, *s.idempotency);
+    if (TableReader* table = route.child("idempotency")) apply_idempotency_rules(*table, *s.idempotency);
     if (TableReader* table = route.child("collapse")) check_collapse(*table, *s.collapse);
     if (TableReader* table = route.child("batch")) check_batch(route, *table, s.match, *s.batch);
     if (TableReader* table = route.child("idempotency")) apply_fence_rules(*table, s);

@@ -32,7 +32,7 @@ void read_header_lines(TableReader& rules, std::string_view key, bool several,
 
 // These three are parts of the rules of a route.
 void apply_policy_rules(TableReader& route, RouteSettings& s);
-void check_idempotency(TableReader& table, const IdempotencySettings& s);
+void apply_idempotency_rules(TableReader& table, IdempotencySettings& s);
 void apply_fence_rules(TableReader& table, RouteSettings& s);
 
 }  // namespace outrider::config

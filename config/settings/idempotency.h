@@ -1,16 +1,23 @@
 // Declares [route.idempotency], and [store.NAME], which keeps its keys.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <string>
+#include <string_view>
 #include <vector>
 
+#include "base/bytes.h"
 #include "config/fields.h"
 #include "config/postgres_url.h"
 #include "config/redis_url.h"
 #include "config/syntax.h"
 
 namespace outrider::config {
+
+enum class KeyMode : std::uint8_t { kRequest, kWebhook };
+inline constexpr Choice<KeyMode> kKeyModes[] = {{"request", KeyMode::kRequest},
+                                                {"webhook", KeyMode::kWebhook}};
 
 enum class KeySyntax : std::uint8_t { kStrict, kLenient };  // strict: RFC 9651 String only
 inline constexpr Choice<KeySyntax> kKeySyntaxes[] = {{"strict", KeySyntax::kStrict},
@@ -29,7 +36,9 @@ inline constexpr Choice<OnUnknown> kOnUnknowns[] = {
     {"reject", OnUnknown::kReject}, {"reexecute", OnUnknown::kReexecute}, {"fence", OnUnknown::kFence}};
 
 struct IdempotencySettings {
-    std::string header = "Idempotency-Key";
+    std::vector<Selector> key{{Selector::Kind::kHeader, "Idempotency-Key"}};
+    std::string header;  // its rule moves it to `key`
+    KeyMode mode = KeyMode::kRequest;
     KeySyntax syntax = KeySyntax::kLenient;
     bool require = false;
     std::vector<std::string> methods{"POST", "PATCH"};
@@ -56,18 +65,44 @@ struct IdempotencySettings {
                                           "PERMISSION_DENIED",
                                           "UNIMPLEMENTED"};
     std::string policy_url;
+
+    bool webhook() const { return mode == KeyMode::kWebhook; }
+    // True if the key is one header field in the syntax of Idempotency-Key. Other keys have no syntax.
+    bool key_has_syntax() const {
+        return !webhook() && key.size() == 1 && key[0].kind == Selector::Kind::kHeader;
+    }
+    bool key_in_body() const {
+        return std::any_of(key.begin(), key.end(),
+                           [](const Selector& part) { return part.kind == Selector::Kind::kJson; });
+    }
+    // True if the header field `name` carries the key, or a part of the key.
+    bool key_in_field(std::string_view name) const {
+        return std::any_of(key.begin(), key.end(), [name](const Selector& part) {
+            return part.kind == Selector::Kind::kHeader && iequals(part.name, name);
+        });
+    }
     friend bool operator==(const IdempotencySettings&, const IdempotencySettings&) = default;
 };
 
 inline void describe(FieldVisitor& v, IdempotencySettings& s) {
+    v.list("key", s.key, parse_key_part, {1, 4},
+           {.values = "`header:NAME` `query:NAME` `json:POINTER`",
+            .doc = "[Where the key is](webhooks.md#where-the-key-is). Several values form one key, and each "
+                   "has 1 to 255 bytes. `json:/id` names a string or a number in the body (RFC 6901). `Host` "
+                   "and fields that frame messages are not allowed."});
     v.field("header", s.header, parse_key_header,
-            {.values = "a header's name",
-             .doc = "The field with the key, which has 1 to 255 characters. `Host` and fields that frame "
-                    "messages are not allowed."});
-    v.field(
-        "syntax", s.syntax, kKeySyntaxes,
-        {.doc = "`strict` takes only what the standard's draft says, a quoted string (RFC 9651); `lenient` "
-                "also a bare word, as most clients in use send it. A malformed key gets 400 either way."});
+            {.unset = "none",
+             .values = "a header's name",
+             .doc = "`header = \"NAME\"` is short for `key = [\"header:NAME\"]`."});
+    v.field("mode", s.mode, kKeyModes,
+            {.doc = "`request` is for callers that repeat a request byte for byte. [`webhook`](webhooks.md) "
+                    "compares neither credentials nor bodies, keeps a key only after a 2xx, and replays "
+                    "only the status."});
+    v.field("syntax", s.syntax, kKeySyntaxes,
+            {.shown = s.key_has_syntax(),
+             .doc = "Only for a key in one header field, and not with `webhook`: `strict` takes only what "
+                    "the standard's draft says, a quoted string (RFC 9651); `lenient` also a bare word, as "
+                    "most clients in use send it. A malformed key gets 400 either way."});
     v.field("require", s.require,
             {.doc = "`true`: a request without a key gets 400. `false` forwards it, unprotected: friendly to "
                     "clients that know nothing of keys, and to those that forgot."});
@@ -105,7 +140,7 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
     v.field("max_request", s.max_request, {Bytes{0}, Bytes{16 * kMiB}},
             {.doc = "The largest body of a request with a key; a larger one gets 413. Outrider buffers the "
                     "whole body, because the same key with another body gets 422. Memory: up to this for "
-                    "each such request in flight."});
+                    "each such request in flight. With `webhook` the default is 16MiB."});
     v.field("max_response", s.max_response, {Bytes{0}, Bytes{16 * kMiB}},
             {.doc = "The largest response body that is stored. A larger one is forwarded but not stored: "
                     "retries get 409, which says that the request completed. At most a quarter of the "
@@ -115,7 +150,8 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
         {.doc = "When the store fails or is full: with `reject` requests get 503. With `forward` they are "
                 "executed **without protection**, so a retry may be executed again (a warning says so)."});
     v.field("on_unknown", s.on_unknown, kOnUnknowns,
-            {.doc = "When the outcome of the first request is unknown (a broken connection, a crash): with "
+            {.shown = !s.webhook(),
+             .doc = "When the outcome of the first request is unknown (a broken connection, a crash): with "
                     "`reject` retries get 409 until the window ends or an operator decides. With `reexecute` "
                     "the next retry is executed, **perhaps for the second time** (a warning says so). "
                     "With `fence` the application [marks its transaction](postgres.md#exactly-once), and a "
@@ -126,6 +162,7 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
         {.values =
              "statuses from 300 to 599, `\"NNN+retry-after\"`, `\"4xx\"`, `\"5xx\"`, names of gRPC's codes",
          .numbers = true,
+         .shown = !s.webhook(),
          .doc = "A response with one of these statuses is not stored: it releases the key, and the next "
                 "retry is executed. `+retry-after` requires the field `Retry-After`. For gRPC calls only the "
                 "names count. A list in the file replaces the default. List a status only if it means that "

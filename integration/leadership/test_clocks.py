@@ -14,7 +14,7 @@ from harness.keyed import StoreKind, assert_replay, fresh_key, keyed_body, post,
 from harness.ledger_group import Group, Writers, freeze_between_events
 from harness.quorum import Quorum, text
 from harness.quorum_torture import Node
-from harness.resilience import echo, endpoints
+from harness.resilience import Turns, echo, endpoints, resets
 from harness.sidecar import wait_until
 
 DAY = 86_400
@@ -113,6 +113,22 @@ def test_a_clock_that_is_set_right_lets_no_key_be_executed_twice(tmp_path):
         for key, first in firsts.items():
             assert_replay(post(sidecar, key), first)
         assert len(app.heads) == 2
+
+
+def test_at_attempt_end_a_cut_webhook_frees_its_key_and_an_accepted_one_keeps_it(tmp_path):
+    clock = FaultyClock(tmp_path)
+    environment = {"LD_PRELOAD": faulty_clock.library(), **clock.environment()}
+    with StoreKind("log") as store, endpoints(Turns(resets, echo)) as (app,), \
+            sidecar_with(store, keyed_body(app.port, {"mode": "webhook"}, timeout="10m"),
+                         environment=environment) as sidecar:
+        assert [post(sidecar, key).status for key in ("cut", "accepted")] == [502, 200]
+        for seconds, cut in (500, 503), (661, 200):
+            sidecar.kill()
+            clock.set_wall(seconds)
+            sidecar.start()
+            assert post(sidecar, "cut").status == cut
+            assert post(sidecar, "accepted").one("idempotent-replayed")
+        assert len(app.heads) == 3
 
 
 def test_a_lease_lasts_as_long_as_the_leader_counts():

@@ -14,6 +14,7 @@ using namespace std::chrono_literals;
 
 constexpr std::size_t kDetailsMax = 10;
 constexpr std::uint64_t kFailuresPerThousand = 10;  // as OutriderErrorRate in docs/metrics.md
+constexpr std::uint64_t kRefusedDeliveriesMin = 3;  // one may be a stranger's
 
 std::string count_of(std::uint64_t n, const std::string& noun) {
     return std::to_string(n) + " " + noun + (n == 1 ? "" : "s");
@@ -131,6 +132,34 @@ void check_listener(std::vector<Alert>& out, const ListenerEntry& listener, Wall
                    std::string(DroppedForwarding::kAdvice)});
 }
 
+void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) {
+    if (!route.idempotency) return;
+    const std::string& name = route.settings->name;
+    if (const std::optional<std::string> why = route.idempotency->keyless.recent_reason(now)) {
+        out.push_back({"keyless " + name,
+                       false,
+                       "Route " + name + ": the application accepted a request that has no key",
+                       std::string(KeylessRequests::kAdvice),
+                       {*why}});
+    }
+    const auto total = [&](filters::KeyOutcome outcome) {
+        std::uint64_t sum = 0;
+        for (const auto& worker : route.idempotency->metrics)
+            sum += worker[static_cast<std::size_t>(outcome)]->value();
+        return sum;
+    };
+    // With `require` the application sees no such request, so it cannot tell the sender from a stranger.
+    using enum filters::KeyOutcome;
+    if (route.settings->idempotency->webhook() &&
+        total(kMissing) + total(kMalformed) >= kRefusedDeliveriesMin &&
+        total(kFirst) + total(kReplayed) == 0) {
+        out.push_back({"refused " + name, true,
+                       "Route " + name + ": every delivery so far was refused for lack of a usable key",
+                       "Compare the route's `key` with what the sender sends. The 400 in the sender's log "
+                       "names the value."});
+    }
+}
+
 void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     if (!rollouts.failure().empty()) {
         out.push_back({"quorum",
@@ -200,8 +229,11 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
         check_route(out, route, minute);
     for (const ClusterEntry& cluster : server.snapshot().clusters)
         check_cluster(out, server, cluster);
-    for (const ListenerEntry& listener : server.snapshot().listeners)
+    for (const ListenerEntry& listener : server.snapshot().listeners) {
         check_listener(out, listener, now);
+        for (const RouteEntry& route : listener.routes)
+            check_keys(out, route, now);
+    }
     for (const Json& store : stores)
         check_store(out, store);
     if (const std::string& problem = server.certificates().problem(); !problem.empty()) {

@@ -438,7 +438,7 @@ void BatchLayer::Batch::begin(std::optional<policy::CallId> queued) {
         const std::string_view name = request_->head().name(f);
         f.dropped |= f.id == http::FieldId::kContentType || f.id == http::FieldId::kTrailer ||
                      f.id == http::FieldId::kExpect || iequals(name, "Accept-Encoding") ||
-                     (idempotency && iequals(name, idempotency->header));
+                     (idempotency && idempotency->key_in_field(name));
     }
     request_->context.edits.added.add("Content-Type", policy::batch_content_type(layer_->format_));
     request_->context.target = layer_->settings_.path;

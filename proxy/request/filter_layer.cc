@@ -4,7 +4,10 @@
 #include <string>
 
 #include "base/bytes.h"
+#include "base/units.h"
+#include "filters/policy/body_values.h"
 #include "proxy/request/relay.h"
+#include "proxy/request/whole_body.h"
 #include "proxy/worker.h"
 
 namespace outrider::proxy {
@@ -34,13 +37,19 @@ Failure failure_for(filters::Refusal why) {
 // True if the upstream gets an idempotency key with this request. The filters must have run.
 bool passes_key_on(const filters::Context& context) {
     const http::RequestHead& head = *context.request;
-    const bool writes = head.method_text() == "POST" || head.method_text() == "PATCH";
-    if (context.key == nullptr && !writes) return false;
+    const auto passes = [&head](std::string_view name) {
+        return std::any_of(head.all().begin(), head.all().end(), [&](const http::FieldRef& f) {
+            return !f.dropped && iequals(head.name(f), name) && !head.value(f).empty();
+        });
+    };
     const auto& keys = context.route->idempotency;
-    const std::string_view name = keys ? std::string_view(keys->header) : "Idempotency-Key";
-    return std::any_of(head.all().begin(), head.all().end(), [&](const http::FieldRef& f) {
-        return !f.dropped && iequals(head.name(f), name) && !head.value(f).empty();
-    });
+    if (context.key != nullptr) {
+        return std::all_of(keys->key.begin(), keys->key.end(), [&](const config::Selector& part) {
+            return part.kind != config::Selector::Kind::kHeader || passes(part.name);
+        });
+    }
+    if (head.method_text() != "POST" && head.method_text() != "PATCH") return false;
+    return keys ? keys->key_has_syntax() && passes(keys->key[0].name) : passes("Idempotency-Key");
 }
 
 }  // namespace
@@ -71,9 +80,62 @@ class FilterLayer::StoppedRequest final : public Relay {
     Stop stop_;
 };
 
+// Buffers a body that may hold the idempotency key. The later filters and the layers then know whether the
+// request has a key, as they do for a key in the head.
+class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Owner {
+  public:
+    BufferingRequest(FilterLayer& layer, const Ref<Request>& request, ResponseSink& sink)
+        : Relay(request, sink), layer_(layer), body_(*this, request, sink, size_max().value) {}
+
+    void start() override {
+        // The exchange arms its own timer only after the filters.
+        const Duration spent = layer_.worker_.loop().now() - request_->began;
+        layer_.worker_.loop().schedule(*this,
+                                       std::max(request_->context.route->timeout - spent, Duration(0)));
+        body_.start();
+    }
+
+  private:
+    Bytes size_max() const { return request_->context.route->idempotency->max_request; }
+
+    void on_whole_body() override {
+        stop_waiting();
+        const std::string_view text = request_->body.text();
+        // The parser's memory is free again before this event ends, so it only has to fit.
+        const std::size_t parser_bytes = policy::memory_to_read(text);
+        if (!request_->reserve_bytes(parser_bytes)) return on_body_refused(false);
+        request_->release_bytes(parser_bytes);
+        request_->context.body = &text;
+        start_inner(layer_);
+    }
+    void on_body_refused(bool too_large) override {
+        stop_waiting();
+        request_->context.key_outcome =
+            too_large ? filters::KeyOutcome::kTooLarge : filters::KeyOutcome::kStoreError;
+        if (!too_large) return sink_.on_failed({Failure::kKeyBodiesHeld});
+        sink_.on_failed({Failure::kKeyBodyTooLarge,
+                         "The body is larger than " + outrider::to_string(size_max()) +
+                             ", this route's limit for a body that may hold an idempotency key."});
+    }
+    void stop_waiting() override {
+        layer_.worker_.loop().cancel(*this);
+        body_.stop();
+    }
+    void on_timeout(Instant) override {
+        const uv::Loop::Event event(layer_.worker_.loop());
+        expire();
+    }
+
+    FilterLayer& layer_;
+    WholeBody body_;
+};
+
 ResponseHandle FilterLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
-    if (std::optional<Stop> stop = run_filters(*request))
+    if (std::optional<Stop> stop = run_filters(*request)) {
+        if (std::holds_alternative<filters::NeedBody>(*stop))
+            return ResponseHandle(new BufferingRequest(*this, request, sink));
         return ResponseHandle(new StoppedRequest(*this, request, sink, std::move(*stop)));
+    }
     if (request->context.route->upstream_deduplicates && passes_key_on(request->context))
         request->repeatable = true;
     sink.on_filters_passed();
@@ -84,6 +146,8 @@ std::optional<FilterLayer::Stop> FilterLayer::run_filters(Request& request) {
     filters::Context& context = request.context;
     context.now = worker_.loop().now();
     const filters::FilterStatus status = worker_.chain().on_request(context);
+    context.body = nullptr;
+    if (const auto* need = std::get_if<filters::NeedBody>(&status)) return *need;
     if (const auto* local = std::get_if<filters::LocalResponse>(&status)) return *local;
     if (const auto* pause = std::get_if<filters::Pause>(&status)) return *pause;
     if (const auto* refusal = std::get_if<filters::Refuse>(&status)) {

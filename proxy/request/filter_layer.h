@@ -1,6 +1,6 @@
 // Runs a route's filters on the request (filters/chain.cc), and passes the request to the next layer. A
-// filter may delay the request, refuse it, or respond itself. The exchange runs the filters on the response,
-// because its own responses pass them too.
+// filter may delay the request, wait for its body, refuse it, or respond itself. The exchange runs the
+// filters on the response, because its own responses pass them too.
 //
 // A request that passes all filters at once costs this layer no memory, and its response bypasses the layer.
 #pragma once
@@ -23,8 +23,9 @@ class FilterLayer final : public Layer {
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:
-    using Stop = std::variant<Failed, filters::LocalResponse, filters::Pause>;
+    using Stop = std::variant<Failed, filters::LocalResponse, filters::Pause, filters::NeedBody>;
     class StoppedRequest;
+    class BufferingRequest;
 
     // Returns no value if the request has passed all filters in time.
     std::optional<Stop> run_filters(Request& request);

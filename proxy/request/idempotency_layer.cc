@@ -25,7 +25,9 @@ constexpr Duration kConflictRetryAfter = std::chrono::seconds(1);
 // A full store gets room when its oldest key expires, which may take a day. An operator can make room sooner.
 constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
 
-idempotency::Fingerprint fingerprint_of(const filters::Context& context, std::string_view range_key) {
+idempotency::Digest fingerprint_of(const filters::Context& context, std::string_view range_key,
+                                   std::string_view body) {
+    if (context.route->idempotency->webhook()) return idempotency::delivery_fingerprint();
     const http::RequestHead& head = *context.request;
     std::optional<std::string_view> content_type;
     // A field that a filter has removed counts too: the fingerprint covers what the client sent.
@@ -35,7 +37,13 @@ idempotency::Fingerprint fingerprint_of(const filters::Context& context, std::st
     std::string_view target = head.path_and_query();
     // No target has a line break.
     if (!range_key.empty()) target = context.arena->join({target, "\n", range_key});
-    return {head.method_text(), target, content_type};
+    return idempotency::request_fingerprint(head.method_text(), target, content_type, body);
+}
+
+// Outrider checks no signature, so the replay of a delivery must show nothing but the status.
+std::shared_ptr<const idempotency::StoredResponse> status_only(int status) {
+    return std::make_shared<const idempotency::StoredResponse>(
+        idempotency::StoredResponse{std::string(http::reason_phrase(status)) + "\r\n", {}});
 }
 
 std::string_view claim_text(const idempotency::ClaimResult& result) {
@@ -125,6 +133,7 @@ class IdempotencyLayer::IdempotentRequest final : public RefCounted,
     void forward(const idempotency::Forward& forward);
     void replay_response(const idempotency::Replay& replay);
     void on_conflict(const idempotency::Conflict& conflict);
+    void on_delivery_conflict(const idempotency::Conflict& conflict);
     void without_store(Failure failure, Duration retry_after);
     void fail_sink(const Failed& failed);
     void refuse(KeyOutcome outcome, Failure failure, std::string detail = {}, Duration retry_after = {});
@@ -183,12 +192,11 @@ ResponseHandle IdempotencyLayer::handle(const Ref<Request>& request, ResponseSin
 
 void IdempotencyLayer::IdempotentRequest::on_whole_body() {
     const filters::RequestIdentity identity = filters::identity_of(request_->context);
-    idempotency::Fingerprint fingerprint = fingerprint_of(request_->context, identity.range_key);
-    fingerprint.body(request_->body.text());
     stage_ = Stage::kClaiming;
     held_by_store_ = Ref<IdempotentRequest>(this);
     const filters::IdempotencyKey& key = *request_->context.key;
-    const idempotency::Digest print = fingerprint.finish();
+    const idempotency::Digest print =
+        fingerprint_of(request_->context, identity.range_key, request_->body.text());
     const idempotency::Digest operation =
         idempotency::operation_digest(key.shared, print, identity.partition_key);
     idempotency::KeyLabel label{request_->route->settings->name, std::string(key.text),
@@ -241,6 +249,10 @@ void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::Cla
                 refuse(KeyOutcome::kOtherCredentials, Failure::kKeyOtherCredentials);
             },
             [&](const idempotency::OutcomeUnknown& unknown) {
+                if (settings().webhook()) {
+                    return refuse(KeyOutcome::kUnknown, Failure::kKeyDeliveryOpen, {},
+                                  unknown.until - layer_->worker_.loop().now());
+                }
                 // The refusal names the digest under which an operator finds the key.
                 idempotency::KeyNames& names = request_->context.key->names;
                 if (unknown.former_key) names.key = *names.former_key;
@@ -288,11 +300,21 @@ void IdempotencyLayer::IdempotentRequest::without_store(Failure failure, Duratio
 }
 
 void IdempotencyLayer::IdempotentRequest::on_conflict(const idempotency::Conflict& conflict) {
+    if (settings().webhook()) return on_delivery_conflict(conflict);
     Failure failure = Failure::kKeyInFlight;
     if (conflict.why == idempotency::ConflictReason::kWaitedTooLong) failure = Failure::kKeyWaitedTooLong;
     if (conflict.why == idempotency::ConflictReason::kDoneNotReplayable) failure = Failure::kKeyDone;
     std::string detail = failure == Failure::kKeyDone ? done_detail(conflict.status) : std::string();
     refuse(KeyOutcome::kConflict, failure, std::move(detail), kConflictRetryAfter);
+}
+
+// A sender repeats its delivery until it gets a 2xx, so a key that is done needs no stored response.
+void IdempotencyLayer::IdempotentRequest::on_delivery_conflict(const idempotency::Conflict& conflict) {
+    if (conflict.why != idempotency::ConflictReason::kDoneNotReplayable)
+        return refuse(KeyOutcome::kConflict, Failure::kKeyDeliveryOpen, {}, kConflictRetryAfter);
+    // A key that an operator has resolved has no status.
+    const std::uint16_t status = conflict.status / 100 == 2 ? conflict.status : 200;
+    replay_response({status, status_only(status)});
 }
 
 void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Replay& replay) {
@@ -413,6 +435,7 @@ idempotency::Report IdempotencyLayer::IdempotentRequest::outcome() const {
         return idempotency::Released{};
     idempotency::Completion completion;
     if (!head_too_large_) completion.response = record_;
+    if (settings().webhook()) completion.response = status_only(status_);
     // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
     completion.status = static_cast<std::uint16_t>(completion.response ? status_ : counted);
     completion.rejected = only_attempt && idempotency::is_rejection(counted);
@@ -423,7 +446,12 @@ idempotency::Report IdempotencyLayer::IdempotentRequest::outcome() const {
 // once.
 void IdempotencyLayer::IdempotentRequest::on_failed(const Failed& failed) {
     failed_ = failed;
-    failed.may_have_executed ? report(idempotency::Aborted{}) : report(idempotency::Released{});
+    // A server may cut its refusal of a forgery short, which must not block the genuine delivery.
+    if (settings().webhook() && status_ >= 300) {
+        report(outcome());
+    } else {
+        failed.may_have_executed ? report(idempotency::Aborted{}) : report(idempotency::Released{});
+    }
     if (streaming_ && sink_ != nullptr) fail_sink(*failed_);
 }
 

@@ -104,10 +104,16 @@ std::optional<leadership::Position> follower_read_position(const Request& reques
     return reads.min_position(field != nullptr ? &session : nullptr);
 }
 
-// True if the leader will claim an idempotency key for this request, in the store that the group shares.
+// True if the leader may claim an idempotency key for this request, in the store that the group shares. Only
+// the leader reads a key from the body.
 bool has_key(const Request& request) {
     const auto& keys = request.route->settings->idempotency;
-    return keys && request.head().find(keys->header) != nullptr &&
+    const auto may_be_present = [&](const config::Selector& part) {
+        if (part.kind == config::Selector::Kind::kHeader) return request.head().find(part.name) != nullptr;
+        return part.kind == config::Selector::Kind::kJson ||
+               http::query_value(request.head().query(), part.name).has_value();
+    };
+    return keys && std::all_of(keys->key.begin(), keys->key.end(), may_be_present) &&
            std::count(keys->methods.begin(), keys->methods.end(), request.head().method_text()) != 0;
 }
 

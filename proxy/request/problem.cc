@@ -172,6 +172,14 @@ Problem problem_for(Failure failure) {
                     Flag::kIC,
                     true,
                     "urn:outrider:idempotency:in-flight"};
+        case Failure::kKeyDeliveryOpen:
+            // Some senders take a 409 as final and drop the event. All of them retry a 503.
+            return {503,
+                    "destination_unavailable",
+                    "An earlier delivery with this key is in flight, or was cut. Deliver the event again.",
+                    Flag::kIC,
+                    true,
+                    "urn:outrider:idempotency:in-flight"};
         case Failure::kKeyDone:
             return {409,
                     "http_request_error",

@@ -62,6 +62,7 @@ enum class Failure : std::uint8_t {
     kKeyOtherCredentials,
     kKeyInFlight,
     kKeyWaitedTooLong,
+    kKeyDeliveryOpen,    // webhook: in flight, or cut
     kKeyDone,            // the response was not recorded
     kKeyUnknownAborted,  // the upstream's connection broke off
     kKeyUnknownLost,     // the first request's sidecar died

@@ -128,6 +128,8 @@ void Request::copy_head(const Request& other) {
 }
 
 bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const {
+    // A forgery gets such a status, and must not keep the key of the genuine delivery.
+    if (route->settings->idempotency->webhook()) return status / 100 != 2;
     const std::vector<std::string>& listed = route->settings->idempotency->not_executed;
     if (!context.grpc) return idempotency::lists_status(listed, status, retry_after);
     // A server that does not speak gRPC sends no code, but its client reads one from these statuses.
@@ -172,6 +174,9 @@ void Request::count() {
     const unsigned worker = worker_.index();
     if (context.key_outcome != filters::KeyOutcome::kNone)
         route->idempotency->metrics[worker][static_cast<std::size_t>(context.key_outcome)]->add();
+    // Any stranger can send a request without a key. Only the application's 2xx shows that it was genuine.
+    if (!context.why_keyless.empty() && client->head_status / 100 == 2)
+        route->idempotency->keyless.record(route->settings->name, context.why_keyless, context.received);
     if (branch != Branch::kNone) {
         const GuardMetrics& guard = route->guard[worker];
         Counter* const outcome = context.flags.has(filters::Flag::kNL)   ? guard.no_leader

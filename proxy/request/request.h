@@ -245,7 +245,7 @@ class Request final : public RefCounted {
     }
     // The request has claimed an idempotency key, or is a batch with such a request.
     bool owns_key() const { return attempt_end != Instant::max(); }
-    // True if the route's not_executed lists this response. The route must have [route.idempotency].
+    // True if this response frees the request's key. The route must have [route.idempotency].
     bool not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const;
     bool is_read_only() const { return route->settings->safe || http::is_safe(head().method); }
     // Upgrades are never retried: we cannot know what the tunnel does.

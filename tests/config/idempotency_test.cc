@@ -51,7 +51,7 @@ TEST(ConfigIdempotency, OnlyAStoreIsRequiredAndTheRestHasDefaults) {
     expected.store = "s";
     expected.scope = {{Selector::Kind::kCredentials}};
     EXPECT_EQ(idempotency_of(keyed("")), expected);
-    EXPECT_EQ(expected.header, "Idempotency-Key");
+    EXPECT_THAT(expected.key, ElementsAre(Selector{Selector::Kind::kHeader, "Idempotency-Key"}));
     EXPECT_EQ(expected.methods, (std::vector<std::string>{"POST", "PATCH"}));
     EXPECT_EQ(expected.window, Duration(24h));
     EXPECT_EQ(expected.wait_timeout, Duration(10s));
@@ -81,7 +81,7 @@ not_executed = [429, "5xx", "502+retry-after", "ABORTED"]
 policy_url = "https://api.example/keys#retry"
 )"));
     IdempotencySettings expected;
-    expected.header = "X-Key";
+    expected.key = {{Selector::Kind::kHeader, "X-Key"}};
     expected.syntax = KeySyntax::kStrict;
     expected.require = true;
     expected.methods = {"PUT", "DELETE"};
@@ -99,6 +99,36 @@ policy_url = "https://api.example/keys#retry"
     expected.not_executed = {"429", "5xx", "502+retry-after", "ABORTED"};
     expected.policy_url = "https://api.example/keys#retry";
     EXPECT_EQ(s, expected);
+}
+
+TEST(ConfigIdempotency, KeysAndWebhooks) {
+    check(keyed, {{R"(key = ["header:Ce-Source", "query:id", "json:/a~1b/0"])", ""},
+                  {R"(key = ["json:id"])", "key[1]: 'json:id' does not say where a key is"},
+                  {R"(key = ["json:"])", "does not say where a key is"},
+                  {R"(key = ["json:/a~"])", "does not say where a key is"},
+                  {R"(key = ["credentials"])", "does not say where a key is"},
+                  {R"(key = ["header:Host"])", "Host cannot carry a key"},
+                  {R"(key = [])", "key: is empty"},
+                  {R"(key = ["header:A", "header:a"])", "key: 'header:a' is listed twice"},
+                  {R"(scope = ["json:/id"])", "does not say who the caller is"},
+                  {R"(key = ["json:/id"], header = "A")", "header: cannot be combined with key"},
+                  {R"(key = ["header:A"], syntax = "strict")", ""},
+                  {R"(key = ["json:/id"], syntax = "strict")", "syntax: only for a key in one header field"},
+                  {R"(mode = "webhook", scope = [])", ""},
+                  {R"(mode = "webhook", syntax = "strict")", "syntax: only for a key in one header field"},
+                  {R"(mode = "webhook", not_executed = [429])", "not_executed: cannot be used with mode"},
+                  {R"(mode = "webhook", on_unknown = "reject")", "on_unknown: cannot be used with mode"},
+                  {R"(mode = "webhook", in_flight = "conflict")", "in_flight: cannot be used with mode"}});
+    EXPECT_EQ(idempotency_of(keyed(R"(header = "A")")), idempotency_of(keyed(R"(key = ["header:A"])")));
+    EXPECT_EQ(idempotency_of(keyed(R"(mode = "webhook")")).max_request, Bytes{16 << 20});
+    EXPECT_EQ(idempotency_of(keyed(R"(mode = "webhook", max_request = "1MiB")")).max_request, Bytes{1 << 20});
+}
+
+TEST(ConfigIdempotency, TheSettingsOfAWebhookLoadAgainAsTheyArePrinted) {
+    const std::string file = keyed(R"(mode = "webhook", key = ["json:/id"])");
+    const LoadResult result = parse_text(file);
+    ASSERT_TRUE(result.settings);
+    EXPECT_EQ(idempotency_of(to_toml(*result.settings)), idempotency_of(file));
 }
 
 TEST(ConfigIdempotency, Values) {

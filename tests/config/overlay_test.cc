@@ -103,7 +103,8 @@ TEST(Layers, ARouteWithKeysLosesNoRequestDuringATrial) {
               "");
     for (const std::string& routes :
          {route("match.path = '/pay/fast'") + route(keys), route() + route(keys),
-          route(keys + "match.host = 'a'"), route(keys + "idempotency.header = 'Key'")})
+          route(keys + "match.host = 'a'"), route(keys + "idempotency.header = 'Key'"),
+          route(keys + "idempotency.key = ['json:/id']"), route(keys + "idempotency.mode = 'webhook'")})
         EXPECT_THAT(errors(own, routes + kApp, true), HasSubstr("--now allows the change"));
 }
 

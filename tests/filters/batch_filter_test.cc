@@ -58,7 +58,7 @@ TEST_F(BatchFilter, GoesOnWithoutTheTable) {
 TEST_F(BatchFilter, AKeyThatTheRouteDoesNotStoreIsForTheApplication) {
     EXPECT_FALSE(gathers(post("Idempotency-Key: \"1\"\r\n")));
     one_.route.idempotency = config::IdempotencySettings{};
-    one_.route.idempotency->header = "X-Once";
+    one_.route.idempotency->key = {{config::Selector::Kind::kHeader, "X-Once"}};
     EXPECT_FALSE(gathers(post("X-Once: 1\r\n")));
     one_.keyed = true;
     EXPECT_TRUE(gathers(post("X-Once: 1\r\n")));

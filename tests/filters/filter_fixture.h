@@ -18,7 +18,8 @@ class OneRequest {
     config::ListenerSettings listener;
     config::RouteSettings route;
     std::optional<config::TraceSettings> tracing;
-    bool keyed = false;  // an idempotency key was found and its store said to go on
+    bool keyed = false;                    // an idempotency key was found and its store said to go on
+    std::optional<std::string_view> body;  // as after a NeedBody
 
     OneRequest() { route.timeout = std::chrono::seconds(15); }
 
@@ -38,6 +39,7 @@ class OneRequest {
         context.edits.begin(parser_->request());
         context.request = &context.edits.head();
         if (keyed) context.key = &key_;
+        if (body) context.body = &*body;
         return filter.on_request(context);
     }
 

@@ -34,6 +34,51 @@ class IdempotencyFilter : public testing::Test {
     OneRequest one_;
 };
 
+class SelectedKey : public IdempotencyFilter {
+  protected:
+    // Returns the key as an operator types it, or what became of the request.
+    std::string key(std::vector<Selector> parts, const std::string& query, const std::string& fields = "") {
+        one_.route.idempotency->key = std::move(parts);
+        const FilterStatus status =
+            one_.ask(*filter_, "POST /?" + query + " HTTP/1.1\r\nHost: h\r\n" + fields + "Content-Length: 2");
+        if (std::holds_alternative<NeedBody>(status)) return "(needs the body)";
+        if (const auto* refusal = std::get_if<Refuse>(&status)) return std::string(refusal->detail);
+        return one_.context.key ? std::string(one_.context.key->text) : "(no key)";
+    }
+
+    const Selector field_{Selector::Kind::kHeader, "A"};
+    const Selector query_{Selector::Kind::kQuery, "id"};
+    const Selector json_{Selector::Kind::kJson, "/id"};
+};
+
+TEST_F(SelectedKey, SeveralValuesAreJoinedWithoutAmbiguity) {
+    EXPECT_EQ(key({query_}, "id=a+b%5C"), "a b\\");
+    EXPECT_EQ(key({field_, query_}, "id=c", "A: a b\r\n"), "a\\ b c");
+    EXPECT_EQ(key({field_, query_}, "id=b+c", "A: a\r\n"), "a b\\ c");
+    EXPECT_EQ(key({field_, query_}, "id=c", "A: a\\\r\n"), "a\\\\ c");
+    EXPECT_EQ(key({query_, json_}, "id=a"), "(needs the body)");
+    one_.body = R"({"id": 7})";
+    EXPECT_EQ(key({query_, json_}, "id=a"), "a 7");
+}
+
+TEST_F(SelectedKey, EveryValueMustBePresentOnceAndBounded) {
+    const std::string malformed = "The idempotency key is malformed: ";
+    EXPECT_EQ(key({field_, query_}, "id=1"), "(no key)");
+    EXPECT_EQ(key({query_}, "id="), "(no key)");
+    EXPECT_EQ(key({query_}, "id=1&%69d=2"), malformed + "query:id occurs more than once.");
+    EXPECT_EQ(key({field_, query_}, "id=1", "A: 1\r\na: 2\r\n"),
+              malformed + "header:A occurs more than once.");
+    EXPECT_EQ(key({query_}, "id=%1b"), malformed + "query:id holds a control byte.");
+    EXPECT_EQ(key({query_}, "id=" + std::string(255, 'a')).size(), 255u);
+    EXPECT_EQ(key({query_}, "id=" + std::string(256, 'a')), malformed + "query:id is longer than 255 bytes.");
+}
+
+TEST_F(SelectedKey, OnlyTheDefaultModeHasASyntaxForOneField) {
+    EXPECT_EQ(key({field_}, "", "A: \"a,b\"\r\n"), "a,b");
+    one_.route.idempotency->mode = config::KeyMode::kWebhook;
+    EXPECT_EQ(key({field_}, "", "A: \"a\",b\r\n"), "\"a\",b");
+}
+
 TEST_F(IdempotencyFilter, AKeyBelongsToTheHost) {
     EXPECT_NE(kept("", "tenant-a"), kept("", "tenant-b"));
     EXPECT_EQ(kept("", "tenant-a"), kept("", "TENANT-A"));
@@ -105,7 +150,7 @@ TEST_F(IdempotencyFilter, ARetryMayOrderAndSpellItsFieldsInAnotherWay) {
 
 TEST_F(IdempotencyFilter, TheKeyIsNoCredentialWhateverItsName) {
     const std::string bare = kept();
-    one_.route.idempotency->header = "X-Order-Key";
+    one_.route.idempotency->key = {{Selector::Kind::kHeader, "X-Order-Key"}};
     EXPECT_EQ(kept("X-Order-Key: 1\r\n"), bare);
     EXPECT_EQ(kept("X-Order-Key: \"1\"\r\n"), bare);
 }

@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/hex.h"
 #include "base/random.h"
+#include "filters/idempotency/rules/multipart.h"
 
 namespace outrider::idempotency {
 
@@ -193,6 +194,19 @@ KeyField read_idempotency_key(std::span<const std::string_view> lines, KeySyntax
     return ValidKey{std::move(*key)};
 }
 
+std::string join_key(std::span<const std::string> values) {
+    if (values.size() == 1) return values.front();
+    std::string key;
+    for (const std::string& value : values) {
+        if (&value != &values.front()) key += ' ';
+        for (const char c : value) {
+            if (c == ' ' || c == '\\') key += '\\';
+            key += c;
+        }
+    }
+    return key;
+}
+
 // Digests
 // ---------------------------------------------------------------------------------------------------------
 
@@ -320,6 +334,25 @@ Fingerprint::Fingerprint(std::string_view method, std::string_view path_and_quer
     writer_.part(method);
     writer_.part(path_and_query);
     writer_.optional_part(content_type);
+}
+
+Digest request_fingerprint(std::string_view method, std::string_view path_and_query,
+                           const std::optional<std::string_view>& content_type, std::string_view body) {
+    if (const std::optional<MultipartType> type = multipart_type(content_type.value_or(""))) {
+        DigestWriter writer("outrider multipart 1");
+        writer.part(method);
+        writer.part(path_and_query);
+        writer.part(type->rest);
+        if (split_multipart(body, type->boundary, [&](std::string_view section) { writer.part(section); }))
+            return writer.finish();
+    }
+    Fingerprint fingerprint(method, path_and_query, content_type);
+    fingerprint.body(body);
+    return fingerprint.finish();
+}
+
+Digest delivery_fingerprint() {
+    return DigestWriter("outrider delivery 1").finish();
 }
 
 }  // namespace outrider::idempotency

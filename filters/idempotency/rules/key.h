@@ -16,6 +16,9 @@
 //                or '0'; route; key
 //   fingerprint  "outrider fingerprint 1", method, path and query, '1' and content type or '0'; body (no
 //                length: it comes last, in pieces)
+//   multipart    "outrider multipart 1", method, path and query, the content type without its boundary's
+//                value; each section between the body's delimiters (multipart.h)
+//   delivery     "outrider delivery 1" and nothing else: the fingerprint of every webhook delivery
 //   operation    "outrider operation 1", the bytes of the shared key, the bytes of the fingerprint, partition
 // Digests are stored. A new layout needs a new number, and makes every recorded key look new.
 #pragma once
@@ -52,6 +55,10 @@ using KeyField = std::variant<NoKey, MissingKey, MalformedKey, ValidKey>;
 
 // `lines` holds the value of each line of the field, and may be empty.
 KeyField read_idempotency_key(std::span<const std::string_view> lines, KeySyntax syntax, bool require_key);
+
+// Returns the one key that several values form, as an operator types it. A space separates the values, and a
+// backslash precedes each space and backslash within a value. A single value is the key as it is.
+std::string join_key(std::span<const std::string> values);
 
 // Parses the key of one line.
 Result<std::string> parse_idempotency_key(std::string_view value, KeySyntax syntax);
@@ -109,7 +116,7 @@ Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std
 // depends on it. All three are empty for a key that an earlier version claimed.
 struct KeyLabel {
     std::string route;
-    std::string key;  // as the client sent it
+    std::string key;  // as sent; see join_key()
     std::string request_id;
     friend bool operator==(const KeyLabel&, const KeyLabel&) = default;
 };
@@ -159,5 +166,13 @@ class Fingerprint {
   private:
     DigestWriter writer_;
 };
+
+// Returns the fingerprint of a whole request. A multipart boundary is no part of it, because SDKs choose a
+// new boundary for each retry.
+Digest request_fingerprint(std::string_view method, std::string_view path_and_query,
+                           const std::optional<std::string_view>& content_type, std::string_view body);
+
+// All deliveries with one key count as the same request, because signatures and counters differ among them.
+Digest delivery_fingerprint();
 
 }  // namespace outrider::idempotency

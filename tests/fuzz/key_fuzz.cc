@@ -1,0 +1,59 @@
+// Reads an input as the body of a request with a key. As JSON, each value that is found must be the one that
+// another parser reads. As multipart, the sections must keep every byte that is no delimiter.
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include <nlohmann/json.hpp>
+
+#include "base/check.h"
+#include "filters/idempotency/rules/multipart.h"
+#include "filters/policy/body_values.h"
+
+namespace {
+
+using outrider::require;
+using outrider::policy::KeyValue;
+
+void check_json(std::string_view body) {
+    constexpr std::string_view kPointers[] = {"/id", "/a/id", "/a/1", "/0/a~1b", "/"};
+    (void)outrider::policy::read_body_values({body, "application/x-www-form-urlencoded"}, kPointers);
+    const std::vector<KeyValue> values = outrider::policy::read_body_values({body}, kPointers);
+    // The other parser refuses huge numbers and lone surrogates, and takes a zero byte for the end.
+    const auto other = nlohmann::json::parse(body, nullptr, false);
+    if (other.is_discarded() || body.find('\0') != std::string_view::npos) return;
+    for (std::size_t i = 0; i < values.size(); ++i) {
+        const nlohmann::json::json_pointer pointer{std::string(kPointers[i])};
+        const bool present = other.contains(pointer) && !other.at(pointer).is_null();
+        if (values[i].kind == KeyValue::Kind::kAbsent) require(!present, "an absent value is absent for all");
+        if (values[i].kind != KeyValue::Kind::kFound) continue;
+        require(present, "a value that is found is present for all");
+        const nlohmann::json& value = other.at(pointer);
+        require(value.is_string() ? value == values[i].text : value == nlohmann::json::parse(values[i].text),
+                "both parsers read the same value");
+    }
+}
+
+// The first line is the content type.
+void check_multipart(std::string_view input) {
+    const std::size_t line_end = input.find('\n');
+    const auto type = outrider::idempotency::multipart_type(input.substr(0, line_end));
+    if (!type || line_end == std::string_view::npos) return;
+    const std::string_view body = input.substr(line_end + 1);
+    const std::string delimiter = std::string("--").append(type->boundary);
+    std::string joined;
+    const bool closed = outrider::idempotency::split_multipart(
+        body, type->boundary, [&](std::string_view section) { joined.append(section).append(delimiter); });
+    if (closed) require(joined == std::string(body) + delimiter, "sections and boundary determine the body");
+}
+
+}  // namespace
+
+extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
+    const std::string_view input(reinterpret_cast<const char*>(data), size);
+    check_json(input);
+    check_multipart(input);
+    return 0;
+}
