@@ -427,7 +427,10 @@ void Server::end_streams() {
 Drain::Load Server::remaining_load() const {
     const bool accepting =
         std::ranges::any_of(workers_, [](const auto& worker) { return worker->accepting(); });
-    return {accepting, connections(), in_flight()};
+    Drain::Load load{accepting, connections(), in_flight()};
+    // The backlog is read last, because a report enters it before its exchange ends.
+    load.exchanges += static_cast<std::int64_t>(stores_->backlog());
+    return load;
 }
 
 void Server::shutdown_now() {

@@ -41,6 +41,13 @@ std::shared_ptr<idempotency::Store> Stores::find(const std::string& name) const 
     return it == stores_.end() ? nullptr : it->second.store;
 }
 
+std::uint64_t Stores::backlog() const {
+    std::uint64_t sum = 0;
+    for (const auto& [name, entry] : stores_)
+        sum += entry.store->backlog();
+    return sum;
+}
+
 std::vector<std::string> Stores::names() const {
     std::vector<std::string> out;
     for (const auto& [name, entry] : stores_)

@@ -3,6 +3,7 @@
 // are in flight. So a reload may add stores, but changing one needs a restart.
 #pragma once
 
+#include <cstdint>
 #include <map>
 #include <memory>
 #include <string>
@@ -28,6 +29,8 @@ class Stores {
     // Looks among the open stores only.
     std::shared_ptr<idempotency::Store> find(const std::string& name) const;
     std::vector<std::string> names() const;
+    // Sums Store::backlog() over all stores.
+    std::uint64_t backlog() const;
 
   private:
     struct Entry {

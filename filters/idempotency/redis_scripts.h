@@ -1,27 +1,43 @@
-// The life cycle of a key in Redis. Each transition is one Lua script, which does what rules/rules.cc does,
-// atomically and by Redis's clock. This file has the scripts, their commands and the reply parsers. Pure.
+// The life cycle of a key in Redis. Each transition is one Lua script (redis_lua.cc), which does what
+// rules/rules.cc does, atomically and by Redis's clock. This file has their commands and reply parsers. Pure.
 //
 // In Redis
 //   PREFIX<64 hex digits>  a hash: phase (in_flight | done | unknown), fingerprint (32 bytes), token,
 //                          generation, claimed, lease_end, expires, again (in flight: a reexecution),
 //                          why (unknown, or again), status, headers, body (done).
-//                          Times are microseconds of Redis's clock. It expires at the end of the window
-//                          Entries of this version also have operation (64 hex digits)
+//                          Times are microseconds of Redis's clock. Redis deletes the hash at `expires`.
+//                          Later versions added operation (64 hex digits); then renewed_until, window_end,
+//                          resolved, and the label: route, key, request_id.
 //                          A claim also writes its former key (KeyNames) as a hash with the field alias_of.
 //                          This version ignores that hash. An earlier version that shares the Redis sees a
 //                          key in flight, and does not execute the request again
 //   PREFIXoperation:<hex>  a hash with one field, key: the digest of the key that holds the operation. It
 //                          counts only while that key lives and names the operation, so an earlier version
-//                          that shares the Redis may delete keys. The scripts follow these two references
-//                          to names that are not in KEYS; all names have the store's prefix
+//                          that shares the Redis may delete keys
 //   PREFIXgeneration       a counter, never deleted: generations grow with each claim of any key
-//   PREFIXdone:<digest>    a channel, notified when a key is settled or forgotten
-// The layout is a stored format: a field's meaning never changes.
+//   PREFIXdone:<digest>    a channel, notified when a key is settled or resolved
+// The layout is a stored format: a field's meaning never changes. So the field lease_end still says when
+// another request may take over, which the rules call attempt_end; their lease_end is renewed_until. An
+// earlier version that shares the Redis thus sees a key in flight for the whole attempt. That version cannot
+// read the status 0, so a key that was resolved as executed has the status 200 and resolved = 1.
 //
-// Redis's clock decides for all sidecars when a lease or a window ends. It is a wall clock. After a forward
-// step, leases expire early and a working owner may be replaced; after a backward step, keys are kept longer.
-// The owning worker counts its lease on its monotonic clock from before it sent the claim. So the worker
-// stops no later than Redis admits another owner.
+// The index serves operators. No rule depends on it, a claim succeeds even if Redis forbids its commands, and
+// a listing checks each member against its hash.
+//   PREFIXleases           a sorted set: the digests of the keys in flight, by the end of their lease
+//   PREFIXunknown          a sorted set: the digests of the unknown keys, by `expires`
+//   PREFIXlabel:<hex>      a sorted set for the SHA-1 of a client's key: its digests, by window_end
+//   PREFIXindex            a hash. `claims` counts the claims that the index has seen. If the generation is
+//                          ahead, an earlier version has claimed keys, and a SCAN adds them. `cursor` and
+//                          `missed` are that SCAN's position and the difference at its start
+// The scripts use names that are not in KEYS; all names have the store's prefix.
+//
+// Redis's clock decides for all sidecars when a lease, an attempt or a window ends. It is a wall clock. After
+// a forward step, attempts end early and a working owner may be replaced; after a backward step, keys are
+// kept longer. The owning worker counts its attempt on its monotonic clock from before it sent the claim. So
+// the worker stops no later than Redis admits another owner.
+//
+// Unlike a local store, Redis can lose a claim whose owner lives. If the key is still free, the owner's next
+// renewal, completion or abort restores the claim.
 //
 // The scripts need Redis 5 (script effects replication) or a compatible server. A forbidden PUBLISH is
 // skipped, since waiters also poll.
@@ -37,12 +53,22 @@
 
 #include "filters/idempotency/redis_error.h"
 #include "filters/idempotency/rules/rules.h"
-#include "filters/idempotency/store.h"
+#include "filters/idempotency/shared/backend.h"
 
 namespace outrider::idempotency {
 
-enum class RedisScript : std::uint8_t { kArrive, kCompleted, kReleased, kAborted, kForget, kInspect };
-inline constexpr std::size_t kRedisScripts = 6;
+enum class RedisScript : std::uint8_t {
+    kArrive,
+    kRenew,
+    kCompleted,
+    kReleased,
+    kAborted,
+    kResolve,
+    kInspect,
+    kList,
+    kCountUnknown
+};
+inline constexpr std::size_t kRedisScripts = 9;
 
 std::string_view script_text(RedisScript script);
 const std::string& script_sha(RedisScript script);  // SHA-1 in hex, for EVALSHA
@@ -65,27 +91,15 @@ class RedisScripts {
   public:
     explicit RedisScripts(std::string prefix) : prefix_(std::move(prefix)) {}
 
-    struct Arrive {
-        KeyedRequest request;
-        OwnerToken token;
-        Duration lease{};
-        Duration window{};
-        bool reexecute = false;
-    };
-    struct Settle {
-        const Digest& key;
-        // Generation 0 matches any generation; it is used after a claim whose reply was lost.
-        Owner owner;
-        const Report& report;
-        // The report was sent before without a reply, so an effect of that attempt counts as success.
-        bool again = false;
-    };
-
     // Each replaces what is in `out`.
-    void arrive(std::string& out, const Arrive& arrive, ScriptBy by) const;
-    void settle(std::string& out, const Settle& settle, ScriptBy by) const;
-    void forget(std::string& out, const Digest& key, ScriptBy by) const;
+    void arrive(std::string& out, const Claim& claim, ScriptBy by) const;
+    void renew(std::string& out, const Claim& claim, Generation generation, Duration age, ScriptBy by) const;
+    void settle(std::string& out, const Settlement& settlement, ScriptBy by) const;
+    void resolve(std::string& out, const Digest& key, Resolution resolution, ScriptBy by) const;
     void inspect(std::string& out, const Digest& key, ScriptBy by) const;
+    // These two also bring the index up to date, in bounded steps.
+    void list(std::string& out, const KeyQuery& query, ScriptBy by) const;
+    void count_unknown(std::string& out, ScriptBy by) const;
 
     std::string channel(const Digest& key) const { return prefix_ + "done:" + key.hex(); }
     // Parses the key from one of this store's channel names.
@@ -96,7 +110,9 @@ class RedisScripts {
     std::uint64_t now_micros = 0;
 
   private:
-    RedisCommand begin(std::string& out, RedisScript script, ScriptBy by, const Digest& key, bool counter,
+    RedisCommand begin(std::string& out, RedisScript script, ScriptBy by, const Digest& key,
+                       std::size_t arguments) const;
+    RedisCommand begin(std::string& out, RedisScript script, ScriptBy by, const Claim& claim,
                        std::size_t arguments) const;
 
     std::string prefix_;
@@ -110,29 +126,19 @@ struct RedisFailure {
     std::string error;
 };
 
-struct Claimed {
-    Generation generation;
-    bool reexecution = false;
-};
-struct InFlight {
-    Duration lease_left{};
-    Digest key;  // the request's own, or another
-};
-struct Unknown {
-    UnknownReason why{};
-    Duration window_left{};
-    bool former_key = false;
-};
-struct DoneWithoutResponse {
-    std::uint16_t status = 0;
-};
-using ArriveReply = std::variant<RedisFailure, Claimed, InFlight, Mismatch, Unknown, DoneWithoutResponse,
-                                 Replay, OtherCredentials>;
+template <typename T>
+using RedisResult = std::variant<RedisFailure, T>;
 
-ArriveReply read_arrive(const redisReply& reply);
-std::variant<RedisFailure, Settled> read_settle(const redisReply& reply);
-std::variant<RedisFailure, Forgotten> read_forget(const redisReply& reply);
-std::variant<RedisFailure, KeyView> read_inspect(const redisReply& reply);
+// These three never return CommandFailed or Busy.
+RedisResult<ClaimReply> read_arrive(const redisReply& reply);
+RedisResult<RenewReply> read_renew(const redisReply& reply);
+RedisResult<SettleReply> read_settle(const redisReply& reply);
+
+RedisResult<Resolved> read_resolve(const redisReply& reply);
+RedisResult<KeyView> read_inspect(const redisReply& reply);
+RedisResult<KeyPage> read_list(const redisReply& reply);
+// Returns no count if Redis forbids the commands of the index.
+RedisResult<std::optional<std::uint64_t>> read_count_unknown(const redisReply& reply);
 
 // Returns nullopt if the reply is not an error.
 std::optional<RedisFailure> error_of(const redisReply& reply);

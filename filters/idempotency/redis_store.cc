@@ -4,8 +4,9 @@
 #include <optional>
 
 #include "base/check.h"
-#include "filters/idempotency/redis_client.h"
+#include "filters/idempotency/redis_backend.h"
 #include "filters/idempotency/redis_sentinels.h"
+#include "filters/idempotency/shared/client.h"
 
 namespace outrider::idempotency {
 namespace {
@@ -19,13 +20,16 @@ class AdminQuery {
     virtual void fail(const std::string& why) = 0;
 };
 
-// A query that `Write` encodes and whose reply `Read` parses.
-template <typename T, auto Read, auto Write>
+// A query that is one script, whose reply `Read` parses.
+template <typename T, auto Read>
 class ScriptQuery final : public AdminQuery {
   public:
-    ScriptQuery(const Digest& key, std::function<void(Result<T>)> done) : key_(key), done_(std::move(done)) {}
+    using Write = std::function<void(const RedisScripts&, std::string& out, ScriptBy)>;
+
+    ScriptQuery(std::function<void(Result<T>)> done, Write encode)
+        : write_(std::move(encode)), done_(std::move(done)) {}
     void write(const RedisScripts& scripts, std::string& out, ScriptBy by) const override {
-        (scripts.*Write)(out, key_, by);
+        write_(scripts, out, by);
     }
     RedisError read(const redisReply& reply) override {
         auto read = Read(reply);
@@ -40,11 +44,13 @@ class ScriptQuery final : public AdminQuery {
     void fail(const std::string& why) override { done_(Error{why}); }
 
   private:
-    Digest key_;
+    Write write_;
     std::function<void(Result<T>)> done_;
 };
-using InspectQuery = ScriptQuery<KeyView, read_inspect, &RedisScripts::inspect>;
-using ForgetQuery = ScriptQuery<Forgotten, read_forget, &RedisScripts::forget>;
+using InspectQuery = ScriptQuery<KeyView, read_inspect>;
+using ListQuery = ScriptQuery<KeyPage, read_list>;
+using ResolveQuery = ScriptQuery<Resolved, read_resolve>;
+using CountQuery = ScriptQuery<std::optional<std::uint64_t>, read_count_unknown>;
 
 class StatusQuery final : public AdminQuery {
   public:
@@ -77,6 +83,41 @@ class StatusQuery final : public AdminQuery {
     std::function<void(StoreStatus)> done_;
 };
 
+// Joins the state of the server and the count of unknown keys, which arrive in any order.
+class StatusParts {
+  public:
+    explicit StatusParts(std::function<void(StoreStatus)> done) : done_(std::move(done)) {}
+
+    void add_server(StoreStatus status) {
+        status_ = std::move(status);
+        part_done();
+    }
+    void add_count(const Result<std::optional<std::uint64_t>>& count) {
+        if (count) unknown_ = count.value();
+        forbidden_ = count && !unknown_;
+        part_done();
+    }
+
+  private:
+    void part_done() {
+        if (--missing_ != 0) return;
+        status_.unknown = unknown_;
+        if (status_.ok && forbidden_) {
+            status_.ok = false;
+            status_.problem =
+                "Redis refuses the commands that count and list unknown keys; give its user the permissions "
+                "in docs/idempotency-redis.md";
+        }
+        done_(std::move(status_));
+    }
+
+    std::function<void(StoreStatus)> done_;
+    StoreStatus status_;
+    std::optional<std::uint64_t> unknown_;
+    bool forbidden_ = false;
+    int missing_ = 2;
+};
+
 class RedisStore final : public Store, private RedisLink::Listener, private Timer {
   public:
     RedisStore(const config::StoreSettings& settings, uv::Loop& main, const StoreMetrics& metrics)
@@ -86,17 +127,46 @@ class RedisStore final : public Store, private RedisLink::Listener, private Time
     }
 
     std::unique_ptr<StoreClient> connect(uv::Loop& loop, const StoreMetrics& metrics) override {
-        return std::make_unique<RedisClient>(loop, shared_, metrics);
+        const auto make_backend = [&](Backend::Listener& listener) {
+            return std::make_unique<RedisBackend>(loop, *shared_, listener);
+        };
+        return std::make_unique<SharedClient>(loop, shared_->settings, shared_, metrics, make_backend);
     }
     bool settled(unsigned clients) const override { return shared_->tried >= clients; }
+    std::uint64_t backlog() const override { return shared_->backlog; }
     void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) override {
-        submit(std::make_unique<InspectQuery>(key, std::move(done)));
+        submit(std::make_unique<InspectQuery>(
+            std::move(done), [key](const RedisScripts& scripts, std::string& out, ScriptBy by) {
+                scripts.inspect(out, key, by);
+            }));
     }
     void forget(const Digest& key, std::function<void(Result<Forgotten>)> done) override {
-        submit(std::make_unique<ForgetQuery>(key, std::move(done)));
+        // TRANSITION: this function goes with Store::forget().
+        resolve(key, Resolution::kNotExecuted, [done](const Result<Resolved>& result) {
+            if (!result) return done(Error{result.error()});
+            if (result.value() == Resolved::kAbsent) return done(Forgotten::kAbsent);
+            done(result.value() == Resolved::kResolved ? Forgotten::kForgotten : Forgotten::kInFlight);
+        });
+    }
+    void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) override {
+        submit(std::make_unique<ListQuery>(
+            std::move(done), [query](const RedisScripts& scripts, std::string& out, ScriptBy by) {
+                scripts.list(out, query, by);
+            }));
+    }
+    void resolve(const Digest& key, Resolution resolution,
+                 std::function<void(Result<Resolved>)> done) override {
+        submit(std::make_unique<ResolveQuery>(
+            std::move(done), [key, resolution](const RedisScripts& scripts, std::string& out, ScriptBy by) {
+                scripts.resolve(out, key, resolution, by);
+            }));
     }
     void status(std::function<void(StoreStatus)> done) override {
-        submit(std::make_unique<StatusQuery>(*shared_, std::move(done)));
+        const auto parts = std::make_shared<StatusParts>(std::move(done));
+        submit(std::make_unique<StatusQuery>(
+            *shared_, [parts](StoreStatus server) { parts->add_server(std::move(server)); }));
+        submit(std::make_unique<CountQuery>([parts](const auto& count) { parts->add_count(count); },
+                                            &RedisScripts::count_unknown));
     }
 
   private:

@@ -19,7 +19,7 @@
 namespace outrider::idempotency {
 
 // Makes a store of kind redis. Call it on the thread of `main`, to which `metrics` belong. The admin queries
-// (inspect, forget, status) open their connection on first use.
+// open their connection on first use.
 std::unique_ptr<Store> make_redis_store(const config::StoreSettings& settings, uv::Loop& main,
                                         const StoreMetrics& metrics);
 

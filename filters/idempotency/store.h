@@ -144,6 +144,9 @@ class Store {
 
     // True once this many clients have connected or failed their first attempt. Any thread may call it.
     virtual bool settled(unsigned /*clients*/) const { return true; }
+    // Counts the reports that no request waits for, and that the clients still try to store. A drain waits
+    // for them. Any thread may call it.
+    virtual std::uint64_t backlog() const { return 0; }
 
     // The admin endpoint calls these on the main thread. `done` runs later on that thread, exactly once.
     virtual void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) = 0;

@@ -352,7 +352,7 @@ TEST(ConfigStore, EachKindHasItsDefaults) {
     EXPECT_EQ(memory.max_waiting, 10000u);
     EXPECT_EQ(log.segment_bytes, Bytes{64 << 20});
     EXPECT_EQ(log.sync, SyncMode::kGroup);
-    EXPECT_EQ(redis.operation_timeout, Duration(50ms));
+    EXPECT_EQ(redis.operation_timeout, Duration(1s));
     EXPECT_EQ(redis.connect_timeout, Duration(1s));
     EXPECT_EQ(redis.prefix, "outrider:");
 }

@@ -120,8 +120,11 @@ class Backend {
     // Claims the key until now + min(policy.lease, policy.attempt), or says why not. It never waits.
     virtual bool claim(const Claim& claim, std::function<void(ClaimReply)> done) = 0;
     // Moves the end of the lease to min(now + policy.lease, attempt_end). It never revives a settled claim.
-    virtual bool renew(const Claim& claim, Generation generation, std::function<void(RenewReply)> done) = 0;
+    // `age` is as in Settlement: a backend may restore a claim that the server has lost.
+    virtual bool renew(const Claim& claim, Generation generation, Duration age,
+                       std::function<void(RenewReply)> done) = 0;
     // Records a report. Settled::kTooLate means that the key does not hold this claim, and nothing changed.
+    // A completion for a claim that the server has lost is stored if the key is free, except under kFence.
     virtual bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) = 0;
 
     // A backend with notifications calls on_key_changed() for a key between watch() and unwatch(). They are

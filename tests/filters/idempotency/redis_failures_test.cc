@@ -79,7 +79,7 @@ TEST(RedisFailures, AStoreThatIsDownSaysSoAtOnceAndComesBack) {
     RedisServer server;
     Worker worker(settings_for(server));
     TestCall before, down, after;
-    worker.asked(before, "k");
+    worker.settle(worker.asked(before, "k"), "k", completed_with("lost"));
     server.kill();
     ASSERT_TRUE(worker.run.until([&] { return !worker.client->ready(); }));
     EXPECT_NE(worker.asked(down, "k").as<StoreFailed>(), nullptr);
@@ -104,7 +104,7 @@ TEST(RedisFailures, AClaimWhoseReplyCameTooLateIsReleased) {
     EXPECT_NE(worker.asked(call, "k").as<StoreFailed>(), nullptr);
     EXPECT_TRUE(worker.client->ready()) << "one late reply does not break a connection";
     server.resume();
-    // The late call's claim was released; otherwise this request would wait for the lease of 30 s.
+    // The late call's claim was released; otherwise this request would wait for the lease.
     EXPECT_NE(worker.asked(duplicate, "k").as<Forward>(), nullptr);
     EXPECT_EQ(call.results, 1);
 }
@@ -141,6 +141,48 @@ TEST(RedisFailures, AReportThatCouldNotBeMadeIsMadeLater) {
     ASSERT_NE(replay, nullptr);
     EXPECT_EQ(replay->response->body, "kept");
     EXPECT_EQ(first.settles, 1);
+}
+
+TEST(RedisFailures, AClaimThatRedisHasLostIsRestoredAfterTheReconnect) {
+    RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall first, duplicate;
+    worker.asked(first, "k");
+    server.kill();
+    ASSERT_TRUE(worker.run.until([&] { return !worker.client->ready(); }));
+    server.start();
+    ASSERT_TRUE(worker.run.until([&] { return worker.client->ready(); }));
+    EXPECT_NE(worker.asked(duplicate, "k", {.in_flight = InFlightPolicy::kConflict}).as<Conflict>(), nullptr);
+}
+
+TEST(RedisFailures, TheOutcomeOfALostClaimIsStoredIfItsKeyIsFree) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall done, cut, replaced, successor, replayed, other, unknown;
+    worker.asked(done, "done/alice");
+    worker.asked(cut, "cut");
+    worker.asked(replaced, "taken");
+    server.ask({"FLUSHALL"});
+    worker.asked(successor, "taken");
+    worker.settle(done, "done/alice", completed_with("kept"));
+    worker.settle(cut, "cut", Aborted{});
+    worker.settle(replaced, "taken", completed_with("late"));
+    EXPECT_EQ(done.settled, Settled::kRecorded);
+    EXPECT_EQ(replaced.settled, Settled::kTooLate);
+    EXPECT_NE(worker.asked(replayed, "done/alice").as<Replay>(), nullptr);
+    EXPECT_NE(worker.asked(other, "done/bob").as<OtherCredentials>(), nullptr);
+    EXPECT_NE(worker.asked(unknown, "cut").as<OutcomeUnknown>(), nullptr);
+}
+
+TEST(RedisFailures, AFullRedisStoresTheResponsesOfItsClaims) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall first, duplicate;
+    worker.asked(first, "k");
+    EXPECT_EQ(server.ask({"CONFIG", "SET", "maxmemory", "1"}), "OK");
+    worker.settle(first, "k", completed_with("kept"));
+    EXPECT_TRUE(first.durable);
+    EXPECT_NE(worker.asked(duplicate, "k").as<Replay>(), nullptr);
 }
 
 TEST(RedisFailures, AWrongPasswordIsSaidWithoutIt) {
@@ -180,7 +222,7 @@ TEST(RedisFailures, TheRightPasswordUserAndDatabaseAreUsed) {
     Worker worker(settings);
     TestCall call;
     worker.asked(call, "k");
-    EXPECT_NE(server.ask({"INFO", "keyspace"}, "right-horse").find("db3:keys=3"), std::string::npos);
+    EXPECT_NE(server.ask({"INFO", "keyspace"}, "right-horse").find("db3:keys=6"), std::string::npos);
 }
 
 TEST(RedisFailures, AReplicaIsNoStoreAndAMasterThatBecomesOneIsLeft) {
@@ -274,10 +316,12 @@ TEST(RedisFailures, AServerThatIsNoRedisIsLeft) {
             peers.push_back(std::make_unique<http::test::Peer>(run.loop(), fd));
             peers.back()->send(first_bytes);
         });
-        RedisShared shared(settings);
-        const auto client = std::make_unique<RedisClient>(
-            run.loop(), std::shared_ptr<RedisShared>(std::shared_ptr<void>(), &shared), StoreMetrics{});
-        ASSERT_TRUE(run.until([&] { return peers.size() > 1 && !shared.error_log.problem().empty(); }))
+        const auto shared = std::make_shared<RedisShared>(settings);
+        const auto client = std::make_unique<SharedClient>(
+            run.loop(), settings, shared, StoreMetrics{}, [&](Backend::Listener& listener) {
+                return std::make_unique<RedisBackend>(run.loop(), *shared, listener);
+            });
+        ASSERT_TRUE(run.until([&] { return peers.size() > 1 && !shared->error_log.problem().empty(); }))
             << first_bytes;
         EXPECT_FALSE(client->ready());
         client->close();

@@ -9,8 +9,9 @@
 #include <gtest/gtest.h>
 
 #include "base/log.h"
-#include "filters/idempotency/redis_client.h"
+#include "filters/idempotency/redis_backend.h"
 #include "filters/idempotency/redis_store.h"
+#include "filters/idempotency/shared/client.h"
 #include "tests/base/uv/loop_fixture.h"
 #include "tests/filters/idempotency/log_text.h"
 #include "tests/filters/idempotency/redis_server.h"
@@ -26,7 +27,8 @@ inline Digest digest(const std::string& name) {
 
 // "k/alice" and "k/bob" are two keys with one operation.
 inline KeyedRequest request_of(const std::string& key, const std::string& fingerprint = "f") {
-    return {digest(key), digest(fingerprint), digest(key.substr(0, key.find('/')))};
+    const std::string name = key.substr(0, key.find('/'));
+    return {digest(key), digest(fingerprint), digest(name), {}, {}, {"payments", name, "id of " + key}};
 }
 
 struct TestCall final : Claimant {
@@ -77,8 +79,13 @@ class Worker {
   public:
     explicit Worker(const config::StoreSettings& settings, bool wait = true)
         : Worker(std::make_shared<RedisShared>(settings), wait) {}
-    explicit Worker(std::shared_ptr<RedisShared> of, bool wait = true)
-        : shared(std::move(of)), client(std::make_unique<RedisClient>(run.loop(), shared, metrics())) {
+    explicit Worker(std::shared_ptr<RedisShared> of, bool wait = true) : shared(std::move(of)) {
+        client = std::make_unique<SharedClient>(
+            run.loop(), shared->settings, shared, metrics(), [&](Backend::Listener& listener) {
+                auto made = std::make_unique<RedisBackend>(run.loop(), *shared, listener);
+                backend = made.get();
+                return made;
+            });
         std::signal(SIGPIPE, SIG_IGN);
         if (wait) {
             EXPECT_TRUE(run.until([&] { return client->ready(); }));
@@ -128,7 +135,8 @@ class Worker {
     Counter errors;
     LoopRun run;
     std::shared_ptr<RedisShared> shared;
-    std::unique_ptr<RedisClient> client;
+    RedisBackend* backend = nullptr;  // owned by the client
+    std::unique_ptr<SharedClient> client;
 };
 
 }  // namespace outrider::idempotency::test

@@ -1,5 +1,8 @@
 // Compares the scripts with rules/table.cc. Random sequences on a few keys, under a test clock, must give the
 // same results and leave the same state.
+#include <map>
+#include <set>
+
 #include <hiredis/hiredis.h>
 
 #include "base/random.h"
@@ -10,6 +13,17 @@ namespace outrider::idempotency::test::redis_model_test {
 namespace {
 
 constexpr std::uint64_t kEpoch = 1'700'000'000'000'000;  // microseconds
+
+std::int64_t micros_at(Instant at) {
+    return static_cast<std::int64_t>(kEpoch) +
+           std::chrono::duration_cast<std::chrono::microseconds>(at.time_since_epoch()).count();
+}
+
+template <typename T>
+T value_of(RedisResult<T> result) {
+    if (const auto* failure = std::get_if<RedisFailure>(&result)) ADD_FAILURE() << failure->error;
+    return std::holds_alternative<T>(result) ? std::move(*std::get_if<T>(&result)) : T{};
+}
 
 class Scripts {
   public:
@@ -30,8 +44,10 @@ class Scripts {
     RedisScripts scripts;
 };
 
-constexpr std::size_t kReplies = std::variant_size_v<ArriveReply>;
-using Seen = std::array<std::uint64_t, kReplies + 5>;  // replies to arrivals, then to reports
+constexpr std::size_t kReplies = std::variant_size_v<ClaimReply>;
+using Seen = std::map<std::string, std::uint64_t>;  // by outcome
+// These are the replies to claims but the failure, to reports, to renewals and to resolutions.
+constexpr std::size_t kOutcomes = (kReplies - 1) + 5 + 2 + 4;
 
 class Comparison {
   public:
@@ -39,25 +55,32 @@ class Comparison {
 
     void step() {
         now_ += std::chrono::milliseconds(random_.below(3) == 0 ? random_.below(30'000) : random_.below(200));
-        redis_.scripts.now_micros =
-            kEpoch +
-            static_cast<std::uint64_t>(
-                std::chrono::duration_cast<std::chrono::microseconds>(now_.time_since_epoch()).count());
+        redis_.scripts.now_micros = static_cast<std::uint64_t>(micros_at(now_));
         const std::size_t key = random_.below(owners_.size());
         const std::uint64_t choice = random_.below(20);
         if (choice < 10) {
             arrives(key);
-        } else if (choice < 18) {
+        } else if (choice < 15) {
             settles(key);
+        } else if (choice < 18) {
+            renews(key);
         } else {
-            forgets(key);
+            resolves(key);
         }
         looks(key);
+        if (random_.below(8) == 0) lists(key);
     }
 
     Seen seen{};
 
   private:
+    struct Granted {
+        Claim claim;
+        Owner owner;
+    };
+
+    void count(const std::string& command, std::size_t outcome) { ++seen[command + std::to_string(outcome)]; }
+    static std::string client_key_of(std::size_t key) { return "order-" + std::to_string(key / 2); }
     static Digest digest_of(std::size_t key) { return digest(std::to_string(key)); }
 
     void arrives(std::size_t number) {
@@ -66,36 +89,37 @@ class Comparison {
         const std::string partition = random_.below(16) == 0 ? "other" : "same";
         KeyedRequest request{digest_of(number), digest(body),
                              operation_digest(digest_of(number / 2), digest(body), partition)};
+        request.label = {"route", client_key_of(number), std::to_string(random_.next())};
         if (random_.below(6) == 0) request.former_key = digest_of((number + 2) % owners_.size());
         // A former key decides only if it has the request's operation.
         if (const KeyState* former = request.former_key ? table_.find(*request.former_key) : nullptr;
             former != nullptr && random_.below(2) == 0)
             request.operation = *former->operation;
-        const IdempotencyPolicy policy{
-            .window = std::chrono::seconds(40),
-            .lease = std::chrono::seconds(random_.below(4) == 0 ? 60 : 10),
-            .in_flight = InFlightPolicy::kWait,
-            .wait_timeout = std::chrono::hours(1),
-            .on_unknown = random_.below(2) == 0 ? OnUnknown::kReject : OnUnknown::kReexecute};
+        const IdempotencyPolicy policy{.window = std::chrono::seconds(40),
+                                       .attempt = std::chrono::seconds(random_.below(4) == 0 ? 60 : 20),
+                                       .lease = std::chrono::seconds(random_.below(4) == 0 ? 30 : 5),
+                                       .in_flight = InFlightPolicy::kWait,
+                                       .wait_timeout = std::chrono::hours(1),
+                                       .on_unknown = std::array{OnUnknown::kReject, OnUnknown::kReexecute,
+                                                                OnUnknown::kRelease}[random_.below(3)]};
         const OwnerToken token{random_.next()};
         const ArrivalEffects expected = table_.arrive({request, token, now_, now_}, policy);
-        redis_.scripts.arrive(
-            command_,
-            {request, token, policy.lease, policy.window, policy.on_unknown == OnUnknown::kReexecute},
-            ScriptBy::kText);
-        const ArriveReply got = read_arrive(*redis_.ask(command_));
-        ++seen[got.index()];
+        redis_.scripts.arrive(command_, {request, policy, token}, ScriptBy::kSha);
+        const ClaimReply got = value_of(read_arrive(*redis_.ask(command_)));
+        count("claim", got.index());
         if (const auto* forward = std::get_if<Forward>(&expected.result)) {
             const auto* claim = std::get_if<Claimed>(&got);
             ASSERT_NE(claim, nullptr) << got.index();
             ASSERT_EQ(claim->generation, forward->owner.generation);
             ASSERT_EQ(claim->reexecution, forward->reexecution);
-            owners_[number].push_back(forward->owner);
+            owners_[number].push_back({{request, policy, token}, forward->owner});
         } else if (std::holds_alternative<Wait>(expected.result)) {
             const auto* found = std::get_if<InFlight>(&got);
             ASSERT_NE(found, nullptr) << got.index();
             ASSERT_EQ(found->key, expected.awaited);
-            ASSERT_EQ(found->lease_left, table_.find(expected.awaited)->lease_end - now_);
+            const KeyState& awaited = *table_.find(expected.awaited);
+            const bool in_flight = phase_at(awaited, now_) == KeyPhase::kInFlight;
+            ASSERT_EQ(found->lease_left, (in_flight ? awaited.lease_end : awaited.attempt_end) - now_);
         } else if (std::holds_alternative<Mismatch>(expected.result)) {
             ASSERT_TRUE(std::holds_alternative<Mismatch>(got)) << got.index();
         } else {
@@ -116,11 +140,30 @@ class Comparison {
         }
     }
 
+    // Returns mostly the last owner, which may have reported already, and at times a former one.
+    const Granted* pick_owner(std::size_t number) {
+        const std::vector<Granted>& owners = owners_[number];
+        if (owners.empty()) return nullptr;
+        return random_.below(4) == 0 ? &owners[random_.below(owners.size())] : &owners.back();
+    }
+
+    // The table never loses a claim. With this age the scripts restore none.
+    static constexpr Duration kAge = std::chrono::hours(1);
+
+    void renews(std::size_t number) {
+        const Granted* const granted = pick_owner(number);
+        if (granted == nullptr) return;
+        const bool expected =
+            table_.renewed(digest_of(number), granted->owner, granted->claim.policy.lease, now_);
+        redis_.scripts.renew(command_, granted->claim, granted->owner.generation, kAge, ScriptBy::kSha);
+        ASSERT_EQ(std::holds_alternative<Renewed>(value_of(read_renew(*redis_.ask(command_)))), expected);
+        count("renew", expected);
+    }
+
     void settles(std::size_t number) {
-        const std::vector<Owner>& owners = owners_[number];
-        if (owners.empty()) return;
-        // Mostly the last one, which may have reported already; at times a former one.
-        Owner owner = random_.below(4) == 0 ? owners[random_.below(owners.size())] : owners.back();
+        const Granted* const granted = pick_owner(number);
+        if (granted == nullptr) return;
+        Owner owner = granted->owner;
         Report report;
         OwnerEffects expected;
         const std::uint64_t choice = random_.below(6);
@@ -140,48 +183,76 @@ class Comparison {
             report = Aborted{};
         }
         if (std::holds_alternative<Released>(report) && random_.below(2) == 0) owner.generation = {};
-        redis_.scripts.settle(command_, {digest_of(number), owner, report, false}, ScriptBy::kText);
-        const auto got = read_settle(*redis_.ask(command_));
-        ASSERT_TRUE(std::holds_alternative<Settled>(got)) << std::get_if<RedisFailure>(&got)->error;
-        ASSERT_EQ(*std::get_if<Settled>(&got), expected.settled);
-        ++seen[kReplies + static_cast<std::size_t>(expected.settled)];
-        // Asked again without having heard the reply, it says the same and changes nothing.
-        if (expected.settled == Settled::kTooLate) return;
-        redis_.scripts.settle(command_, {digest_of(number), owner, report, true}, ScriptBy::kText);
-        const auto again = read_settle(*redis_.ask(command_));
-        ASSERT_EQ(*std::get_if<Settled>(&again), expected.settled);
+        // A report that is sent again, because its reply was lost, gets the same reply and changes nothing.
+        for (const bool again : {false, true}) {
+            redis_.scripts.settle(command_, {granted->claim, owner.generation, report, kAge, again},
+                                  ScriptBy::kSha);
+            const SettleReply got = value_of(read_settle(*redis_.ask(command_)));
+            ASSERT_TRUE(std::holds_alternative<Settled>(got));
+            ASSERT_EQ(*std::get_if<Settled>(&got), expected.settled);
+            if (expected.settled == Settled::kTooLate) break;
+        }
+        count("settle", static_cast<std::size_t>(expected.settled));
     }
 
-    void forgets(std::size_t number) {
-        const Forgotten expected = table_.forget(digest_of(number), now_).forgotten;
-        redis_.scripts.forget(command_, digest_of(number), ScriptBy::kText);
-        const auto got = read_forget(*redis_.ask(command_));
-        ASSERT_TRUE(std::holds_alternative<Forgotten>(got)) << std::get_if<RedisFailure>(&got)->error;
-        ASSERT_EQ(*std::get_if<Forgotten>(&got), expected);
+    void resolves(std::size_t number) {
+        const Resolution resolution =
+            random_.below(3) == 0 ? Resolution::kExecuted : Resolution::kNotExecuted;
+        const Resolved expected = table_.resolve(digest_of(number), resolution, now_).resolved;
+        redis_.scripts.resolve(command_, digest_of(number), resolution, ScriptBy::kSha);
+        ASSERT_EQ(value_of(read_resolve(*redis_.ask(command_))), expected);
+        count("resolve", static_cast<std::size_t>(expected));
+    }
+
+    KeyPhase phase_of(std::size_t number) const {
+        const KeyState* const state = table_.find(digest_of(number));
+        return state != nullptr ? phase_at(*state, now_) : KeyPhase::kAbsent;
     }
 
     void looks(std::size_t number) {
-        const KeyState* const found = table_.find(digest_of(number));
-        KeyState state = found != nullptr ? *found : KeyState{};
-        lapse(state, now_);
-        if (state.phase != KeyPhase::kAbsent && state.expired(now_)) state = KeyState{};
-        redis_.scripts.inspect(command_, digest_of(number), ScriptBy::kText);
-        const auto got = read_inspect(*redis_.ask(command_));
-        ASSERT_TRUE(std::holds_alternative<KeyView>(got)) << std::get_if<RedisFailure>(&got)->error;
-        const KeyView& view = *std::get_if<KeyView>(&got);
-        ASSERT_EQ(view.phase, state.phase);
-        if (state.phase == KeyPhase::kAbsent) return;
+        redis_.scripts.inspect(command_, digest_of(number), ScriptBy::kSha);
+        const KeyView view = value_of(read_inspect(*redis_.ask(command_)));
+        ASSERT_EQ(view.phase, phase_of(number));
+        if (view.phase == KeyPhase::kAbsent) return;
+        const KeyState& state = *table_.find(digest_of(number));
+        ASSERT_EQ(view.id, digest_of(number));
+        ASSERT_EQ(view.label, owners_[number].back().claim.request.label);
         ASSERT_EQ(view.generation, state.owner.generation.value);
-        ASSERT_EQ(
-            view.expires.unix_micros - view.claimed.unix_micros,
-            std::chrono::duration_cast<std::chrono::microseconds>(state.expires - state.claimed).count());
-        if (state.phase == KeyPhase::kUnknown) {
-            ASSERT_EQ(view.why, state.why);
-        }
-        if (state.phase == KeyPhase::kDone) {
+        ASSERT_EQ(view.claimed.unix_micros, micros_at(state.claimed));
+        ASSERT_EQ(view.attempt_end.unix_micros, micros_at(state.attempt_end));
+        ASSERT_EQ(view.expires.unix_micros, micros_at(state.expires));
+        if (view.phase == KeyPhase::kInFlight) {
+            ASSERT_EQ(view.lease_end->unix_micros, micros_at(state.lease_end));
+        } else if (view.phase == KeyPhase::kUnknown) {
+            ASSERT_EQ(view.why, why_unknown(state));
+        } else {
             ASSERT_EQ(view.status, state.status);
             ASSERT_EQ(view.replayable, state.response != nullptr);
         }
+    }
+
+    void lists(std::size_t number) {
+        KeyQuery query;
+        if (random_.below(3) != 0) query.phase = static_cast<KeyPhase>(1 + random_.below(3));
+        if (random_.below(2) == 0) query.key = client_key_of(number);
+        std::set<Digest> expected, got;
+        std::uint64_t unknown = 0;
+        for (std::size_t i = 0; i < owners_.size(); ++i) {
+            const KeyPhase phase = phase_of(i);
+            if (phase == KeyPhase::kUnknown) ++unknown;
+            if (phase == KeyPhase::kAbsent || query.phase.value_or(phase) != phase) continue;
+            if (!query.key || *query.key == client_key_of(i)) expected.insert(digest_of(i));
+        }
+        redis_.scripts.count_unknown(command_, ScriptBy::kSha);
+        ASSERT_EQ(value_of(read_count_unknown(*redis_.ask(command_))), unknown);
+        do {
+            redis_.scripts.list(command_, query, ScriptBy::kSha);
+            const KeyPage page = value_of(read_list(*redis_.ask(command_)));
+            for (const KeyView& view : page.keys)
+                got.insert(view.id);
+            query.cursor = page.cursor;
+        } while (!query.cursor.empty());
+        ASSERT_EQ(got, expected);
     }
 
     Random random_;
@@ -189,11 +260,13 @@ class Comparison {
     Instant now_{};
     IdempotencyTable table_{{}, {}, 1};
     std::string command_;
-    std::array<std::vector<Owner>, 4> owners_;  // by key
+    std::array<std::vector<Granted>, 4> owners_;  // by key
 };
 
 TEST(RedisModel, TheScriptsDoWhatThePolicyDoes) {
     const RedisServer server;
+    for (std::size_t i = 0; i < kRedisScripts; ++i)
+        server.ask({"SCRIPT", "LOAD", std::string(script_text(static_cast<RedisScript>(i)))});
     Seen seen{};
     for (std::uint64_t seed = 1; seed <= 20; ++seed) {
         server.ask({"FLUSHALL"});
@@ -202,11 +275,12 @@ TEST(RedisModel, TheScriptsDoWhatThePolicyDoes) {
             comparison.step();
             ASSERT_FALSE(::testing::Test::HasFailure()) << "seed " << seed << ", step " << step;
         }
-        for (std::size_t i = 0; i < seen.size(); ++i)
-            seen[i] += comparison.seen[i];
+        for (const auto& [outcome, times] : comparison.seen)
+            seen[outcome] += times;
     }
-    for (std::size_t i = 1; i < seen.size(); ++i)
-        EXPECT_GT(seen[i], 20u) << "outcome " << i << " hardly occurred";
+    EXPECT_EQ(seen.size(), kOutcomes);
+    for (const auto& [outcome, times] : seen)
+        EXPECT_GT(times, 20u) << outcome << " hardly occurred";
 }
 
 }  // namespace

@@ -6,14 +6,14 @@
 namespace outrider::idempotency::test::redis_store_test {
 namespace {
 
-// Makes an owner whose lease expires soon, and returns its key. On a slow machine a lease may expire before
+// Makes an owner whose attempt ends soon, and returns its key. On a slow machine an attempt may end before
 // the reply arrives; that claim makes no owner.
 std::string own_briefly(Worker& worker, TestCall& call, IdempotencyPolicy brief) {
     std::string key = "k";
     while (worker.asked(call, key, brief).as<Forward>() == nullptr) {
         call = {};
         key += "k";
-        brief.lease *= 2;
+        brief.attempt *= 2;
     }
     return key;
 }
@@ -68,22 +68,33 @@ TEST(RedisStore, WhatWasReleasedRunsAgainAndWhatWasCutIsUnknown) {
     worker.settle(b, "k", Aborted{});
     EXPECT_EQ(b.settled, Settled::kUnknown);
     EXPECT_NE(worker.asked(c, "k").as<OutcomeUnknown>(), nullptr);
-    const auto* again = worker.asked(d, "k", {.on_unknown = OnUnknown::kReexecute}).as<Forward>();
+    worker.asked(d, "k", {.in_flight = InFlightPolicy::kConflict, .on_unknown = OnUnknown::kReexecute});
+    EXPECT_NE(d.as<Conflict>(), nullptr) << "the application may still be at work";
+}
+
+TEST(RedisStore, AReexecutionWaitsForTheEndOfTheAttempt) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall cut, retry;
+    const std::string key = own_briefly(worker, cut, {.attempt = 200ms});
+    worker.settle(cut, key, Aborted{});
+    const auto* again = worker.asked(retry, key, {.on_unknown = OnUnknown::kReexecute}).as<Forward>();
     ASSERT_NE(again, nullptr);
     EXPECT_TRUE(again->reexecution);
+    EXPECT_GE(uv::read_clock(), cut.as<Forward>()->attempt_end);
 }
 
 TEST(RedisStore, AFormerOwnerChangesNothing) {
     const RedisServer server;
     Worker worker(settings_for(server));
-    const IdempotencyPolicy brief{.lease = 5ms, .on_unknown = OnUnknown::kReexecute};
+    const IdempotencyPolicy brief{.attempt = 5ms, .on_unknown = OnUnknown::kReexecute};
     TestCall a, b, c;
     const std::string key = own_briefly(worker, a, brief);
     while (b.as<Forward>() == nullptr) {
         b = {};
         IdempotencyPolicy conflict = brief;
         conflict.in_flight = InFlightPolicy::kConflict;
-        conflict.lease = 30s;
+        conflict.attempt = 30s;
         worker.asked(b, key, conflict);
     }
     worker.settle(a, key, completed_with("late"));
@@ -164,15 +175,15 @@ TEST(RedisStore, CopiesWithOtherCredentialsWaitForWhicheverKeyHoldsTheirOperatio
     EXPECT_NE(waiting[3].as<OtherCredentials>(), nullptr);
 }
 
-TEST(RedisStore, AReleaseLeavesNothingButTheCounter) {
+TEST(RedisStore, AReleaseLeavesNothingButTheCounters) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall first;
     worker.asked(first, "k");
-    EXPECT_EQ(server.ask({"DBSIZE"}), "3");
+    EXPECT_EQ(server.ask({"DBSIZE"}), "6");
     EXPECT_GT(std::stol(server.ask({"PTTL", "outrider:operation:" + digest("k").hex()})), 0);
     worker.settle(first, "k", Released{});
-    EXPECT_EQ(server.ask({"DBSIZE"}), "1");
+    EXPECT_EQ(server.ask({"DBSIZE"}), "2");
 }
 
 // An earlier version that shares the Redis deletes a key, and knows nothing of its second entry.
@@ -208,7 +219,7 @@ TEST(RedisStore, WhenTheLeasePassesThoseWhoWaitLearnThatItIsUnknown) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall first, second;
-    const std::string key = own_briefly(worker, first, {.lease = 60ms});
+    const std::string key = own_briefly(worker, first, {.attempt = 60ms});
     worker.asked(second, key);
     const auto* unknown = second.as<OutcomeUnknown>();
     ASSERT_NE(unknown, nullptr);
@@ -250,8 +261,8 @@ TEST(RedisStore, WhoLeavesWhileItAsksForItsLineDoesNotHoldTheLineUp) {
     ASSERT_TRUE(other.eventually([&] { return other.shared->waiting == 2; }));
     // The queue polls meanwhile, so its first waiter has a call in flight.
     server.pause();
-    const std::uint64_t writes = other.client->writes();
-    ASSERT_TRUE(other.run.until([&] { return other.client->writes() > writes; }));
+    const std::uint64_t writes = other.backend->writes();
+    ASSERT_TRUE(other.run.until([&] { return other.backend->writes() > writes; }));
     other.run.in_event([&] { other.client->leave(leaver); });
     ASSERT_TRUE(other.run.until([&] { return leaver.results == 1; }));
     server.resume();
@@ -264,13 +275,13 @@ TEST(RedisStore, CommandsOfOneTurnShareOneWrite) {
     const RedisServer server;
     Worker worker(settings_for(server));
     std::array<TestCall, 50> calls;
-    const std::uint64_t before = worker.client->writes();
+    const std::uint64_t before = worker.backend->writes();
     worker.run.in_event([&] {
         for (std::size_t i = 0; i < calls.size(); ++i)
             worker.client->arrive(calls[i], request_of(std::to_string(i)), {}, worker.run.loop().now());
     });
     ASSERT_TRUE(worker.run.until([&] { return calls.back().results == 1; }));
-    EXPECT_EQ(worker.client->writes() - before, 1u);
+    EXPECT_EQ(worker.backend->writes() - before, 1u);
 }
 
 TEST(RedisStore, ScriptsThatRedisForgotAreSentAgain) {
@@ -285,40 +296,11 @@ TEST(RedisStore, ScriptsThatRedisForgotAreSentAgain) {
     EXPECT_EQ(worker.errors.value(), 0u);
 }
 
-TEST(RedisStore, OperatorsLookAtAKeyAndForgetIt) {
-    const RedisServer server;
-    Worker worker(settings_for(server));
-    const auto store = make_redis_store(settings_for(server), worker.run.loop(), worker.metrics());
-    TestCall first;
-    worker.settle(worker.asked(first, "k"), "k", completed_with("12345", 202));
-    std::optional<Result<KeyView>> seen;
-    std::optional<Result<Forgotten>> forgotten, again;
-    std::optional<StoreStatus> status;
-    worker.run.in_event(
-        [&] { store->inspect(digest("k"), [&](auto view) { seen.emplace(std::move(view)); }); });
-    ASSERT_TRUE(worker.run.until([&] { return seen.has_value(); }));
-    ASSERT_TRUE(seen->ok()) << seen->error();
-    EXPECT_EQ(seen->value().phase, KeyPhase::kDone);
-    EXPECT_EQ(seen->value().status, 202);
-    EXPECT_TRUE(seen->value().replayable);
-    EXPECT_EQ(seen->value().response_bytes, 6u);
-    EXPECT_EQ(seen->value().expires.unix_micros - seen->value().claimed.unix_micros, 24 * 3'600'000'000LL);
-    worker.run.in_event([&] {
-        store->forget(digest("k"), [&](auto said) { forgotten.emplace(std::move(said)); });
-        store->forget(digest("k"), [&](auto said) { again.emplace(std::move(said)); });
-        store->status([&](StoreStatus said) { status = std::move(said); });
-    });
-    ASSERT_TRUE(worker.run.until([&] { return status && forgotten && again; }));
-    EXPECT_EQ(forgotten->value(), Forgotten::kForgotten);
-    EXPECT_EQ(again->value(), Forgotten::kAbsent);
-    EXPECT_TRUE(status->ok) << status->problem;
-}
-
 TEST(RedisStore, KeysExpireInRedisAtTheEndOfTheirWindow) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall first;
-    worker.asked(first, "k", {.window = 60s, .lease = 30s});
+    worker.asked(first, "k", {.window = 60s, .attempt = 30s});
     const long long left = std::stoll(server.ask({"PTTL", "outrider:" + digest("k").hex()}));
     EXPECT_GT(left, 50'000);
     EXPECT_LE(left, 60'000);

@@ -3,12 +3,12 @@
 //
 // The first waiter polls for the whole queue, and its result also applies to the others. A claim is the
 // exception: the first waiter becomes the owner, and the others keep waiting. A queue polls
-//   * when the key's channel delivers a notification;
-//   * when the subscription becomes active, since earlier notifications may have been missed;
+//   * when this worker has settled the key, or the backend says that the key may have changed;
 //   * when the awaited lease has expired;
-//   * periodically, since channels lose messages: after 250 ms, later every second, with jitter.
+//   * periodically, with jitter. Notifications may be lost: after 250 ms, later every second. If the
+//     backend has no notifications: after 20 ms, later every 250 ms.
 //
-// While Redis is unreachable, waiters keep waiting. A waiter that times out meanwhile gets StoreFailed.
+// While the server is unreachable, waiters keep waiting. A waiter that times out meanwhile gets StoreFailed.
 #pragma once
 
 #include <atomic>
@@ -16,11 +16,11 @@
 #include <deque>
 #include <map>
 #include <memory>
+#include <optional>
 
 #include "base/random.h"
-#include "filters/idempotency/redis_notices.h"
 #include "filters/idempotency/rules/waiting.h"
-#include "filters/idempotency/store.h"
+#include "filters/idempotency/shared/backend.h"
 
 namespace outrider::idempotency {
 
@@ -39,33 +39,31 @@ struct PendingClaim {
 };
 using PendingClaimRef = std::shared_ptr<PendingClaim>;
 
-class RedisWaiting final : private RedisNotices::Listener, private Timer {
+class WaitingDuplicates final : private Timer {
   public:
     class Listener {
       public:
-        virtual bool resend(const PendingClaimRef& pending) = 0;  // false: cannot send now
+        virtual bool poll(const PendingClaimRef& pending) = 0;  // false: cannot send now
         virtual void deliver(PendingClaim& pending, const ClaimResult& result) = 0;
 
       protected:
         ~Listener() = default;
     };
 
-    // `waiting` counts the waiters of all workers, and is bounded by max_waiting.
-    RedisWaiting(uv::Loop& loop, const config::StoreSettings& settings, const RedisScripts& scripts,
-                 RedisMaster& master, RedisErrorLog& error_log, std::atomic<std::uint64_t>& waiting,
-                 Listener& listener);
-    ~RedisWaiting() override;
+    // `waiting` counts the waiters of all workers, and is bounded by `waiting_max`.
+    WaitingDuplicates(uv::Loop& loop, Backend& backend, std::uint64_t waiting_max,
+                      std::atomic<std::uint64_t>& waiting, Listener& listener);
+    ~WaitingDuplicates() override;
 
-    // Returns false when max_waiting is reached.
+    // Returns false when `waiting_max` is reached.
     bool park(const PendingClaimRef& pending, const InFlight& found);
     // Removes the waiter without delivering a result.
     void remove(PendingClaim& pending);
 
     // These two report the reply to a queue's poll, or the poll's failure.
-    void handle_reply(const PendingClaimRef& pending, const ArriveReply& reply);
+    void handle_reply(const PendingClaimRef& pending, const ClaimReply& reply);
     void failed(const PendingClaim& pending);
-    // This worker has settled the key.
-    void settled(const Digest& key) { on_notified(key); }
+    void on_key_changed(const Digest& key);
 
   private:
     class WaitQueue;
@@ -74,12 +72,11 @@ class RedisWaiting final : private RedisNotices::Listener, private Timer {
     WaitQueue* queue_of(const Digest& key);
     void poll_key(WaitQueue& queue);
     void move(const PendingClaimRef& pending, const InFlight& found);
-    void on_subscribed(const Digest& key) override { on_notified(key); }
-    void on_notified(const Digest& key) override;
     void on_timeout(Instant now) override;
     void arm();
 
     uv::Loop& loop_;
+    Backend& backend_;
     std::uint64_t waiting_max_;
     std::atomic<std::uint64_t>& waiting_;
     Listener& listener_;
@@ -87,11 +84,10 @@ class RedisWaiting final : private RedisNotices::Listener, private Timer {
     WaitingList list_;
     std::map<WaiterId, PendingClaimRef> waiters_;
     WaitQueues queues_;
-    RedisNotices notices_;
 };
 
 // Returns the result for all waiters with the same digests once a key is settled. Returns nullopt if the
 // reply applies to only one waiter.
-std::optional<ClaimResult> shared_result(const ArriveReply& reply, Instant now);
+std::optional<ClaimResult> shared_result(const ClaimReply& reply, Instant now);
 
 }  // namespace outrider::idempotency

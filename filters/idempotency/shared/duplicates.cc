@@ -1,6 +1,8 @@
-#include "filters/idempotency/redis_waiting.h"
+#include "filters/idempotency/shared/duplicates.h"
 
 #include <algorithm>
+#include <utility>
+#include <vector>
 
 #include "base/uv/acceptor.h"
 
@@ -9,11 +11,15 @@ namespace outrider::idempotency {
 using namespace std::chrono_literals;
 
 namespace {
-constexpr Duration kPollFirst = 250ms;
-constexpr Duration kPollMax = 1s;
+struct PollIntervals {
+    Duration first;
+    Duration max;
+};
+constexpr PollIntervals kPollsWithNotifications{250ms, 1s};
+constexpr PollIntervals kPollsWithoutNotifications{20ms, 250ms};
 }  // namespace
 
-std::optional<ClaimResult> shared_result(const ArriveReply& reply, Instant now) {
+std::optional<ClaimResult> shared_result(const ClaimReply& reply, Instant now) {
     if (const auto* replay = std::get_if<Replay>(&reply)) return *replay;
     if (const auto* unknown = std::get_if<Unknown>(&reply))
         return OutcomeUnknown{unknown->why, now + unknown->window_left, unknown->former_key};
@@ -23,15 +29,19 @@ std::optional<ClaimResult> shared_result(const ArriveReply& reply, Instant now) 
     return std::nullopt;
 }
 
-class RedisWaiting::WaitQueue final : public Timer {
+class WaitingDuplicates::WaitQueue final : public Timer {
   public:
-    WaitQueue(RedisWaiting& owner, const Digest& of) : key(of), owner_(owner) {}
+    WaitQueue(WaitingDuplicates& owner, const Digest& of)
+        : key(of),
+          owner_(owner),
+          intervals_(owner.backend_.notifies() ? kPollsWithNotifications : kPollsWithoutNotifications),
+          interval_(intervals_.first) {}
 
     // Schedules the next poll: just after the lease expires, or earlier in case a notification was lost.
     void arm(Instant now) {
-        const Duration jittered = poll / 2 + Duration(static_cast<std::int64_t>(owner_.random_.below(
-                                                 static_cast<std::uint64_t>(poll.count()))));
-        poll = std::min(kPollMax, poll * 2);
+        const Duration jittered = interval_ / 2 + Duration(static_cast<std::int64_t>(owner_.random_.below(
+                                                      static_cast<std::uint64_t>(interval_.count()))));
+        interval_ = std::min(intervals_.max, interval_ * 2);
         Duration wait = jittered;
         if (lease_end > now) wait = std::min(wait, lease_end - now + 1ms);
         owner_.loop_.schedule(*this, wait);
@@ -43,34 +53,34 @@ class RedisWaiting::WaitQueue final : public Timer {
     bool again = false;   // notified while polling
     bool failed = false;  // the last poll failed
     Instant lease_end{};
-    Duration poll = kPollFirst;
 
   private:
     void on_timeout(Instant) override { owner_.poll_key(*this); }
-    RedisWaiting& owner_;
+    WaitingDuplicates& owner_;
+    const PollIntervals intervals_;
+    Duration interval_;
 };
 
-RedisWaiting::RedisWaiting(uv::Loop& loop, const config::StoreSettings& settings, const RedisScripts& scripts,
-                           RedisMaster& master, RedisErrorLog& error_log, std::atomic<std::uint64_t>& waiting,
-                           Listener& listener)
+WaitingDuplicates::WaitingDuplicates(uv::Loop& loop, Backend& backend, std::uint64_t waiting_max,
+                                     std::atomic<std::uint64_t>& waiting, Listener& listener)
     : loop_(loop),
-      waiting_max_(settings.max_waiting),
+      backend_(backend),
+      waiting_max_(waiting_max),
       waiting_(waiting),
       listener_(listener),
       random_(uv::random_seed()),
-      list_(settings.max_waiting),
-      notices_(loop, settings, scripts, master, error_log, *this) {}
+      list_(waiting_max) {}
 
-RedisWaiting::~RedisWaiting() {
+WaitingDuplicates::~WaitingDuplicates() {
     waiting_ -= waiters_.size();
 }
 
-RedisWaiting::WaitQueue* RedisWaiting::queue_of(const Digest& key) {
+WaitingDuplicates::WaitQueue* WaitingDuplicates::queue_of(const Digest& key) {
     const auto found = queues_.find(key);
     return found == queues_.end() ? nullptr : found->second.get();
 }
 
-bool RedisWaiting::park(const PendingClaimRef& pending, const InFlight& found) {
+bool WaitingDuplicates::park(const PendingClaimRef& pending, const InFlight& found) {
     if (waiting_.fetch_add(1) >= waiting_max_) {
         --waiting_;
         return false;
@@ -91,13 +101,13 @@ bool RedisWaiting::park(const PendingClaimRef& pending, const InFlight& found) {
     queue->lease_end = loop_.now() + found.lease_left;
     if (fresh) {
         queue->arm(loop_.now());
-        notices_.watch(found.key);
+        backend_.watch(found.key);
     }
     arm();
     return true;
 }
 
-void RedisWaiting::remove(PendingClaim& pending) {
+void WaitingDuplicates::remove(PendingClaim& pending) {
     if (!pending.waiter) return;
     const Digest key = pending.awaited;
     list_.leave(*pending.waiter);
@@ -112,16 +122,16 @@ void RedisWaiting::remove(PendingClaim& pending) {
     waiters_.erase(id);  // `pending` may be gone
     if (queue == nullptr || !queue->waiters.empty()) return;
     queues_.erase(key);
-    notices_.unwatch(key);
+    backend_.unwatch(key);
 }
 
-void RedisWaiting::poll_key(WaitQueue& queue) {
+void WaitingDuplicates::poll_key(WaitQueue& queue) {
     if (queue.polling) {
         queue.again = true;
         return;
     }
     queue.again = false;
-    if (listener_.resend(queue.waiters.front())) {
+    if (listener_.poll(queue.waiters.front())) {
         queue.polling = true;
         loop_.cancel(queue);
     } else {
@@ -130,18 +140,18 @@ void RedisWaiting::poll_key(WaitQueue& queue) {
     }
 }
 
-void RedisWaiting::on_notified(const Digest& key) {
+void WaitingDuplicates::on_key_changed(const Digest& key) {
     if (WaitQueue* const queue = queue_of(key)) poll_key(*queue);
 }
 
 // Another key has taken the operation over, so the request waits for that key.
-void RedisWaiting::move(const PendingClaimRef& pending, const InFlight& found) {
+void WaitingDuplicates::move(const PendingClaimRef& pending, const InFlight& found) {
     if (!pending->waiter) return;
     remove(*pending);
     if (!park(pending, found)) listener_.deliver(*pending, Conflict{ConflictReason::kInFlight, 0});
 }
 
-void RedisWaiting::handle_reply(const PendingClaimRef& pending, const ArriveReply& reply) {
+void WaitingDuplicates::handle_reply(const PendingClaimRef& pending, const ClaimReply& reply) {
     const Digest key = pending->awaited;
     WaitQueue* queue = queue_of(key);
     if (queue == nullptr) return;
@@ -178,7 +188,7 @@ void RedisWaiting::handle_reply(const PendingClaimRef& pending, const ArriveRepl
     if (queue != nullptr) poll_key(*queue);
 }
 
-void RedisWaiting::failed(const PendingClaim& pending) {
+void WaitingDuplicates::failed(const PendingClaim& pending) {
     WaitQueue* const queue = queue_of(pending.awaited);
     if (queue == nullptr) return;
     queue->polling = false;
@@ -186,7 +196,7 @@ void RedisWaiting::failed(const PendingClaim& pending) {
     queue->arm(loop_.now());
 }
 
-void RedisWaiting::on_timeout(Instant now) {
+void WaitingDuplicates::on_timeout(Instant now) {
     std::vector<std::pair<PendingClaimRef, ClaimResult>> over;
     for (const WaiterId id : list_.time_out(now)) {
         const PendingClaimRef pending = waiters_.at(id);
@@ -202,7 +212,7 @@ void RedisWaiting::on_timeout(Instant now) {
     arm();
 }
 
-void RedisWaiting::arm() {
+void WaitingDuplicates::arm() {
     const auto next = list_.next_deadline();
     if (!next) return;
     if (!scheduled() || deadline() > *next) loop_.schedule(*this, *next - loop_.now());

@@ -1,0 +1,171 @@
+#include "filters/idempotency/shared/client.h"
+
+#include <utility>
+
+#include "base/uv/acceptor.h"
+
+namespace outrider::idempotency {
+
+using namespace std::chrono_literals;
+
+namespace {
+// A full server does not say when it will have room.
+constexpr Duration kFullRetryAfter = 1s;
+}  // namespace
+
+SharedClient::SharedClient(uv::Loop& loop, const config::StoreSettings& settings,
+                           std::shared_ptr<SharedCounts> counts, const StoreMetrics& metrics,
+                           const BackendFactory& make_backend)
+    : loop_(loop), counts_(std::move(counts)), metrics_(metrics), random_(uv::random_seed()) {
+    Backend::Listener& backend_listener = *this;
+    WaitingDuplicates::Listener& duplicates_listener = *this;
+    backend_ = make_backend(backend_listener);
+    duplicates_.emplace(loop, *backend_, settings.max_waiting, counts_->waiting, duplicates_listener);
+    claims_.emplace(loop, settings, *backend_, counts_->backlog, metrics,
+                    [this](const Digest& key) { on_key_changed(key); });
+    ++counts_->clients;
+}
+
+SharedClient::~SharedClient() {
+    close();
+}
+
+void SharedClient::close() {
+    if (backend_ == nullptr) return;
+    *alive_ = false;
+    pending_.clear();
+    claims_.reset();
+    duplicates_.reset();
+    backend_.reset();
+    --counts_->clients;
+    if (connected_) --counts_->connected;
+}
+
+void SharedClient::on_backend_up() {
+    connected_ = true;
+    ++counts_->connected;
+    claims_->resume();
+}
+
+void SharedClient::on_backend_down() {
+    connected_ = false;
+    --counts_->connected;
+}
+
+// Claims
+// ---------------------------------------------------------------------------------------------------------
+
+void SharedClient::arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
+                          Instant arrived) {
+    if (backend_ == nullptr) return;
+    const auto pending = std::make_shared<PendingClaim>(
+        PendingClaim{&claimant, request, policy, arrived, false, false, {}, {}});
+    claimant.store_slot = pending.get();
+    pending_.emplace(pending.get(), pending);
+    if (!send(pending, false)) later([this, pending] { deliver(*pending, StoreFailed{}); });
+}
+
+bool SharedClient::send(const PendingClaimRef& pending, bool polls) {
+    const auto command = std::make_shared<Command>(
+        Command{pending, {pending->request, pending->policy, {random_.next()}}, loop_.now(), polls});
+    return backend_->claim(command->claim,
+                           [this, command](const ClaimReply& reply) { on_reply(*command, reply); });
+}
+
+void SharedClient::on_reply(Command& command, const ClaimReply& reply) {
+    const PendingClaimRef& pending = command.pending;
+    if (const auto* failure = std::get_if<CommandFailed>(&reply)) {
+        if (failure->in_doubt) claims_->release_unused(std::move(command.claim), {}, command.sent);
+        ClaimResult result = StoreFailed{};
+        if (failure->full) result = StoreFull{loop_.now() + kFullRetryAfter};
+        failed(command, result);
+        return;
+    }
+    if (metrics_.seconds != nullptr) metrics_.seconds->observe(loop_.now() - command.sent);
+    if (std::holds_alternative<Claimed>(reply)) {
+        claimed(command, reply);
+    } else if (command.polls) {
+        duplicates_->handle_reply(pending, reply);
+    } else if (const auto* found = std::get_if<InFlight>(&reply)) {
+        in_flight(pending, *found);
+    } else {
+        deliver(*pending, shared_result(reply, loop_.now()).value_or(Mismatch{}));
+    }
+}
+
+void SharedClient::claimed(Command& command, const ClaimReply& reply) {
+    const Claimed& granted = *std::get_if<Claimed>(&reply);
+    const PendingClaimRef& pending = command.pending;
+    const Owner owner{command.claim.token, granted.generation};
+    const Instant attempt_end = command.sent + pending->policy.attempt;
+    // A waiter that has left its queue has its result already, or gets it from a posted task.
+    const bool wanted = !command.polls || pending->waiter.has_value();
+    if (!wanted || loop_.now() >= attempt_end) {
+        claims_->release_unused(std::move(command.claim), granted.generation, command.sent);
+        failed(command, StoreFailed{});
+        return;
+    }
+    claims_->hold(std::move(command.claim), granted.generation, command.sent);
+    duplicates_->remove(*pending);
+    deliver(*pending, Forward{owner, attempt_end, granted.reexecution, granted.fence});
+    if (command.polls) duplicates_->handle_reply(pending, reply);
+}
+
+void SharedClient::in_flight(const PendingClaimRef& pending, const InFlight& found) {
+    if (pending->policy.in_flight == InFlightPolicy::kConflict || pending->abandoned) {
+        deliver(*pending, Conflict{ConflictReason::kInFlight, 0});
+        return;
+    }
+    if (loop_.now() >= pending->wait_end()) {
+        deliver(*pending, Conflict{ConflictReason::kWaitedTooLong, 0});
+        return;
+    }
+    if (!duplicates_->park(pending, found)) deliver(*pending, Conflict{ConflictReason::kInFlight, 0});
+}
+
+// After a failed poll the queue keeps waiting, even if the polling request has left.
+void SharedClient::failed(const Command& command, const ClaimResult& result) {
+    if (command.polls) {
+        duplicates_->failed(*command.pending);
+    } else {
+        deliver(*command.pending, result);
+    }
+}
+
+void SharedClient::deliver(PendingClaim& pending, const ClaimResult& result) {
+    Claimant* const claimant = std::exchange(pending.claimant, nullptr);
+    if (claimant == nullptr) return;
+    const bool error =
+        std::holds_alternative<StoreFailed>(result) || std::holds_alternative<StoreFull>(result);
+    if (error && metrics_.errors != nullptr) metrics_.errors->add();
+    claimant->store_slot = nullptr;
+    claimant->waited = pending.waited;
+    pending_.erase(&pending);
+    claimant->on_claim_result(result);
+}
+
+// Owners and clients
+// ---------------------------------------------------------------------------------------------------------
+
+void SharedClient::leave(Claimant& claimant) {
+    const auto found = pending_.find(static_cast<const PendingClaim*>(claimant.store_slot));
+    if (found == pending_.end()) return;
+    const PendingClaimRef pending = found->second;
+    pending->abandoned = true;
+    if (!pending->waiter) return;  // a reply is already pending
+    duplicates_->remove(*pending);
+    later([this, pending] { deliver(*pending, Conflict{ConflictReason::kInFlight, 0}); });
+}
+
+void SharedClient::settle(Claimant& claimant, const Digest&, const Owner& owner, Report report) {
+    if (backend_ == nullptr || claims_->settle(claimant, owner.token, std::move(report))) return;
+    later([&claimant] { claimant.on_settled(Settled::kTooLate, true); });
+}
+
+void SharedClient::later(std::function<void()> task) {
+    loop_.post([alive = alive_, task = std::move(task)] {
+        if (*alive) task();
+    });
+}
+
+}  // namespace outrider::idempotency

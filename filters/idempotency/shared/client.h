@@ -1,0 +1,84 @@
+// One worker's client of a store that several sidecars share. It sends claims through a Backend (backend.h),
+// parks duplicates (duplicates.h), and sees each claim through to its report (open_claims.h).
+//
+// A first request costs one round trip before it is forwarded, and one before the last byte of its response
+// is sent. The attempt_end in a Forward counts from before the claim was sent, so it is never later than the
+// server's.
+//
+// A claim without a reply yields StoreFailed. The server may have made the claim, so the client releases it.
+// A route with on_store_error = "forward" has by then sent its request unprotected. A duplicate may then
+// execute again, exactly as if the store had been down.
+//
+// A Claimant's callback may call any function but close().
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <unordered_map>
+
+#include "base/random.h"
+#include "config/settings.h"
+#include "filters/idempotency/shared/backend.h"
+#include "filters/idempotency/shared/counts.h"
+#include "filters/idempotency/shared/duplicates.h"
+#include "filters/idempotency/shared/open_claims.h"
+#include "filters/idempotency/store.h"
+
+namespace outrider::idempotency {
+
+class SharedClient final : public StoreClient,
+                           private Backend::Listener,
+                           private WaitingDuplicates::Listener {
+  public:
+    // The client reads name, max_waiting and operation_timeout from `settings`, and keeps no reference. It
+    // calls `make_backend` once, and holds `counts` until the backend is gone.
+    SharedClient(uv::Loop& loop, const config::StoreSettings& settings, std::shared_ptr<SharedCounts> counts,
+                 const StoreMetrics& metrics, const BackendFactory& make_backend);
+    ~SharedClient() override;
+
+    void arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
+                Instant arrived) override;
+    void leave(Claimant& claimant) override;
+    void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;
+    void close() override;
+
+    bool ready() const { return backend_ != nullptr && backend_->ready(); }
+
+  private:
+    // One claim() command.
+    struct Command {
+        PendingClaimRef pending;
+        Claim claim;
+        Instant sent{};
+        bool polls = false;  // for a queue of duplicates
+    };
+
+    bool send(const PendingClaimRef& pending, bool polls);
+    void on_reply(Command& command, const ClaimReply& reply);
+    void claimed(Command& command, const ClaimReply& reply);
+    void in_flight(const PendingClaimRef& pending, const InFlight& found);
+    void failed(const Command& command, const ClaimResult& result);
+    void later(std::function<void()> task);
+
+    void on_backend_up() override;
+    void on_backend_down() override;
+    void on_backend_tried() override { ++counts_->tried; }
+    void on_key_changed(const Digest& key) override { duplicates_->on_key_changed(key); }
+    bool poll(const PendingClaimRef& pending) override { return send(pending, true); }
+    void deliver(PendingClaim& pending, const ClaimResult& result) override;
+
+    uv::Loop& loop_;
+    std::shared_ptr<SharedCounts> counts_;
+    StoreMetrics metrics_;
+    Random random_;
+    bool connected_ = false;
+    std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);        // checked by posted tasks
+    std::unordered_map<const PendingClaim*, PendingClaimRef> pending_;  // awaiting a result
+    // These three are empty after close().
+    std::unique_ptr<Backend> backend_;
+    std::optional<WaitingDuplicates> duplicates_;
+    std::optional<OpenClaims> claims_;
+};
+
+}  // namespace outrider::idempotency

@@ -1,0 +1,244 @@
+#include "filters/idempotency/shared/open_claims.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "base/log.h"
+
+namespace outrider::idempotency {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+// Two renewals in a row may fail before a lease ends.
+constexpr int kRenewalsPerLease = 3;
+// The delays before a command is sent again double from one of the first two up to the third.
+constexpr Duration kResendAfterBusy = 5ms;
+constexpr Duration kResendAfterFailure = 250ms;
+constexpr Duration kResendDelayMax = 4s;
+constexpr Duration kRecheckDelayMin = 1s;
+constexpr Duration kRecheckDelayMax = 64s;
+
+// Returns the owner's result for a report that did not reach the server.
+Settled intended_result(const Report& report) {
+    if (std::holds_alternative<Released>(report)) return Settled::kReleased;
+    if (std::holds_alternative<Aborted>(report)) return Settled::kUnknown;
+    const Completed& completed = *std::get_if<Completed>(&report);
+    return completed.completion.response != nullptr ? Settled::kRecorded : Settled::kRecordedWithoutResponse;
+}
+
+std::size_t reported_bytes(const Report& report) {
+    const Completed* const completed = std::get_if<Completed>(&report);
+    if (completed == nullptr || completed->completion.response == nullptr) return 0;
+    return completed->completion.response->headers.size() + completed->completion.response->body.size();
+}
+
+}  // namespace
+
+// An entry lives at least until the reply to its outstanding command, and its timer is idle meanwhile.
+struct OpenClaims::Entry final : Timer {
+    Entry(OpenClaims& all, Claim of) : claims(all), claim(std::move(of)) {}
+    void on_timeout(Instant) override { claims.on_due(*this); }
+
+    Instant attempt_end() const { return sent + claim.policy.attempt; }
+    Instant window_end() const { return std::max(sent + claim.policy.window, attempt_end()); }
+    bool in_doubt() const { return generation.value == 0; }
+
+    OpenClaims& claims;
+    const Claim claim;
+    Generation generation;
+    Instant sent{};
+    std::optional<Report> report;  // unset: the owner is at work
+    Instant reported{};
+    Claimant* claimant = nullptr;  // waits for on_settled()
+    Duration delay{};              // before the report's last resend
+    bool outstanding = false;
+    bool again = false;  // see Settlement::again
+    bool in_backlog = false;
+    bool rechecking = false;
+};
+
+OpenClaims::OpenClaims(uv::Loop& loop, const config::StoreSettings& settings, Backend& backend,
+                       std::atomic<std::uint64_t>& backlog, const StoreMetrics& metrics,
+                       std::function<void(const Digest&)> on_settled)
+    : loop_(loop),
+      store_(settings.name),
+      operation_timeout_(settings.operation_timeout),
+      backend_(backend),
+      backlog_of_store_(backlog),
+      metrics_(metrics),
+      on_settled_(std::move(on_settled)) {}
+
+OpenClaims::~OpenClaims() {
+    if (backlog_size_ == 0) return;
+    backlog_of_store_ -= backlog_size_;
+    log_warning(
+        "store {}: stopping before the outcomes of {} requests were stored; their keys may be unknown",
+        store_, backlog_size_);
+}
+
+OpenClaims::Entry& OpenClaims::add(Claim claim, Generation generation, Instant sent) {
+    auto owned = std::make_unique<Entry>(*this, std::move(claim));
+    Entry& entry = *owned;
+    entry.generation = generation;
+    entry.sent = sent;
+    entries_.emplace(entry.claim.token.value, std::move(owned));
+    return entry;
+}
+
+void OpenClaims::erase(Entry& entry) {
+    leave_backlog(entry);
+    const std::uint64_t token = entry.claim.token.value;
+    entries_.erase(token);
+}
+
+void OpenClaims::on_due(Entry& entry) {
+    if (!entry.report) return renew(entry);
+    if (entry.claimant == nullptr && loop_.now() >= entry.window_end()) return erase(entry);
+    // The owner's time is over, so the owner does not wait for another command.
+    const bool overdue = entry.claimant != nullptr && loop_.now() >= entry.reported + operation_timeout_;
+    if (overdue || !try_report(entry)) retry_report(entry, kResendAfterFailure, true);
+}
+
+// The commands leave at once, so they precede the claims of the retries that arrive next.
+void OpenClaims::resume() {
+    for (const auto& [token, entry] : entries_) {
+        if (entry->outstanding || entry->rechecking) continue;
+        entry->report ? send_report(*entry) : renew(*entry);
+    }
+}
+
+// Renewal
+// ---------------------------------------------------------------------------------------------------------
+
+void OpenClaims::hold(Claim claim, Generation generation, Instant sent) {
+    Entry& entry = add(std::move(claim), generation, sent);
+    on_renew_reply(entry, sent, Renewed{});
+}
+
+void OpenClaims::renew(Entry& entry) {
+    loop_.cancel(entry);
+    const Instant now = loop_.now();
+    if (now >= entry.attempt_end()) return;
+    entry.outstanding =
+        backend_.renew(entry.claim, entry.generation, now - entry.sent,
+                       [this, &entry, now](const RenewReply& reply) { on_renew_reply(entry, now, reply); });
+    if (!entry.outstanding) on_renew_reply(entry, now, CommandFailed{});
+}
+
+void OpenClaims::on_renew_reply(Entry& entry, Instant sent, const RenewReply& reply) {
+    entry.outstanding = false;
+    if (entry.report) return send_report(entry);
+    const Duration lease = entry.claim.policy.lease;
+    if (std::holds_alternative<Renewed>(reply)) {
+        if (sent + lease >= entry.attempt_end()) return;
+        loop_.timers().schedule(entry, sent + lease / kRenewalsPerLease);
+    } else if (!std::holds_alternative<NotRenewed>(reply)) {
+        loop_.schedule(entry, std::min<Duration>(1s, lease / kRenewalsPerLease));
+    }
+}
+
+// Reports
+// ---------------------------------------------------------------------------------------------------------
+
+bool OpenClaims::settle(Claimant& claimant, OwnerToken token, Report report) {
+    const auto found = entries_.find(token.value);
+    if (found == entries_.end() || found->second->report) return false;
+    Entry& entry = *found->second;
+    entry.report = std::move(report);
+    entry.reported = loop_.now();
+    entry.claimant = &claimant;
+    // A renewal that overtook the release would restore the claim.
+    if (!entry.outstanding) send_report(entry);
+    return true;
+}
+
+void OpenClaims::release_unused(Claim claim, Generation generation, Instant sent) {
+    Entry& entry = add(std::move(claim), generation, sent);
+    entry.report = Released{};
+    enter_backlog(entry, kBacklogMax / 2) ? send_report(entry) : erase(entry);
+}
+
+// The timer handles a report that cannot be sent, so this function makes no callback and erases no entry.
+void OpenClaims::send_report(Entry& entry) {
+    if (!try_report(entry)) loop_.schedule(entry, 0ns);
+}
+
+bool OpenClaims::try_report(Entry& entry) {
+    loop_.cancel(entry);
+    const Instant now = loop_.now();
+    entry.outstanding =
+        backend_.settle({entry.claim, entry.generation, *entry.report, now - entry.sent, entry.again},
+                        [this, &entry](const SettleReply& reply) { on_settle_reply(entry, reply); });
+    return entry.outstanding;
+}
+
+void OpenClaims::on_settle_reply(Entry& entry, const SettleReply& reply) {
+    entry.outstanding = false;
+    if (std::holds_alternative<Busy>(reply)) return retry_report(entry, kResendAfterBusy, true);
+    if (const auto* failure = std::get_if<CommandFailed>(&reply)) {
+        // The release of a claim in doubt must learn whether it has found the claim.
+        if (failure->in_doubt && !entry.in_doubt()) entry.again = true;
+        // A server that has refused the report would refuse it again within the owner's time.
+        return retry_report(entry, kResendAfterFailure, failure->in_doubt);
+    }
+    const Settled settled = *std::get_if<Settled>(&reply);
+    if (settled == Settled::kTooLate && entry.in_doubt()) return recheck(entry);
+    const Digest key = entry.claim.request.key;
+    Claimant* const claimant = entry.claimant;
+    const Instant reported = entry.reported;
+    erase(entry);
+    if (claimant != nullptr) notify(*claimant, reported, settled, true);
+    if (settled != Settled::kTooLate) on_settled_(key);
+}
+
+void OpenClaims::retry_report(Entry& entry, Duration delay_min, bool owner_may_wait) {
+    if (entry.rechecking) return recheck(entry);
+    entry.delay = std::clamp(2 * entry.delay, delay_min, kResendDelayMax);
+    const Duration owner_waits = entry.reported + operation_timeout_ - loop_.now();
+    if (entry.claimant != nullptr && owner_may_wait && owner_waits > 0ns)
+        return loop_.schedule(entry, std::min(entry.delay, owner_waits));
+    loop_.schedule(entry, entry.delay);
+    Claimant* const claimant = std::exchange(entry.claimant, nullptr);
+    if (claimant == nullptr) return;
+    const Instant reported = entry.reported;
+    const bool kept = enter_backlog(entry, kBacklogMax);
+    const Settled intended = intended_result(*entry.report);
+    if (!kept) erase(entry);
+    notify(*claimant, reported, intended, false);
+}
+
+void OpenClaims::recheck(Entry& entry) {
+    leave_backlog(entry);
+    entry.delay = std::exchange(entry.rechecking, true) ? 2 * entry.delay : kRecheckDelayMin;
+    if (entry.delay > kRecheckDelayMax || entries_.size() > kBacklogMax) return erase(entry);
+    loop_.schedule(entry, entry.delay);
+}
+
+bool OpenClaims::enter_backlog(Entry& entry, std::size_t size_max) {
+    if (backlog_size_ >= size_max) return false;
+    if (backlog_bytes_ + reported_bytes(*entry.report) > kBacklogBytesMax)
+        std::get_if<Completed>(&*entry.report)->completion.response.reset();
+    entry.in_backlog = true;
+    backlog_bytes_ += reported_bytes(*entry.report);
+    ++backlog_size_;
+    ++backlog_of_store_;
+    return true;
+}
+
+void OpenClaims::leave_backlog(Entry& entry) {
+    if (!std::exchange(entry.in_backlog, false)) return;
+    backlog_bytes_ -= reported_bytes(*entry.report);
+    --backlog_size_;
+    --backlog_of_store_;
+}
+
+void OpenClaims::notify(Claimant& claimant, Instant reported, Settled settled, bool durable) {
+    if (metrics_.seconds != nullptr) metrics_.seconds->observe(loop_.now() - reported);
+    if (!durable && metrics_.errors != nullptr) metrics_.errors->add();
+    claimant.on_settled(settled, durable);
+}
+
+}  // namespace outrider::idempotency

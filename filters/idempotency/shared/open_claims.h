@@ -1,0 +1,88 @@
+// The claims of one worker whose outcome the server does not have yet.
+//
+// Renewal. A claim's lease is short, so that the keys of a killed sidecar soon become unknown. The lease is
+// renewed after each third of its length, until the owner reports or the lease reaches attempt_end. All
+// leases are renewed after a reconnect, which lets a server restore the claims that it has lost.
+//
+// Reports. The owner learns soon whether its report is recorded, because its client waits for that: after
+// operation_timeout, or when the command that is outstanding then has ended. An unrecorded report enters the
+// backlog. It is sent again after a reconnect and with a backoff, until the key's window ends. A late record
+// is better than "unknown", and the server rejects it if another owner took over.
+//
+// Unused claims. A claim whose reply was lost is released through the backlog, by its token. Nothing was
+// forwarded for it, so its key must not become unknown. The claim may reach the server after its release,
+// over a connection that we have closed. So a release that finds no claim is repeated for two minutes.
+//
+// Invariants
+//   * A claim has at most one command outstanding.
+//   * The backlog has at most kBacklogMax reports; unused claims get half of that room. A further report is
+//     dropped, and its key becomes unknown.
+//   * The backlog has at most kBacklogBytesMax of responses. A further report keeps only its status.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <unordered_map>
+
+#include "config/settings.h"
+#include "filters/idempotency/shared/backend.h"
+
+namespace outrider::idempotency {
+
+class OpenClaims {
+  public:
+    static constexpr std::size_t kBacklogMax = 40'000;
+    static constexpr std::size_t kBacklogBytesMax = std::size_t{16} << 20;
+
+    // `backlog` counts the backlogs of all workers. `on_settled` names each key that a report has changed.
+    OpenClaims(uv::Loop& loop, const config::StoreSettings& settings, Backend& backend,
+               std::atomic<std::uint64_t>& backlog, const StoreMetrics& metrics,
+               std::function<void(const Digest&)> on_settled);
+    // The backend must make no callback afterwards.
+    ~OpenClaims();
+
+    // Keeps a claim alive until its report. `sent` is the time of its claim() command.
+    void hold(Claim claim, Generation generation, Instant sent);
+    // Returns false, and makes no callback, unless the token's claim is held and has no report yet.
+    bool settle(Claimant& claimant, OwnerToken token, Report report);
+    // Releases a claim that no request will use. Generation 0 means that the claim's reply was lost.
+    void release_unused(Claim claim, Generation generation, Instant sent);
+    // Sends the renewals and the backlog after the backend has come up.
+    void resume();
+
+  private:
+    struct Entry;
+
+    Entry& add(Claim claim, Generation generation, Instant sent);
+    void erase(Entry& entry);
+    void on_due(Entry& entry);
+
+    void renew(Entry& entry);
+    void on_renew_reply(Entry& entry, Instant sent, const RenewReply& reply);
+
+    void send_report(Entry& entry);
+    bool try_report(Entry& entry);
+    void on_settle_reply(Entry& entry, const SettleReply& reply);
+    void retry_report(Entry& entry, Duration delay_min, bool owner_may_wait);
+    void recheck(Entry& entry);
+    bool enter_backlog(Entry& entry, std::size_t size_max);
+    void leave_backlog(Entry& entry);
+    void notify(Claimant& claimant, Instant reported, Settled settled, bool durable);
+
+    uv::Loop& loop_;
+    const std::string store_;
+    const Duration operation_timeout_;
+    Backend& backend_;
+    std::atomic<std::uint64_t>& backlog_of_store_;
+    StoreMetrics metrics_;
+    std::function<void(const Digest&)> on_settled_;
+    std::unordered_map<std::uint64_t, std::unique_ptr<Entry>> entries_;  // by token
+    std::size_t backlog_size_ = 0;
+    std::size_t backlog_bytes_ = 0;
+};
+
+}  // namespace outrider::idempotency
