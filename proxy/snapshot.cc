@@ -172,10 +172,6 @@ policy::RetryLimits retry_limits(const config::RetrySettings& s) {
     return out;
 }
 
-// A claim's lease must expire only if its owner is lost, so it covers the route's timeout plus this margin
-// for the store.
-constexpr Duration kLeaseMargin = std::chrono::seconds(5);
-
 // The attempt of a key's owner goes on this long beyond the route's timeout.
 constexpr Duration kLateResponseTime = std::chrono::seconds(60);
 
@@ -183,7 +179,6 @@ idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& r
     const config::IdempotencySettings& s = *route.idempotency;
     idempotency::IdempotencyPolicy out;
     out.window = s.window;
-    out.lease = route.timeout + kLeaseMargin;  // TRANSITION: use the default
     out.attempt = route.timeout + kLateResponseTime;
     out.in_flight = s.in_flight == config::InFlight::kWait ? idempotency::InFlightPolicy::kWait
                                                            : idempotency::InFlightPolicy::kConflict;
