@@ -209,6 +209,21 @@ Result<void> LocalEngine::commit() {
     return Error{first.error()};
 }
 
+Result<Resolved> LocalEngine::resolve(const Digest& key, Resolution resolution, std::vector<Reply>& replies) {
+    rounds_->begin(env_.clock());
+    const Resolved resolved = rounds_->propose(key, resolution);
+    const Result<void> written = commit();
+    if (resolved == Resolved::kResolved && written) {
+        rounds_->resolve(key, resolution);
+        static_cast<void>(commit());  // the waiters' claims
+    }
+    rounds_->take_replies(replies);
+    if (resolved == Resolved::kResolved && !written)
+        return Error{
+            fmt::format("the key is still unknown, because the log cannot be written: {}", written.error())};
+    return resolved;
+}
+
 Result<Forgotten> LocalEngine::forget(const Digest& key, std::vector<Reply>& replies) {
     rounds_->begin(env_.clock());
     const Forgotten forgotten = rounds_->forget(key);

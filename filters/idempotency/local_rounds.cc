@@ -1,25 +1,20 @@
 #include "filters/idempotency/local_rounds.h"
 
 #include <algorithm>
+#include <charconv>
 #include <iterator>
 #include <utility>
 
+#include <fmt/format.h>
+
 #include "base/check.h"
+#include "base/overloaded.h"
 #include "base/wal/format.h"
 
 namespace outrider::idempotency {
 namespace {
 
 constexpr std::size_t kEncodedCapacityMax = std::size_t{1} << 20;  // buffer kept between rounds
-// A generous bound on a done record's size without headers and body.
-constexpr std::size_t kRecordRoom = 256;
-
-template <typename... F>
-struct Overloaded : F... {
-    using F::operator()...;
-};
-template <typename... F>
-Overloaded(F...) -> Overloaded<F...>;
 
 std::uint64_t number(WaiterId id) {
     return static_cast<std::uint64_t>(id);
@@ -28,6 +23,21 @@ std::uint64_t number(WaiterId id) {
 bool is_state(const Record& record) {
     return !std::holds_alternative<ReleasedRecord>(record) &&
            !std::holds_alternative<ForgottenRecord>(record);
+}
+
+// A scan's cursor is "BUCKETS-NEXT".
+std::string cursor_of(const ScanPosition& position) {
+    return fmt::format("{}-{}", position.buckets, position.next);
+}
+
+std::optional<ScanPosition> parse_scan_cursor(std::string_view cursor) {
+    ScanPosition position;
+    if (cursor.empty()) return position;
+    const char* const end = cursor.data() + cursor.size();
+    const char* const dash = std::from_chars(cursor.data(), end, position.buckets).ptr;
+    if (dash != end) std::from_chars(dash + 1, end, position.next);
+    if (cursor_of(position) != cursor) return std::nullopt;
+    return position;
 }
 
 }  // namespace
@@ -82,23 +92,24 @@ void LocalRounds::apply(Command command) {
 void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since) {
     // An owner and this store end together, so the owner is alive for its whole attempt.
     command.policy.lease = command.policy.attempt;
-    const Arrival arrival{command.request, command.token, command.arrived, now_};
-    const ArrivalEffects effects = table_.arrive(arrival, command.policy);
+    Arrival arrival{std::move(command.request), command.token, command.arrived, now_};
+    ArrivalEffects effects = table_.arrive(arrival, command.policy);
     if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = true;
     if (const auto* forward = std::get_if<Forward>(&effects.result)) {
         memory_full_ = false;
-        claims_.push_back({command.request.key, forward->owner, replies_.size()});
+        claims_.push_back({arrival.request.key, forward->owner, replies_.size()});
         write(*effects.persist, forward->owner.generation);
         notes_.back().claim = true;
     }
     if (const auto* wait = std::get_if<Wait>(&effects.result)) {
         const auto id = waiting_.park(effects.awaited, wait->until);
         if (!id) return reply(ticket, parked_since, Conflict{ConflictReason::kInFlight, 0});
+        command.request = std::move(arrival.request);
         waiter_of_.emplace(ticket, *id);
         parked_.emplace(number(*id), Parked{ticket, std::move(command), parked_since.value_or(now_)});
         return;
     }
-    reply(ticket, parked_since, effects.result);
+    reply(ticket, parked_since, std::move(effects.result));
 }
 
 void LocalRounds::leave(Ticket ticket) {
@@ -123,7 +134,7 @@ OwnerEffects LocalRounds::settle(SettleCommand& command) {
         const auto& response = completed->completion.response;
         // An oversized record would make the log refuse the whole batch.
         if (response != nullptr &&
-            response->headers.size() + response->body.size() + kRecordRoom > wal::kPayloadBytesMax)
+            response->headers.size() + response->body.size() + kRecordOverheadMax > wal::kPayloadBytesMax)
             completed->completion.response.reset();
         return table_.completed(command.key, command.owner, std::move(completed->completion), now_);
     }
@@ -148,6 +159,18 @@ Forgotten LocalRounds::forget(const Digest& key) {
     const ForgetEffects effects = table_.forget(key, now_);
     if (effects.persist) write(*effects.persist, generation);
     return effects.forgotten;
+}
+
+Resolved LocalRounds::propose(const Digest& key, Resolution resolution) {
+    const ResolveEffects effects = table_.would_resolve(key, resolution, now_);
+    if (effects.persist) write(*effects.persist, table_.find(key)->owner.generation);
+    return effects.resolved;
+}
+
+void LocalRounds::resolve(const Digest& key, Resolution resolution) {
+    const Resolved resolved = table_.resolve(key, resolution, now_).resolved;
+    require(resolved == Resolved::kResolved, "a key must not change between a proposal and its resolution");
+    wake(key);
 }
 
 // Waiters
@@ -289,25 +312,55 @@ WallTime LocalRounds::wall_of(Instant t) const {
     return {anchor_.wall.unix_micros + since.count()};
 }
 
+KeyView LocalRounds::view_of(const Digest& key, const KeyState& state, Instant now) const {
+    KeyView view;
+    view.id = key;
+    view.phase = phase_at(state, now);
+    if (view.phase == KeyPhase::kAbsent) return view;
+    view.label = state.label.unpacked();
+    view.generation = state.owner.generation.value;
+    view.claimed = wall_of(state.claimed);
+    view.attempt_end = wall_of(state.attempt_end);
+    view.expires = wall_of(state.expires);
+    if (view.phase == KeyPhase::kUnknown) view.why = why_unknown(state);
+    if (view.phase == KeyPhase::kInFlight) view.lease_end = wall_of(state.lease_end);
+    if (view.phase != KeyPhase::kDone) return view;
+    view.status = state.status;
+    view.replayable = state.response != nullptr;
+    if (view.replayable) view.response_bytes = state.response->headers.size() + state.response->body.size();
+    return view;
+}
+
 KeyView LocalRounds::inspect(const Digest& key, Instant now) const {
     const KeyState* const state = table_.find(key);
-    if (state == nullptr || state->expired(now)) return {};
-    KeyView view;
-    view.phase = state->phase;
-    view.why = state->why;
-    if (state->lease_passed(now)) {
-        view.phase = KeyPhase::kUnknown;
-        view.why = UnknownReason::kLeasePassed;
+    return view_of(key, state != nullptr ? *state : KeyState{}, now);
+}
+
+Result<KeyPage> LocalRounds::list(const KeyQuery& query, Instant now) const {
+    KeyPage page;
+    std::size_t read = 0;
+    const auto collect = [&](const Digest& key, const KeyState& state) {
+        const KeyPhase phase = phase_at(state, now);
+        if (phase != KeyPhase::kAbsent && query.phase.value_or(phase) == phase &&
+            (!query.key || state.label.has_key(*query.key)))
+            page.keys.push_back(view_of(key, state, now));
+        return ++read < kScanKeys && page.keys.size() < kPageKeys;
+    };
+    const Error invalid{"the cursor is not from a listing of this store with this query"};
+    if (query.phase == KeyPhase::kUnknown) {
+        const std::optional<Digest> after = parse_digest(query.cursor);
+        if (!after && !query.cursor.empty()) return invalid;
+        table_.visit_unknown(after, [&](const Digest& key, const KeyState& state) {
+            const bool more = collect(key, state);
+            if (!more) page.cursor = key.hex();
+            return more;
+        });
+        return page;
     }
-    view.generation = state->owner.generation.value;
-    view.claimed = wall_of(state->claimed);
-    view.expires = wall_of(state->expires);
-    if (view.phase == KeyPhase::kInFlight) view.lease_end = wall_of(state->lease_end);
-    if (view.phase != KeyPhase::kDone) return view;
-    view.status = state->status;
-    view.replayable = state->response != nullptr;
-    if (view.replayable) view.response_bytes = state->response->headers.size() + state->response->body.size();
-    return view;
+    const std::optional<ScanPosition> from = parse_scan_cursor(query.cursor);
+    if (!from) return invalid;
+    if (const auto next = table_.scan(*from, kScanBuckets, collect)) page.cursor = cursor_of(*next);
+    return page;
 }
 
 void LocalRounds::describe(StoreStatus& status) const {

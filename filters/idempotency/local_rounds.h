@@ -85,6 +85,11 @@ class LocalRounds {
   public:
     // One begin() expires at most this many keys and leases, which takes about a millisecond.
     static constexpr std::size_t kStepsMax = 1024;
+    // One list() returns at most kPageKeys keys, and reads at most kScanKeys keys and kScanBuckets buckets.
+    // It finishes the bucket that it has begun, and takes about a millisecond.
+    static constexpr std::size_t kPageKeys = 1000;
+    static constexpr std::size_t kScanKeys = 4096;
+    static constexpr std::size_t kScanBuckets = 65'536;
     static constexpr std::size_t kUnwrittenMax = 65'536;
     static constexpr Duration kRewriteAfter = std::chrono::seconds(1);
     static constexpr Duration kClockStep = std::chrono::seconds(1);  // smaller steps are ignored
@@ -104,6 +109,11 @@ class LocalRounds {
     void apply(Command command);
     // Forgets a key for an operator. Commit the round before replying; kForgotten is void if the round fails.
     Forgotten forget(const Digest& key);
+    // Adds the record of an operator's resolution, and changes no key. So a failed write leaves the key
+    // unknown.
+    Resolved propose(const Digest& key, Resolution resolution);
+    // Applies a proposal that was kResolved, directly after committed(). This begins another round.
+    void resolve(const Digest& key, Resolution resolution);
     // Adds records for the unwritten keys that are due, and for up to `move_bytes` of the oldest keys. Moving
     // long-lived keys lets the first segments be deleted. Replaces apply(). Returns true if it added records.
     bool rewrite(Instant now, std::size_t move_bytes);
@@ -128,6 +138,8 @@ class LocalRounds {
     std::optional<std::uint64_t> low_water() const;
 
     KeyView inspect(const Digest& key, Instant now) const;
+    // Unknown keys come from an index; any other query scans all keys. The only error is an invalid cursor.
+    Result<KeyPage> list(const KeyQuery& query, Instant now) const;
     // Fills in what is known from memory.
     void describe(StoreStatus& status) const;
     std::uint64_t bytes() const { return table_.bytes(); }
@@ -171,6 +183,7 @@ class LocalRounds {
     void remember_unwritten(const KeyGeneration& of);
     void end_round();
     WallTime wall_of(Instant t) const;
+    KeyView view_of(const Digest& key, const KeyState& state, Instant now) const;
 
     const RoundLimits limits_;
     ClockAnchor anchor_;

@@ -67,6 +67,19 @@ void LocalStore::forget(const Digest& key, std::function<void(Result<Forgotten>)
     });
 }
 
+void LocalStore::list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) {
+    submit([this, query, done = std::move(done)](LocalEngine& engine, std::vector<Reply>&) {
+        main_.post([done, page = engine.list(query)]() mutable { done(std::move(page)); });
+    });
+}
+
+void LocalStore::resolve(const Digest& key, Resolution resolution,
+                         std::function<void(Result<Resolved>)> done) {
+    submit([this, key, resolution, done = std::move(done)](LocalEngine& engine, std::vector<Reply>& replies) {
+        main_.post([done, resolved = engine.resolve(key, resolution, replies)] { done(resolved); });
+    });
+}
+
 void LocalStore::status(std::function<void(StoreStatus)> done) {
     submit([this, done = std::move(done)](LocalEngine& engine, std::vector<Reply>&) {
         main_.post([done, status = engine.status()] { done(status); });

@@ -23,7 +23,7 @@ class PackedLabel {
     std::string_view request_id() const { return part(2); }
     KeyLabel unpacked() const;
     // True if the label was made from this key, which may have been cut.
-    bool has_key(std::string_view text) const { return key() == text.substr(0, kPartMax); }
+    bool has_key(std::string_view text) const { return !text.empty() && key() == text.substr(0, kPartMax); }
 
     // Returns the memory that the label allocates. An empty label allocates none.
     std::size_t bytes() const { return bytes_for(route(), key(), request_id()); }

@@ -1,6 +1,7 @@
 #include "filters/idempotency/rules/record.h"
 
 #include <algorithm>
+#include <array>
 #include <cstring>
 #include <limits>
 #include <utility>
@@ -20,7 +21,12 @@ enum class Type : std::uint8_t {
     kForgotten = 6,
 };
 
-constexpr std::uint8_t kWithOperation = 16;  // added to types 1 to 4
+// The layout of `stored` is added to types 1 to 4.
+enum class Layout : std::uint8_t { kPlain = 0, kWithOperation = 16, kWithLabel = 32 };
+constexpr std::uint8_t kTypeMask = 15;
+
+constexpr std::uint8_t kRejected = 1;
+constexpr std::uint8_t kHasOperation = 2;
 
 // This limit is above all that parse_duration() reads, and far below where nanoseconds overflow.
 constexpr std::int64_t kWindowMaxMicros = std::int64_t{20} * 366 * 24 * 3600 * 1'000'000;
@@ -46,23 +52,41 @@ struct Writer {
         out += bytes;
     }
     void stored(Type type, const StoredKey& stored) {
-        number(static_cast<std::uint8_t>(static_cast<int>(type) + (stored.operation ? kWithOperation : 0)));
+        number(static_cast<std::uint8_t>(static_cast<int>(type) + static_cast<int>(Layout::kWithLabel)));
         digest(stored.key);
         digest(stored.fingerprint);
         number(stored.generation.value);
         number(stored.claimed.unix_micros);
         number(stored.expires.unix_micros);
-        if (!stored.operation) return;
-        digest(*stored.operation);
-        number(static_cast<std::uint8_t>(stored.rejected));
+        number(static_cast<std::uint8_t>((stored.rejected ? kRejected : 0) |
+                                         (stored.operation ? kHasOperation : 0)));
+        if (stored.operation) digest(*stored.operation);
+        number(stored.attempt_end.unix_micros);
+        number(stored.window_end.unix_micros);
+        for (const std::string_view part :
+             {stored.label.route(), stored.label.key(), stored.label.request_id()}) {
+            number(static_cast<std::uint16_t>(part.size()));
+            out += part;
+        }
     }
 };
+
+bool has_valid_times(const StoredKey& stored) {
+    const std::array<std::int64_t, 6> times{0,
+                                            stored.claimed.unix_micros,
+                                            stored.attempt_end.unix_micros,
+                                            stored.expires.unix_micros,
+                                            stored.window_end.unix_micros,
+                                            kWallMaxMicros};
+    return std::is_sorted(times.begin(), times.end()) &&
+           stored.window_end.unix_micros - stored.claimed.unix_micros <= kWindowMaxMicros;
+}
 
 // After the first error, `problem` describes it and every read returns zeros.
 struct Reader {
     std::string_view rest;
     const char* problem = nullptr;
-    bool with_operation = false;
+    Layout layout = Layout::kPlain;
 
     void refuse(const char* what) {
         if (problem == nullptr) problem = what;
@@ -97,22 +121,35 @@ struct Reader {
         stored.generation = {number<std::uint64_t>()};
         stored.claimed = {number<std::int64_t>()};
         stored.expires = {number<std::int64_t>()};
-        const std::int64_t claimed = stored.claimed.unix_micros;
-        const std::int64_t expires = stored.expires.unix_micros;
-        if (claimed < 0 || expires > kWallMaxMicros || expires < claimed ||
-            expires - claimed > kWindowMaxMicros) {
-            refuse("has invalid times");
+        stored.attempt_end = stored.claimed;
+        stored.window_end = stored.expires;
+        if (layout == Layout::kWithOperation) {
+            stored.operation = digest();
+            stored.rejected = flags(kRejected) != 0;
+        } else if (layout == Layout::kWithLabel) {
+            const std::uint8_t set = flags(kRejected | kHasOperation);
+            stored.rejected = (set & kRejected) != 0;
+            if ((set & kHasOperation) != 0) stored.operation = digest();
+            stored.attempt_end = {number<std::int64_t>()};
+            stored.window_end = {number<std::int64_t>()};
+            stored.label = PackedLabel{label_part(), label_part(), label_part()};
         }
-        if (!with_operation) return stored;
-        stored.operation = digest();
-        const auto rejected = number<std::uint8_t>();
-        if (rejected > 1) refuse("has an invalid flag");
-        stored.rejected = rejected == 1;
+        if (!has_valid_times(stored)) refuse("has invalid times");
         return stored;
     }
-    std::uint16_t status() {
+    std::uint8_t flags(std::uint8_t known) {
+        const auto set = number<std::uint8_t>();
+        if ((set & ~known) != 0) refuse("has an invalid flag");
+        return set;
+    }
+    std::string_view label_part() {
+        const auto size = number<std::uint16_t>();
+        if (size > PackedLabel::kPartMax) refuse("has an oversized label");
+        return bytes(size);
+    }
+    std::uint16_t status(bool may_be_unknown) {
         const auto status = number<std::uint16_t>();
-        if (status < 100 || status > 999) refuse("has an invalid status");
+        if (status == 0 ? !may_be_unknown : status < 100 || status > 999) refuse("has an invalid status");
         return status;
     }
     UnknownReason why() {
@@ -125,7 +162,7 @@ struct Reader {
 DoneRecord read_done(Reader& in, bool with_response) {
     DoneRecord record;
     record.stored = in.stored();
-    record.status = in.status();
+    record.status = in.status(!with_response && in.layout == Layout::kWithLabel);
     if (!with_response) return record;
     const std::string_view headers = in.text();
     const std::string_view body = in.text();
@@ -206,8 +243,11 @@ void append_record(std::string& out, const Record& record) {
 Result<Record> decode_record(std::string_view bytes) {
     Reader in{bytes};
     const auto type = in.number<std::uint8_t>();
-    in.with_operation = type > kWithOperation && type <= kWithOperation + static_cast<int>(Type::kUnknown);
-    Record record = read_record(in, static_cast<Type>(in.with_operation ? type - kWithOperation : type));
+    const auto base = static_cast<Type>(type & kTypeMask);
+    const auto layout = static_cast<Layout>(type & ~kTypeMask);
+    const bool has_layout = base <= Type::kUnknown && layout <= Layout::kWithLabel;
+    if (has_layout) in.layout = layout;
+    Record record = read_record(in, has_layout ? base : static_cast<Type>(type));
     if (!in.rest.empty()) in.refuse("has trailing bytes");
     if (in.problem != nullptr) {
         return Error{"an idempotency record of type " + std::to_string(type) + " and " +
@@ -221,9 +261,12 @@ Record record_of(const Digest& key, const KeyState& state, const ClockAnchor& an
                            state.fingerprint,
                            state.owner.generation,
                            wall_of(state.claimed, anchor),
+                           wall_of(state.attempt_end, anchor),
                            wall_of(state.expires, anchor),
+                           wall_of(state.window_end, anchor),
                            state.operation,
-                           state.rejected};
+                           state.rejected,
+                           state.label};
     switch (state.phase) {
         case KeyPhase::kInFlight:
             return InFlightRecord{stored, state.owner.token};
@@ -248,13 +291,18 @@ KeyState state_after_restart(const Record& record, const ClockAnchor& anchor, In
         if (left == 0) return state;
         state.phase = KeyPhase::kUnknown;
         state.why = UnknownReason::kRestart;
+        state.reported = true;  // its owner is gone
         state.fingerprint = stored.fingerprint;
         state.operation = stored.operation;
         state.owner = {{}, stored.generation};
         state.expires = now + std::chrono::microseconds(left);
         state.claimed = state.expires - std::chrono::microseconds(window);
-        state.attempt_end = state.claimed;
-        state.window_end = state.expires;
+        const auto after_claim = [&](WallTime time) {
+            return state.claimed + std::chrono::microseconds(time.unix_micros - stored.claimed.unix_micros);
+        };
+        state.attempt_end = after_claim(stored.attempt_end);
+        state.window_end = after_claim(stored.window_end);
+        state.label = stored.label;
         return state;
     };
     return std::visit(Overloaded{

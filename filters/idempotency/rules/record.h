@@ -4,22 +4,28 @@
 // and forgotten records void the older ones, and need not outlive them.
 //
 // Layout: 1 byte type, then, integers little-endian (times: 8 bytes, microseconds since 1970):
-//   stored    key 32, fingerprint 32, generation 8, claimed 8, expires 8
-//   1  in flight          stored, token 8
-//   2  done               stored, status 2, size of headers 4, headers, size of body 4, body
-//   3  done, no response  stored, status 2
-//   4  unknown            stored, why 1
-//   5  released           key 32, generation 8
-//   6  forgotten          key 32
-// Types 17 to 20 are types 1 to 4 with two more fields at the end of `stored`: operation 32, rejected 1.
-// So one record claims, or releases, a key and its operation together. Earlier versions wrote types 1 to 4.
-// Nothing follows. A type's layout never changes; another layout is another type.
+//   stored    key 32, fingerprint 32, generation 8, claimed 8, expires 8, flags 1 (1: rejected, 2: with an
+//             operation), operation 32 if flagged, attempt_end 8, window_end 8, and the label's route, key
+//             and request id, each as size 2 and bytes
+//   33  in flight          stored, token 8
+//   34  done               stored, status 2, size of headers 4, headers, size of body 4, body
+//   35  done, no response  stored, status 2 (0: resolved by an operator)
+//   36  unknown            stored, why 1
+//   5   released           key 32, generation 8
+//   6   forgotten          key 32 (resolved as not executed)
+// So one record claims, or releases, a key and its operation together. Nothing follows.
+//
+// A type's layout never changes; another layout is another type. These types of earlier versions are read:
+//   1 to 4    as 33 to 36, but `stored` ends after expires
+//   17 to 20  as 1 to 4, with operation 32 and rejected 1 after expires
+// They have no label, and their attempt ended with their claim.
 //
 // Times are wall-clock times, since a record outlives its process. A forward step while the process is down
 // expires keys early. A backward step keeps them longer, but at most one window after the restart. After a
 // step while the process runs, the store rewrites the records (IdempotencyTable::set_anchor).
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
 #include <memory>
 #include <optional>
@@ -38,9 +44,12 @@ struct StoredKey {
     Digest fingerprint;
     Generation generation;
     WallTime claimed;
+    WallTime attempt_end;
     WallTime expires;
+    WallTime window_end;
     std::optional<Digest> operation{};
-    bool rejected = false;  // only with an operation
+    bool rejected = false;
+    PackedLabel label{};
 };
 
 struct InFlightRecord {
@@ -67,6 +76,9 @@ struct ForgottenRecord {
 using Record = std::variant<InFlightRecord, DoneRecord, UnknownRecord, ReleasedRecord, ForgottenRecord>;
 
 const Digest& key_of(const Record& record);
+
+// A record is at most this much larger than its response's headers and body.
+inline constexpr std::size_t kRecordOverheadMax = 256 + 3 * PackedLabel::kPartMax;
 
 // Appends to `out`. Headers and body are below 4 GiB each.
 void append_record(std::string& out, const Record& record);

@@ -6,11 +6,17 @@
 #include "base/check.h"
 
 namespace outrider::idempotency {
+namespace {
+
+// A node in the index of unknown keys has five words and the allocator's header.
+constexpr std::uint64_t kUnknownIndexBytes = 6 * sizeof(void*);
+
+}  // namespace
 
 // Counts the entry, the map's link, cached hash and bucket, the heap slot, and the allocator's header.
 // The index of operations adds a node of four words, and a bucket.
 std::uint64_t IdempotencyTable::key_bytes() {
-    return sizeof(Entry) + 3 * sizeof(void*) + sizeof(Entry*) + 2 * sizeof(void*) + 5 * sizeof(void*);
+    return sizeof(Entry) + 3 * sizeof(void*) + sizeof(Due) + 2 * sizeof(void*) + 5 * sizeof(void*);
 }
 
 // Counts the bytes, the shared pointer's counts and the headers of three allocations.
@@ -26,6 +32,7 @@ IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::
       holders_(limits.keys_expected, ByOperation{{secret}}) {
     require(limits.bytes_max.value >= key_bytes() + limits.reserve.value,
             "an idempotency table must have room for one key");
+    require(limits.reserve.value >= kUnknownIndexBytes, "a key in flight must have room to become unknown");
 }
 
 // Requests and owners
@@ -56,14 +63,14 @@ ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const Idempotenc
     Entry* entry = lookup_live(key, arrival.now);
     if (std::optional<ArrivalEffects> decided = evaluate(entry, arrival, policy)) return std::move(*decided);
     const Generation next{last_generation_.value + 1};
-    const std::uint64_t held = entry != nullptr ? key_bytes() + held_bytes(entry->second.state) : 0;
-    if (!make_room(key_bytes() + limits_.reserve.value - held, arrival.now)) {
-        return {std::nullopt, StoreFull{std::max(arrival.now, *next_due())}};
+    const KeyLabel& label = arrival.request.label;
+    const std::uint64_t label_bytes = PackedLabel::bytes_for(label.route, label.key, label.request_id);
+    if (!make_room(entry, label_bytes + limits_.reserve.value, arrival.now)) {
+        return {std::nullopt, StoreFull{std::max(arrival.now, next_due().value_or(arrival.now))}};
     }
     if (entry == nullptr) {
         entry = &*entries_.try_emplace(key).first;
         bytes_ += key_bytes();
-        entry->second.state.expires = arrival.now;
         due_add(*entry);
     }
     count(*entry, false);
@@ -78,9 +85,8 @@ OwnerEffects IdempotencyTable::completed(const Digest& key, const Owner& owner, 
     Entry* const entry = lookup(key);
     if (entry == nullptr || entry->second.state.expired(now)) return {};
     if (completion.response != nullptr) {
-        const std::uint64_t needed = response_bytes(*completion.response);
-        const std::uint64_t held = held_bytes(entry->second.state);
-        if (needed > held && !make_room(needed - held, now)) completion.response.reset();
+        const std::uint64_t needed = entry->second.state.label.bytes() + response_bytes(*completion.response);
+        if (!make_room(entry, needed, now)) completion.response.reset();
     }
     count(*entry, false);
     return settle(*entry, owner,
@@ -111,24 +117,31 @@ OwnerEffects IdempotencyTable::settle(Entry& entry, const Owner& owner, OwnerSte
 
 bool IdempotencyTable::renewed(const Digest& key, const Owner& owner, Duration lease, Instant now) {
     Entry* const entry = lookup(key);
-    if (entry == nullptr) return false;
+    if (entry == nullptr || entry->second.state.expired(now)) return false;
+    // A lapsed key has given up its reserve, and needs it again.
+    if (!make_room(entry, entry->second.state.label.bytes() + limits_.reserve.value, now)) return false;
     count(*entry, false);
     const bool extended = outrider::idempotency::renewed(entry->second.state, owner, lease, now);
     reinsert(*entry);
     return extended;
 }
 
+ResolveEffects IdempotencyTable::would_resolve(const Digest& key, Resolution resolution, Instant now) const {
+    const KeyState* const found = find(key);
+    KeyState state = found != nullptr ? *found : KeyState{};
+    const Resolved resolved = outrider::idempotency::resolve(state, resolution, now);
+    if (resolved != Resolved::kResolved) return {std::nullopt, resolved};
+    if (state.phase == KeyPhase::kAbsent) return {ForgottenRecord{key}, resolved};
+    return {record_of(key, state, anchor_), resolved};
+}
+
 ResolveEffects IdempotencyTable::resolve(const Digest& key, Resolution resolution, Instant now) {
-    Entry* const entry = lookup(key);
-    if (entry == nullptr) return {std::nullopt, Resolved::kAbsent};
-    KeyState& state = entry->second.state;
-    count(*entry, false);
-    ResolveEffects effects{std::nullopt, outrider::idempotency::resolve(state, resolution, now)};
-    if (effects.resolved == Resolved::kResolved) {
-        effects.persist =
-            state.phase == KeyPhase::kAbsent ? ForgottenRecord{key} : record_of(key, state, anchor_);
-    }
-    reinsert(*entry);
+    ResolveEffects effects = would_resolve(key, resolution, now);
+    if (effects.resolved != Resolved::kResolved) return effects;
+    Entry& entry = *lookup(key);
+    count(entry, false);
+    outrider::idempotency::resolve(entry.second.state, resolution, now);
+    reinsert(entry);
     return effects;
 }
 
@@ -156,13 +169,13 @@ Advanced IdempotencyTable::advance(Instant now, std::size_t steps_max) {
 std::optional<Instant> IdempotencyTable::next_due() const {
     if (!lapsed_.empty()) return Instant::min();
     if (due_.empty()) return std::nullopt;
-    return due_.front()->second.state.due();
+    return due_.front().at;
 }
 
 // Expires one lease or one window. Returns false if none is due.
 bool IdempotencyTable::step_due(Instant now, std::size_t& expired) {
-    if (due_.empty() || due_.front()->second.state.due() > now) return false;
-    Entry& entry = *due_.front();
+    if (due_.empty() || due_.front().at > now) return false;
+    Entry& entry = *due_.front().entry;
     if (!entry.second.state.lease_passed(now)) {
         erase(entry);
         ++expired;
@@ -175,12 +188,14 @@ bool IdempotencyTable::step_due(Instant now, std::size_t& expired) {
     return true;
 }
 
-bool IdempotencyTable::make_room(std::uint64_t bytes, Instant now) {
-    std::size_t expired = 0;
-    while (bytes_ + bytes > limits_.bytes_max.value) {
+// A step may end the lease of `entry` itself, which then holds less than before.
+bool IdempotencyTable::make_room(const Entry* entry, std::uint64_t held, Instant now) {
+    for (std::size_t expired = 0;;) {
+        const std::uint64_t before = entry != nullptr ? key_bytes() + held_bytes(entry->second.state) : 0;
+        const std::uint64_t after = key_bytes() + held;
+        if (after <= before || bytes_ - before + after <= limits_.bytes_max.value) return true;
         if (!step_due(now, expired)) return false;
     }
-    return true;
 }
 
 // The log
@@ -198,8 +213,7 @@ std::optional<OldestKey> IdempotencyTable::oldest() const {
     return OldestKey{oldest_->first, node.position, node.state.claimed};
 }
 
-void IdempotencyTable::visit_oldest(
-    const std::function<bool(const Digest& key, const KeyState& state)>& visit) const {
+void IdempotencyTable::visit_oldest(const Visitor& visit) const {
     for (const Entry* entry = oldest_; entry != nullptr; entry = entry->second.newer) {
         if (!visit(entry->first, entry->second.state)) return;
     }
@@ -250,6 +264,29 @@ void IdempotencyTable::unlink(Entry& entry) {
     node.located = false;
 }
 
+// Listings
+// ---------------------------------------------------------------------------------------------------------
+
+void IdempotencyTable::visit_unknown(const std::optional<Digest>& after, const Visitor& visit) const {
+    for (auto it = after ? unknown_.upper_bound(*after) : unknown_.begin(); it != unknown_.end(); ++it) {
+        if (!visit((*it)->first, (*it)->second.state)) return;
+    }
+}
+
+std::optional<ScanPosition> IdempotencyTable::scan(ScanPosition from, std::size_t buckets_max,
+                                                   const Visitor& visit) const {
+    const std::size_t buckets = entries_.bucket_count();
+    std::size_t next = from.buckets == buckets ? std::min(from.next, buckets) : 0;
+    const std::size_t end = next + std::min(buckets_max, buckets - next);
+    for (bool more = true; more && next < end; ++next) {
+        for (auto it = entries_.begin(next); it != entries_.end(next); ++it) {
+            if (!visit(it->first, it->second.state)) more = false;
+        }
+    }
+    if (next == buckets) return std::nullopt;
+    return ScanPosition{buckets, next};
+}
+
 // Entries
 // ---------------------------------------------------------------------------------------------------------
 
@@ -271,23 +308,37 @@ const KeyState* IdempotencyTable::find(const Digest& key) const {
 }
 
 std::uint64_t IdempotencyTable::held_bytes(const KeyState& state) const {
-    if (state.phase == KeyPhase::kInFlight) return limits_.reserve.value;
-    return state.response != nullptr ? response_bytes(*state.response) : 0;
+    const std::uint64_t label = state.label.bytes();
+    if (state.phase == KeyPhase::kInFlight) return label + limits_.reserve.value;
+    if (state.phase == KeyPhase::kUnknown) return label + kUnknownIndexBytes;
+    return label + (state.response != nullptr ? response_bytes(*state.response) : 0);
 }
 
 void IdempotencyTable::count(const Entry& entry, bool in) {
     const KeyState& state = entry.second.state;
-    if (state.holds_operation() && in) holders_.insert(&entry);
-    if (state.holds_operation() && !in) {
-        const auto [first, last] = holders_.equal_range(&entry);
-        holders_.erase(std::find(first, last, &entry));
-    }
+    if (state.holds_operation()) in ? add_holder(entry) : remove_holder(entry);
+    if (state.phase == KeyPhase::kUnknown && in) unknown_.insert(&entry);
+    if (state.phase == KeyPhase::kUnknown && !in) unknown_.erase(&entry);
     const std::uint64_t held = held_bytes(state);
     bytes_ = in ? bytes_ + held : bytes_ - held;
     const auto step = [in](std::size_t& number) { number = in ? number + 1 : number - 1; };
     if (state.phase == KeyPhase::kInFlight) step(counts_.in_flight);
     if (state.phase == KeyPhase::kDone) step(counts_.done);
     if (state.phase == KeyPhase::kUnknown) step(counts_.unknown);
+}
+
+void IdempotencyTable::add_holder(const Entry& entry) {
+    if (spare_holder_.empty()) {
+        holders_.insert(&entry);
+        return;
+    }
+    spare_holder_.value() = &entry;
+    holders_.insert(std::exchange(spare_holder_, {}));
+}
+
+void IdempotencyTable::remove_holder(const Entry& entry) {
+    const auto [first, last] = holders_.equal_range(&entry);
+    spare_holder_ = holders_.extract(std::find(first, last, &entry));
 }
 
 void IdempotencyTable::reinsert(Entry& entry) {
@@ -311,54 +362,53 @@ void IdempotencyTable::erase(Entry& entry) {
 // The heap
 // ---------------------------------------------------------------------------------------------------------
 
-void IdempotencyTable::due_place(std::size_t index, Entry* entry) {
-    due_[index] = entry;
-    entry->second.due_index = index;
+void IdempotencyTable::due_place(std::size_t index, Due due) {
+    due_[index] = due;
+    due.entry->second.due_index = index;
 }
 
 void IdempotencyTable::due_up(std::size_t index) {
-    Entry* const entry = due_[index];
+    const Due moving = due_[index];
     while (index > 0) {
         const std::size_t parent = (index - 1) / 2;
-        if (due_[parent]->second.state.due() <= entry->second.state.due()) break;
+        if (due_[parent].at <= moving.at) break;
         due_place(index, due_[parent]);
         index = parent;
     }
-    due_place(index, entry);
+    due_place(index, moving);
 }
 
 void IdempotencyTable::due_down(std::size_t index) {
-    Entry* const entry = due_[index];
+    const Due moving = due_[index];
     for (;;) {
         std::size_t child = 2 * index + 1;
         if (child >= due_.size()) break;
-        const std::size_t right = child + 1;
-        if (right < due_.size() && due_[right]->second.state.due() < due_[child]->second.state.due())
-            child = right;
-        if (entry->second.state.due() <= due_[child]->second.state.due()) break;
+        if (child + 1 < due_.size() && due_[child + 1].at < due_[child].at) ++child;
+        if (moving.at <= due_[child].at) break;
         due_place(index, due_[child]);
         index = child;
     }
-    due_place(index, entry);
+    due_place(index, moving);
 }
 
 void IdempotencyTable::due_add(Entry& entry) {
-    due_.push_back(&entry);
-    due_up(due_.size() - 1);
+    entry.second.due_index = due_.size();
+    due_.push_back({Instant::max(), &entry});
 }
 
 void IdempotencyTable::due_moved(Entry& entry) {
+    due_[entry.second.due_index].at = entry.second.state.due();
     due_up(entry.second.due_index);
     due_down(entry.second.due_index);
 }
 
 void IdempotencyTable::due_remove(Entry& entry) {
     const std::size_t index = entry.second.due_index;
-    Entry* const last = due_.back();
+    const Due last = due_.back();
     due_.pop_back();
-    if (last == &entry) return;
+    if (last.entry == &entry) return;
     due_place(index, last);
-    due_moved(*last);
+    due_moved(*last.entry);
 }
 
 }  // namespace outrider::idempotency

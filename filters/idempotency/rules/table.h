@@ -10,15 +10,17 @@
 //     other unwritten record may be dropped too: a restart then yields "unknown", never a second execution.
 //   * After a restart, recover() every record in log order, before the first arrival.
 //   * Report each Forward once. Use released() only if NO attempt sent a byte; use aborted() if in doubt.
-//   * Check lease_end again before sending a request, since the claim may have taken long to become durable.
+//   * Check attempt_end again before sending a request, since the claim may have taken long to become
+//   durable.
 //
 // Invariants
 //   * bytes() is at most bytes_max, except that recover() accepts the whole log. A new key that does not fit
 //     gets StoreFull. A response that does not fit is not stored, and duplicates get Conflict. Each key in
 //     flight sets `reserve` aside to make that rare: an early refusal is better than an unreplayable
 //     response. Expired keys are removed first; nothing else is ever evicted.
-//   * A key is dropped only when its window is over, its request was never sent, or an operator forgot it.
-//   * A key is in the index of operations exactly while it holds one, so the two cannot disagree.
+//   * A key is dropped only when it has expired, or its owner or an operator says that it was not executed.
+//   * A key is in the index of operations exactly while it holds one, and in the index of unknown keys
+//     exactly while its state says so.
 //   * A step takes O(log keys), and so does each step of advance().
 #pragma once
 
@@ -26,6 +28,7 @@
 #include <cstdint>
 #include <functional>
 #include <optional>
+#include <set>
 #include <unordered_map>
 #include <unordered_set>
 #include <utility>
@@ -40,7 +43,7 @@ namespace outrider::idempotency {
 
 struct TableLimits {
     Bytes bytes_max{256 << 20};  // at least key plus reserve
-    Bytes reserve{16 << 10};     // per key in flight
+    Bytes reserve{16 << 10};     // per key in flight; 64 or more
     // The initial bucket count. Without it, growing to a million keys pauses the table for 0.1 to 0.3 s.
     std::size_t keys_expected = 0;
 };
@@ -85,11 +88,20 @@ struct OldestKey {
     Instant claimed{};
 };
 
+// A position in a scan of all keys. It is valid for one size of the hash table.
+struct ScanPosition {
+    std::size_t buckets = 0;
+    std::size_t next = 0;
+};
+
 class IdempotencyTable {
     struct Node;
     using Entry = std::pair<const Digest, Node>;
 
   public:
+    // A visitor returns false to end the visit. It must not change the table.
+    using Visitor = std::function<bool(const Digest& key, const KeyState& state)>;
+
     // `secret` is a random per-process value.
     IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::uint64_t secret);
     IdempotencyTable(const IdempotencyTable&) = delete;
@@ -101,6 +113,8 @@ class IdempotencyTable {
     OwnerEffects aborted(const Digest& key, const Owner& owner, Instant now);
     // Nothing is written, since an in-flight record is read as unknown anyway.
     bool renewed(const Digest& key, const Owner& owner, Duration lease, Instant now);
+    // Returns what resolve() would return, so that the caller can write the record first.
+    ResolveEffects would_resolve(const Digest& key, Resolution resolution, Instant now) const;
     ResolveEffects resolve(const Digest& key, Resolution resolution, Instant now);
     ForgetEffects forget(const Digest& key, Instant now);
 
@@ -116,7 +130,15 @@ class IdempotencyTable {
     // records located so far are garbage.
     std::optional<OldestKey> oldest() const;
     // Visits keys from the oldest position on, until `visit` returns false.
-    void visit_oldest(const std::function<bool(const Digest& key, const KeyState& state)>& visit) const;
+    void visit_oldest(const Visitor& visit) const;
+
+    // Visits the unknown keys above `after`, in the order of their digests. A passed lease counts from
+    // advance() on.
+    void visit_unknown(const std::optional<Digest>& after, const Visitor& visit) const;
+    // Visits the keys of at most `buckets_max` buckets, and stops after the bucket in which `visit` returns
+    // false. Returns where to go on, or nullopt at the end. After a rehash the scan begins again, so it may
+    // repeat keys but misses none. The table only grows, so the scan ends.
+    std::optional<ScanPosition> scan(ScanPosition from, std::size_t buckets_max, const Visitor& visit) const;
 
     // Call this after the wall clock was set. New records use the new time; those in the log keep the old
     // time.
@@ -131,7 +153,7 @@ class IdempotencyTable {
     const KeyCounts& counts() const { return counts_; }
     std::uint64_t bytes() const { return bytes_; }
 
-    // These return the memory of a key without its response, and of a response without its key.
+    // These return the memory of a key without its label and response, and of a response without its key.
     static std::uint64_t key_bytes();
     static std::uint64_t response_bytes(const StoredResponse& response);
 
@@ -156,15 +178,33 @@ class IdempotencyTable {
         DigestHash hash;
     };
 
+    // Orders entries by their key.
+    struct ByKey {
+        using is_transparent = void;
+        static const Digest& of(const Digest& key) { return key; }
+        static const Digest& of(const Entry* entry) { return entry->first; }
+        bool operator()(const auto& a, const auto& b) const { return of(a) < of(b); }
+    };
+    using Holders = std::unordered_multiset<const Entry*, ByOperation, ByOperation>;
+
+    // The time is beside the pointer, so that a walk through the heap reads no entries.
+    struct Due {
+        Instant at{};
+        Entry* entry = nullptr;
+    };
+
     Entry* lookup(const Digest& key);
     Entry* lookup_live(const Digest& key, Instant now);
     std::optional<ArrivalEffects> evaluate(Entry* own, const Arrival& arrival,
                                            const IdempotencyPolicy& policy);
     OwnerEffects settle(Entry& entry, const Owner& owner, OwnerStep step);
-    bool make_room(std::uint64_t bytes, Instant now);
+    // Expires keys until held_bytes() of `entry` may become `held`. The entry is live, or null for a new key.
+    bool make_room(const Entry* entry, std::uint64_t held, Instant now);
     bool step_due(Instant now, std::size_t& expired);
-    // Takes an entry out of the counts and the index before its state changes, or puts it back afterwards.
+    // Takes an entry out of the counts and the indexes before its state changes, or puts it back afterwards.
     void count(const Entry& entry, bool in);
+    void add_holder(const Entry& entry);
+    void remove_holder(const Entry& entry);
     std::uint64_t held_bytes(const KeyState& state) const;
     void reinsert(Entry& entry);  // after a state change
     void erase(Entry& entry);
@@ -173,10 +213,10 @@ class IdempotencyTable {
     void unlink(Entry& entry);
 
     // These maintain a binary heap ordered by due(). Each entry stores its heap index.
-    void due_add(Entry& entry);
+    void due_add(Entry& entry);  // due_moved() must follow
     void due_remove(Entry& entry);
     void due_moved(Entry& entry);
-    void due_place(std::size_t index, Entry* entry);
+    void due_place(std::size_t index, Due due);
     void due_up(std::size_t index);
     void due_down(std::size_t index);
 
@@ -184,8 +224,11 @@ class IdempotencyTable {
     ClockAnchor anchor_;
     std::unordered_map<Digest, Node, DigestHash> entries_;
     // After a restart two keys may hold one operation: the release of the first may be missing in the log.
-    std::unordered_multiset<const Entry*, ByOperation, ByOperation> holders_;
-    std::vector<Entry*> due_;
+    Holders holders_;
+    // A change of state takes an entry out of holders_ and puts it back. This saves the allocation.
+    Holders::node_type spare_holder_;
+    std::set<const Entry*, ByKey> unknown_;
+    std::vector<Due> due_;
     std::vector<Digest> lapsed_;  // not yet returned by advance()
     Entry* oldest_ = nullptr;
     Entry* newest_ = nullptr;

@@ -80,9 +80,12 @@ class EngineOnDisk {
         return std::move(replies[0]);
     }
     Reply ask(std::uint64_t key, std::uint32_t slot = 0) {
-        return one(
-            {{1, slot},
-             ClaimCommand{{digest(key), digest(99), digest(key)}, policy, {++last_token}, Instant(time)}});
+        const KeyLabel label{"payments", "order-" + std::to_string(key), "id"};
+        return one({{1, slot},
+                    ClaimCommand{{digest(key), digest(99), digest(key), {}, {}, label},
+                                 policy,
+                                 {++last_token},
+                                 Instant(time)}});
     }
     Reply tell(std::uint64_t key, const Owner& owner, Report report) {
         return one({{1, 0}, SettleCommand{digest(key), owner, std::move(report)}});
@@ -100,7 +103,7 @@ class EngineOnDisk {
         round({});
     }
 
-    IdempotencyPolicy policy{.window = std::chrono::hours(1), .lease = std::chrono::seconds(30)};
+    IdempotencyPolicy policy{.window = std::chrono::hours(1), .attempt = std::chrono::seconds(30)};
     std::uint64_t last_token = 0;
     std::unique_ptr<LocalEngine> engine;
 

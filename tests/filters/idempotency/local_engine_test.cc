@@ -29,6 +29,10 @@ class LocalEngineTest : public testing::Test {
         EXPECT_NE(forward, nullptr);
         return forward != nullptr ? forward->owner : Owner{};
     }
+    Result<Resolved> resolve(std::uint64_t key, Resolution resolution) {
+        std::vector<Reply> replies;
+        return store_.engine->resolve(digest(key), resolution, replies);
+    }
     bool durable(const Reply& reply) { return std::get<SettledReply>(reply.what).durable; }
     bool complete(std::uint64_t key, const Owner& owner, std::string body) {
         return durable(store_.tell(key, owner, Completed{{200, response(std::move(body))}}));
@@ -230,16 +234,58 @@ TEST_F(LocalEngineTest, AMillionExpiriesDoNotStopService) {
     EXPECT_EQ(store_.engine->rounds().bytes(), 0u);
 }
 
-TEST_F(LocalEngineTest, AForgetThatIsNotDurableIsAnError) {
+TEST_F(LocalEngineTest, TheEndOfAnAttemptHoldsAfterAPowerFailure) {
+    store_.policy.on_unknown = OnUnknown::kReexecute;
+    store_.policy.in_flight = InFlightPolicy::kConflict;
     start();
-    complete(1, claim(1), "one");
-    disk_.faults.sync_error = 1;
-    std::vector<Reply> replies;
-    EXPECT_FALSE(store_.engine->forget(digest(1), replies));
-    disk_.faults.sync_error = 0;
-    store_.pass_time(5s);
+    claim(1);
+    store_.tell(2, claim(2), Aborted{});
+    store_.time += 29s;
     restart();
-    EXPECT_NE(result_in<Forward>(store_.ask(1)), nullptr) << "written later";
+    EXPECT_EQ(store_.engine->list({KeyPhase::kUnknown, {}, {}}).value().keys.size(), 2u);
+    EXPECT_EQ(store_.engine->inspect(digest(1)).label, (KeyLabel{"payments", "order-1", "id"}));
+    EXPECT_EQ(store_.engine->inspect(digest(1)).why, UnknownReason::kRestart);
+    EXPECT_EQ(store_.engine->inspect(digest(2)).why, UnknownReason::kAborted);
+    for (const std::uint64_t key : {1, 2}) {
+        EXPECT_NE(result_in<Conflict>(store_.ask(key)), nullptr);
+        EXPECT_EQ(resolve(key, Resolution::kNotExecuted).value(), Resolved::kTooEarly);
+    }
+    store_.time += 1s;
+    claim(1);
+    EXPECT_EQ(resolve(2, Resolution::kNotExecuted).value(), Resolved::kResolved);
+}
+
+TEST_F(LocalEngineTest, ResolutionsSurviveAPowerFailure) {
+    start();
+    claim(1);
+    store_.policy.on_unknown = OnUnknown::kRelease;
+    claim(2);
+    restart();
+    EXPECT_EQ(resolve(2, Resolution::kExecuted).value(), Resolved::kResolved);
+    store_.pass_time(30s);
+    EXPECT_EQ(resolve(1, Resolution::kNotExecuted).value(), Resolved::kResolved);
+    restart();
+    claim(1);
+    EXPECT_NE(result_in<Conflict>(store_.ask(2)), nullptr);
+    EXPECT_EQ(store_.engine->inspect(digest(2)).phase, KeyPhase::kDone);
+}
+
+TEST_F(LocalEngineTest, AResolutionThatCannotBeWrittenIsAnErrorAndLeavesTheKeyUnknown) {
+    start();
+    std::uint64_t key = 0;
+    for (const Resolution resolution : {Resolution::kExecuted, Resolution::kNotExecuted}) {
+        claim(++key);
+        store_.pass_time(30s);
+        disk_.faults.sync_error = 1;
+        EXPECT_FALSE(resolve(key, resolution).ok());
+        EXPECT_FALSE(resolve(key, resolution).ok());
+        EXPECT_NE(result_in<OutcomeUnknown>(store_.ask(key)), nullptr);
+        disk_.faults.sync_error = 0;
+        store_.pass_time(5s);
+        restart();
+        EXPECT_NE(result_in<OutcomeUnknown>(store_.ask(key)), nullptr);
+        EXPECT_EQ(resolve(key, resolution).value(), Resolved::kResolved);
+    }
 }
 
 // Opening

@@ -1,6 +1,9 @@
 // Tests single rounds without a disk: their replies, their records, and the effects of a failed write.
 #include "filters/idempotency/local_rounds.h"
 
+#include <set>
+#include <string>
+
 #include <gtest/gtest.h>
 
 namespace outrider::idempotency::local_rounds_test {
@@ -21,14 +24,18 @@ class LocalRoundsTest : public testing::Test {
   protected:
     RoundLimits limits_{.waiting_max = 3};
     LocalRounds rounds_{limits_, ClockAnchor{kStart, {1'700'000'000'000'000}}, 7};
-    IdempotencyPolicy policy_{.window = 60s, .lease = 5s, .wait_timeout = 10s};
+    IdempotencyPolicy policy_{.window = 60s, .attempt = 5s, .wait_timeout = 10s};
     Instant now_ = kStart;
     std::uint64_t position_ = 1;
     std::vector<Reply> replies_;
+    std::size_t steps_ = 0;
 
     void ask(std::uint32_t slot, int key, std::uint32_t client = 1) {
-        rounds_.apply({{client, slot},
-                       ClaimCommand{{digest(key), digest(1000), digest(key)}, policy_, {slot + 1}, now_}});
+        const KeyLabel label{"payments", "order-" + std::to_string(key), "id"};
+        rounds_.apply(
+            {{client, slot},
+             ClaimCommand{
+                 {digest(key), digest(1000), digest(key), {}, {}, label}, policy_, {slot + 1}, now_}});
     }
     // All of these keys have one operation.
     void ask_with_credentials(std::uint32_t slot, int key) {
@@ -64,6 +71,20 @@ class LocalRoundsTest : public testing::Test {
         if (reply == nullptr) return nullptr;
         const auto* result = std::get_if<ClaimResult>(&reply->what);
         return result != nullptr ? std::get_if<V>(result) : nullptr;
+    }
+    // Returns the client's keys of a whole listing, and counts its steps.
+    std::multiset<std::string> list(KeyQuery query) {
+        std::multiset<std::string> keys;
+        steps_ = 0;
+        do {
+            const KeyPage page = rounds_.list(query, now_).value();
+            EXPECT_LT(page.keys.size(), LocalRounds::kPageKeys + 16);
+            for (const KeyView& view : page.keys)
+                keys.insert(view.label.key);
+            query.cursor = page.cursor;
+            ++steps_;
+        } while (!query.cursor.empty());
+        return keys;
     }
     Owner claim(std::uint32_t slot, int key) {
         rounds_.begin(now_);
@@ -204,7 +225,7 @@ TEST_F(LocalRoundsTest, AResponseThatCouldNotBeWrittenIsReportedAndWrittenLater)
 }
 
 TEST_F(LocalRoundsTest, WaitingEndsAtItsTimeout) {
-    policy_.lease = 100s;
+    policy_.attempt = 100s;
     claim(0, 1);
     rounds_.begin(now_);
     ask(1, 1);
@@ -280,7 +301,7 @@ TEST_F(LocalRoundsTest, KeysAtTheLogsBeginningCanBeMoved) {
     claim(1, 2);
     claim(2, 3);
     EXPECT_EQ(rounds_.low_water(), 1u);
-    ASSERT_TRUE(rounds_.rewrite(now_, 150));  // two of them
+    ASSERT_TRUE(rounds_.rewrite(now_, 300));  // two of them
     EXPECT_EQ(rounds_.records().size(), 2u);
     commit();
     EXPECT_EQ(rounds_.low_water(), 3u);
@@ -290,19 +311,77 @@ TEST_F(LocalRoundsTest, KeysAtTheLogsBeginningCanBeMoved) {
     EXPECT_EQ(rounds_.low_water(), std::nullopt);
 }
 
-TEST_F(LocalRoundsTest, AForgottenKeyRunsAgainAndALookSaysWhatThereIs) {
+TEST_F(LocalRoundsTest, ALookSaysWhatThereIs) {
+    EXPECT_EQ(rounds_.inspect(digest(1), now_).phase, KeyPhase::kAbsent);
+    policy_.lease = 1s;  // only shared stores use it
     const Owner owner = claim(0, 1);
-    EXPECT_EQ(rounds_.inspect(digest(1), now_).phase, KeyPhase::kInFlight);
-    EXPECT_EQ(rounds_.forget(digest(1)), Forgotten::kInFlight);
+    KeyView view = rounds_.inspect(digest(1), now_ + 4s);
+    EXPECT_EQ(view.id, digest(1));
+    EXPECT_EQ(view.label, (KeyLabel{"payments", "order-1", "id"}));
+    EXPECT_EQ(view.phase, KeyPhase::kInFlight);
+    EXPECT_EQ(view.attempt_end.unix_micros - view.claimed.unix_micros, 5'000'000);
+    EXPECT_EQ(rounds_.inspect(digest(1), now_ + 5s).why, UnknownReason::kLeasePassed);
     tell(0, 1, owner, Completed{{204, response("")}});
     commit();
-    const KeyView view = rounds_.inspect(digest(1), now_);
+    view = rounds_.inspect(digest(1), now_);
     EXPECT_EQ(view.phase, KeyPhase::kDone);
     EXPECT_EQ(view.status, 204);
     EXPECT_EQ(view.expires.unix_micros - view.claimed.unix_micros, 60'000'000);
-    EXPECT_EQ(rounds_.forget(digest(1)), Forgotten::kForgotten);
+}
+
+TEST_F(LocalRoundsTest, AReexecutionIsParkedUntilTheEndOfTheAttempt) {
+    policy_.on_unknown = OnUnknown::kReexecute;
+    tell(0, 1, claim(0, 1), Aborted{});
+    ask(1, 1);
     commit();
-    claim(1, 1);
+    EXPECT_EQ(reply_to(1), nullptr);
+    ASSERT_EQ(rounds_.next_due(), now_ + 5s);
+    rounds_.begin(now_ += 5s);
+    commit();
+    ASSERT_NE(result<Forward>(1), nullptr);
+    EXPECT_TRUE(result<Forward>(1)->reexecution);
+    EXPECT_EQ(rounds_.inspect(digest(1), now_).label.key, "order-1");
+}
+
+TEST_F(LocalRoundsTest, AResolutionWakesAParkedReexecution) {
+    policy_.on_unknown = OnUnknown::kReexecute;
+    tell(0, 1, claim(0, 1), Aborted{});
+    ask(1, 1);
+    commit();
+    ASSERT_EQ(rounds_.propose(digest(1), Resolution::kExecuted), Resolved::kResolved);
+    commit();
+    rounds_.resolve(digest(1), Resolution::kExecuted);
+    commit();
+    ASSERT_NE(result<Conflict>(1), nullptr);
+    EXPECT_EQ(result<Conflict>(1)->why, ConflictReason::kDoneNotReplayable);
+}
+
+TEST_F(LocalRoundsTest, AListingComesInBoundedStepsAndFindsUnknownKeysWithoutAScan) {
+    constexpr int kKeys = 9000;
+    std::multiset<std::string> unknown;
+    for (int key = 0; key < kKeys; ++key) {
+        const bool cut = key % 8 == 0;
+        tell(1, key, claim(0, key), cut ? Report(Aborted{}) : Completed{{200, nullptr}});
+        if (cut) unknown.insert("order-" + std::to_string(key));
+    }
+    commit();
+    EXPECT_EQ(list({KeyPhase::kUnknown, {}, {}}), unknown);
+    EXPECT_EQ(steps_, 2u);
+    EXPECT_EQ(list({{}, "order-7", {}}), std::multiset<std::string>{"order-7"});
+    EXPECT_EQ(steps_, 3u);
+    EXPECT_EQ(list({KeyPhase::kUnknown, "order-8", {}}).size(), 1u);
+    EXPECT_EQ(list({KeyPhase::kUnknown, "order-7", {}}).size(), 0u);
+    EXPECT_EQ(list({KeyPhase::kDone, {}, {}}).size(), kKeys - unknown.size());
+    EXPECT_EQ(list({}).size(), std::size_t{kKeys});
+    now_ += 60s;
+    EXPECT_EQ(list({}).size(), 0u) << "expired keys are absent before they are removed";
+}
+
+TEST_F(LocalRoundsTest, AnInvalidCursorIsAnError) {
+    for (const char* cursor : {"x", "1", "1-", "-1", "1-2-3", "1-99999999999999999999999"}) {
+        EXPECT_FALSE(rounds_.list({{}, {}, cursor}, now_).ok()) << cursor;
+        EXPECT_FALSE(rounds_.list({KeyPhase::kUnknown, {}, cursor}, now_).ok()) << cursor;
+    }
 }
 
 }  // namespace

@@ -108,7 +108,7 @@ class LocalStoreTest : public testing::Test {
     StoreMetrics metrics_{.seconds = &seconds_, .wal_sync = nullptr, .errors = &client_errors_};
     std::unique_ptr<LocalStore> store_;
     std::unique_ptr<StoreClient> client_;
-    IdempotencyPolicy policy_{.window = 1h, .lease = 30s, .wait_timeout = 60s};
+    IdempotencyPolicy policy_{.window = 1h, .attempt = 30s, .wait_timeout = 60s};
     std::error_code ignored_;
 };
 
@@ -240,24 +240,29 @@ TEST_F(LocalStoreTest, ExcessCommandsAreRefusedAndEachGetsOneReply) {
     EXPECT_EQ(client_errors_.value(), 100u);
 }
 
-TEST_F(LocalStoreTest, AnOperatorLooksAndForgets) {
+TEST_F(LocalStoreTest, AnOperatorLooksListsAndResolves) {
     ASSERT_EQ(open(), "");
     Asker owner;
     ask(owner, 1);
     ASSERT_TRUE(got_replies(owner));
-    std::optional<Result<Forgotten>> refused, done;
+    std::optional<Result<Resolved>> refused, done;
     std::optional<Result<KeyView>> view;
-    store_->forget(digest(1), [&](Result<Forgotten> r) { refused = std::move(r); });
+    std::optional<Result<KeyPage>> page;
+    store_->resolve(digest(1), Resolution::kExecuted, [&](Result<Resolved> r) { refused = std::move(r); });
     store_->inspect(digest(1), [&](Result<KeyView> r) { view = std::move(r); });
     ASSERT_TRUE(run_.until([&] { return view.has_value(); }));
-    EXPECT_EQ(refused->value(), Forgotten::kInFlight);
+    EXPECT_EQ(refused->value(), Resolved::kNotUnknown);
     EXPECT_EQ(view->value().phase, KeyPhase::kInFlight);
     EXPECT_TRUE(view->value().lease_end.has_value());
     tell(owner, 1, owner.heard<Forward>()->owner, Aborted{});
     ASSERT_TRUE(got_replies(owner, 2));
-    store_->forget(digest(1), [&](Result<Forgotten> r) { done = std::move(r); });
+    store_->list({KeyPhase::kUnknown, {}, {}}, [&](Result<KeyPage> r) { page = std::move(r); });
+    store_->resolve(digest(1), Resolution::kExecuted, [&](Result<Resolved> r) { done = std::move(r); });
     ASSERT_TRUE(run_.until([&] { return done.has_value(); }));
-    EXPECT_EQ(done->value(), Forgotten::kForgotten);
+    ASSERT_EQ(page->value().keys.size(), 1u);
+    EXPECT_EQ(page->value().keys[0].id, digest(1));
+    EXPECT_EQ(done->value(), Resolved::kResolved);
+    EXPECT_EQ(status().unknown, 0u);
 }
 
 TEST_F(LocalStoreTest, ASecondStoreOnTheDirectoryIsRefusedUntilTheFirstIsGone) {
@@ -317,7 +322,7 @@ class Hammer {
         void begin() {
             key_ = hammer_.random_.below(hammer_.executed_.size());
             hammer_.client_->arrive(*this, {digest(key_), digest(99), digest(key_)},
-                                    {.window = 1h, .lease = 10min, .wait_timeout = 5min},
+                                    {.window = 1h, .attempt = 10min, .wait_timeout = 5min},
                                     hammer_.loop_.now());
             if (hammer_.random_.below(20) == 0) hammer_.client_->leave(*this);
         }

@@ -1,6 +1,7 @@
 // Simulates a table, a log and a waiting list under crashes, lost writes, lost owners and passing time, with
 // every choice drawn from a seed. These invariants hold at each step:
 //   * a request is executed at most once in its key's window, unless the policy or an operator says otherwise
+//   * neither a policy nor an operator lets a request run again before the end of its attempt
 //   * each replay is the recorded response of its generation, never older than one that a client has seen
 //   * every request gets a response, unless its process or its client is gone
 // It also is the smallest shell there can be, and shows what one has to do.
@@ -28,7 +29,8 @@ Digest digest_of(std::uint64_t number) {
 
 struct Seen {
     std::uint64_t executed = 0, reexecuted = 0, replayed = 0, waited = 0, conflicts = 0, mismatches = 0;
-    std::uint64_t unknown = 0, full = 0, late = 0, crashes = 0, lost_writes = 0, forgotten = 0, trimmed = 0;
+    std::uint64_t unknown = 0, full = 0, late = 0, crashes = 0, lost_writes = 0, resolved = 0, trimmed = 0;
+    std::uint64_t renewed = 0, too_early = 0;
 };
 
 class World {
@@ -49,14 +51,18 @@ class World {
             request();
         } else if (choice < 70) {
             end_exchange();
-        } else if (choice < 88) {
+        } else if (choice < 84) {
             flush(1 + random_.below(6));
+        } else if (choice < 86) {
+            renew();
+        } else if (choice < 88) {
+            operator_resolves();
         } else if (choice < 93) {
             advance();
         } else if (choice < 95) {
             trim();
         } else if (choice < 96) {
-            operator_forgets();
+            operator_resolves();
         } else if (choice < 98) {
             client_leaves();
         } else if (choice < 99) {
@@ -84,6 +90,7 @@ class World {
     struct Key {
         std::uint64_t number = 0;
         IdempotencyPolicy policy;
+        Instant attempt_end{};                          // the application may work until
         Instant window_end{};                           // no other execution before
         std::map<std::uint64_t, std::string> recorded;  // by generation
         std::uint64_t told = 0;  // the highest generation whose response a client has seen, durably
@@ -106,6 +113,7 @@ class World {
         std::optional<Forward> forward;
         Digest key;
         std::uint64_t generation = 0;  // whose response the client sees; 0: none
+        Instant claimed{};             // with a recorded response
     };
     struct Logged {
         std::uint64_t position = 0;
@@ -113,11 +121,13 @@ class World {
     };
 
     static IdempotencyPolicy policy_of(std::uint64_t key) {
+        constexpr OnUnknown kOnUnknown[] = {OnUnknown::kReject, OnUnknown::kReexecute, OnUnknown::kRelease};
         return {.window = 60s,
+                .attempt = 12s,
                 .lease = 5s,
                 .in_flight = (key & 1) != 0 ? InFlightPolicy::kConflict : InFlightPolicy::kWait,
                 .wait_timeout = 8s,
-                .on_unknown = (key & 2) != 0 ? OnUnknown::kReexecute : OnUnknown::kReject};
+                .on_unknown = kOnUnknown[key % 3]};
     }
 
     // A process has its own monotonic clock, the wall clock is common.
@@ -261,6 +271,8 @@ class World {
             if (pending.generation != 0 && durable) {
                 Key& key = keys_.at(pending.key);
                 key.told = std::max(key.told, pending.generation);
+                if (pending.persist)
+                    key.window_end = std::max(key.window_end, pending.claimed + key.policy.window);
             }
             if (pending.client) clients_.erase(*pending.client);
             return;
@@ -300,9 +312,15 @@ class World {
         } else {
             EXPECT_GE(Instant{time_}, key.window_end) << "key " << key.number << " was executed twice";
         }
+        EXPECT_GE(Instant{time_}, key.attempt_end)
+            << "key " << key.number << " ran beside its earlier attempt";
         ++seen_.executed;
         if (Instant{time_} >= key.window_end) key.told = 0;  // generations may start again
-        key.window_end = claimed_.at(forward.owner.generation.value) + key.policy.window;
+        const Instant claimed = claimed_.at(forward.owner.generation.value);
+        key.attempt_end = claimed + key.policy.attempt;
+        // With kRelease, only a durable response binds the key for its window.
+        key.window_end =
+            key.policy.on_unknown == OnUnknown::kRelease ? key.attempt_end : claimed + key.policy.window;
         exchange.body = std::to_string(key.number) + "#" + std::to_string(seen_.executed);
     }
 
@@ -325,7 +343,7 @@ class World {
         const bool recorded = effects.settled == Settled::kRecorded;
         if (recorded) key.recorded[generation] = exchange.body;
         pending_.push_back({std::move(effects.persist), exchange_clients_.at(generation), std::nullopt,
-                            exchange.key, recorded ? generation : 0});
+                            exchange.key, recorded ? generation : 0, claimed_.at(generation)});
         if (effects.wake) ask_again(list_.wake(exchange.key));
     }
 
@@ -339,7 +357,8 @@ class World {
         if (status != 500 || (key.number & 4) == 0)
             return table_->completed(exchange.key, exchange.owner, {status, response}, now());
         OwnerEffects effects = table_->released(exchange.key, exchange.owner, now());
-        if (effects.settled == Settled::kReleased) key.window_end = {};  // by the policy, it took no effect
+        // By the policy, the request took no effect.
+        if (effects.settled == Settled::kReleased) key.window_end = key.attempt_end = {};
         return effects;
     }
 
@@ -354,14 +373,25 @@ class World {
         ask_again(list_.time_out(now()));
     }
 
-    void operator_forgets() {
+    void renew() {
+        for (const Exchange& exchange : exchanges_)
+            seen_.renewed += table_->renewed(exchange.key, exchange.owner, 5s, now());
+    }
+
+    void operator_resolves() {
         const Digest key = digest_of(random_.below(kKeys));
-        ForgetEffects effects = table_->forget(key, now());
-        if (effects.forgotten != Forgotten::kForgotten) return;
-        ++seen_.forgotten;
-        keys_.at(key).window_end = {};
-        keys_.at(key).told = 0;  // a crash may bring back what was before
+        const Resolution resolution =
+            random_.below(3) == 0 ? Resolution::kExecuted : Resolution::kNotExecuted;
+        ResolveEffects effects = table_->resolve(key, resolution, now());
+        seen_.too_early += effects.resolved == Resolved::kTooEarly;
+        if (effects.resolved != Resolved::kResolved) return;
+        ++seen_.resolved;
+        if (resolution == Resolution::kNotExecuted) {
+            keys_.at(key).window_end = {};
+            keys_.at(key).told = 0;  // a crash may bring back what was before
+        }
         pending_.push_back({std::move(effects.persist), std::nullopt, std::nullopt, key, 0});
+        ask_again(list_.wake(key));
     }
 
     Random random_;
@@ -397,7 +427,8 @@ TEST(IdempotencyModel, AKeyTakesEffectAtMostOnceAndEachReplayIsTheRecordedRespon
     // A world in which something never happens proves nothing about it.
     for (const std::uint64_t count :
          {seen.executed, seen.reexecuted, seen.replayed, seen.waited, seen.conflicts, seen.mismatches,
-          seen.unknown, seen.full, seen.late, seen.crashes, seen.lost_writes, seen.forgotten, seen.trimmed}) {
+          seen.unknown, seen.full, seen.late, seen.crashes, seen.lost_writes, seen.resolved, seen.trimmed,
+          seen.renewed, seen.too_early}) {
         EXPECT_GT(count, 500u);
     }
 }

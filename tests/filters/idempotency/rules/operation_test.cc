@@ -47,7 +47,7 @@ class Operations : public testing::Test {
     }
 
     std::optional<IdempotencyTable> table_{std::in_place, TableLimits{}, kAnchor, 1};
-    IdempotencyPolicy policy_{.window = 1h, .lease = 30s};
+    IdempotencyPolicy policy_{.window = 1h, .attempt = 30s, .lease = 30s};
     Instant now_ = t0;
     ArrivalEffects last_;
     Owner owner_;
@@ -95,14 +95,14 @@ TEST_F(Operations, ARejectionBindsOnlyItsOwnCredentials) {
     ASSERT_TRUE(gets<Forward>(from("alice")));
     respond("alice", 201);
     EXPECT_TRUE(gets<Replay>(from("stranger")));
-    table_->forget(digest_of("stranger"), now_);
-    EXPECT_TRUE(gets<OtherCredentials>(from("stranger")));
+    EXPECT_TRUE(gets<OtherCredentials>(from("bob")));
 }
 
 TEST_F(Operations, OnlyItsOwnCredentialsExecuteAnUnknownKeyAgain) {
     policy_.on_unknown = OnUnknown::kReexecute;
     ASSERT_TRUE(gets<Forward>(from("alice")));
     restart();
+    now_ += 30s;
     EXPECT_TRUE(gets<OtherCredentials>(from("bob")));
     ASSERT_TRUE(gets<Forward>(from("alice")));
     respond("alice", 400);
@@ -113,18 +113,31 @@ TEST_F(Operations, AReleaseThatIsMissingInTheLogDoesNotHideTheNextHolder) {
     ASSERT_TRUE(gets<Forward>(from("alice")));
     table_->released(digest_of("alice"), owner_, now_);
     ASSERT_TRUE(gets<Forward>(from("bob")));
-    respond("bob", 201);
+    now_ += 30s;
     for (const std::string sender : {"alice", "bob"}) {
         restart();
-        EXPECT_EQ(table_->forget(digest_of(sender), now_).forgotten, Forgotten::kForgotten);
+        EXPECT_EQ(table_->resolve(digest_of(sender), Resolution::kNotExecuted, now_).resolved,
+                  Resolved::kResolved);
         EXPECT_TRUE(gets<OtherCredentials>(from(sender)));
     }
 }
 
+TEST_F(Operations, AResolutionKeepsOrFreesTheOperation) {
+    ASSERT_TRUE(gets<Forward>(from("alice")));
+    ASSERT_TRUE(gets<Forward>(from("alice 2", "refund")));
+    now_ += 30s;
+    write(table_->resolve(digest_of("alice"), Resolution::kExecuted, now_).persist);
+    write(table_->resolve(digest_of("alice 2"), Resolution::kNotExecuted, now_).persist);
+    restart();
+    EXPECT_TRUE(gets<OtherCredentials>(from("bob")));
+    EXPECT_TRUE(gets<Forward>(from("bob", "refund")));
+}
+
 TEST_F(Operations, AKeyOfAnEarlierVersionIsFoundUnderItsFormerName) {
     const WallTime expires{kAnchor.wall.unix_micros + 1'000'000};
-    write(UnknownRecord{{digest_of("alice:80"), digest_of("pay"), {1}, kAnchor.wall, expires},
-                        UnknownReason::kAborted});
+    write(UnknownRecord{
+        {digest_of("alice:80"), digest_of("pay"), {1}, kAnchor.wall, kAnchor.wall, expires, expires},
+        UnknownReason::kAborted});
     restart();
     KeyedRequest request = from("alice");
     request.former_key = digest_of("alice:80");

@@ -17,7 +17,13 @@ Digest digest_of(std::uint8_t byte) {
     return digest;
 }
 
-const StoredKey kStored{digest_of(1), digest_of(2), {3}, {1'700'000'000'000'000}, {1'700'086'400'000'000}};
+const StoredKey kStored{digest_of(1),
+                        digest_of(2),
+                        {3},
+                        {1'700'000'000'000'000},
+                        {1'700'000'090'000'000},
+                        {1'700'086'400'000'000},
+                        {1'700'086'400'000'000}};
 
 std::shared_ptr<const StoredResponse> response(std::string headers, std::string body) {
     return std::make_shared<const StoredResponse>(StoredResponse{std::move(headers), std::move(body)});
@@ -26,6 +32,7 @@ std::shared_ptr<const StoredResponse> response(std::string headers, std::string 
 std::vector<Record> one_of_each() {
     StoredKey holding = kStored;
     holding.operation = digest_of(7);
+    holding.label = PackedLabel("payments", "order-1", "f00d");
     StoredKey rejected = holding;
     rejected.rejected = true;
     return {InFlightRecord{kStored, {0x1122334455667788}},
@@ -40,6 +47,7 @@ std::vector<Record> one_of_each() {
             InFlightRecord{holding, {1}},
             DoneRecord{rejected, 400, response("h", "b")},
             DoneRecord{holding, 201, nullptr},
+            DoneRecord{holding, 0, nullptr},
             UnknownRecord{holding, UnknownReason::kAborted}};
 }
 
@@ -71,24 +79,70 @@ TEST(IdempotencyRecord, IsReadAsItWasWritten) {
     EXPECT_EQ(std::get<DoneRecord>(none.value()).response, nullptr);
 }
 
+std::string eight_bytes(char lowest) {
+    return lowest + std::string(7, '\0');
+}
+
+// All layouts begin with these fields: key, fingerprint, generation, claimed and expires.
+std::string common_head() {
+    return std::string(32, '\xa1') + std::string(32, '\xb2') + "\x01\x02\x03\x04\x05\x06\x07\x08" +
+           eight_bytes(0x10) + eight_bytes(0x20);
+}
+
 TEST(IdempotencyRecord, HasTheLayoutOfTheHeader) {
-    const StoredKey stored{digest_of(0xa1), digest_of(0xb2), {0x0807060504030201}, {0x10}, {0x20}};
-    const std::string head = std::string(32, '\xa1') + std::string(32, '\xb2') +
-                             std::string("\x01\x02\x03\x04\x05\x06\x07\x08", 8) +
-                             std::string("\x10\0\0\0\0\0\0\0", 8) + std::string("\x20\0\0\0\0\0\0\0", 8);
-    EXPECT_EQ(encoded(InFlightRecord{stored, {0xff}}), "\x01" + head + std::string("\xff\0\0\0\0\0\0\0", 8));
+    StoredKey stored{digest_of(0xa1), digest_of(0xb2), {0x0807060504030201}, {0x10}, {0x18}, {0x20}, {0x28}};
+    const std::string times = eight_bytes(0x18) + eight_bytes(0x28);
+    const std::string head = common_head() + '\0' + times + std::string(6, '\0');
+    EXPECT_EQ(encoded(InFlightRecord{stored, {0xff}}), "\x21" + head + eight_bytes('\xff'));
     EXPECT_EQ(encoded(DoneRecord{stored, 0x0101, response("hh", "b")}),
-              "\x02" + head + std::string("\x01\x01\x02\0\0\0hh\x01\0\0\0b", 13));
-    EXPECT_EQ(encoded(DoneRecord{stored, 0x0101, nullptr}), "\x03" + head + "\x01\x01");
-    EXPECT_EQ(encoded(UnknownRecord{stored, UnknownReason::kLeasePassed}), "\x04" + head + "\x01");
-    EXPECT_EQ(encoded(ReleasedRecord{stored.key, {2}}),
-              "\x05" + std::string(32, '\xa1') + std::string("\x02\0\0\0\0\0\0\0", 8));
+              "\x22" + head + std::string("\x01\x01\x02\0\0\0hh\x01\0\0\0b", 13));
+    EXPECT_EQ(encoded(DoneRecord{stored, 0x0101, nullptr}), "\x23" + head + "\x01\x01");
+    EXPECT_EQ(encoded(UnknownRecord{stored, UnknownReason::kLeasePassed}), "\x24" + head + "\x01");
+    EXPECT_EQ(encoded(ReleasedRecord{stored.key, {2}}), "\x05" + std::string(32, '\xa1') + eight_bytes(2));
     EXPECT_EQ(encoded(ForgottenRecord{stored.key}), "\x06" + std::string(32, '\xa1'));
-    StoredKey rejected = stored;
-    rejected.operation = digest_of(0xc3);
-    rejected.rejected = true;
-    EXPECT_EQ(encoded(DoneRecord{rejected, 0x0101, nullptr}),
-              "\x13" + head + std::string(32, '\xc3') + "\x01\x01\x01");
+    stored.operation = digest_of(0xc3);
+    stored.rejected = true;
+    stored.label = PackedLabel("r", "kk", "");
+    EXPECT_EQ(encoded(DoneRecord{stored, 0x0101, nullptr}),
+              "\x23" + common_head() + "\x03" + std::string(32, '\xc3') + times +
+                  std::string("\x01\0r\x02\0kk\0\0\x01\x01", 11));
+}
+
+TEST(IdempotencyRecord, TheLayoutsOfEarlierVersionsAreRead) {
+    const std::string bodies[] = {eight_bytes('\xff'), std::string("\x01\x01\x02\0\0\0hh\x01\0\0\0b", 13),
+                                  "\x01\x01", "\x01"};
+    for (const bool with_operation : {false, true}) {
+        StoredKey stored{digest_of(0xa1), digest_of(0xb2), {0x0807060504030201}, {0x10}, {0x10},
+                         {0x20},          {0x20}};
+        std::string head = common_head();
+        if (with_operation) {
+            stored.operation = digest_of(0xc3);
+            stored.rejected = true;
+            head += std::string(32, '\xc3') + "\x01";
+        }
+        const Record expected[] = {
+            InFlightRecord{stored, {0xff}}, DoneRecord{stored, 0x0101, response("hh", "b")},
+            DoneRecord{stored, 0x0101, nullptr}, UnknownRecord{stored, UnknownReason::kLeasePassed}};
+        for (int i = 0; i < 4; ++i) {
+            const Result<Record> read =
+                decode_record(static_cast<char>(i + (with_operation ? 17 : 1)) + head + bodies[i]);
+            ASSERT_TRUE(read.ok()) << read.error();
+            EXPECT_EQ(encoded(read.value()), encoded(expected[i]));
+        }
+    }
+}
+
+TEST(IdempotencyRecord, ALongLabelIsCutAndStillFoundByItsKey) {
+    const std::string text(70'000, 'x');
+    StoredKey stored = kStored;
+    stored.operation = digest_of(7);
+    stored.label = PackedLabel(text, text, text);
+    const std::string bytes = encoded(DoneRecord{stored, 200, response("", "")});
+    EXPECT_LE(bytes.size(), kRecordOverheadMax);
+    const PackedLabel label = std::get<DoneRecord>(decode_record(bytes).value()).stored.label;
+    EXPECT_TRUE(label.has_key(text));
+    EXPECT_FALSE(label.has_key("x"));
+    EXPECT_FALSE(PackedLabel().has_key(""));
 }
 
 TEST(IdempotencyRecord, EveryCutAndEveryAdditionIsRefused) {
@@ -116,8 +170,8 @@ TEST(IdempotencyRecord, WhatCannotBeIsRefused) {
     const std::string times = "bytes has invalid times";
     const auto with_times = [](std::int64_t claimed, std::int64_t expires) {
         StoredKey stored = kStored;
-        stored.claimed.unix_micros = claimed;
-        stored.expires.unix_micros = expires;
+        stored.claimed = stored.attempt_end = {claimed};
+        stored.expires = stored.window_end = {expires};
         return InFlightRecord{stored, {}};
     };
     EXPECT_EQ(error(with_times(2, 1)), times);
@@ -126,11 +180,19 @@ TEST(IdempotencyRecord, WhatCannotBeIsRefused) {
     EXPECT_EQ(error(with_times(INT64_MIN, INT64_MAX)), times);
     EXPECT_EQ(error(with_times(0, std::int64_t{1} << 53)), times);
     EXPECT_EQ(error(with_times(7, 7)), "");
+    for (WallTime StoredKey::* time : {&StoredKey::attempt_end, &StoredKey::window_end}) {
+        for (const std::int64_t micros : {kStored.claimed.unix_micros - 1, std::int64_t{INT64_MAX}}) {
+            StoredKey stored = kStored;
+            stored.*time = {micros};
+            EXPECT_EQ(error(InFlightRecord{stored, {}}), times);
+        }
+    }
+    EXPECT_EQ(error(DoneRecord{kStored, 0, response("h", "b")}), "bytes has an invalid status");
     EXPECT_EQ(error(DoneRecord{kStored, 99, nullptr}), "bytes has an invalid status");
     EXPECT_EQ(error(DoneRecord{kStored, 1000, nullptr}), "bytes has an invalid status");
     EXPECT_EQ(error(UnknownRecord{kStored, static_cast<UnknownReason>(3)}), "bytes has an unknown reason");
     std::string other = encoded(one_of_each()[8]);
-    for (const int type : {0, 7, 16, 21, 255}) {
+    for (const int type : {0, 7, 16, 21, 32, 37, 49, 255}) {
         other[0] = static_cast<char>(type);
         EXPECT_EQ(decode_record(other).error(),
                   "an idempotency record of type " + std::to_string(type) +
@@ -138,7 +200,7 @@ TEST(IdempotencyRecord, WhatCannotBeIsRefused) {
     }
     // A size that is a lie is not believed before the bytes are there.
     std::string lie = encoded(one_of_each()[2]);
-    lie[1 + 88 + 2 + 3] = '\xff';
+    lie[lie.size() - 5] = '\xff';
     EXPECT_FALSE(decode_record(lie).ok());
 }
 
@@ -153,7 +215,7 @@ TEST(IdempotencyRecord, GarbageIsReadWithinBounds) {
             for (char& c : bytes) {
                 c = static_cast<char>(random.next());
             }
-            if (!bytes.empty()) bytes[0] = static_cast<char>(random.below(8));
+            if (!bytes.empty()) bytes[0] = static_cast<char>(random.below(40));
         } else {
             const std::size_t pick = random.below(records.size());
             if (pick == 3) continue;
@@ -166,8 +228,9 @@ TEST(IdempotencyRecord, GarbageIsReadWithinBounds) {
         const Result<Record> read = decode_record({exact.data(), exact.size()});
         if (!read) continue;
         ++accepted;
-        // What is accepted is written as it was read.
-        ASSERT_EQ(encoded(read.value()), bytes) << round;
+        // Only a record of an earlier version is written in another layout than it was read in.
+        const std::string again = encoded(read.value());
+        ASSERT_TRUE(again[0] == bytes[0] ? again == bytes : decode_record(again).ok()) << round;
     }
     EXPECT_GT(accepted, 1000u);
 }
@@ -185,7 +248,9 @@ KeyState in_flight_state() {
     state.owner = {{11}, {12}};
     state.claimed = t0 + 10s;
     state.lease_end = t0 + 40s;
-    state.expires = t0 + 10s + 24h;
+    state.attempt_end = t0 + 100s;
+    state.expires = state.window_end = t0 + 10s + 24h;
+    state.label = PackedLabel("payments", "order-1", "f00d");
     return state;
 }
 
@@ -208,6 +273,8 @@ TEST(IdempotencyRestart, InFlightBecomesUnknownAndTheRestStaysWhatItIs) {
     EXPECT_EQ(read.owner, (Owner{{}, {12}}));
     EXPECT_EQ(read.expires, expires);
     EXPECT_EQ(read.claimed, expires - 24h);
+    EXPECT_EQ(read.attempt_end, read.claimed + 90s);
+    EXPECT_EQ(read.label.unpacked(), (KeyLabel{"payments", "order-1", "f00d"}));
 
     state.phase = KeyPhase::kUnknown;
     state.why = UnknownReason::kAborted;
@@ -246,6 +313,15 @@ TEST(IdempotencyRestart, AWallClockThatWentBackKeepsAKeyForOneWindowAtMost) {
     EXPECT_EQ(read.phase, KeyPhase::kUnknown);
     EXPECT_EQ(read.expires, now + 24h);
     EXPECT_EQ(read.claimed, now);
+    EXPECT_EQ(read.attempt_end, now + 90s);
+}
+
+TEST(IdempotencyRestart, AKeyThatExpiresWithItsAttemptKeepsItsWindow) {
+    KeyState state = in_flight_state();
+    state.expires = state.attempt_end;
+    const KeyState read = after_restart(state, kAnchor, t0 + 20s);
+    EXPECT_EQ(read.expires, t0 + 100s);
+    EXPECT_EQ(read.window_end, t0 + 10s + 24h);
 }
 
 TEST(IdempotencyRestart, ReleasedAndForgottenAreAbsent) {

@@ -60,6 +60,7 @@ struct Namer {
 // One key, driven like a script; each request is a new exchange with its own token.
 struct IdempotencyCase : testing::Test {
     IdempotencyPolicy policy{.window = 1h,
+                             .attempt = 30s,
                              .lease = 30s,
                              .in_flight = InFlightPolicy::kWait,
                              .wait_timeout = 10s,
@@ -80,7 +81,7 @@ struct IdempotencyCase : testing::Test {
             owner = forward->owner;
             EXPECT_EQ(key.phase, KeyPhase::kInFlight);
             EXPECT_EQ(key.owner, owner);
-            EXPECT_EQ(forward->attempt_end, arrival.now + policy.lease);
+            EXPECT_EQ(forward->attempt_end, arrival.now + policy.attempt);
         }
         return std::visit(Namer{}, step.result);
     }
@@ -98,6 +99,8 @@ struct IdempotencyCase : testing::Test {
                 return "released";
             case Settled::kUnknown:
                 return "unknown";
+            case Settled::kUnmarked:
+                return "unmarked";
             case Settled::kTooLate:
                 EXPECT_EQ(step.write, Write::kNothing);
                 return "too late";
@@ -112,6 +115,9 @@ struct IdempotencyCase : testing::Test {
         return settled(completed(key, who, {status, nullptr}, t0 + now));
     }
     std::string release(const Owner& who, Duration now) { return settled(released(key, who, t0 + now)); }
+    bool renew(const Owner& who, Duration now) { return renewed(key, who, policy.lease, t0 + now); }
+    Resolved executed(Duration now) { return resolve(key, Resolution::kExecuted, t0 + now); }
+    Resolved not_executed(Duration now) { return resolve(key, Resolution::kNotExecuted, t0 + now); }
     std::string abort_at(const Owner& who, Duration now) { return settled(aborted(key, who, t0 + now)); }
 };
 
@@ -215,47 +221,134 @@ TEST_F(IdempotencyCase, AnUnknownOutcomeIsRejectedUntilTheWindowIsOver) {
 }
 
 // "… or an operator's decision ends"
-TEST_F(IdempotencyCase, AnOperatorMayForgetAnythingButWhatIsInFlight) {
-    EXPECT_EQ(forget(key, t0), Forgotten::kAbsent);
+TEST_F(IdempotencyCase, AnOperatorResolvesOnlyUnknownKeys) {
+    for (const Resolution resolution : {Resolution::kExecuted, Resolution::kNotExecuted}) {
+        key = {};
+        EXPECT_EQ(resolve(key, resolution, t0), Resolved::kAbsent);
+        arrive_at(0s);
+        EXPECT_EQ(resolve(key, resolution, t0 + 30s - 1ns), Resolved::kNotUnknown);
+        complete(owner, 1s, 200, "x");
+        EXPECT_EQ(resolve(key, resolution, t0 + 40s), Resolved::kNotUnknown);
+        EXPECT_EQ(arrive_at(41s), "replay 200 x");
+        EXPECT_EQ(resolve(key, resolution, t0 + 1h), Resolved::kAbsent);
+    }
+}
+
+TEST_F(IdempotencyCase, NotExecutedWaitsForTheEndOfTheAttempt) {
+    policy.lease = 5s;
+    for (const bool reported : {false, true}) {
+        key = {};
+        arrive_at(0s);
+        if (reported) abort_at(owner, 3s);
+        EXPECT_EQ(not_executed(30s - 1ns), Resolved::kTooEarly);
+        EXPECT_EQ(arrive_at(30s - 1ns).substr(0, 11), "409 unknown");
+        EXPECT_EQ(not_executed(30s), Resolved::kResolved);
+        EXPECT_EQ(arrive_at(30s).substr(0, 7), "forward");
+    }
+}
+
+TEST_F(IdempotencyCase, ExecutedMakesAKeyDoneAtOnceAndOnlyALateResponseChangesIt) {
+    policy.lease = 5s;
+    policy.on_unknown = OnUnknown::kReexecute;
     arrive_at(0s);
-    EXPECT_EQ(forget(key, t0 + 1s), Forgotten::kInFlight);
-    EXPECT_EQ(arrive_at(2s), "wait 12000");
-    abort_at(owner, 3s);
-    EXPECT_EQ(forget(key, t0 + 4s), Forgotten::kForgotten);
-    EXPECT_EQ(arrive_at(5s), "forward 3");
-    complete(owner, 6s, 200, "x");
-    EXPECT_EQ(forget(key, t0 + 7s), Forgotten::kForgotten);
-    EXPECT_EQ(arrive_at(8s), "forward 4");
-    EXPECT_EQ(forget(key, t0 + 38s - 1ns), Forgotten::kInFlight);
-    EXPECT_EQ(forget(key, t0 + 38s), Forgotten::kForgotten);
-    EXPECT_EQ(arrive_at(39s), "forward 5");
-    complete(owner, 40s, 200, "x");
-    EXPECT_EQ(forget(key, t0 + 39s + 1h), Forgotten::kAbsent);
+    EXPECT_EQ(executed(5s), Resolved::kResolved);
+    EXPECT_FALSE(renew(owner, 6s));
+    EXPECT_EQ(release(owner, 6s), "too late");
+    EXPECT_EQ(abort_at(owner, 6s), "too late");
+    EXPECT_EQ(complete(Owner{}, 6s, 200, "x"), "too late");
+    EXPECT_EQ(arrive_at(40s), "409 done 0");
+    EXPECT_EQ(completed(key, owner, {400, nullptr, true}, t0 + 41s).settled,
+              Settled::kRecordedWithoutResponse);
+    EXPECT_EQ(arrive_at(42s), "409 done 400");
+    EXPECT_TRUE(key.holds_operation());
 }
 
 // "… reexecute = the next duplicate runs"
-TEST_F(IdempotencyCase, WithReexecuteTheNextDuplicateRuns) {
+TEST_F(IdempotencyCase, WithReexecuteTheNextDuplicateRunsAtTheEndOfTheAttempt) {
     policy.on_unknown = OnUnknown::kReexecute;
     arrive_at(0s);
     abort_at(owner, 1s);
-    EXPECT_EQ(arrive_at(2s), "reexecute 2");
-    EXPECT_EQ(arrive_at(3s), "wait 13000");
-    EXPECT_EQ(complete(owner, 4s, 200, "second"), "recorded");
-    EXPECT_EQ(arrive_at(5s), "replay 200 second");
-    EXPECT_EQ(key.expires, t0 + 2s + 1h);
+    EXPECT_EQ(arrive_at(2s), "wait 12000");
+    EXPECT_EQ(arrive_since(2s, 12s), "409 waited too long");
+    EXPECT_EQ(arrive_at(30s - 1ns), "wait 30000");
+    policy.in_flight = InFlightPolicy::kConflict;
+    EXPECT_EQ(arrive_at(30s - 1ns), "409 in flight");
+    EXPECT_EQ(arrive_at(30s), "reexecute 6");
+    EXPECT_EQ(arrive_at(31s), "409 in flight");
+    EXPECT_EQ(complete(owner, 32s, 200, "second"), "recorded");
+    EXPECT_EQ(arrive_at(33s), "replay 200 second");
+    EXPECT_EQ(key.expires, t0 + 30s + 1h);
 }
 
-TEST_F(IdempotencyCase, AReexecutionThatNeverLeftIsUnknownAgain) {
+TEST_F(IdempotencyCase, AReexecutionThatNeverLeftIsUnknownAgainAndDelaysNoOther) {
     policy.on_unknown = OnUnknown::kReexecute;
     arrive_at(0s);
     abort_at(owner, 1s);
-    arrive_at(2s);
-    EXPECT_EQ(release(owner, 3s), "released");
-    EXPECT_EQ(written, Write::kNothing);
-    EXPECT_EQ(arrive_at(4s), "reexecute 3");
-    release(owner, 5s);
+    arrive_at(32s);
+    EXPECT_EQ(release(owner, 33s), "released");
+    EXPECT_EQ(written, Write::kState);
+    EXPECT_EQ(arrive_at(34s), "reexecute 3");
+    release(owner, 35s);
     policy.on_unknown = OnUnknown::kReject;
-    EXPECT_EQ(arrive_at(6s), "409 unknown: cut");
+    EXPECT_EQ(arrive_at(36s), "409 unknown: cut");
+}
+
+TEST_F(IdempotencyCase, WithReleaseOnlyADoneKeyOutlivesItsAttempt) {
+    policy.on_unknown = OnUnknown::kRelease;
+    arrive_at(0s);
+    const KeyState in_flight = key;
+    EXPECT_EQ(arrive_at(30s), "forward 2");
+
+    key = in_flight;
+    abort_at(key.owner, 1s);
+    const KeyState cut = key;
+    EXPECT_EQ(arrive_at(30s - 1ns), "409 unknown: cut");
+    EXPECT_EQ(arrive_at(30s), "forward 4");
+
+    key = in_flight;
+    complete(key.owner, 1s, 200, "x");
+    EXPECT_EQ(arrive_at(1h - 1ns), "replay 200 x");
+    EXPECT_EQ(arrive_at(1h), "forward 6");
+
+    key = cut;
+    EXPECT_EQ(executed(2s), Resolved::kResolved);
+    EXPECT_EQ(arrive_at(1h - 1ns), "409 done 0");
+}
+
+TEST_F(IdempotencyCase, ALeaseIsRenewedUntilTheEndOfTheAttempt) {
+    policy.lease = 10s;
+    arrive_at(0s);
+    EXPECT_EQ(key.lease_end, t0 + 10s);
+    EXPECT_TRUE(renew(owner, 5s));
+    EXPECT_TRUE(renew(owner, 4s));
+    EXPECT_EQ(key.lease_end, t0 + 15s);
+    EXPECT_TRUE(renew(owner, 29s));
+    EXPECT_EQ(key.lease_end, t0 + 30s);
+    EXPECT_FALSE(renew(owner, 30s));
+    EXPECT_EQ(arrive_at(30s), "409 unknown: lease");
+}
+
+TEST_F(IdempotencyCase, ARenewalRevivesAPassedLeaseButNoSettledClaim) {
+    policy.lease = 10s;
+    arrive_at(0s);
+    const KeyState in_flight = key;
+    for (const bool lapsed : {false, true}) {
+        key = in_flight;
+        if (lapsed) lapse(key, t0 + 10s);
+        EXPECT_FALSE(renew({{owner.token.value + 1}, owner.generation}, 11s));
+        EXPECT_EQ(arrive_at(11s), "409 unknown: lease");
+        EXPECT_TRUE(renew(owner, 12s));
+        EXPECT_EQ(arrive_at(13s), "wait 23000");
+    }
+    key = in_flight;
+    abort_at(owner, 1s);
+    EXPECT_FALSE(renew(owner, 2s));
+    key = in_flight;
+    release(owner, 1s);
+    EXPECT_FALSE(renew(owner, 2s));
+    key = in_flight;
+    complete(owner, 1s, 200, "x");
+    EXPECT_FALSE(renew(owner, 2s));
 }
 
 TEST_F(IdempotencyCase, WhenItsLeaseHasPassedAKeyIsUnknown) {
@@ -286,10 +379,10 @@ TEST_F(IdempotencyCase, ALateOwnerCannotOverwrite) {
     EXPECT_EQ(arrive_at(35s), "replay 200 second");
 }
 
-TEST_F(IdempotencyCase, ALateOwnerOfAForgottenOrExpiredKeyChangesNothing) {
+TEST_F(IdempotencyCase, ALateOwnerOfAResolvedOrExpiredKeyChangesNothing) {
     arrive_at(0s);
     const Owner late = owner;
-    forget(key, t0 + 30s);
+    EXPECT_EQ(not_executed(30s), Resolved::kResolved);
     EXPECT_EQ(complete(late, 31s, 200, "late"), "too late");
     EXPECT_EQ(arrive_at(32s), "forward 2");
     EXPECT_EQ(complete(late, 33s, 200, "late"), "too late");
@@ -352,10 +445,10 @@ TEST_F(IdempotencyCase, WithoutAStoreThePolicyDecides) {
     EXPECT_EQ(std::visit(Namer{}, result_without_store(OnStoreError::kForward)), "unprotected");
 }
 
-TEST_F(IdempotencyCase, AKeyNeverExpiresInFlight) {
+TEST_F(IdempotencyCase, AKeyNeverExpiresBeforeTheEndOfItsAttempt) {
     policy.window = 5s;
     arrive_at(0s);
-    EXPECT_EQ(key.expires, key.lease_end);
+    EXPECT_EQ(key.expires, key.attempt_end);
     EXPECT_EQ(arrive_at(29s), "wait 39000");
     complete(owner, 29s, 200, "x");
     EXPECT_EQ(arrive_at(30s - 1ns), "replay 200 x");

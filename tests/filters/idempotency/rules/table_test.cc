@@ -1,6 +1,7 @@
 #include "filters/idempotency/rules/table.h"
 
 #include <map>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -27,14 +28,19 @@ std::shared_ptr<const StoredResponse> body_of(std::size_t size) {
 }
 
 struct IdempotencyTableCase : testing::Test {
-    IdempotencyPolicy policy{.window = 1h, .lease = 30s};
+    IdempotencyPolicy policy{.window = 1h, .attempt = 30s, .lease = 30s};
+    KeyLabel label;
     std::uint64_t tokens = 0;
 
     static TableLimits limits_for(std::uint64_t keys, std::uint64_t reserve) {
         return {.bytes_max = {keys * (IdempotencyTable::key_bytes() + reserve)}, .reserve = {reserve}};
     }
+    static ResolveEffects free_key(IdempotencyTable& table, std::uint64_t key, Instant now) {
+        return table.resolve(digest_of(key), Resolution::kNotExecuted, now);
+    }
     ArrivalEffects arrive(IdempotencyTable& table, std::uint64_t key, Instant now) {
-        return table.arrive({{digest_of(key), digest_of(0), digest_of(key)}, {++tokens}, now, now}, policy);
+        const KeyedRequest request{digest_of(key), digest_of(0), digest_of(key), {}, {}, label};
+        return table.arrive({request, {++tokens}, now, now}, policy);
     }
     Owner claim(IdempotencyTable& table, std::uint64_t key, Instant now) {
         const ArrivalEffects effects = arrive(table, key, now);
@@ -79,7 +85,8 @@ TEST_F(IdempotencyTableCase, EachOutcomeNamesItsRecord) {
     EXPECT_EQ(std::get<ReleasedRecord>(*void_claim.persist).generation, released.generation);
     const OwnerEffects unknown = table.aborted(digest_of(3), aborted, t0 + 1s);
     EXPECT_EQ(std::get<UnknownRecord>(*unknown.persist).why, UnknownReason::kAborted);
-    const ForgetEffects forgotten = table.forget(digest_of(3), t0 + 2s);
+    EXPECT_FALSE(free_key(table, 3, t0 + 2s).persist.has_value());
+    const ResolveEffects forgotten = free_key(table, 3, t0 + 30s);
     EXPECT_EQ(std::get<ForgottenRecord>(*forgotten.persist).key, digest_of(3));
 
     for (const OwnerEffects& late :
@@ -89,7 +96,7 @@ TEST_F(IdempotencyTableCase, EachOutcomeNamesItsRecord) {
         EXPECT_FALSE(late.persist.has_value());
         EXPECT_FALSE(late.wake);
     }
-    EXPECT_FALSE(table.forget(digest_of(9), t0).persist.has_value());
+    EXPECT_FALSE(free_key(table, 9, t0).persist.has_value());
     EXPECT_EQ(table.counts().all(), 1u);
 }
 
@@ -100,7 +107,7 @@ TEST_F(IdempotencyTableCase, GenerationsAreNotUsedAgainAfterAKeyIsGone) {
     const Owner second = claim(table, 1, t0);
     EXPECT_GT(second.generation, first.generation);
     table.aborted(digest_of(1), second, t0);
-    table.forget(digest_of(1), t0);
+    free_key(table, 1, t0 + 30s);
     const Owner third = claim(table, 1, t0);
     EXPECT_GT(third.generation, second.generation);
     EXPECT_EQ(finish(table, 1, {third.token, second.generation}, 1, t0), Settled::kTooLate);
@@ -160,10 +167,10 @@ TEST_F(IdempotencyTableCase, KeysOfShortAndLongWindowsExpireEachInTheirTime) {
     std::map<std::uint64_t, Instant> expected;
     for (std::uint64_t key = 0; key < 2000; ++key) {
         policy.window = 40s + std::chrono::seconds(random.below(1000));
-        finish(table, key, claim(table, key, t0), 1, t0);
+        table.aborted(digest_of(key), claim(table, key, t0), t0);
         expected[key] = t0 + policy.window;
         if (key % 3 == 0) {
-            table.forget(digest_of(key), t0);
+            free_key(table, key, t0 + 30s);
             expected.erase(key);
         }
     }
@@ -234,11 +241,28 @@ TEST_F(IdempotencyTableCase, AReexecutionNeedsRoomForItsResponseToo) {
     policy.on_unknown = OnUnknown::kReexecute;
     IdempotencyTable table(limits_for(2, 1000), kAnchor, 1);
     table.aborted(digest_of(1), claim(table, 1, t0), t0);
+    policy.window = 40s;
     finish(table, 2, claim(table, 2, t0), 1500, t0);
-    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 1, t0 + 1s).result));
+    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 1, t0 + 30s).result));
     EXPECT_EQ(table.find(digest_of(1))->phase, KeyPhase::kUnknown);
-    table.forget(digest_of(2), t0 + 2s);
-    EXPECT_TRUE(std::get<Forward>(arrive(table, 1, t0 + 3s).result).reexecution);
+    EXPECT_TRUE(std::get<Forward>(arrive(table, 1, t0 + 40s).result).reexecution);
+}
+
+TEST_F(IdempotencyTableCase, ALabelCountsTowardsTheBound) {
+    IdempotencyTable table(limits_for(2, 1000), kAnchor, 1);
+    label = {"route", std::string(200, 'k'), "id"};
+    claim(table, 1, t0);
+    EXPECT_GT(table.bytes(), IdempotencyTable::key_bytes() + 1000 + 207);
+    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 2, t0).result));
+    table.advance(t0 + 1h, 10);
+    EXPECT_EQ(table.bytes(), 0u);
+}
+
+TEST_F(IdempotencyTableCase, AReserveThatAPassedLeaseFreesIsNotCountedTwice) {
+    const TableLimits limits = limits_for(1, 1000);
+    IdempotencyTable table(limits, kAnchor, 1);
+    EXPECT_EQ(finish(table, 1, claim(table, 1, t0), 1500, t0 + 30s), Settled::kRecordedWithoutResponse);
+    EXPECT_LE(table.bytes(), limits.bytes_max.value);
 }
 
 TEST_F(IdempotencyTableCase, BytesStayWithinTheBoundWhateverComes) {
@@ -252,6 +276,9 @@ TEST_F(IdempotencyTableCase, BytesStayWithinTheBoundWhateverComes) {
     for (int step = 0; step < 50'000; ++step) {
         now += std::chrono::milliseconds(random.below(200));
         const std::uint64_t key = random.below(200);
+        label.key.assign(random.below(300), 'k');
+        policy.lease = std::chrono::seconds(1 + random.below(30));
+        policy.on_unknown = random.below(2) == 0 ? OnUnknown::kReject : OnUnknown::kReexecute;
         const ArrivalEffects effects = arrive(table, key, now);
         if (const Forward* forward = std::get_if<Forward>(&effects.result)) {
             owners.emplace_back(key, forward->owner);
@@ -261,8 +288,13 @@ TEST_F(IdempotencyTableCase, BytesStayWithinTheBoundWhateverComes) {
             const std::size_t pick = random.below(owners.size());
             const auto [owned, owner] = owners[pick];
             owners.erase(owners.begin() + static_cast<std::ptrdiff_t>(pick));
-            if (random.below(4) == 0) {
+            const std::uint64_t choice = random.below(8);
+            if (choice < 2) {
                 table.released(digest_of(owned), owner, now);
+            } else if (choice == 2) {
+                table.aborted(digest_of(owned), owner, now);
+            } else if (choice == 3) {
+                table.renewed(digest_of(owned), owner, 10s, now);
             } else {
                 finish(table, owned, owner, random.below(2000), now);
             }
@@ -273,6 +305,55 @@ TEST_F(IdempotencyTableCase, BytesStayWithinTheBoundWhateverComes) {
     EXPECT_GT(full, 1000u);
     table.advance(now + 1h, 1000);
     EXPECT_EQ(table.bytes(), 0u);
+}
+
+// Listings
+// ---------------------------------------------------------------------------------------------------------
+
+TEST_F(IdempotencyTableCase, TheIndexOfUnknownKeysFollowsEveryChange) {
+    IdempotencyTable table({}, kAnchor, 1);
+    const auto unknown = [&] {
+        std::set<Digest> keys;
+        table.visit_unknown({}, [&](const Digest& key, const KeyState&) { return keys.insert(key).second; });
+        EXPECT_EQ(keys.size(), table.counts().unknown);
+        return keys;
+    };
+    policy.lease = 10s;
+    std::vector<Owner> owners;
+    for (std::uint64_t key = 0; key < 6; ++key)
+        owners.push_back(claim(table, key, t0));
+    table.aborted(digest_of(0), owners[0], t0);
+    EXPECT_THAT(unknown(), ElementsAre(digest_of(0)));
+    table.advance(t0 + 10s, 100);
+    EXPECT_EQ(unknown().size(), 6u);
+    EXPECT_TRUE(table.renewed(digest_of(1), owners[1], 10s, t0 + 25s));
+    finish(table, 2, owners[2], 1, t0 + 25s);
+    table.resolve(digest_of(3), Resolution::kExecuted, t0 + 25s);
+    free_key(table, 4, t0 + 30s);
+    policy.on_unknown = OnUnknown::kReexecute;
+    claim(table, 5, t0 + 30s);
+    EXPECT_THAT(unknown(), ElementsAre(digest_of(0)));
+    table.advance(t0 + 2h, 100);
+    EXPECT_THAT(unknown(), IsEmpty());
+}
+
+TEST_F(IdempotencyTableCase, AScanMissesNoKeyWhileTheTableGrows) {
+    IdempotencyTable table({}, kAnchor, 1);
+    std::set<Digest> missing;
+    std::uint64_t keys = 0;
+    for (; keys < 100; ++keys) {
+        claim(table, keys, t0);
+        missing.insert(digest_of(keys));
+    }
+    std::set<std::size_t> sizes;
+    for (std::optional<ScanPosition> at = ScanPosition{}; at;) {
+        sizes.insert(at->buckets);
+        at = table.scan(*at, 10, [&](const Digest& key, const KeyState&) { return missing.erase(key) == 0; });
+        for (int i = 0; i < 10 && keys < 1000; ++i)
+            claim(table, keys++, t0);
+    }
+    EXPECT_THAT(missing, IsEmpty());
+    EXPECT_GT(sizes.size(), 2u) << "the table was not rehashed";
 }
 
 // The log
@@ -329,7 +410,7 @@ TEST_F(IdempotencyTableCase, OfAReexecutedKeyTheOldRecordIsNeededUntilTheNewClai
     const Owner first = claim(table, 1, t0);
     table.located(digest_of(1), first.generation, 10);
     table.aborted(digest_of(1), first, t0);
-    const Owner second = claim(table, 1, t0);
+    const Owner second = claim(table, 1, t0 + 30s);
     table.located(digest_of(1), first.generation, 20);  // the cut, late
     EXPECT_EQ(table.oldest()->position, 10u);
     table.located(digest_of(1), second.generation, 30);
@@ -354,8 +435,8 @@ TEST_F(IdempotencyTableCase, ARestartRebuildsTheTableFromTheLog) {
     keep(before.released(digest_of(3), owners[3], t0));
     keep(before.aborted(digest_of(4), owners[4], t0));
     keep(before.aborted(digest_of(5), owners[5], t0));
-    keep(before.forget(digest_of(5), t0));
-    keep(arrive(before, 4, t0 + 1s));  // re-executed; 6 stays in flight
+    keep(free_key(before, 5, t0 + 30s));
+    keep(arrive(before, 4, t0 + 30s));  // re-executed; 6 stays in flight
 
     const Instant later{7s};
     const ClockAnchor anchor{later, {kAnchor.wall.unix_micros + 60'000'000}};
@@ -385,7 +466,7 @@ TEST_F(IdempotencyTableCase, RecoveryDropsWhatIsExpiredAndTakesMoreThanTheBound)
         log.push_back(
             *before.completed(digest_of(key), claim(before, key, now), {200, body_of(1)}, now).persist);
     }
-    const TableLimits small = limits_for(5, 0);
+    const TableLimits small = limits_for(5, 64);
     const Instant now = t0 + 1h + 9min;  // ten windows are over
     IdempotencyTable after(small, kAnchor, 1);
     for (std::size_t i = 0; i < log.size(); ++i) {
