@@ -41,8 +41,8 @@ VARIANTS = (
 class KeyedPeer(Peer):
     """One variant of outrider. Each start begins with an empty store."""
 
-    def __init__(self, variant, place, window):
-        """`place` gives the folders and the ports of the backend and of Redis."""
+    def __init__(self, variant, place, window, tables=""):
+        """`place` gives the folders and the ports of the backend and of Redis. `tables` is more TOML."""
         taken = set()
         slug = "".join(c if c.isalnum() else "-" for c in variant.name)
         self.admin = free_port(taken)
@@ -59,7 +59,7 @@ class KeyedPeer(Peer):
         with open(path, "w") as config:
             config.write(fill("idempotency-outrider.toml", {
                 "PORT": port, "ADMIN": self.admin, "BACKEND": place.backend, "WINDOW": window,
-                "IDEMPOTENCY": keyed, "STORE": store}))
+                "IDEMPOTENCY": keyed, "STORE": store + tables}))
         program = os.path.join(place.build, "cli", "outrider")
         super().__init__(variant.name, port, "core", [program, "run", "-c", path],
                          os.path.join(place.run, f"{slug}-{window}.log"))

@@ -12,6 +12,8 @@ ADDED_P50_MAX = 1000     # us, on a disk whose fdatasync takes at most
 DISK_P50_MAX = 500       # us
 REDIS_CPU_MAX = 12       # us a request
 SEGMENTS_MAX = 2
+LISTING_MAX = 2          # s
+LISTING_P99_MAX = 1000   # us, added to requests
 
 
 def print_all(records):
@@ -22,11 +24,13 @@ def print_all(records):
         for workload in unique(record["workload"] for record in chosen):
             show(workload, by_peer(chosen, workload), PLAIN)
     of_part = {part: [record for record in records if record["part"] == part]
-               for part in ("disk", "redis", "expiry")}
+               for part in ("disk", "redis", "expiry", "listing")}
     if of_part["disk"]:
         print_disk(of_part["disk"])
     if of_part["redis"]:
         print_redis(of_part["redis"])
+    if of_part["listing"]:
+        print_listing(of_part["listing"])
     for record in of_part["expiry"]:
         print(f"\nexpiry: {record['keys']:,} keys of {record['window']} in {record['seconds']:.1f} s; "
               f"files of the log {mib(record['peak'])} at most, "
@@ -117,6 +121,29 @@ def print_redis(records):
                                       "bytes in/req", "bytes out/req"], rows)
 
 
+def print_listing(records):
+    rows = [[f"{record['peer']}: {record['workload']}", number(record["keys"]),
+             number(record["command_seconds"], 2), str(record["missing"]), number(record["rps"]),
+             *(number(record["latency_us"][figure]) for figure in ("p50", "p99", "max")),
+             number(disturbed([record]), 2), failures([record])] for record in records]
+    table("`outrider keys`, repeated while fresh keys arrive at a fixed rate",
+          ["", "keys", "slowest, s", "missing", "req/s", "p50 us", "p99 us", "max us", "foreign", "failed"],
+          rows)
+
+
+def listing_checks(records):
+    quiet = {record["peer"]: record for record in records if record["workload"] == "no command"}
+    for record in records:
+        if not record["workload"].startswith("list"):
+            continue
+        what = f"{record['peer']}, unknown keys among {record['keys']:,}"
+        seconds, missing = record["command_seconds"], record["missing"]
+        yield (f"{what}: time to list", f"at most {LISTING_MAX} s", f"{seconds:.2f} s, {missing} missing",
+               seconds <= LISTING_MAX and missing == 0)
+        p99 = added([record], [quiet[record["peer"]]], "latency_us", "p99")
+        yield (f"{what}: p99 added", f"at most {LISTING_P99_MAX} us", f"{p99:.0f} us", p99 <= LISTING_P99_MAX)
+
+
 def checks(records):
     """Returns the goals as (description, goal, measured, reached)."""
     def runs(part, begins, peer):
@@ -154,4 +181,4 @@ def checks(records):
         if record["part"] == "expiry":
             found.append((f"log, {record['keys']:,} keys expired: segments left", f"at most {SEGMENTS_MAX}",
                           f"{record['segments']}, {mib(record['left'])}", record["segments"] <= SEGMENTS_MAX))
-    return found
+    return [*found, *listing_checks([record for record in records if record["part"] == "listing"])]
