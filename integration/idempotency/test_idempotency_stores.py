@@ -194,6 +194,23 @@ def test_redis_hangs():
             assert scrape(sidecar).sum("outrider_idempotency_store_errors_total") >= 1
 
 
+def test_a_drain_waits_until_redis_has_the_responses():
+    gate = Gate(numbered())
+    with endpoints(gate) as (app,), sharing(2, keyed_body(app.port)) as (store, (leaving, staying)):
+        with posted(leaving, key := fresh_key()) as client:
+            wait_until(lambda: gate.waiting == 1)
+            store.redis.kill()
+            gate.open()
+            first = client.response()
+        leaving.signal(signal.SIGTERM)
+        wait_until(lambda: not accepts(leaving.port), 20, "the end of the listener")
+        with pytest.raises(subprocess.TimeoutExpired):
+            leaving.wait(0.3)
+        store.redis.start()
+        assert leaving.wait(20) == 0
+        assert_replay(post(wait_for_store(staying), key), first)
+
+
 def test_without_redis_requests_go_unprotected_if_asked_to():
     with StoreKind("redis") as store, endpoints(numbered()) as (app,), \
             sidecar_with(store, keyed_body(app.port, {"on_store_error": "forward"})) as sidecar:
