@@ -175,7 +175,7 @@ end
 // update_index() moves the keys whose lease has passed, drops expired keys, and adds the keys of an earlier
 // version. It returns true if it must be called again. STEP keys take Redis a few milliseconds.
 constexpr std::string_view kIndexUpdate = R"lua(
-local STEP = 250
+local STEP = 100
 index_call = redis.call
 
 local function scan_keys(cursor)
