@@ -44,6 +44,9 @@ list(APPEND nightly keys_late_slow)
 list(APPEND nightly differential_long npm recipes_long webhook_recipes)  # heavy programs
 list(APPEND nightly fence_slow)
 list(APPEND load fence_slow)
+# Servers freeze, crash and fail over.
+list(APPEND nightly postgres_store_slow)
+list(APPEND release postgres_store_slow)
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
 set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin

@@ -1,3 +1,8 @@
 add_subdirectory(rules)
 pkg_check_modules(HIREDIS REQUIRED IMPORTED_TARGET hiredis)
-outrider_layer(outrider_idempotency outrider_filters outrider_wal PkgConfig::HIREDIS)
+if(OUTRIDER_STATIC)
+  # The static binary has no libpq, so these files are not compiled.
+  file(GLOB postgres_sources CONFIGURE_DEPENDS postgres/*.cc)
+  set_source_files_properties(${postgres_sources} PROPERTIES HEADER_FILE_ONLY ON)
+endif()
+outrider_layer(outrider_idempotency outrider_filters outrider_wal PkgConfig::HIREDIS ${OUTRIDER_PQ})

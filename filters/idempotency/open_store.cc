@@ -1,6 +1,7 @@
 #include "filters/idempotency/open_store.h"
 
 #include "filters/idempotency/local_store.h"
+#include "filters/idempotency/postgres/postgres_store.h"
 #include "filters/idempotency/redis_store.h"
 
 namespace outrider::idempotency {
@@ -9,6 +10,10 @@ Result<std::shared_ptr<Store>> open_store(const config::StoreSettings& settings,
                                           const StoreMetrics& metrics) {
     if (settings.kind == config::StoreKind::kRedis)
         return std::shared_ptr<Store>(make_redis_store(settings, main_loop, metrics));
+#ifndef OUTRIDER_NO_POSTGRES  // see config/postgres_url.h
+    if (settings.kind == config::StoreKind::kPostgres)
+        return std::shared_ptr<Store>(make_postgres_store(settings, main_loop, metrics));
+#endif
     LocalStore::Options options;
     options.metrics = metrics;
     auto opened = LocalStore::open(settings, main_loop, options);

@@ -12,7 +12,7 @@
 
 namespace outrider::idempotency {
 
-// Call this on the main thread. A log is recovered before it returns; Redis is connected on first use.
+// Call this on the main thread. A log is recovered before it returns; a server is connected later.
 Result<std::shared_ptr<Store>> open_store(const config::StoreSettings& settings, uv::Loop& main_loop,
                                           const StoreMetrics& metrics);
 

@@ -39,6 +39,8 @@ std::string_view why_name(idempotency::UnknownReason why) {
             return "its sidecar was lost, or took longer than the route's timeout";
         case idempotency::UnknownReason::kRestart:
             return "the sidecar was restarted before the response";
+        case idempotency::UnknownReason::kUnmarked:
+            return "the application responded with a 2xx, but did not call outrider.mark()";
     }
     return "";
 }

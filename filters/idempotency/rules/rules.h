@@ -100,7 +100,12 @@ struct StoredResponse {
 
 enum class KeyPhase : std::uint8_t { kAbsent, kInFlight, kDone, kUnknown };
 // These values are stored, and must not be renumbered.
-enum class UnknownReason : std::uint8_t { kAborted, kLeasePassed, kRestart };
+enum class UnknownReason : std::uint8_t {
+    kAborted,
+    kLeasePassed,
+    kRestart,
+    kUnmarked,  // kFence: see Settled
+};
 
 struct KeyState {
     KeyPhase phase = KeyPhase::kAbsent;  // when absent, nothing else counts

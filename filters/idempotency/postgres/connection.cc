@@ -1,0 +1,336 @@
+#include "filters/idempotency/postgres/connection.h"
+
+#include <algorithm>
+#include <array>
+#include <string_view>
+#include <utility>
+
+#include <sys/socket.h>
+
+#include "base/backoff.h"
+#include "base/check.h"
+#include "base/tls/foreign_session.h"
+#include "base/uv/acceptor.h"
+
+namespace outrider::idempotency::postgres {
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr Duration kReconnectFirst = 20ms;
+constexpr Duration kReconnectMax = 2s;
+constexpr Duration kBrokenBatchMin = 2s;
+
+// SET TRANSACTION would write a warning to the server's log outside BEGIN, and BEGIN would need a ROLLBACK
+// after each error. This setting also ends with the transaction.
+constexpr const char* kIsolationSql = "SET transaction_isolation = 'read committed'";
+// Without statement_timeout, each connection that we abandon behind a table lock would keep its process.
+// Every level of synchronous_commit but "off" flushes, so the database's choice among those stays.
+constexpr const char* kSetUpSql =
+    "SELECT outrider.version(), current_setting('transaction_read_only') = 'on', "
+    "set_config('statement_timeout', $1, true), "
+    "set_config('synchronous_commit', CASE WHEN NOT $2 THEN 'off' "
+    "ELSE coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on') END, true)";
+// Plain SQL cannot raise an error. The division keeps the batch away from a schema of another version.
+constexpr const char* kGuardSql = "SELECT 1 / (outrider.version() = $1)::integer";
+constexpr std::size_t kSetUpIndex = 1;
+constexpr std::size_t kPreambleSize = 3;
+
+std::array<Statement, kPreambleSize> preamble(Duration timeout, bool flush) {
+    return {Statement(kIsolationSql),
+            Statement(kSetUpSql).bytes(std::to_string(millis_of(timeout))).boolean(flush),
+            Statement(kGuardSql).integer(kSchemaVersion)};
+}
+
+// Returns the number of results if there is no error.
+std::size_t first_error(const std::vector<Rows>& results) {
+    const auto is_error = [](const Rows& rows) {
+        const ExecStatusType status = PQresultStatus(rows.raw());
+        return status != PGRES_TUPLES_OK && status != PGRES_COMMAND_OK;
+    };
+    return static_cast<std::size_t>(std::find_if(results.begin(), results.end(), is_error) - results.begin());
+}
+
+Problem problem_of(std::string_view where, const Rows& error) {
+    const char* const sqlstate = PQresultErrorField(error.raw(), PG_DIAG_SQLSTATE);
+    const char* const message = PQresultErrorField(error.raw(), PG_DIAG_MESSAGE_PRIMARY);
+    if (sqlstate == nullptr || message == nullptr)
+        return lost_problem(where, PQresultErrorMessage(error.raw()));
+    return server_problem(where, sqlstate, message);
+}
+
+template <typename Calls>
+void fail_all(Calls calls, const Failure& failure) {
+    for (auto& call : calls) {
+        if (call.done) call.done(failure);
+    }
+}
+
+}  // namespace
+
+Connection::Connection(uv::Loop& loop, const config::StoreSettings& settings, Listener& listener)
+    : loop_(loop), settings_(settings), listener_(listener), random_(uv::random_seed()) {
+    connect();
+    arm_timer();
+}
+
+Connection::~Connection() {
+    close_socket();
+}
+
+// Connecting
+// ---------------------------------------------------------------------------------------------------------
+
+void Connection::connect() {
+    connector_.emplace(loop_, settings_, [this](Result<Handle> connected) {
+        on_connect_result(std::move(connected));
+        arm_timer();
+    });
+    // This leaves time to pass over two dead hosts. The attempt goes on afterwards, and no other starts, so
+    // hanging lookups cannot pile up threads.
+    connect_due_ = loop_.now() + 3 * timeout_per_host(settings_);
+}
+
+void Connection::on_connect_result(Result<Handle> connected) {
+    connector_.reset();
+    if (!connected) return disconnect(connect_problem(connected.error()), false);
+    handle_ = std::move(*connected);
+    where_ = std::string(PQhost(handle_.get())) + " port " + PQport(handle_.get());
+    auto poll = uv::Poll::open(loop_, PQsocket(handle_.get()), *this);
+    if (!poll) return disconnect(connect_problem(poll.error()), false);
+    poll_ = std::move(*poll);
+    send_batch();
+}
+
+void Connection::connect_failed(const Problem& problem) {
+    down_ = problem;
+    queued_bytes_ = 0;
+    auto unsent = std::exchange(queue_, {});
+    listener_.on_connect_failed();
+    listener_.on_problem(problem);
+    fail_all(std::move(unsent), {problem, false});
+}
+
+// Ends a connection or an attempt to connect. `in_doubt` applies to the batch in flight.
+void Connection::disconnect(const Problem& problem, bool in_doubt) {
+    close_socket();
+    connect_due_ = loop_.now() + backoff(failures_++, kReconnectFirst, kReconnectMax, random_);
+    arm_timer();
+    std::optional<Batch> batch = std::exchange(batch_, std::nullopt);
+    if (!std::exchange(tested_, false)) return connect_failed(problem);
+    // Servers and poolers close idle connections. That is a problem only if the next attempt fails.
+    if (!batch) return;
+    listener_.on_problem(problem);
+    fail_all(std::move(batch->calls), {problem, in_doubt});
+}
+
+void Connection::close_socket() {
+    poll_.reset();
+    if (batch_ && PQsocket(handle_.get()) >= 0) {
+        // A reset discards our unsent bytes, and makes the server's next write fail; see send_batch().
+        const linger reset{.l_onoff = 1, .l_linger = 0};
+        ::setsockopt(PQsocket(handle_.get()), SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
+    }
+    handle_.reset();
+}
+
+// A server that ends a session sends the reason first, for example a full disk under its log.
+void Connection::on_socket_error() {
+    if (batch_) {
+        const std::size_t failed = first_error(batch_->results);
+        if (failed < batch_->results.size())
+            return disconnect(problem_of(where_, batch_->results[failed]), true);
+    }
+    disconnect(lost_problem(where_, PQerrorMessage(handle_.get())), true);
+}
+
+// Sending
+// ---------------------------------------------------------------------------------------------------------
+
+std::optional<Problem> Connection::refusal() const {
+    if (queue_.size() < kQueuedMax && queued_bytes_ < kQueuedBytesMax) return down_;
+    return Problem{"too many statements wait for PostgreSQL; check its load"};
+}
+
+void Connection::submit(Statement statement, std::function<void(Reply)> done) {
+    require(!refusal(), "a statement needs a connection that accepts it");
+    queued_bytes_ += statement.size();
+    queue_.push_back({std::move(statement), std::move(done), loop_.now() + settings_.operation_timeout});
+    loop_.add_turn_end(*this);
+}
+
+void Connection::on_turn_end() {
+    if (tested_ && !batch_ && !queue_.empty()) send_batch();
+    arm_timer();
+}
+
+void Connection::send_batch() {
+    Batch& batch = batch_.emplace(Batch{});
+    batch.broken_at = loop_.now() + std::max(2 * settings_.operation_timeout, kBrokenBatchMin);
+    std::size_t bytes = 0;
+    bool flush = false;
+    while (tested_ && !queue_.empty() && batch.calls.size() < kBatchMax && bytes < kBatchBytesMax) {
+        bytes += queue_.front().statement.size();
+        flush |= queue_.front().statement.flush() == Flush::kYes;
+        batch.calls.push_back(std::move(queue_.front()));
+        queue_.pop_front();
+    }
+    queued_bytes_ -= bytes;
+
+    PGconn* const connection = handle_.get();
+    bool sent = true;
+    for (const Statement& statement : preamble(settings_.operation_timeout, flush))
+        sent = sent && statement.send(connection, nullptr);
+    const Statement* previous = nullptr;
+    for (const Call& call : batch.calls)
+        sent = sent && call.statement.send(connection, std::exchange(previous, &call.statement));
+    // The flush request makes the server write before it commits. If we have reset the connection by then,
+    // the server rolls back. So a frozen process cannot commit a claim after we have released that claim.
+    if (!sent || PQsendFlushRequest(connection) != 1 || PQpipelineSync(connection) != 1)
+        return on_socket_error();
+    flush_output();
+}
+
+void Connection::flush_output() {
+    const int unsent = PQflush(handle_.get());
+    if (unsent < 0 || PQstatus(handle_.get()) != CONNECTION_OK) return on_socket_error();
+    poll_->watch(true, unsent > 0);
+    // libpq reads while the socket is too full to write.
+    take_results();
+}
+
+// Receiving
+// ---------------------------------------------------------------------------------------------------------
+
+void Connection::read_input() {
+    do {
+        if (PQconsumeInput(handle_.get()) != 1) return on_socket_error();
+    } while (tls::has_unread_plaintext(PQsslStruct(handle_.get(), "OpenSSL")));
+    // This also renews the poll, which stops after an error on the socket.
+    flush_output();
+}
+
+void Connection::take_results() {
+    bool between_statements = false;
+    // PQisBusy() parses the input, so it also discards the notices of an idle connection.
+    while (PQisBusy(handle_.get()) == 0 && batch_) {
+        Rows result(PQgetResult(handle_.get()));
+        if (result.raw() == nullptr) {
+            // One null follows each statement. A second one means that libpq expects no Sync any more.
+            if (std::exchange(between_statements, true)) return on_socket_error();
+            continue;
+        }
+        between_statements = false;
+        if (PQresultStatus(result.raw()) == PGRES_PIPELINE_SYNC) return finish_batch();
+        batch_->results.push_back(std::move(result));
+    }
+}
+
+std::optional<Problem> Connection::preamble_problem() const {
+    const std::vector<Rows>& results = batch_->results;
+    const std::size_t failed = first_error(results);
+    if (failed > kSetUpIndex) {
+        const Row found = results[kSetUpIndex][0];
+        if (found.number(0) != kSchemaVersion) return version_problem(where_, found.number(0));
+        if (found.boolean(1)) return read_only_problem(where_);
+    }
+    if (failed == results.size()) return std::nullopt;
+    if (failed < kPreambleSize || !tested_) return problem_of(where_, results[failed]);
+    return std::nullopt;
+}
+
+void Connection::finish_batch() {
+    const std::size_t failed = first_error(batch_->results);
+    const bool committed = failed == batch_->results.size();
+    if (committed && failed != kPreambleSize + batch_->calls.size())
+        return disconnect(lost_problem(where_, "the server sent a wrong number of results"), true);
+    // Another host of the url may be the primary by now.
+    if (const std::optional<Problem> problem = preamble_problem()) return disconnect(*problem, committed);
+
+    Batch batch = *std::exchange(batch_, std::nullopt);
+    loop_.add_turn_end(*this);
+    if (!committed) return roll_back(std::move(batch), failed);
+    if (!std::exchange(tested_, true)) {
+        failures_ = 0;
+        down_.reset();
+        return listener_.on_connected();
+    }
+    listener_.on_committed();
+    for (std::size_t i = 0; i < batch.calls.size(); ++i) {
+        if (batch.calls[i].done) batch.calls[i].done(std::move(batch.results[kPreambleSize + i]));
+    }
+}
+
+// An error undoes the statements before it too. If the commit itself failed, its error is an extra result.
+void Connection::roll_back(Batch batch, std::size_t failed) {
+    const Problem problem = problem_of(where_, batch.results[failed]);
+    listener_.on_problem(problem);
+    const std::size_t culprit = failed - kPreambleSize;
+    if (problem.kind != Problem::Kind::kStatement || culprit >= batch.calls.size())
+        return fail_all(std::move(batch.calls), {problem, false});
+
+    // One request's values must not fail its neighbours.
+    for (std::size_t i = batch.calls.size(); i-- > 0;) {
+        if (i == culprit || !batch.calls[i].done) continue;
+        queued_bytes_ += batch.calls[i].statement.size();
+        queue_.push_front(std::move(batch.calls[i]));
+    }
+    if (batch.calls[culprit].done) batch.calls[culprit].done(Failure{problem, false});
+}
+
+// Time
+// ---------------------------------------------------------------------------------------------------------
+
+// All calls have the same timeout, so they expire in order.
+void Connection::arm_timer() {
+    Instant due = handle_ == nullptr ? connect_due_ : Instant::max();
+    if (!queue_.empty()) due = std::min(due, queue_.front().deadline);
+    if (batch_) {
+        due = std::min(due, batch_->broken_at);
+        const auto waits = std::find_if(batch_->calls.begin(), batch_->calls.end(),
+                                        [](const Call& call) { return call.done != nullptr; });
+        if (waits != batch_->calls.end()) due = std::min(due, waits->deadline);
+    }
+    if (due == Instant::max()) return loop_.cancel(*this);
+    loop_.timers().schedule(*this, due);
+}
+
+void Connection::on_timeout(Instant now) {
+    // If this thread was late, the results may have arrived already.
+    if (batch_) read_input();
+    expire_calls(now);
+    if (batch_ && batch_->broken_at <= now) {
+        disconnect(slow_problem(where_), true);
+    } else if (handle_ == nullptr && connect_due_ <= now && !connector_) {
+        connect();
+    } else if (handle_ == nullptr && connect_due_ <= now) {
+        connect_due_ = Instant::max();
+        connect_failed(
+            connect_problem("no connection within connect_timeout; check DNS and the store's url"));
+    }
+    arm_timer();
+}
+
+void Connection::expire_calls(Instant now) {
+    std::vector<std::function<void(Reply)>> sent;
+    if (batch_) {
+        for (Call& call : batch_->calls) {
+            if (call.done && call.deadline <= now) sent.push_back(std::exchange(call.done, nullptr));
+        }
+    }
+    std::vector<Call> unsent;
+    for (; !queue_.empty() && queue_.front().deadline <= now; queue_.pop_front()) {
+        queued_bytes_ -= queue_.front().statement.size();
+        unsent.push_back(std::move(queue_.front()));
+    }
+    if (sent.empty() && unsent.empty()) return;
+
+    const Problem problem =
+        handle_ != nullptr ? slow_problem(where_) : connect_problem("no connection within operation_timeout");
+    listener_.on_problem(problem);
+    for (const auto& done : sent)
+        done(Failure{problem, true});
+    fail_all(std::move(unsent), {problem, false});
+}
+
+}  // namespace outrider::idempotency::postgres

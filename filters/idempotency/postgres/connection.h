@@ -1,0 +1,136 @@
+// One thread's connection to PostgreSQL. It runs statements in batches, and reconnects whenever it breaks.
+//
+// The statements of one turn of the loop form a batch, in libpq's pipeline mode. A batch ends with one Sync,
+// so it is one transaction with one flush of the server's log. Statements that come meanwhile form the next
+// batch: a second Sync in flight would confuse PgBouncer, and the server runs one batch at a time anyway.
+//
+// Each batch begins with a preamble, which sets up its transaction and checks the schema's version. So
+// nothing depends on the session, and PgBouncer's transaction mode works. An empty batch tests a new
+// connection.
+//
+// A connection counts as broken when a batch is older than twice the operation_timeout, and at least 2 s. A
+// merely slow connection is kept, because a new one costs a busy server another process.
+//
+// Invariants
+//   * A statement gets rows only after its batch has committed.
+//   * Each statement gets exactly one reply within operation_timeout, unless the Connection is destroyed.
+//   * Statements run in order. One runs again only if its batch is known to be rolled back.
+//   * Callbacks run inside a Loop::Event, never from within submit() or the constructor. They may submit, but
+//     must not destroy the Connection.
+#pragma once
+
+#include <cstddef>
+#include <deque>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <variant>
+#include <vector>
+
+#include "base/random.h"
+#include "base/uv/loop.h"
+#include "base/uv/poll.h"
+#include "config/settings.h"
+#include "filters/idempotency/postgres/connector.h"
+#include "filters/idempotency/postgres/problem.h"
+#include "filters/idempotency/postgres/statement.h"
+
+namespace outrider::idempotency::postgres {
+
+struct Failure {
+    Problem problem;
+    // The statement may have committed, or may still commit.
+    bool in_doubt = false;
+};
+using Reply = std::variant<Failure, Rows>;
+
+class Connection final : private uv::Poll::Handler, private uv::TurnEnd, private Timer {
+  public:
+    static constexpr std::size_t kQueuedMax = 10'000;
+    static constexpr std::size_t kQueuedBytesMax = std::size_t{64} << 20;
+    // A claim holds two slots of the server's lock table, which the application needs too.
+    static constexpr std::size_t kBatchMax = 64;
+    static constexpr std::size_t kBatchBytesMax = std::size_t{1} << 20;
+
+    class Listener {
+      public:
+        // A new connection has passed its test.
+        virtual void on_connected() = 0;
+        // An attempt to connect has failed. A connection that breaks gets one attempt before this call.
+        virtual void on_connect_failed() {}
+        // A batch has committed, perhaps after its statements have timed out.
+        virtual void on_committed() {}
+        virtual void on_problem(const Problem& /*problem*/) {}
+
+      protected:
+        ~Listener() = default;
+    };
+
+    // Starts connecting. `settings` and `listener` must outlive the connection.
+    Connection(uv::Loop& loop, const config::StoreSettings& settings, Listener& listener);
+    ~Connection() override;
+
+    // Says why a statement cannot be submitted: the last attempt to connect has failed, or the queue is full.
+    // Statements wait during the first attempt, so that a closed idle connection fails no request.
+    std::optional<Problem> refusal() const;
+    // There must be no refusal().
+    void submit(Statement statement, std::function<void(Reply)> done);
+
+  private:
+    struct Call {
+        Statement statement;
+        std::function<void(Reply)> done;  // null: timed out
+        Instant deadline{};
+    };
+    struct Batch {
+        std::vector<Call> calls;
+        std::vector<Rows> results;  // the preamble's come first
+        Instant broken_at{};
+    };
+
+    void connect();
+    void on_connect_result(Result<Handle> connected);
+    void connect_failed(const Problem& problem);
+    void disconnect(const Problem& problem, bool in_doubt);
+    void close_socket();
+    void on_socket_error();
+
+    void send_batch();
+    void flush_output();
+    void read_input();
+    void take_results();
+    std::optional<Problem> preamble_problem() const;
+    void finish_batch();
+    void roll_back(Batch batch, std::size_t failed);
+
+    void expire_calls(Instant now);
+    void arm_timer();
+
+    void on_readable() override { read_input(); }
+    void on_writable() override { flush_output(); }
+    void on_turn_end() override;
+    void on_timeout(Instant now) override;
+
+    uv::Loop& loop_;
+    const config::StoreSettings& settings_;
+    Listener& listener_;
+    Random random_;
+
+    std::optional<Connector> connector_;
+    // Without a handle_: when to connect, or when to report that the connector_ hangs.
+    Instant connect_due_{};
+    unsigned failures_ = 0;        // consecutive attempts to connect
+    std::optional<Problem> down_;  // why the last attempt failed
+
+    Handle handle_;
+    std::unique_ptr<uv::Poll> poll_;
+    std::string where_;
+    bool tested_ = false;
+
+    std::deque<Call> queue_;
+    std::size_t queued_bytes_ = 0;
+    std::optional<Batch> batch_;
+};
+
+}  // namespace outrider::idempotency::postgres

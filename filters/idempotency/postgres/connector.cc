@@ -1,0 +1,89 @@
+#include "filters/idempotency/postgres/connector.h"
+
+#include <algorithm>
+#include <mutex>
+#include <optional>
+#include <string>
+#include <system_error>
+#include <thread>
+#include <utility>
+
+#include <openssl/crypto.h>
+
+namespace outrider::idempotency::postgres {
+namespace {
+
+// An abandoned thread may be in a handshake when the process exits, so OpenSSL must not free its tables then.
+// The option counts only in the first call into OpenSSL.
+[[maybe_unused]] const int kOpenSslStarted = OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, nullptr);
+
+Result<Handle> connect_blocking(const std::string& url, std::chrono::seconds timeout) {
+    const std::string seconds = std::to_string(timeout.count());
+    // The connection string comes last, so its own parameters replace these defaults.
+    const char* const keywords[] = {"fallback_application_name",
+                                    "target_session_attrs",
+                                    "keepalives_idle",
+                                    "connect_timeout",
+                                    "dbname",
+                                    nullptr};
+    const char* const values[] = {"outrider", "read-write", "30", seconds.c_str(), url.c_str(), nullptr};
+    Handle connection(PQconnectStartParams(keywords, values, /*expand_dbname=*/1));
+    if (connection == nullptr) return Error{"out of memory"};
+
+    // Only libpq's blocking calls apply connect_timeout and go on to the next host. Of those, only PQreset()
+    // takes a connection with a notice receiver. Without a receiver, a warning at login goes to stderr.
+    PQsetNoticeReceiver(connection.get(), [](void*, const PGresult*) {}, nullptr);
+    if (PQstatus(connection.get()) != CONNECTION_BAD) PQreset(connection.get());
+
+    if (PQstatus(connection.get()) != CONNECTION_OK || PQsetnonblocking(connection.get(), 1) != 0 ||
+        PQenterPipelineMode(connection.get()) != 1)
+        return Error{PQerrorMessage(connection.get())};
+    return connection;
+}
+
+}  // namespace
+
+std::chrono::seconds timeout_per_host(const config::StoreSettings& settings) {
+    return std::max(std::chrono::ceil<std::chrono::seconds>(settings.connect_timeout),
+                    std::chrono::seconds(2));
+}
+
+struct Connector::Attempt : std::enable_shared_from_this<Attempt> {
+    std::mutex mutex;
+    uv::Loop* loop = nullptr;  // null: abandoned
+    Done done;                 // the loop's thread only
+    std::optional<Result<Handle>> result;
+
+    void finish(Result<Handle> connected) {
+        const std::lock_guard lock(mutex);
+        if (loop == nullptr) return;
+        result.emplace(std::move(connected));
+        loop->post([self = shared_from_this()] {
+            if (self->loop == nullptr) return;
+            const uv::Loop::Event event(*self->loop);
+            std::exchange(self->done, nullptr)(std::move(*self->result));
+        });
+    }
+};
+
+Connector::Connector(uv::Loop& loop, const config::StoreSettings& settings, Done done)
+    : attempt_(std::make_shared<Attempt>()) {
+    attempt_->loop = &loop;
+    attempt_->done = std::move(done);
+    try {
+        std::thread([attempt = attempt_, url = settings.postgres_url.text,
+                     timeout = timeout_per_host(settings)] {
+            attempt->finish(connect_blocking(url, timeout));
+        }).detach();
+    } catch (const std::system_error& error) {
+        attempt_->finish(Error{std::string("cannot start a thread: ") + error.what()});
+    }
+}
+
+Connector::~Connector() {
+    const std::lock_guard lock(attempt_->mutex);
+    attempt_->loop = nullptr;
+    attempt_->done = nullptr;
+}
+
+}  // namespace outrider::idempotency::postgres

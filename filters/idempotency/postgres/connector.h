@@ -1,0 +1,47 @@
+// Opens a connection to PostgreSQL on a thread of its own, because libpq's name lookup blocks.
+//
+// libpq tries the hosts of the connection string in order, each within connect_timeout, and takes the first
+// that accepts writes. It also does TLS and authentication.
+//
+// Invariants
+//   * The destructor never waits. It abandons the thread, which closes its connection and ends by itself.
+//   * The callback runs at most once, on the loop, inside a Loop::Event, and never after the destructor. It
+//     may destroy the Connector.
+#pragma once
+
+#include <chrono>
+#include <functional>
+#include <memory>
+
+#include <libpq-fe.h>
+
+#include "base/result.h"
+#include "base/uv/loop.h"
+#include "config/settings.h"
+
+namespace outrider::idempotency::postgres {
+
+struct FinishConnection {
+    void operator()(PGconn* connection) const { PQfinish(connection); }
+};
+using Handle = std::unique_ptr<PGconn, FinishConnection>;
+
+// Returns connect_timeout as libpq applies it to each host.
+std::chrono::seconds timeout_per_host(const config::StoreSettings& settings);
+
+class Connector {
+  public:
+    // A connection is non-blocking and in pipeline mode. An error is libpq's text, which has no password.
+    using Done = std::function<void(Result<Handle>)>;
+
+    Connector(uv::Loop& loop, const config::StoreSettings& settings, Done done);
+    ~Connector();
+    Connector(const Connector&) = delete;
+    Connector& operator=(const Connector&) = delete;
+
+  private:
+    struct Attempt;
+    std::shared_ptr<Attempt> attempt_;
+};
+
+}  // namespace outrider::idempotency::postgres

@@ -1,0 +1,136 @@
+#include "filters/idempotency/postgres/postgres_store.h"
+
+#include <functional>
+#include <optional>
+#include <string>
+#include <utility>
+#include <variant>
+
+#include "base/log.h"
+#include "base/log_throttle.h"
+#include "filters/idempotency/postgres/backend.h"
+#include "filters/idempotency/postgres/connection.h"
+#include "filters/idempotency/postgres/functions.h"
+#include "filters/idempotency/shared/client.h"
+
+namespace outrider::idempotency {
+namespace postgres {
+namespace {
+
+// An expired key is absent even before its row is deleted, so deleting only frees the disk.
+constexpr Duration kDeleteInterval = std::chrono::seconds(5);
+constexpr std::uint32_t kDeleteRowsMax = 200;
+
+StoreStatus status_of(const StoreState& state, const Result<Survey>& survey) {
+    StoreStatus status;
+    status.kind = "postgres";
+    status.problem = survey ? state.problems.current() : survey.error();
+    status.ok = status.problem.empty();
+    status.waiting = state.counts.waiting;
+    status.clients = state.counts.clients;
+    status.connected = state.counts.connected;
+    if (survey) status.unknown = survey->unknown;
+    if (survey && !survey->fsync) {
+        status.risks.emplace_back(
+            "PostgreSQL has fsync = off, so a crash of its machine loses keys, and retries are executed "
+            "again; "
+            "set fsync = on");
+    }
+    return status;
+}
+
+class PostgresStore final : public Store, private Connection::Listener, private Timer {
+  public:
+    PostgresStore(const config::StoreSettings& settings, uv::Loop& main, const StoreMetrics& metrics)
+        : main_(main),
+          state_(std::make_shared<StoreState>(settings)),
+          metrics_(metrics),
+          connection_(main, state_->settings, *this) {}
+
+    std::unique_ptr<StoreClient> connect(uv::Loop& loop, const StoreMetrics& metrics) override {
+        return std::make_unique<SharedClient>(
+            loop, state_->settings, std::shared_ptr<SharedCounts>(state_, &state_->counts), metrics,
+            [&](Backend::Listener& listener) { return make_backend(loop, state_, listener); });
+    }
+    bool settled(unsigned clients) const override { return state_->counts.tried >= clients; }
+    std::uint64_t backlog() const override { return state_->counts.backlog; }
+
+    void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) override {
+        ask(call_inspect(key), read_inspect, std::move(done));
+    }
+    // TRANSITION: this goes with Store::forget().
+    void forget(const Digest&, std::function<void(Result<Forgotten>)> done) override {
+        fail_later(std::move(done), "use resolve");
+    }
+    void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) override {
+        const std::optional<Digest> after = parse_digest(query.cursor);
+        if (!after && !query.cursor.empty())
+            return fail_later(std::move(done), "the cursor is not this store's");
+        ask(call_list(query, after), read_list, std::move(done));
+    }
+    void resolve(const Digest& key, Resolution resolution,
+                 std::function<void(Result<Resolved>)> done) override {
+        ask(call_resolve(key, resolution), read_resolve, std::move(done));
+    }
+    void status(std::function<void(StoreStatus)> done) override {
+        ask<Survey>(call_survey(), read_survey,
+                    [state = state_, report = std::move(done)](Result<Survey> survey) {
+                        report(status_of(*state, survey));
+                    });
+    }
+
+  private:
+    template <typename T>
+    void fail_later(std::function<void(Result<T>)> done, const std::string& why) {
+        main_.post([fail = std::move(done), why] { fail(Error{why}); });
+    }
+
+    template <typename T>
+    void ask(Statement statement, Result<T> (*read)(const Rows&), std::function<void(Result<T>)> done) {
+        if (const auto refusal = connection_.refusal()) return fail_later(std::move(done), refusal->sentence);
+        connection_.submit(std::move(statement), [this, read, reply_to = std::move(done)](Reply reply) {
+            const auto* const failure = std::get_if<Failure>(&reply);
+            if (failure == nullptr) return reply_to(read(std::get<Rows>(reply)));
+            if (metrics_.errors != nullptr) metrics_.errors->add();
+            reply_to(Error{failure->problem.sentence});
+        });
+    }
+
+    // A new connection may lead to another server, or to one with other settings.
+    void on_connected() override {
+        status([name = state_->settings.name](const StoreStatus& found) {
+            for (const std::string& risk : found.risks)
+                log_warning("store {}: {}", name, risk);
+        });
+        main_.schedule(*this, Duration(0));
+    }
+
+    // Deletes expired keys. The workers have logged a server that is down.
+    void on_timeout(Instant) override {
+        main_.schedule(*this, kDeleteInterval);
+        if (connection_.refusal()) return;
+        ask<std::uint64_t>(call_delete_expired(kDeleteRowsMax), read_delete_expired,
+                           [this](const Result<std::uint64_t>& deleted) { on_deleted(deleted); });
+    }
+    void on_deleted(const Result<std::uint64_t>& deleted) {
+        if (deleted && *deleted == kDeleteRowsMax) main_.schedule(*this, Duration(0));
+        if (!deleted && delete_warnings_.allows(main_.now()))
+            log_warning("store {}: cannot delete expired keys: {}", state_->settings.name, deleted.error());
+    }
+
+    uv::Loop& main_;
+    std::shared_ptr<StoreState> state_;
+    StoreMetrics metrics_;
+    LogThrottle delete_warnings_;
+    Connection connection_;
+};
+
+}  // namespace
+}  // namespace postgres
+
+std::unique_ptr<Store> make_postgres_store(const config::StoreSettings& settings, uv::Loop& main,
+                                           const StoreMetrics& metrics) {
+    return std::make_unique<postgres::PostgresStore>(settings, main, metrics);
+}
+
+}  // namespace outrider::idempotency

@@ -1,0 +1,121 @@
+#include "filters/idempotency/postgres/problem.h"
+
+#include <cstddef>
+
+#include <fmt/core.h>
+
+#include "base/log.h"
+
+namespace outrider::idempotency::postgres {
+namespace {
+
+using Kind = Problem::Kind;
+
+constexpr std::size_t kMessageMax = 1000;
+constexpr std::size_t kLinesPerMinuteMax = 20;
+constexpr std::string_view kApplySchema = "apply `outrider schema postgres` to the store's database";
+constexpr std::string_view kNameThePrimary = "name the primary in the store's url, or name all hosts";
+
+std::string one_line(std::string_view message) {
+    std::string out;
+    for (const char c : message.substr(0, kMessageMax)) {
+        if (c > ' ' && c < '\x7f') {
+            out += c;
+        } else if (!out.empty() && out.back() != ' ') {
+            out += ' ';
+        }
+    }
+    if (out.ends_with(' ')) out.pop_back();
+    return out;
+}
+
+}  // namespace
+
+// libpq gives no SQLSTATE for a failed connect. If the server writes another language, only the advice is
+// missing.
+Problem connect_problem(std::string_view message) {
+    const auto has = [&](std::string_view words) { return message.find(words) != std::string_view::npos; };
+    const std::string text = one_line(message);
+    if (has("authentication failed") || has("no password supplied")) {
+        return {fmt::format("PostgreSQL refused the login; check user and password in the store's url ({})",
+                            text)};
+    }
+    if (has("session is read-only")) {
+        return {fmt::format("only a standby or a read-only PostgreSQL is reachable; {} ({})", kNameThePrimary,
+                            text)};
+    }
+    return {"cannot connect to PostgreSQL: " + text};
+}
+
+// The codes are in the PostgreSQL manual, appendix "PostgreSQL Error Codes".
+Problem server_problem(std::string_view where, std::string_view sqlstate, std::string_view message) {
+    const auto problem = [&](std::string_view what, Kind kind = Kind::kOther) {
+        return Problem{fmt::format("PostgreSQL at {} {} ({})", where, what, one_line(message)), kind};
+    };
+    if (sqlstate == "3F000" || sqlstate == "42883" || sqlstate == "42P01")
+        return problem(fmt::format("lacks outrider's schema; {}", kApplySchema));
+    if (sqlstate == "42501") {
+        return problem(
+            "denies permission; run GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider TO the user "
+            "of the store's url");
+    }
+    if (sqlstate == "25006") return read_only_problem(where);
+    if (sqlstate == "53100") return problem("has a full disk; free some space", Kind::kDiskFull);
+    if (sqlstate == "57014" || sqlstate == "55P03") return slow_problem(where);
+    // These classes are data exceptions, violated constraints, and values above a limit.
+    const bool own_fault =
+        sqlstate.starts_with("22") || sqlstate.starts_with("23") || sqlstate.starts_with("54");
+    return problem(fmt::format("failed with SQLSTATE {}", sqlstate),
+                   own_fault ? Kind::kStatement : Kind::kOther);
+}
+
+Problem lost_problem(std::string_view where, std::string_view message) {
+    return {fmt::format("lost the connection to PostgreSQL at {}: {}", where, one_line(message))};
+}
+
+Problem slow_problem(std::string_view where) {
+    return {
+        fmt::format("PostgreSQL at {} did not respond within operation_timeout; check its "
+                    "load, and the locks on outrider.keys",
+                    where)};
+}
+
+Problem read_only_problem(std::string_view where) {
+    return {fmt::format("PostgreSQL at {} is a standby or read-only; {}", where, kNameThePrimary)};
+}
+
+Problem version_problem(std::string_view where, std::uint64_t version) {
+    const bool older = version < kSchemaVersion;
+    return {fmt::format("PostgreSQL at {} has {} schema (version {}) than this outrider (version {}); {}",
+                        where, older ? "an older" : "a newer", version, kSchemaVersion,
+                        older ? kApplySchema : "update outrider")};
+}
+
+void ProblemLog::on_problem(const Problem& problem, Instant now) {
+    const std::lock_guard lock(mutex_);
+    current_ = problem;
+    failing_ = true;
+    if (now >= minute_end_) {
+        recent_.clear();
+        minute_end_ = now + std::chrono::minutes(1);
+    }
+    if (recent_.size() >= kLinesPerMinuteMax || !recent_.insert(problem.sentence).second) return;
+    logged_ = true;
+    log_error("store {}: {}", store_, problem.sentence);
+}
+
+void ProblemLog::on_success(bool stored_new_key) {
+    if (!failing_) return;
+    const std::lock_guard lock(mutex_);
+    if (current_.kind == Kind::kDiskFull && !stored_new_key) return;
+    current_ = {};
+    failing_ = false;
+    if (std::exchange(logged_, false)) log_info("store {}: PostgreSQL works again", store_);
+}
+
+std::string ProblemLog::current() const {
+    const std::lock_guard lock(mutex_);
+    return current_.sentence;
+}
+
+}  // namespace outrider::idempotency::postgres

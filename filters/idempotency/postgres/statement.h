@@ -1,0 +1,80 @@
+// One SQL statement with its parameters, and the rows that it returns. Both use PostgreSQL's binary format.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include <libpq-fe.h>
+
+#include "base/time.h"
+
+namespace outrider::idempotency::postgres {
+
+// Whether a statement's transaction must be on the server's disk before its reply.
+enum class Flush : bool { kNo, kYes };
+
+// Each function appends the next parameter. Its SQL type must be the one that the server infers.
+class Statement {
+  public:
+    // `sql` must outlive the statement.
+    explicit Statement(const char* sql, Flush flush = Flush::kNo) : sql_(sql), flush_(flush) {}
+
+    Statement& bytes(std::string_view value);  // bytea or text
+    Statement& optional_bytes(const std::optional<std::string_view>& value);
+    Statement& boolean(bool value) { return big_endian(value ? 1 : 0, 1); }
+    Statement& integer(std::uint32_t value) { return big_endian(value, 4); }
+    Statement& bigint(std::uint64_t value) { return big_endian(value, 8); }
+    Statement& micros(Duration value);  // bigint
+
+    Flush flush() const { return flush_; }
+    std::size_t size() const { return values_.size(); }
+
+    // Appends the statement to a pipeline. It is unnamed, because PgBouncer cannot keep a name. The server
+    // parses the SQL again only if `previous`, the pipeline's last statement or null, has other SQL.
+    bool send(PGconn* connection, const Statement* previous) const;
+
+  private:
+    Statement& big_endian(std::uint64_t value, int width);
+
+    const char* sql_;
+    Flush flush_;
+    std::string values_;
+    std::vector<int> lengths_;  // -1: NULL
+};
+
+// A field that is NULL, or that does not exist, reads as empty or as 0.
+class Row {
+  public:
+    Row(const PGresult* result, int index) : result_(result), index_(index) {}
+
+    std::string_view bytes(int column) const;
+    std::uint64_t number(int column) const;  // not negative; any width
+    bool boolean(int column) const { return number(column) != 0; }
+
+  private:
+    const PGresult* result_;
+    int index_;
+};
+
+// Owns a result of libpq.
+class Rows {
+  public:
+    explicit Rows(PGresult* result) : result_(result) {}
+
+    int size() const { return PQntuples(result_.get()); }
+    Row operator[](int index) const { return {result_.get(), index}; }
+    const PGresult* raw() const { return result_.get(); }
+
+  private:
+    struct Clear {
+        void operator()(PGresult* result) const { PQclear(result); }
+    };
+    std::unique_ptr<PGresult, Clear> result_;
+};
+
+}  // namespace outrider::idempotency::postgres

@@ -1,0 +1,177 @@
+"""The client of the PostgreSQL store against a real server: batches, transactions, and unusable databases.
+
+test_postgres_store_slow.py has the faults that take seconds.
+"""
+import contextlib
+
+import pytest
+
+from harness.keyed import fresh_key, post, posted, problem_of, store_page
+from harness.postgres import MISSING, PASSWORD, PgBouncer, Postgres, query
+from harness.postgres_store import (SESSIONS, TIMEOUT, assert_refuses, assert_works, post_all, rows_of,
+                                    sidecar_on)
+from harness.resilience import resets
+from harness.sidecar import wait_until
+
+SET_VERSION = "CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE sql AS 'SELECT %s'"
+
+pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+
+
+@pytest.fixture(scope="module")
+def shared_server():
+    """The store must not depend on these defaults."""
+    with Postgres(default_transaction_isolation="serializable", synchronous_commit="off") as one:
+        yield one
+
+
+@pytest.fixture
+def server(shared_server):
+    yield shared_server
+    shared_server.sql("DROP SCHEMA IF EXISTS outrider CASCADE")
+    shared_server.apply_schema()
+
+
+def on_each_write(server, body, deferred=False):
+    """Runs these PL/pgSQL statements for each row that the sidecar writes, or at its commit."""
+    server.sql(f"""
+        CREATE TABLE outrider.seen (state text, value text);
+        CREATE FUNCTION outrider.hook() RETURNS trigger LANGUAGE plpgsql
+            AS $$ BEGIN {body}; RETURN NEW; END $$;
+        CREATE CONSTRAINT TRIGGER hook AFTER INSERT OR UPDATE ON outrider.keys
+            {"INITIALLY DEFERRED" if deferred else ""} FOR EACH ROW EXECUTE FUNCTION outrider.hook()""")
+
+
+@contextlib.contextmanager
+def in_one_batch(server, sidecar, keys):
+    """Yields a client for each key. Their claims have queued behind a batch that waited for a lock."""
+    with contextlib.ExitStack() as stack:
+        with contextlib.closing(server.connect(autocommit=False)) as locker:
+            query(locker, "LOCK outrider.keys")
+            stack.enter_context(posted(sidecar, fresh_key()))
+            waiting = f"SELECT 1 {SESSIONS} AND wait_event = 'relation' AND query ~ 'claim'"
+            wait_until(lambda: server.sql(waiting), TIMEOUT, "the first batch")
+            clients = [stack.enter_context(posted(sidecar, key, body=key.encode())) for key in keys]
+            # The only worker has read all those requests before it responds to this one.
+            assert sidecar.get("/plain").status == 200
+        yield clients
+
+
+@pytest.mark.parametrize("pooled", [False, True], ids=["direct", "pgbouncer"])
+def test_each_of_many_requests_gets_its_own_response(server, pooled):
+    with contextlib.ExitStack() as stack:
+        way = stack.enter_context(PgBouncer(server, pool_size=1)) if pooled else server
+        sidecar = stack.enter_context(sidecar_on(way.url(), workers=2))
+        keys = [fresh_key() for _ in range(20)]
+        responses = post_all(sidecar, keys * 2)
+        assert [(one.status, one.body) for one in responses] == [(200, key.encode()) for key in keys * 2]
+        assert len(sidecar.app.heads) == len(keys)
+        # The pool's next client inherits nothing.
+        for name, default in (("transaction_isolation", "serializable"), ("statement_timeout", "0"),
+                              ("synchronous_commit", "off")):
+            assert way.sql(f"SHOW {name}", user="sidecar") == [(default,)]
+        assert PASSWORD.encode() not in sidecar.admin("/config").body
+    assert "WARNING" not in server.log(None)
+
+
+def test_a_batch_is_one_transaction_of_bounded_size(server):
+    on_each_write(server, "INSERT INTO outrider.seen VALUES (NEW.state, pg_current_xact_id())")
+    keys = [fresh_key() for _ in range(70)]
+    with sidecar_on(server.url()) as sidecar, in_one_batch(server, sidecar, keys) as clients:
+        assert {client.response().status for client in clients} == {200}
+    assert server.sql("SELECT count(*) FROM outrider.seen WHERE state = 'in_flight' GROUP BY value "
+                      "ORDER BY value::bigint") == [(1,), (64,), (6,)]
+
+
+@pytest.mark.parametrize("default, on_unknown, claim, response", [
+    ("off", "reject", "on", "on"), ("remote_apply", "reject", "remote_apply", "remote_apply"),
+    ("on", "fence", "off", "on")])
+def test_only_a_fenced_claim_is_not_flushed(server, default, on_unknown, claim, response):
+    on_each_write(server, "INSERT INTO outrider.seen VALUES (TG_OP, current_setting('synchronous_commit'))")
+    with sidecar_on(f"{server.url()}?options=-csynchronous_commit%3D{default}",
+                    idempotency={"on_unknown": on_unknown}) as sidecar:
+        assert post(sidecar, fresh_key()).status == 200
+    assert server.sql("SELECT state, value FROM outrider.seen") == [("INSERT", claim), ("UPDATE", response)]
+
+
+@pytest.mark.parametrize("code, deferred, neighbours", [
+    ("check_violation", False, 200), ("io_error", False, 503), ("check_violation", True, 503)])
+def test_no_request_leaves_on_a_claim_that_an_error_rolled_back(server, code, deferred, neighbours):
+    on_each_write(server, f"IF NEW.client_key = 'bad' THEN RAISE {code}; END IF", deferred)
+    with sidecar_on(server.url()) as sidecar:
+        with in_one_batch(server, sidecar, ["before", "bad", "after"]) as clients:
+            assert [client.response().status for client in clients] == [neighbours, 503, neighbours]
+        for key in "before", "after":
+            assert rows_of(server, key) == ([("done",)] if neighbours == 200 else [])
+        assert_works(sidecar)
+        assert len(sidecar.app.heads) == (5 if neighbours == 200 else 3)
+
+
+def test_a_missing_schema_or_grant_and_another_version_are_named_and_mended_without_a_restart(server):
+    server.sql("DROP SCHEMA outrider CASCADE")
+    with sidecar_on(server.url()) as sidecar:
+        assert_refuses(sidecar, "lacks outrider's schema; apply `outrider schema postgres`")
+        server.apply_schema()
+        assert_works(sidecar)
+        for functions in "FUNCTION outrider.claim", "ALL FUNCTIONS IN SCHEMA outrider":
+            server.sql(f"REVOKE EXECUTE ON {functions} FROM sidecar")
+            assert_refuses(sidecar, "run GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider")
+            server.apply_schema()
+            assert_works(sidecar)
+        for version, words in (0, "an older schema (version 0)"), (2, "a newer schema (version 2)"):
+            server.sql(SET_VERSION, version)
+            key = fresh_key()
+            assert_refuses(sidecar, words, key)
+            assert rows_of(server, key) == []
+            server.sql(SET_VERSION, 1)
+            assert_works(sidecar, key)
+        assert "PostgreSQL works again" in sidecar.log(None)
+
+
+def test_a_wrong_password_is_named_and_not_shown(server):
+    server.sql("CREATE ROLE rotated LOGIN PASSWORD 'other' IN ROLE sidecar")
+    with sidecar_on(server.url("rotated")) as sidecar:
+        assert_refuses(sidecar, "refused the login; check user and password")
+        assert PASSWORD not in str(store_page(sidecar))
+        server.sql("ALTER ROLE rotated PASSWORD %s", PASSWORD)
+        assert_works(sidecar)
+
+
+def test_a_closed_idle_connection_fails_no_request(server):
+    with sidecar_on(server.url()) as sidecar:
+        assert_works(sidecar)
+        assert server.sql(f"SELECT pg_terminate_backend(pid, 20000) {SESSIONS}")
+        assert sidecar.get("/plain").status == 200  # the worker has seen the close
+        assert post(sidecar, fresh_key()).status == 200
+
+
+def test_notices_stay_out_of_the_log(server):
+    # The first setting causes a warning at each login.
+    server.sql("CREATE ROLE noisy LOGIN PASSWORD %s IN ROLE sidecar;"
+               "ALTER ROLE noisy SET default_text_search_config = 'chatter'", PASSWORD)
+    on_each_write(server, "RAISE NOTICE 'chatter'")
+    with sidecar_on(server.url("noisy")) as sidecar:
+        assert_works(sidecar)
+        assert "chatter" not in sidecar.log(None)
+    assert "chatter" in server.log(None)
+    server.log_path.write_text("")
+
+
+def test_the_status_counts_unknown_keys_and_names_fsync(server):
+    with sidecar_on(server.url(), resets) as sidecar:
+        key = fresh_key()
+        assert post(sidecar, key).status == 502
+        problem_of(post(sidecar, key), 409, "unknown")
+        page = store_page(sidecar)
+        assert (page["kind"], page["unknown"]) == ("postgres", 1)
+        wait_until(lambda: "fsync = off" in sidecar.log(None), TIMEOUT, "the warning")
+
+
+def test_expired_rows_are_deleted_and_others_stay(server):
+    server.sql("""SET transaction_isolation = 'read committed';
+                  SELECT outrider.claim(sha256(int4send(n)), '', sha256(int4send(-n)), n, '', '', '',
+                                        'reject', 1, 1, CASE WHEN n > 3 THEN 1 ELSE 86400000000 END)
+                  FROM generate_series(1, 1700) n""")
+    with sidecar_on(server.url()):
+        wait_until(lambda: server.sql("SELECT count(*) FROM outrider.keys") == [(3,)], TIMEOUT,
+                   "the deletion", 0.05)

@@ -1,0 +1,181 @@
+"""The client of the PostgreSQL store while its server freezes, crashes, fails over or runs out of disk."""
+import concurrent.futures
+import contextlib
+import os
+import shutil
+import signal
+import socket
+import subprocess
+
+import pytest
+
+from harness import pki
+from harness.keyed import assert_replay, fresh_key, post, problem_of, store_page
+from harness.postgres import BIN, MISSING, PASSWORD, PgBouncer, Postgres, query
+from harness.postgres_store import SESSIONS, TIMEOUT, assert_refuses, assert_works, rows_of, sidecar_on
+from harness.resilience import Gate
+from harness.sidecar import namespace_or_skip, wait_until
+
+pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+
+
+@pytest.fixture
+def server():
+    with Postgres() as one:
+        yield one
+
+
+def standby_of(primary):
+    standby = Postgres()
+    subprocess.run([*standby.unprivileged, f"{BIN}/pg_basebackup", "--no-sync", "--checkpoint=fast", "-R",
+                    "-D", str(standby.data), "-h", "127.0.0.1", "-p", str(primary.port), "-U", "postgres"],
+                   cwd=standby.directory, check=True)
+    return standby
+
+
+def url_of(*servers):
+    return f"postgres://sidecar:{PASSWORD}@" + ",".join(f"127.0.0.1:{one.port}" for one in servers) + "/shop"
+
+
+@pytest.mark.parametrize("pooled", [False, True], ids=["direct", "pgbouncer"])
+def test_a_frozen_server_refuses_requests_and_keeps_no_claim_of_theirs(server, pooled):
+    with contextlib.ExitStack() as stack:
+        way = stack.enter_context(PgBouncer(server)) if pooled else server
+        sidecar = stack.enter_context(sidecar_on(way.url(), operation_timeout="1s"))
+        assert_works(sidecar)
+        server.freeze()
+        key = fresh_key()
+        assert_refuses(sidecar, "did not respond within operation_timeout", key)
+        assert sidecar.get("/plain").status == 200
+        server.thaw()
+        assert_works(sidecar, key)
+
+
+def test_a_frozen_process_cannot_commit_a_claim_after_its_release(server):
+    with sidecar_on(server.url(), operation_timeout="1s") as sidecar:
+        assert_works(sidecar)
+        (pid,), = server.sql(f"SELECT pid {SESSIONS} AND query ~ 'claim'")
+        os.kill(pid, signal.SIGSTOP)
+        key = fresh_key()
+        problem_of(post(sidecar, key), 503, "store")
+        # The release goes out on the next connection, before this key's claim.
+        assert_works(sidecar)
+        os.kill(pid, signal.SIGCONT)
+        wait_until(lambda: not server.sql(f"SELECT 1 {SESSIONS} AND pid = {pid}"), TIMEOUT, "its exit")
+        assert rows_of(server, key) == []
+
+
+def test_a_locked_table_does_not_pile_up_connections(server):
+    with sidecar_on(server.url(), operation_timeout="300ms") as sidecar:
+        assert_works(sidecar)
+        with contextlib.closing(server.connect(autocommit=False)) as locker:
+            query(locker, "LOCK outrider.keys")
+            for _ in range(20):
+                problem_of(post(sidecar, fresh_key()), 503, "store")
+            wait_until(lambda: server.sql(f"SELECT count(*) {SESSIONS}") == [(2,)], TIMEOUT, "two sessions")
+        assert_works(sidecar)
+
+
+def test_a_response_from_during_a_crash_is_stored_after_the_restart(server):
+    gate = Gate()
+    with sidecar_on(server.url(), gate) as sidecar, concurrent.futures.ThreadPoolExecutor() as pool:
+        key = fresh_key()
+        pending = pool.submit(post, sidecar, key)
+        wait_until(lambda: gate.waiting, TIMEOUT, "the request")
+        server.kill()
+        assert_refuses(sidecar, "PostgreSQL")
+        gate.open()
+        server.start()
+        assert pending.result().status == 200
+        assert_works(sidecar)
+        assert_replay(post(sidecar, key), pending.result())
+
+
+@pytest.mark.parametrize("parameters", ["", "?target_session_attrs=any"])
+def test_a_standby_is_named_and_used_once_it_is_promoted(server, parameters):
+    with standby_of(server) as standby, sidecar_on(standby.url() + parameters) as sidecar:
+        assert_refuses(sidecar, "name the primary in the store's url")
+        standby.sql("SELECT pg_promote()")
+        assert_works(sidecar)
+
+
+@pytest.mark.parametrize("fault", ["kill", "freeze"])
+def test_with_several_hosts_the_store_follows_a_failover(server, fault):
+    with standby_of(server) as standby, standby_of(server) as other, \
+            sidecar_on(url_of(other, server, standby), operation_timeout="1s") as sidecar:
+        key = fresh_key()
+        assert_works(sidecar, key)
+        wait_until(lambda: rows_of(standby, key) == [("done",)], TIMEOUT, "replication")
+        getattr(server, fault)()
+        standby.sql("SELECT pg_promote()")
+        wait_until(lambda: post(sidecar, key).one("idempotent-replayed"), TIMEOUT, "a replay", 0.1)
+        assert len(sidecar.app.heads) == 1
+        server.kill()
+        assert_works(sidecar)
+
+
+def test_a_response_larger_than_the_sockets_buffers_is_stored_and_replayed(server):
+    with sidecar_on(server.url(), idempotency={"max_request": "8MiB", "max_response": "8MiB"}) as sidecar:
+        key, body = fresh_key(), os.urandom(6 << 20)
+        first = post(sidecar, key, body=body)
+        assert first.body == body
+        assert_replay(post(sidecar, key, body=body), first)
+
+
+def test_tls_verifies_the_server_and_carries_large_responses():
+    server = Postgres(ssl="on")
+    for setting, file in ("ssl_cert_file", pki.LEDGER.certificate), ("ssl_key_file", pki.LEDGER.key):
+        copy = server.settings[setting] = shutil.copy(file, server.directory)
+        os.chmod(copy, 0o600)
+        os.chown(copy, server.directory.stat().st_uid, -1)
+    with server:
+        url = f"{server.url()}?sslmode=verify-full&sslrootcert="
+        with sidecar_on(url + str(pki.STRANGER.ca)) as sidecar:
+            assert_refuses(sidecar, "certificate verify failed")
+        with sidecar_on(url + str(pki.ROOT.ca), idempotency={"max_response": "1MiB"}) as sidecar:
+            for size in *range(1000, 70_000, 3000), 900_000:
+                key, body = fresh_key(), os.urandom(size)
+                first = post(sidecar, key, body=body)
+                assert_replay(post(sidecar, key, body=body), first)
+            encrypted = server.sql(f"SELECT ssl FROM pg_stat_ssl WHERE pid IN (SELECT pid {SESSIONS})")
+            assert set(encrypted) == {(True,)}
+
+
+def test_a_full_disk_refuses_new_keys_and_still_replays():
+    with contextlib.closing(namespace_or_skip(pytest)) as namespace:
+        server = Postgres()
+        enter = ["nsenter", "-t", str(namespace.child.pid), "-m"]
+        disk = server.directory / "small"
+        disk.mkdir()
+        options = f"size=256k,uid={server.directory.stat().st_uid}"
+        subprocess.run([*enter, "mount", "-t", "tmpfs", "-o", options, "small", str(disk)], check=True)
+        server.unprivileged = [*enter, *server.unprivileged]
+        with server, sidecar_on(server.url()) as sidecar:
+            server.sql(f"CREATE TABLESPACE small LOCATION '{disk}'")
+            server.sql("ALTER TABLE outrider.keys SET TABLESPACE small")
+            first = post(sidecar, "first")
+            subprocess.run([*enter, "dd", "if=/dev/zero", f"of={disk}/filler"], stderr=subprocess.DEVNULL)
+            keys = []
+
+            def refused():
+                keys.append(fresh_key())
+                return post(sidecar, keys[-1]).status == 503
+
+            wait_until(refused, TIMEOUT, "a full disk")
+            assert_replay(post(sidecar, "first"), first)
+            assert "has a full disk" in store_page(sidecar)["problem"]
+            wait_until(lambda: "has a full disk" in sidecar.log(None), TIMEOUT, "the log line")
+            subprocess.run([*enter, "rm", f"{disk}/filler"], check=True)
+            assert_works(sidecar, keys.pop())
+            assert {post(sidecar, key).one("idempotent-replayed") for key in keys} == {b"true"}
+            assert len(sidecar.app.heads) == len(keys) + 2
+
+
+def test_a_lookup_that_hangs_delays_neither_other_requests_nor_the_exit(tmp_path):
+    (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.1\noptions timeout:30 attempts:5\n")
+    namespace = namespace_or_skip(pytest, files={"/etc/resolv.conf": tmp_path / "resolv.conf"})
+    with contextlib.closing(namespace), namespace.entered(), socket.socket(type=socket.SOCK_DGRAM) as silent:
+        silent.bind(("127.0.0.1", 53))
+        with sidecar_on("postgres://db.test/shop", prefix=namespace.prefix) as sidecar:
+            assert_refuses(sidecar, "no connection within connect_timeout")
+            assert sidecar.get("/plain").status == 200
