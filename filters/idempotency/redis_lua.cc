@@ -95,10 +95,10 @@ local token, fingerprint, operation, former_key, lease, attempt, window, on_unkn
   unpack(ARGV, 2, 12)
 local operation_entry = prefix .. 'operation:' .. operation
 
-local function other_holder()
-  local name = redis.call('HMGET', operation_entry, 'key')[1]
+local function other_holder(wanted)
+  local name = redis.call('HMGET', prefix .. 'operation:' .. wanted, 'key')[1]
   local holder = name and name ~= digest and read(name)
-  return holder and holder.phase and holder.operation == operation and holder
+  return holder and holder.phase and holder.operation == wanted and holder
 end
 
 local function new_claim(claimed)
@@ -152,7 +152,7 @@ local function restore(limit)
   local lost = new_claim(now - age)
   if now >= lost[limit] then return false end
   lost.expires = math.max(lost.expires, lost[limit])
-  write_claim(lost, generation, not other_holder())
+  write_claim(lost, generation, not other_holder(operation))
   k = lost
   return true
 end
@@ -238,7 +238,8 @@ local k = read(digest)
 local result = judge(k)
 if not k.phase and former_key ~= '' then result = judge(read(former_key)) end
 if result then return result end
-local holder = other_holder()
+local former_operation = ARGV[13]
+local holder = other_holder(operation) or (former_operation ~= '' and other_holder(former_operation))
 if holder and holder.phase == 'in_flight' then return {'in_flight', holder.lease_end - now, holder.name} end
 if holder then return {'other_credentials'} end
 

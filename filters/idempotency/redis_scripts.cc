@@ -134,7 +134,8 @@ RedisCommand RedisScripts::begin(std::string& out, RedisScript script, ScriptBy 
 }
 
 void RedisScripts::arrive(std::string& out, const Claim& claim, ScriptBy by) const {
-    begin(out, RedisScript::kArrive, by, claim, 0);
+    const std::optional<Digest>& former = claim.request.former_operation;
+    begin(out, RedisScript::kArrive, by, claim, 1).word(former ? former->hex() : "");
 }
 
 void RedisScripts::renew(std::string& out, const Claim& claim, Generation generation, Duration age,

@@ -4,11 +4,13 @@ That version got three requests like pay(): "plain" at the host "test", "port" a
 The application closed the connection of "lost".
 """
 import base64
+import hashlib
+import itertools
 import json
 
 import pytest
 
-from harness.keyed import StoreKind, forget, keyed_body, problem_of, sidecar_with
+from harness.keyed import StoreKind, digest_of, forget, keyed_body, post, problem_of, sidecar_with
 from harness.resilience import Turns, endpoints, heads, status
 
 # The first segment, without its last zeros. The clock stood in the year 2196, so the keys do not expire.
@@ -84,3 +86,28 @@ def test_the_older_version_sees_a_new_key_of_a_default_port_as_in_flight():
             script = ("local k = redis.call('HMGET', KEYS[1], 'phase', 'fingerprint', 'lease_end', "
                       "'expires') return k[1] == 'in_flight' and k[2] == ARGV[1] and k[3] == k[4]")
             assert store.redis.ask("EVAL", script, "1", "outrider:" + LOST, FINGERPRINT) == b":1"
+
+
+def test_a_multipart_request_that_was_stored_with_its_boundary_is_not_executed_again():
+    def digest(*parts, raw=b"", last=b""):
+        def part(text):
+            return len(text).to_bytes(8, "little") + text
+
+        return hashlib.sha256(part(parts[0]) + raw + b"".join(map(part, parts[1:])) + last).digest()
+
+    def upload(fields):
+        return post(sidecar, "upload", body=body, fields=[("Content-Type", kind.decode()), *fields])
+
+    kind, body = b"multipart/mixed; boundary=b", b"--b\r\n\r\nfile\r\n--b--\r\n"
+    fingerprint = digest(b"outrider fingerprint 1", b"POST", b"/pay",
+                         last=b"1" + len(kind).to_bytes(8, "little") + kind + body)
+    shared = digest(b"outrider key 1", b"all", b"upload", raw=bytes(8))
+    operation = digest(b"outrider operation 1", b"", raw=shared + fingerprint).hex()
+    with StoreKind("redis") as store, endpoints(status(201)) as (app,):
+        fields = {**DONE, "body": "first", "fingerprint": fingerprint, "operation": operation}
+        store.redis.ask("HSET", "outrider:" + digest_of("upload"), *itertools.chain(*fields.items()))
+        store.redis.ask("HSET", "outrider:operation:" + operation, "key", digest_of("upload"))
+        with sidecar_with(store, keyed_body(app.port)) as sidecar:
+            problem_of(upload([]), 422, "reused")
+            problem_of(upload([("Authorization", "new")]), 409, "other-credentials")
+            assert heads(app) == 0

@@ -25,9 +25,9 @@ constexpr Duration kConflictRetryAfter = std::chrono::seconds(1);
 // A full store gets room when its oldest key expires, which may take a day. An operator can make room sooner.
 constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
 
-idempotency::Digest fingerprint_of(const filters::Context& context, std::string_view range_key,
-                                   std::string_view body) {
-    if (context.route->idempotency->webhook()) return idempotency::delivery_fingerprint();
+idempotency::Fingerprints fingerprints_of(const filters::Context& context, std::string_view range_key,
+                                          std::string_view body) {
+    if (context.route->idempotency->webhook()) return {idempotency::delivery_fingerprint()};
     const http::RequestHead& head = *context.request;
     std::optional<std::string_view> content_type;
     // A field that a filter has removed counts too: the fingerprint covers what the client sent.
@@ -37,7 +37,7 @@ idempotency::Digest fingerprint_of(const filters::Context& context, std::string_
     std::string_view target = head.path_and_query();
     // No target has a line break.
     if (!range_key.empty()) target = context.arena->join({target, "\n", range_key});
-    return idempotency::request_fingerprint(head.method_text(), target, content_type, body);
+    return idempotency::request_fingerprints(head.method_text(), target, content_type, body);
 }
 
 // Outrider checks no signature, so the replay of a delivery must show nothing but the status.
@@ -195,15 +195,20 @@ void IdempotencyLayer::IdempotentRequest::on_whole_body() {
     stage_ = Stage::kClaiming;
     held_by_store_ = Ref<IdempotentRequest>(this);
     const filters::IdempotencyKey& key = *request_->context.key;
-    const idempotency::Digest print =
-        fingerprint_of(request_->context, identity.range_key, request_->body.text());
-    const idempotency::Digest operation =
-        idempotency::operation_digest(key.shared, print, identity.partition_key);
-    idempotency::KeyLabel label{request_->route->settings->name, std::string(key.text),
-                                std::string(request_->context.request_id)};
-    layer_->store_.arrive(
-        *this, {key.names.key, print, operation, key.names.former_key, key.shared, std::move(label)},
-        request_->route->idempotency->policy, layer_->worker_.loop().now());
+    const idempotency::Fingerprints prints =
+        fingerprints_of(request_->context, identity.range_key, request_->body.text());
+    const auto operation_of = [&](const idempotency::Digest& fingerprint) {
+        return idempotency::operation_digest(key.shared, fingerprint, identity.partition_key);
+    };
+    idempotency::KeyedRequest keyed{
+        key.names.key,
+        prints.present,
+        operation_of(prints.present),
+        key.names.former_key,
+        key.shared,
+        {request_->route->settings->name, std::string(key.text), std::string(request_->context.request_id)}};
+    if (prints.former) keyed.former_operation = operation_of(*prints.former);
+    layer_->store_.arrive(*this, keyed, request_->route->idempotency->policy, layer_->worker_.loop().now());
 }
 
 void IdempotencyLayer::IdempotentRequest::on_body_refused(bool too_large) {

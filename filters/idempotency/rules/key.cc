@@ -336,19 +336,20 @@ Fingerprint::Fingerprint(std::string_view method, std::string_view path_and_quer
     writer_.optional_part(content_type);
 }
 
-Digest request_fingerprint(std::string_view method, std::string_view path_and_query,
-                           const std::optional<std::string_view>& content_type, std::string_view body) {
-    if (const std::optional<MultipartType> type = multipart_type(content_type.value_or(""))) {
-        DigestWriter writer("outrider multipart 1");
-        writer.part(method);
-        writer.part(path_and_query);
-        writer.part(type->rest);
-        if (split_multipart(body, type->boundary, [&](std::string_view section) { writer.part(section); }))
-            return writer.finish();
-    }
-    Fingerprint fingerprint(method, path_and_query, content_type);
-    fingerprint.body(body);
-    return fingerprint.finish();
+Fingerprints request_fingerprints(std::string_view method, std::string_view path_and_query,
+                                  const std::optional<std::string_view>& content_type,
+                                  std::string_view body) {
+    Fingerprint verbatim(method, path_and_query, content_type);
+    verbatim.body(body);
+    const std::optional<MultipartType> type = multipart_type(content_type.value_or(""));
+    if (!type) return {verbatim.finish()};
+    DigestWriter writer("outrider multipart 1");
+    writer.part(method);
+    writer.part(path_and_query);
+    writer.part(type->rest);
+    if (!split_multipart(body, type->boundary, [&](std::string_view section) { writer.part(section); }))
+        return {verbatim.finish()};
+    return {writer.finish(), verbatim.finish()};
 }
 
 Digest delivery_fingerprint() {

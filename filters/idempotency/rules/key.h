@@ -130,11 +130,13 @@ struct KeyedRequest {
     // The `shared_key` of operation_digest(). Requests that can affect each other have the same value.
     Digest shared_key{};
     KeyLabel label{};
+    // The operation under Fingerprints::former. Stores look for its holder too, and never claim it.
+    std::optional<Digest> former_operation{};
 
     // True if a store gives both requests the same result.
     bool duplicates(const KeyedRequest& other) const {
         return key == other.key && fingerprint == other.fingerprint && operation == other.operation &&
-               former_key == other.former_key;
+               former_key == other.former_key && former_operation == other.former_operation;
     }
 };
 
@@ -167,10 +169,16 @@ class Fingerprint {
     DigestWriter writer_;
 };
 
+struct Fingerprints {
+    Digest present;
+    // Earlier versions counted a multipart boundary. This has a value only if it differs from `present`.
+    std::optional<Digest> former{};
+};
+
 // Returns the fingerprint of a whole request. A multipart boundary is no part of it, because SDKs choose a
 // new boundary for each retry.
-Digest request_fingerprint(std::string_view method, std::string_view path_and_query,
-                           const std::optional<std::string_view>& content_type, std::string_view body);
+Fingerprints request_fingerprints(std::string_view method, std::string_view path_and_query,
+                                  const std::optional<std::string_view>& content_type, std::string_view body);
 
 // All deliveries with one key count as the same request, because signatures and counters differ among them.
 Digest delivery_fingerprint();

@@ -49,13 +49,18 @@ std::optional<ArrivalEffects> IdempotencyTable::evaluate(Entry* own, const Arriv
         if (auto* unknown = std::get_if<OutcomeUnknown>(&result)) unknown->former_key = known != own;
         return ArrivalEffects{std::nullopt, std::move(result), known->first};
     }
-    const auto [first, last] = holders_.equal_range(request.operation);
-    const auto holder = std::find_if(first, last, [&](const Entry* entry) {
-        return entry != own && !entry->second.state.expired(arrival.now);
-    });
-    if (holder == last) return std::nullopt;
-    return ArrivalEffects{std::nullopt, result_for_held_operation((*holder)->second.state, arrival, policy),
-                          (*holder)->first};
+    const auto other_holder = [&](const Digest& operation) -> const Entry* {
+        const auto [first, last] = holders_.equal_range(operation);
+        const auto found = std::find_if(first, last, [&](const Entry* entry) {
+            return entry != own && !entry->second.state.expired(arrival.now);
+        });
+        return found == last ? nullptr : *found;
+    };
+    const Entry* holder = other_holder(request.operation);
+    if (holder == nullptr && request.former_operation) holder = other_holder(*request.former_operation);
+    if (holder == nullptr) return std::nullopt;
+    return ArrivalEffects{std::nullopt, result_for_held_operation(holder->second.state, arrival, policy),
+                          holder->first};
 }
 
 ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const IdempotencyPolicy& policy) {

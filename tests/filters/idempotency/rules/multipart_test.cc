@@ -19,7 +19,7 @@ std::string filled(std::string_view text, const std::string& boundary) {
 }
 std::string print(std::string_view body, const std::string& boundary,
                   std::string_view type = "multipart/form-data; boundary=@") {
-    return request_fingerprint("POST", "/", filled(type, boundary), filled(body, boundary)).hex();
+    return request_fingerprints("POST", "/", filled(type, boundary), filled(body, boundary)).present.hex();
 }
 
 constexpr std::string_view kTwoParts = "--@|A: 1||a|--@|A: 2||b|--@--|";

@@ -55,6 +55,16 @@ class Operations : public testing::Test {
     std::vector<std::string> log_;
 };
 
+TEST_F(Operations, AnOperationThatAnEarlierVersionNamedDifferentlyIsStillHeld) {
+    ASSERT_TRUE(gets<Forward>(from("alice", "with its boundary")));
+    respond("alice", 201);
+    KeyedRequest retry = from("bob", "without its boundary");
+    retry.former_operation = from("bob", "with its boundary").operation;
+    EXPECT_TRUE(gets<OtherCredentials>(retry));
+    now_ += 1h;
+    EXPECT_TRUE(gets<Forward>(retry));
+}
+
 TEST_F(Operations, OtherCredentialsWaitAndAreThenRefusedUntilTheWindowEnds) {
     ASSERT_TRUE(gets<Forward>(from("alice")));
     EXPECT_TRUE(gets<Wait>(from("bob")));
