@@ -106,7 +106,7 @@ std::vector<KeyValue> read_body_values(const EncodedBody& body, std::span<const 
 
 std::size_t memory_to_read(std::string_view body) {
     // One of these bytes precedes each value, which takes simdjson's indexes and up to two words of its tape.
-    constexpr std::size_t kBytesPerValue = 32;
+    constexpr std::size_t kBytesPerValue = 24;
     const auto values = std::count_if(body.begin(), body.end(), [](char c) {
         return c == ',' || c == ':' || c == '[' || c == '{' || c == '%';
     });

@@ -5,8 +5,9 @@ import json
 
 import pytest
 
-from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, post, post_bytes, posted,
-                           problem_of, waiting)
+from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, keyed_body, post,
+                           post_bytes, posted, problem_of, sidecar_with, waiting)
+from harness.ledger_group import Group
 from harness.resilience import GENEROUS_RETRY, Gate, Turns, echo, endpoints, heads, resets, status
 from harness.sidecar import wait_until
 from harness.wire import RawClient
@@ -220,6 +221,26 @@ def test_the_timeout_limits_the_wait_for_the_body(subject):
             client.send(post_bytes(body=event("slow"))[:-1])
             assert client.response().status == 504
         assert heads(app) == 0
+
+
+def test_a_body_whose_values_would_exceed_the_budget_is_not_parsed():
+    with StoreKind("memory") as store, endpoints(BOOKS) as (app,), \
+            sidecar_with(store, keyed_body(app.port, WEBHOOK)) as sidecar:
+        problem_of(post(sidecar, body=b"[" + b"1," * (5 << 20) + b"1]"), 503, "busy")
+        assert post(sidecar, body=event("small")).status == 202
+
+
+def test_the_leader_reads_the_key_from_a_body_that_a_follower_forwards():
+    group = Group(hold="20s")
+    with StoreKind("redis") as store:
+        for sidecar in group.sidecars:
+            keyed = "[route.idempotency]\nstore = 'keys'\nkey = ['json:/id']\nmode = 'webhook'\n[[cluster]]"
+            sidecar.body = sidecar.body.replace("[[cluster]]", keyed) + store.table()
+        with group:
+            group.leader()
+            responses = [post(one, body=event("a", attempt=n)) for n, one in enumerate(group.sidecars)]
+            assert [one.one("idempotent-replayed") for one in responses] == [None, b"true", b"true"]
+            assert len(group.written) == 1
 
 
 # ---- multipart ---------------------------------------------------------------------------------------------
