@@ -12,6 +12,7 @@
 #include "cli/demo/demo.h"
 #include "cli/demo/ledger/ledger_command.h"
 #include "cli/inject/inject.h"
+#include "cli/keys.h"
 #include "config/syntax.h"
 
 #ifndef OUTRIDER_VERSION
@@ -199,6 +200,7 @@ int main(int argc, char** argv) {
     demo->callback(
         [&] { code = demo_leader->parsed() ? cli::demo_leader(demo_options) : cli::demo(demo_options); });
 
+    cli::add_keys(app, code);
     outrider::demo::add_ledger(app, code);
     cli::add_ctl(app, code);
 

@@ -34,13 +34,13 @@ set(release
     # These test real servers and clients; the suite `differential` runs the same code under a sanitizer.
     differential_long git npm recipes recipes_long webhook_recipes
     # These wait for a minute or more.
-    grpc_go grpc_slow http2_timeouts keys_late_slow leadership_faults slow uploads_slow
+    grpc_go grpc_slow http2_timeouts keys_late_slow keys_slow leadership_faults slow uploads_slow
     # This one waits for leases, and restarts gunicorn under load.
     pause_slow)
 
 set(threads admin collapse everything idempotency_stores pause reload_storm signals workers)
 set(nightly grpc_go grpc_slow http2_timeouts leadership_faults page patroni pause_slow slow systemd uploads_slow)
-list(APPEND nightly keys_late_slow)
+list(APPEND nightly keys_late_slow keys_slow)
 list(APPEND nightly differential_long npm recipes_long webhook_recipes)  # heavy programs
 list(APPEND nightly fence_slow)
 list(APPEND load fence_slow)
@@ -111,6 +111,10 @@ foreach(suite IN LISTS over_http2)
 endforeach()
 foreach(suite IN LISTS over_http2_nightly)
   add_suite(over_http2.${suite} ${suite} "release;nightly" OUTRIDER_CLIENT=http2)
+endforeach()
+# In CI, PostgreSQL passes the suite store_rules. At night it also passes the longer suites of the other stores.
+foreach(suite IN ITEMS idempotency idempotency_wire keys_credentials keys_not_executed webhooks)
+  add_suite(on_postgres.${suite} ${suite} "release;nightly" OUTRIDER_STORES=postgres)
 endforeach()
 add_dependencies(threaded outrider)
 

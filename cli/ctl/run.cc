@@ -134,7 +134,9 @@ std::string printable(std::string_view bytes) {
     std::string out;
     while (!bytes.empty()) {
         const auto byte = static_cast<unsigned char>(bytes.front());
-        const std::size_t size = byte < 0x20 || byte == 0x7f ? 0 : utf8_sequence(bytes);
+        // Terminals also obey the C1 controls, U+0080 to U+009F.
+        const bool c1 = byte == 0xc2 && bytes.size() > 1 && static_cast<unsigned char>(bytes[1]) < 0xa0;
+        const std::size_t size = byte < 0x20 || byte == 0x7f || c1 ? 0 : utf8_sequence(bytes);
         if (size == 0) {
             out += {'\\', 'x', kHexLower[byte >> 4], kHexLower[byte & 15]};
             bytes.remove_prefix(1);

@@ -1,13 +1,13 @@
 """Controls the clocks of a node that runs with libfaulty_clock.so (tests/faulty_clock).
 
-The wall clock can jump, and the monotonic clock can run fast or slow.
+The wall clock can jump, and the monotonic clock can run fast or slow. Both can skip time together.
 """
 import mmap
 import os
 import pathlib
 import struct
 
-CONTROL = struct.Struct("<qqQ")
+CONTROL = struct.Struct("<qqQq")
 
 
 def library():
@@ -19,7 +19,7 @@ class FaultyClock:
 
     def __init__(self, beside):
         self.switches = pathlib.Path(beside) / "clock.control"
-        self.switches.write_bytes(CONTROL.pack(0, 0, 0))
+        self.switches.write_bytes(CONTROL.pack(0, 0, 0, 0))
         with open(self.switches, "r+b") as file:
             self.control = mmap.mmap(file.fileno(), CONTROL.size)
 
@@ -29,6 +29,10 @@ class FaultyClock:
     def set_wall(self, seconds):
         """Sets the wall clock's offset from the machine's, with immediate effect."""
         struct.pack_into("<q", self.control, 0, round(seconds * 1e9))
+
+    def set_skipped(self, seconds):
+        """Puts all clocks this far ahead, with immediate effect. The value must never fall."""
+        struct.pack_into("<q", self.control, 24, round(seconds * 1e9))
 
     def wall(self):
         return CONTROL.unpack(self.control[:])[0] / 1e9

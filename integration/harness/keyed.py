@@ -13,15 +13,19 @@ import random
 import shutil
 import subprocess
 import tempfile
+import urllib.parse
 
 import pytest
 
-from harness import accepts, free_port, toml_table
+from harness import accepts, faulty_clock, free_port, postgres, toml_table
 from harness.resilience import Subject
-from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.sidecar import Sidecar, cluster, request_bytes, route, run, wait_until
 from harness.wire import RawClient
 
-KINDS = ("log", "memory", "redis")
+SHARED = ("redis", "postgres")
+ALL_KINDS = ("log", "memory", *SHARED)
+# The long suites take PostgreSQL only at night, to save CI's time.
+KINDS = tuple(os.environ.get("OUTRIDER_STORES", "log memory redis").split())
 REDIS = shutil.which("redis-server", path=os.environ.get("PATH", "") + ":/usr/bin")
 URN = "urn:outrider:idempotency:"
 _numbers = itertools.count(1)
@@ -92,16 +96,48 @@ class Redis:
 # ---- stores ------------------------------------------------------------------------------------------------
 
 
-class StoreKind:
-    """A [store.keys] of one kind, with its directory or Redis server."""
+# Redis's clock cannot be moved, so this script moves all stored times back by ARGV[1] microseconds.
+AGE_ENTRIES = """
+for _, name in ipairs(redis.call('KEYS', '*')) do
+  local kind = redis.call('TYPE', name).ok
+  if kind == 'hash' then
+    for _, field in ipairs({'claimed', 'lease_end', 'renewed_until', 'window_end', 'expires'}) do
+      if redis.call('HEXISTS', name, field) == 1 then redis.call('HINCRBY', name, field, '-' .. ARGV[1]) end
+    end
+  elseif kind == 'zset' then
+    for _, member in ipairs(redis.call('ZRANGE', name, 0, -1)) do
+      redis.call('ZINCRBY', name, '-' .. ARGV[1], member)
+    end
+  end
+end
+return 1
+"""
 
-    def __init__(self, kind, **keys):
+
+class StoreKind:
+    """A [store.keys] of one kind, with its directory or server. pass_time() needs `movable_clock`."""
+
+    def __init__(self, kind, movable_clock=False, **keys):
         self.kind = kind
         self.keys = keys
+        self.shared = kind in SHARED
+        self.movable_clock = movable_clock
         self.redis = None
+        self.postgres = None
         self.directory = None
+        self.clock = None
+        self.environment = {}  # for the store's sidecar
+        self.seconds_passed = 0
 
     def __enter__(self):
+        if self.kind == "postgres":
+            if postgres.MISSING:
+                pytest.skip(postgres.MISSING)
+            self.postgres = postgres.Postgres(fsync="on")
+            self.postgres.start()
+        if self.movable_clock and not self.shared:
+            self.clock = faulty_clock.FaultyClock(tempfile.mkdtemp(prefix="clock-"))
+            self.environment = {"LD_PRELOAD": faulty_clock.library(), **self.clock.environment()}
         if self.kind == "redis":
             self.redis = Redis().start()
         if self.kind == "log":
@@ -111,6 +147,11 @@ class StoreKind:
     def __exit__(self, *_):
         if self.redis:
             self.redis.__exit__()
+        if self.postgres:
+            self.postgres.stop()
+        if self.clock:
+            self.clock.close()
+            shutil.rmtree(self.clock.switches.parent)
         if self.directory:
             shutil.rmtree(self.directory, ignore_errors=True)
 
@@ -118,11 +159,21 @@ class StoreKind:
     def durable(self):
         return self.kind != "memory"
 
-    def table(self, name="keys", **more):
-        where = {"log": {"path": str(self.directory)}, "memory": {}, "redis": {}}[self.kind]
+    def pass_time(self, seconds):
+        """Makes all keys older by this much. A local store's whole sidecar skips the time."""
+        self.seconds_passed += seconds
         if self.redis:
+            assert self.redis.ask("EVAL", AGE_ENTRIES, "0", str(seconds * 1_000_000)) == b":1"
+        elif self.postgres:
+            self.postgres.advance_clock(self.seconds_passed)
+        else:
+            self.clock.set_skipped(self.seconds_passed)
+
+    def table(self, name="keys", **more):
+        where = {"path": str(self.directory)} if self.kind == "log" else {}
+        if self.shared:
             # The long timeout keeps a busy machine from looking like a failing store.
-            where = {"url": self.redis.url, "operation_timeout": "2s"}
+            where = {"url": self.redis.url if self.redis else self.postgres.url(), "operation_timeout": "2s"}
         return toml_table(f"[store.{name}]", {"kind": self.kind, **where, **self.keys, **more})
 
 
@@ -150,9 +201,10 @@ def wait_for_store(sidecar):
 @contextlib.contextmanager
 def sidecar_with(store, body, **options):
     """Yields a sidecar for one test."""
-    sidecar = Sidecar((warm_up_body() if store.redis else "") + body + store.table(), **options)
+    sidecar = Sidecar((warm_up_body() if store.shared else "") + body + store.table(),
+                      **{"environment": store.environment, **options})
     sidecar.start()
-    if store.redis:
+    if store.shared:
         wait_for_store(sidecar)
     try:
         yield sidecar
@@ -165,13 +217,13 @@ class KeyedSubject(Subject):
     """One sidecar and one store for a file's tests. Each test sets its own [route.idempotency]."""
 
     def __init__(self, store, workers=2, **options):
-        super().__init__(workers=workers, **options)
+        super().__init__(workers=workers, **{"environment": store.environment, **options})
         self.store = store
         self.sidecar.body += store.table()
 
     def start(self):
         self.sidecar.start()
-        if self.store.redis:
+        if self.store.shared:
             self.sidecar.reload(warm_up_body() + self.store.table())
             wait_for_store(self.sidecar)
         return self
@@ -265,13 +317,12 @@ def waiting(sidecar):
     return store_page(sidecar)["waiting"]
 
 
-def key_path(key, route="all", host="test", scope=()):
-    return (f"/idempotency/keys/{key}?route={route}&host={host}"
-            + "".join(f"&scope={value}" for value in scope))
+def key_path(key, route="all"):
+    return f"/idempotency/keys/{urllib.parse.quote(key, safe='')}?route={route}"
 
 
 def look(sidecar, key, **where):
-    """Returns the store's record of a key. The state of an unknown key is "absent"."""
+    """Returns the store's entry with this key or id. Without such an entry, the state is "absent"."""
     response = sidecar.admin(key_path(key, **where))
     assert response.status in (200, 404), response
     return json.loads(response.body)
@@ -281,8 +332,19 @@ def state_of(sidecar, key, **where):
     return look(sidecar, key, **where)["state"]
 
 
-def forget(sidecar, digest, method="POST"):
-    return sidecar.admin(f"/idempotency/keys/{digest}/forget", method)
+def forget(sidecar, key_or_id, method="POST"):
+    return sidecar.admin(f"/idempotency/keys/{key_or_id}/forget", method)
+
+
+def keys_command(sidecar, *words):
+    return run("keys", *words, "--admin", f"127.0.0.1:{sidecar.admin_port}")
+
+
+def listed(sidecar, *words):
+    """Returns the entries that `outrider keys list` prints."""
+    done = keys_command(sidecar, "list", "--json", *words)
+    assert done.returncode == 0, done
+    return json.loads(done.stdout)
 
 
 def digest_of(key, route="all", host="test", scope=(("credentials", None),)):

@@ -191,8 +191,7 @@ def test_who_the_caller_is_is_part_of_the_key(subject):
         assert [first.body for first in firsts] == [b"execution %d" % n for n in (1, 2, 3, 4)]
         for fields, first in zip(callers, firsts):
             assert_replay(post(sidecar, key, fields=fields, body=str(fields).encode()), first)
-        assert look(sidecar, key, scope=("authorization:%20Bearer%20a",))["key"] == digest_of(
-            key, scope=[("credentials", "authorization: Bearer a")])
+        assert look(sidecar, digest_of(key, scope=[("credentials", "authorization: Bearer a")]))["key"] == key
 
 
 def test_the_host_is_part_of_the_key(subject):
@@ -208,7 +207,7 @@ def test_the_host_is_part_of_the_key(subject):
         assert (first.body, second.body) == (b"execution 1", b"execution 2")
         assert_replay(pay("Tenant-A"), first)
         assert_replay(pay("tenant-b"), second)
-        assert look(sidecar, key, host="tenant-b")["key"] == digest_of(key, host="tenant-b")
+        assert look(sidecar, digest_of(key, host="tenant-b"))["key"] == key
 
 
 def test_scopes_of_header_query_and_source(subject):
@@ -458,14 +457,10 @@ def test_a_cut_leaves_the_outcome_unknown(subject, ends):
         problem = problem_of(post(sidecar, key, target="/pay"), 409, "unknown")
         assert "broke off" in problem["detail"] and problem["key"] == digest_of(key)
         seen = look(sidecar, key)
-        assert seen["state"] == "unknown" and "broke off" in seen["why"]
+        assert seen["state"] == "unknown" and "broke off" in seen["cause"]
         problem_of(post(sidecar, key, target), 422, "reused")
         assert heads(app) == 1
-        done = forget(sidecar, problem["key"])
-        assert done.status == 200 and json.loads(done.body) == {"key": problem["key"], "forgotten": True}
-        first = post(sidecar, key)
-        assert first.body == b"execution 1" and not first.all("idempotent-replayed")
-        assert_replay(post(sidecar, key), first)
+        assert forget(sidecar, problem["key"]).status == 409, "the application may still be at work"
 
 
 def test_a_response_that_broke_off(subject):
@@ -512,19 +507,6 @@ def test_who_waited_hears_that_the_outcome_is_unknown(subject):
         assert heads(app) == 1
 
 
-def test_reexecution_of_an_unknown_outcome(subject):
-    with endpoints(Turns(closes, numbered())) as (app,):
-        sidecar = subject.serve(app.port, idempotency={"on_unknown": "reexecute"})
-        key = fresh_key()
-        assert post(sidecar, key).status == 502
-        assert state_of(sidecar, key) == "unknown"
-        first = post(sidecar, key)
-        assert (first.status, first.body) == (200, b"execution 1")
-        assert_replay(post(sidecar, key), first)
-        assert heads(app) == 2
-        assert look(sidecar, key)["generation"] > 1
-
-
 # ---- what is recorded --------------------------------------------------------------------------------------
 
 
@@ -559,18 +541,6 @@ def test_an_application_cannot_say_that_it_is_a_replay(subject):
         key = fresh_key()
         post(sidecar, key)
         assert post(sidecar, key).all("idempotent-replayed") == [b"true"]
-
-
-def test_the_window_ends(subject):
-    with endpoints(numbered()) as (app,):
-        sidecar = subject.serve(app.port, idempotency={"window": "1s"}, timeout="500ms")
-        key = fresh_key()
-        first = post(sidecar, key)
-        assert first.body == b"execution 1"
-        wait_until(lambda: state_of(sidecar, key) == "absent", 10, "the end of the key's window")
-        again = post(sidecar, key)
-        assert again.body == b"execution 2" and not again.all("idempotent-replayed")
-        forget(sidecar, digest_of(key))  # or it ended while another test counts keys
 
 
 def test_header_rules_are_those_of_the_replay(subject):
@@ -696,7 +666,7 @@ def test_the_stores_page(subject):
             assert client.response().status == 200
         post(sidecar, fresh_key())
         page = store_page(sidecar)
-        if subject.store.kind == "redis":
+        if subject.store.shared:
             return
         assert (page["done"], page["unknown"]) == (before["done"] + 1, before["unknown"] + 1)
         assert 0 < page["memory_bytes"] <= page["memory_bytes_max"]
@@ -710,34 +680,15 @@ def test_a_key_is_found_by_digest_and_by_name(subject):
         key = fresh_key("a/b")
         post(sidecar, key)
         digest = digest_of(key)
-        by_name = sidecar.admin(key_path(key.replace("/", "%2F")))
+        by_name = sidecar.admin(key_path(key))
         by_digest = sidecar.admin(f"/idempotency/keys/{digest}")
         assert by_name.status == by_digest.status == 200
         assert json.loads(by_name.body) == json.loads(by_digest.body)
-        assert json.loads(by_name.body)["key"] == digest
+        assert json.loads(by_name.body)["id"] == digest
         assert b"execution" not in by_name.body, "what was answered is the client's"
-        for path, code in ((f"/idempotency/nowhere/{digest}", 404), ("/idempotency/keys/abc", 400),
-                           (key_path("x", route="nowhere"), 400), ("/idempotency/keys/" + "0" * 64, 404)):
+        for path, code in ((f"/idempotency/nowhere/{digest}", 404), ("/idempotency/keys/abc", 404),
+                           (key_path(key, route="nowhere"), 404), ("/idempotency/keys/" + "0" * 64, 404)):
             assert sidecar.admin(path).status == code, path
-
-
-def test_forgetting(subject):
-    gate = Gate(numbered())
-    with endpoints(gate) as (app,):
-        sidecar = subject.serve(app.port)
-        key = fresh_key()
-        digest = digest_of(key)
-        refused = forget(sidecar, digest, "GET")
-        assert (refused.status, refused.one("allow")) == (405, b"POST")
-        assert forget(sidecar, digest).status == 404
-        with posted(sidecar, key) as client:
-            wait_until(lambda: gate.waiting == 1)
-            assert forget(sidecar, digest).status == 409, "it is being executed"
-            gate.open()
-            assert client.response().body == b"execution 1"
-        assert forget(sidecar, digest).status == 200
-        assert state_of(sidecar, key) == "absent"
-        assert post(sidecar, key).body == b"execution 2"
 
 
 def test_a_reload_keeps_the_store(subject):

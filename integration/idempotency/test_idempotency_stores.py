@@ -1,5 +1,5 @@
 """What the promise stands on: processes that are killed, stores that fill up, hang or are damaged, sidecars
-that share one."""
+that share one. test_store_rules.py has the rules that all stores share."""
 import contextlib
 import errno
 import os
@@ -11,8 +11,8 @@ import pytest
 
 from harness import accepts, toml_table
 from harness.exposition import scrape
-from harness.keyed import (StoreKind, assert_replay, digest_of, forget, fresh_key, key_path, keyed_body,
-                           keyed_route, look, post, post_bytes, posted, problem_of, sidecar_with, state_of,
+from harness.keyed import (StoreKind, assert_replay, forget, fresh_key, key_path, keyed_body,
+                           keyed_route, post, post_bytes, posted, problem_of, sidecar_with, state_of,
                            store_page, wait_for_store, waiting)
 from harness.resilience import Gate, endpoints, heads
 from harness.sidecar import Sidecar, cluster, wait_until
@@ -51,17 +51,7 @@ def start_again(sidecar):
 # ---- kill -9 -----------------------------------------------------------------------------------------------
 
 
-def test_done_keys_survive_kill_9(store):
-    with endpoints(numbered()) as (app,), sidecar_with(store, keyed_body(app.port), workers=2) as sidecar:
-        firsts = {key: post(sidecar, key) for key in (fresh_key() for _ in range(50))}
-        restart(sidecar)
-        for key, first in firsts.items():
-            assert_replay(post(sidecar, key), first)
-        assert post(sidecar, key, body=b"else").status == 422, "the fingerprint as well"
-        assert heads(app) == 50
-
-
-def test_keys_of_a_store_in_memory_do_not():
+def test_keys_of_a_store_in_memory_do_not_survive_kill_9():
     """The test documents this limitation."""
     with StoreKind("memory") as store, endpoints(numbered()) as (app,), \
          sidecar_with(store, keyed_body(app.port)) as sidecar:
@@ -71,52 +61,6 @@ def test_keys_of_a_store_in_memory_do_not():
         assert post(sidecar, key).body == b"execution 2"
 
 
-def test_kill_9_while_the_application_is_at_it():
-    gate = Gate(numbered())
-    with StoreKind("log") as store, endpoints(gate) as (app,), \
-         sidecar_with(store, keyed_body(app.port)) as sidecar:
-        key = fresh_key()
-        with posted(sidecar, key):
-            wait_until(lambda: gate.waiting == 1)
-            restart(sidecar)
-        gate.open()
-        problem = problem_of(post(sidecar, key), 409, "unknown")
-        assert "lost before the response" in problem["detail"]
-        assert "restarted" in look(sidecar, key)["why"]
-        assert heads(app) == 1
-        restart(sidecar)
-        problem_of(post(sidecar, key), 409, "unknown")
-        assert forget(sidecar, digest_of(key)).status == 200
-        restart(sidecar)
-        assert state_of(sidecar, key) == "absent", "what an operator decides is durable"
-        first = post(sidecar, key)
-        assert first.body == b"execution 2"
-        assert_replay(post(sidecar, key), first)
-
-
-def test_reexecution_after_kill_9():
-    gate = Gate(numbered())
-    with StoreKind("log") as store, endpoints(gate) as (app,), \
-            sidecar_with(store, keyed_body(app.port, {"on_unknown": "reexecute"})) as sidecar:
-        key = fresh_key()
-        with posted(sidecar, key):
-            wait_until(lambda: gate.waiting == 1)
-            restart(sidecar)
-        gate.open()
-        first = post(sidecar, key)
-        assert (first.status, first.all("idempotent-replayed")) == (200, [])
-        assert_replay(post(sidecar, key), first)
-        assert heads(app) == 2
-
-
-def test_a_released_key_is_absent_after_kill_9(store):
-    with sidecar_with(store, keyed_body(1), workers=2) as sidecar:
-        key = fresh_key()
-        assert post(sidecar, key).status == 502
-        restart(sidecar)
-        assert state_of(sidecar, key) == "absent"
-
-
 # ---- sharing -----------------------------------------------------------------------------------------------
 
 
@@ -124,41 +68,6 @@ def test_a_released_key_is_absent_after_kill_9(store):
 def sharing(count, body):
     with StoreKind("redis") as store, contextlib.ExitStack() as stack:
         yield store, [stack.enter_context(sidecar_with(store, body, workers=2)) for _ in range(count)]
-
-
-def test_sidecars_share_a_redis():
-    gate = Gate(numbered())
-    with endpoints(gate) as (app,), sharing(3, keyed_body(app.port)) as (_, sidecars):
-        key = fresh_key()
-        with posted(sidecars[0], key) as client, posted(sidecars[1], key) as second, \
-             posted(sidecars[2], key) as third:
-            clients = [client, second, third]
-            wait_until(lambda: gate.waiting == 1 and sum(waiting(sidecar) for sidecar in sidecars) == 2)
-            gate.open()
-            responses = [one.response() for one in clients]
-        assert {response.body for response in responses} == {b"execution 1"}
-        assert sorted(len(response.all("idempotent-replayed")) for response in responses) == [0, 1, 1]
-        assert [post(sidecar, key).body for sidecar in sidecars] == [b"execution 1"] * 3
-        assert post(sidecars[2], key, body=b"else").status == 422
-        assert heads(app) == 1
-
-
-def test_the_end_of_a_sidecar_that_shares_a_redis():
-    """Its keys are in flight until their lease is over, then unknown: no other sidecar runs them."""
-    gate = Gate(numbered())
-    with endpoints(gate) as (app,), \
-         sharing(2, keyed_body(app.port, {"in_flight": "conflict"}, timeout="500ms")) as (_, (one, other)):
-        key = fresh_key()
-        with posted(one, key):
-            wait_until(lambda: gate.waiting == 1)
-            one.kill()
-        problem_of(post(other, key), 409, "in-flight")
-        wait_until(lambda: state_of(other, key) == "unknown", 20, "the end of the lease")
-        problem_of(post(other, key), 409, "unknown")
-        gate.open()
-        assert heads(app) == 1
-        assert forget(other, digest_of(key)).status == 200
-        assert post(other, key).body == b"execution 2"
 
 
 def test_redis_is_killed_and_comes_back():
@@ -256,10 +165,7 @@ def test_a_store_in_memory_that_is_full(policy):
             assert response.status == 200 and post(sidecar, key).body != response.body
         page = store_page(sidecar)
         assert page["memory_bytes"] <= page["memory_bytes_max"] == 1 << 20
-        for one in keys[:5]:
-            assert forget(sidecar, digest_of(one)).status == 200
-        first = post(sidecar, key := fresh_key())
-        assert_replay(post(sidecar, key), first)
+        assert forget(sidecar, keys[0]).status == 409, "no operator can make room by losing a key"
 
 
 def test_responses_beyond_the_memory_are_not_kept_but_their_keys_are():

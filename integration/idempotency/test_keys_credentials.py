@@ -3,7 +3,7 @@ import contextlib
 
 import pytest
 
-from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, forget, fresh_key, key_fields, post,
+from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, key_fields, post,
                            posted, problem_of, waiting)
 from harness.resilience import Gate, Turns, closes, endpoints, heads, status
 from harness.sidecar import wait_until
@@ -87,14 +87,12 @@ def test_a_stored_rejection_binds_only_its_own_credentials(subject, code, binds_
         assert_replay(post(sidecar, key, fields=OLD), first)
 
 
-def test_an_unknown_key_binds_all_credentials_until_an_operator_forgets_it(subject):
+def test_an_unknown_key_binds_all_credentials(subject):
     with endpoints(Turns(closes, BOOKS)) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         assert post(sidecar, key, fields=OLD).status == 502
         problem_of(post(sidecar, key, fields=NEW), 409, "other-credentials")
-        digest = problem_of(post(sidecar, key, fields=OLD), 409, "unknown")["key"]
-        assert forget(sidecar, digest).status == 200
-        assert post(sidecar, key, fields=NEW).status == 201
+        problem_of(post(sidecar, key, fields=OLD), 409, "unknown")
 
 
 @pytest.mark.parametrize("code, statuses", [(201, [409, 409, 409]), (401, [201, 409, 409]),

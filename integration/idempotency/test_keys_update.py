@@ -6,11 +6,10 @@ The application closed the connection of "lost".
 import base64
 import hashlib
 import itertools
-import json
 
 import pytest
 
-from harness.keyed import StoreKind, digest_of, forget, keyed_body, post, problem_of, sidecar_with
+from harness.keyed import StoreKind, digest_of, forget, keyed_body, listed, post, problem_of, sidecar_with
 from harness.resilience import Turns, endpoints, heads, status
 
 # The first segment, without its last zeros. The clock stood in the year 2196, so the keys do not expire.
@@ -69,9 +68,9 @@ def test_old_keys_are_replayed_beside_new_ones(kind):
             assert problem_of(pay(sidecar, "lost", "test:80"), 409, "unknown")["key"] == LOST
             assert heads(app) == 1
 
-            query = "?route=all&host=test:80&scope=authorization:%20Bearer%20a"
-            assert json.loads(sidecar.admin("/idempotency/keys/lost" + query).body)["state"] == "unknown"
-            assert sidecar.admin("/idempotency/keys/lost/forget" + query, "POST").status == 200
+            assert [(entry["id"], entry["key"]) for entry in listed(sidecar)
+                    if entry["state"] == "unknown"] == [(LOST, "")]
+            assert forget(sidecar, LOST).status == 200
             assert forget(sidecar, LOST).status == 404
             assert pay(sidecar, "lost", "test:80").body == b"new"
 

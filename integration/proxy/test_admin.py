@@ -17,7 +17,8 @@ from harness.wire import RawClient
 GETS = ["/", "/overview", "/help",
         "/ready", "/live", "/metrics", "/config", "/config?format=toml", "/clusters", "/listeners", "/routes",
         "/leader", "/members", "/idempotency", "/server_info", "/certificates"]
-WITH_NAMES = ["/idempotency/{store}/{key}", "/idempotency/{store}/{key}/forget",  # test_idempotency.py
+WITH_NAMES = ["/idempotency/{store}", "/idempotency/{store}/{key}", "/idempotency/{store}/{key}/resolve",
+              "/idempotency/{store}/{key}/forget",  # test_store_rules.py
               "/members/avoid", "/members/allow",  # test_gossip.py
               "/rollout",  # test_rollouts.py
               "/leader/{group}", "/leader/{group}/transfer",

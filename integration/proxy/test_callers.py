@@ -160,9 +160,7 @@ def test_each_caller_has_its_own_keys(scope):
             assert get_as(own, sidecar, **request).body == own.name.encode()
             assert sidecar.get(**request).body == b""
         assert len(upstream.requests) == 3
-        for caller, done in ((WEB.name, True), (LEDGER.name, False)):
-            assert (b'"done"' in sidecar.admin(f"/idempotency/keys/one?route=all&host=test&caller={caller}")
-                    .body) == done
+        assert [entry["key"] for entry in sidecar.json("/idempotency/keys")["keys"]] == ["one"] * 3
 
 
 def test_callers_share_no_response():

@@ -94,7 +94,9 @@ class Admin {
     void overview(const AdminRequest& request, const Done& done);
     void clusters(const AdminRequest& request, const Done& done);
     void stores(const AdminRequest& request, const Done& done);
+    void list_keys(const AdminRequest& request, const Done& done);
     void show_key(const AdminRequest& request, const Done& done);
+    void resolve_key(const AdminRequest& request, const Done& done);
     void forget_key(const AdminRequest& request, const Done& done);
     void reload(const AdminRequest& request, const Done& done);
 

@@ -1,7 +1,6 @@
 // Builds admin replies: JSON, problem details, and the same JSON as HTML tables for browsers.
 #pragma once
 
-#include <functional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -19,10 +18,9 @@ struct Snapshot;
 
 using Json = nlohmann::ordered_json;
 
-// These build the contents of /clusters, /routes, /idempotency and /server_info.
+// These build the contents of /clusters, /routes and /server_info.
 Json clusters_json(const Server& server, const std::vector<ClusterReport>& reports);
 Json routes_json(const Snapshot& snapshot);
-void collect_stores(Server& server, std::function<void(Json)> done);
 Json server_json(Server& server);
 
 AdminReply json_reply(const Json& json, int status = 200);

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "proxy/admin/key_search.h"
 #include "proxy/leadership/leader_cluster.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/server.h"
@@ -15,6 +16,7 @@ using namespace std::chrono_literals;
 constexpr std::size_t kDetailsMax = 10;
 constexpr std::uint64_t kFailuresPerThousand = 10;  // as OutriderErrorRate in docs/metrics.md
 constexpr std::uint64_t kRefusedDeliveriesMin = 3;  // one may be a stranger's
+constexpr std::uint64_t kStoreFullPercent = 80;     // as OutriderKeyStoreFull
 
 std::string count_of(std::uint64_t n, const std::string& noun) {
     return std::to_string(n) + " " + noun + (n == 1 ? "" : "s");
@@ -177,24 +179,47 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     }
 }
 
-void check_store(std::vector<Alert>& out, const Json& store) {
-    const std::string name = store["store"];
-    if (!store["ok"].get<bool>()) {
+void check_unknown_keys(std::vector<Alert>& out, const StoreReport& store) {
+    const std::uint64_t unknown = store.status.unknown.value_or(0);
+    if (unknown == 0) return;
+    Alert alert{
+        "unknown " + store.name, false,
+        "Store " + store.name + ": the outcome of " + count_of(unknown, "key") + " is unknown",
+        "Run `outrider keys list --state unknown`, and look each request up in the application after "
+        "its attempt_end. Then run `outrider keys resolve KEY` with --executed if the request took "
+        "effect, and with --not-executed only if it did not (docs/idempotency.md, \"Outcome unknown\")."};
+    for (const idempotency::KeyView& key : store.unknown_keys)
+        alert.details.push_back(entry_text(key) + ": " + std::string(cause_text(key.why)));
+    if (const std::size_t named = alert.details.size(); named != 0 && unknown > named)
+        alert.details.push_back("and " + std::to_string(unknown - named) + " more");
+    out.push_back(std::move(alert));
+}
+
+void check_store(std::vector<Alert>& out, const StoreReport& store) {
+    const std::string& name = store.name;
+    const idempotency::StoreStatus& status = store.status;
+    if (!status.ok) {
         out.push_back(
             {"store " + name,
              true,
              "Store " + name + " does not work",
              "Requests with an idempotency key are refused, or run unprotected, until it works again.",
-             {store["problem"].get<std::string>()}});
+             {status.problem}});
     }
-    if (const std::uint64_t unknown = store.value("unknown", std::uint64_t{0}); unknown != 0) {
+    if (!status.risks.empty()) {
         out.push_back(
-            {"unknown " + name, false,
-             "Store " + name + ": the outcome of " + count_of(unknown, "key") + " is unknown",
-             "Wait until the application cannot be executing these requests any more, then look each one up "
-             "in the application. Forget its key only if the request did not take "
-             "effect; otherwise a retry is executed again (docs/idempotency.md, \"Outcome unknown\")."});
+            {"risks " + name, false, "Store " + name + " may lose keys",
+             "Change these settings of the store's server: the retry of a lost key is executed again.",
+             status.risks});
     }
+    const std::uint64_t percent =
+        status.memory_bytes_max == 0 ? 0 : status.memory_bytes * 100 / status.memory_bytes_max;
+    if (percent >= kStoreFullPercent) {
+        out.push_back({"full " + name, false, "Store " + name + " is " + std::to_string(percent) + " % full",
+                       std::string("Raise ") + (status.kind == "redis" ? "Redis's maxmemory" : "max_memory") +
+                           ", or shorten the routes' window. A full store refuses new keys with 503."});
+    }
+    check_unknown_keys(out, store);
 }
 
 }  // namespace
@@ -219,7 +244,7 @@ std::vector<Alert> AlertHistory::update(std::vector<Alert> alerts, WallTime now)
 }
 
 std::vector<Alert> find_alerts(const Server& server, const std::map<std::string, TrafficCounts>& minutes,
-                               const Json& stores, WallTime now) {
+                               const std::vector<StoreReport>& stores, WallTime now) {
     std::vector<Alert> out;
     if (const std::string reason = server.not_ready_reason(); !reason.empty()) {
         out.push_back({"ready", false, "This sidecar is not ready: " + reason,
@@ -234,7 +259,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
         for (const RouteEntry& route : listener.routes)
             check_keys(out, route, now);
     }
-    for (const Json& store : stores)
+    for (const StoreReport& store : stores)
         check_store(out, store);
     if (const std::string& problem = server.certificates().problem(); !problem.empty()) {
         out.push_back({"certificates", false, "The files of [tls] cannot be used: " + problem,

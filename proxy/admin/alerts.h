@@ -8,6 +8,7 @@
 
 #include "base/time.h"
 #include "proxy/admin/admin_reply.h"
+#include "proxy/admin/store_monitor.h"
 #include "proxy/telemetry/traffic_hour.h"
 
 namespace outrider::proxy {
@@ -40,6 +41,6 @@ class AlertHistory {
 
 // Returns this sidecar's current problems. `minutes` has each route's last minute, by its name on the page.
 std::vector<Alert> find_alerts(const Server& server, const std::map<std::string, TrafficCounts>& minutes,
-                               const Json& stores, WallTime now);
+                               const std::vector<StoreReport>& stores, WallTime now);
 
 }  // namespace outrider::proxy

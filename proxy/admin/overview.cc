@@ -119,6 +119,7 @@ Json points_json(const TrafficHour& hour, std::int64_t from, std::int64_t last) 
 }  // namespace
 
 Overview::Overview(Server& server) : server_(server), history_(server.loop().wall()) {
+    server_.metrics().collect([this](Samples& samples) { stores_.collect(samples); });
     server_.loop().after(0s, [this] { sample(); });
 }
 
@@ -148,7 +149,7 @@ void Overview::sample() {
     }
     std::erase_if(reloads_,
                   [&](const Reload& reload) { return reload.point <= number - TrafficHour::kPoints; });
-    collect_stores(server_, [this](Json stores) { stores_ = std::move(stores); });
+    stores_.poll(server_.stores(), now);
     // Record when each alert begins, even while no page is open.
     alerts();
     // A timer may fire within the millisecond before its time.
@@ -162,7 +163,7 @@ std::vector<Alert> Overview::alerts() {
         if (!name.empty()) minutes[name] = hour.minute();
     }
     const WallTime now = server_.loop().wall();
-    return history_.update(find_alerts(server_, minutes, stores_, now), now);
+    return history_.update(find_alerts(server_, minutes, stores_.reports(), now), now);
 }
 
 void Overview::collect(std::int64_t after, const std::function<void(Json)>& done) {
@@ -215,7 +216,9 @@ Json Overview::overview_json(const WorkerReport& report, std::int64_t after) {
         }
     }
     out["clusters"] = clusters_json(server_, report.clusters);
-    out["stores"] = stores_;
+    out["stores"] = Json::array();
+    for (const StoreReport& store : stores_.reports())
+        out["stores"].push_back(store_json(store.name, store.status, server_.loop().wall()));
     out["hour"] = hour_json(after);
     return out;
 }

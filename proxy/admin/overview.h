@@ -13,6 +13,7 @@
 
 #include "proxy/admin/admin.h"
 #include "proxy/admin/alerts.h"
+#include "proxy/admin/store_monitor.h"
 #include "proxy/telemetry/traffic_hour.h"
 
 namespace outrider::proxy {
@@ -47,7 +48,7 @@ class Overview {
     };
     std::vector<Reload> reloads_;  // of the last hour
     std::uint64_t generation_ = 0;
-    Json stores_ = Json::array();  // as of the last sample
+    StoreMonitor stores_;
     AlertHistory history_;
 };
 

@@ -192,7 +192,8 @@ Problem problem_for(Failure failure) {
             return {409,
                     "http_request_error",
                     "Whether the first request with this idempotency key took effect is not known: the "
-                    "exchange with the application broke off. Look the operation up; do not use a new key.",
+                    "exchange with the application broke off. Look the operation up; do not use a new key. "
+                    "The operator can record the outcome with `outrider keys resolve`.",
                     Flag::kIC,
                     false,
                     "urn:outrider:idempotency:unknown",
@@ -201,7 +202,8 @@ Problem problem_for(Failure failure) {
             return {409,
                     "http_request_error",
                     "Whether the first request with this idempotency key took effect is not known: its "
-                    "sidecar was lost before the response. Look the operation up; do not use a new key.",
+                    "sidecar was lost before the response. Look the operation up; do not use a new key. "
+                    "The operator can record the outcome with `outrider keys resolve`.",
                     Flag::kIC,
                     false,
                     "urn:outrider:idempotency:unknown",

@@ -10,6 +10,8 @@
 //   * The monotonic clocks (CLOCK_BOOTTIME, too) are the machine's when the library is loaded, and runs from
 //   there at the rate that was set then.
 //     It never goes back.
+//   * All clocks are ahead by `skipped_nanos`, which only grows. A wait for an absolute time, as that of a
+//     condition variable, then times out later by as much.
 //
 // FAULTY_CLOCK_CONTROL names a file of struct Control, mapped by both sides.
 #include <atomic>
@@ -33,6 +35,7 @@ struct Control {
     std::atomic<std::int64_t>
         rate_ppm;  // how much faster than the machine's the monotonic clock runs; read once
     std::atomic<std::uint64_t> wall_reads;
+    std::atomic<std::int64_t> skipped_nanos;
 };
 
 using Reader = int(clockid_t, timespec*);
@@ -82,13 +85,13 @@ extern "C" __attribute__((visibility("default"))) int clock_gettime(clockid_t id
     if (result != 0 || clock.control == nullptr) return result;
     if (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE) {
         ++clock.control->wall_reads;
-        *at = timespec_of(nanos_of(*at) + clock.control->wall_offset_nanos);
+        *at = timespec_of(nanos_of(*at) + clock.control->wall_offset_nanos + clock.control->skipped_nanos);
     } else if (id == CLOCK_MONOTONIC || id == CLOCK_MONOTONIC_COARSE || id == CLOCK_BOOTTIME) {
         timespec monotonic = *at;
         if (id == CLOCK_BOOTTIME) real()(CLOCK_MONOTONIC, &monotonic);
         // A coarse clock may still be before the beginning.
         const std::int64_t passed = nanos_of(monotonic) - clock.begun;
-        *at = timespec_of(nanos_of(*at) + passed / kMillion * clock.rate_ppm +
+        *at = timespec_of(nanos_of(*at) + clock.control->skipped_nanos + passed / kMillion * clock.rate_ppm +
                           passed % kMillion * clock.rate_ppm / kMillion);
     }
     return result;

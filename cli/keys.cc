@@ -1,0 +1,324 @@
+// Keys and request ids come from clients, so no text of the sidecar reaches the terminal unescaped.
+#include "cli/keys.h"
+
+#include <algorithm>
+#include <cstdio>
+#include <functional>
+#include <memory>
+#include <set>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include <CLI/CLI.hpp>
+#include <nlohmann/json.hpp>
+
+#include "base/bytes.h"
+#include "base/hex.h"
+#include "base/units.h"
+#include "cli/admin_client.h"
+#include "cli/ctl/run.h"
+
+namespace outrider::cli {
+
+namespace {
+
+// An entry of a store, as proxy/admin/key_search.h describes it.
+using KeyEntry = nlohmann::ordered_json;
+
+struct KeysOptions {
+    AdminTarget target;
+    std::string timeout = "60s";
+    std::string store;  // empty: all stores
+    std::string state;
+    std::vector<std::string> keys;
+    bool json = false;
+    bool executed = false;
+};
+
+std::string url_component(std::string_view text) {
+    std::string out;
+    for (const char c : text) {
+        const auto byte = static_cast<unsigned char>(c);
+        const bool plain = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
+        if (plain || c == '-' || c == '_') {
+            out += c;
+        } else {
+            out += {'%', kHexUpper[byte >> 4], kHexUpper[byte & 15]};
+        }
+    }
+    return out;
+}
+
+int keys_failed(std::string_view reason) {
+    return failed(printable(reason));
+}
+
+std::string cell_of(const KeyEntry& entry, const std::string& member) {
+    const KeyEntry value = entry.value(member, KeyEntry(""));
+    const std::string text = value.is_string() ? value.get<std::string>() : value.dump();
+    return text.empty() ? "-" : printable(std::string_view(text));
+}
+
+// Calls /idempotency of one sidecar.
+class KeysClient {
+  public:
+    static Result<KeysClient> connect(const KeysOptions& options) {
+        const auto address = admin_address(options.target);
+        if (!address) return Error{address.error()};
+        KeysClient client(*address, *parse_duration(options.timeout));
+        const auto response = client.call("GET", "/idempotency");
+        if (!response) return Error{response.error()};
+        if (response->status != 200) return Error{response->detail()};
+        for (const KeyEntry& store : response->body.value("stores", KeyEntry::array())) {
+            const std::string name = store.value("store", "");
+            if (options.store.empty() || name == options.store) client.stores_.push_back(name);
+        }
+        if (!client.stores_.empty()) return client;
+        return Error{options.store.empty() ? "this sidecar has no store of idempotency keys"
+                                           : "this sidecar has no store \"" + options.store + "\""};
+    }
+
+    const std::vector<std::string>& stores() const { return stores_; }
+
+    // Passes each entry of the store to `on_entry` once.
+    Result<void> list(const std::string& store, const std::string& state,
+                      const std::function<void(const KeyEntry&)>& on_entry) const {
+        const std::string path = "/idempotency/" + store + "?state=" + state + "&cursor=";
+        std::set<std::string> seen;
+        std::string cursor;
+        do {
+            const auto page = call("GET", path + url_component(cursor));
+            if (!page) return Error{page.error()};
+            if (page->status != 200) return Error{"store " + store + ": " + page->detail()};
+            for (const KeyEntry& entry : page->body.value("keys", KeyEntry::array())) {
+                if (seen.insert(entry.value("id", "")).second) on_entry(entry);
+            }
+            cursor = page->body.value("cursor", "");
+        } while (!cursor.empty());
+        return {};
+    }
+
+    // Returns the entries whose id is `key`, or else those with that key. Any store that fails is an error,
+    // because that store may have another match.
+    Result<std::vector<KeyEntry>> find(const std::string& key) const {
+        std::vector<KeyEntry> matches;
+        for (const std::string& store : stores_) {
+            const auto found = call("GET", "/idempotency/" + store + "/" + url_component(key));
+            if (!found) return Error{found.error()};
+            if (found->status == 200) {
+                matches.push_back(found->body);
+            } else if (found->status == 409) {
+                for (const KeyEntry& entry : found->body.value("keys", KeyEntry::array()))
+                    matches.push_back(entry);
+            } else if (found->status != 404) {
+                return Error{"store " + store + ": " + found->detail()};
+            }
+        }
+        const auto has_other_id = [&](const KeyEntry& entry) { return !iequals(entry.value("id", ""), key); };
+        if (!std::ranges::all_of(matches, has_other_id)) std::erase_if(matches, has_other_id);
+        return matches;
+    }
+
+    Result<void> resolve(const KeyEntry& entry, bool executed) const {
+        const auto response =
+            call("POST", "/idempotency/" + entry.value("store", "") + "/" + entry.value("id", "") +
+                             "/resolve?outcome=" + (executed ? "executed" : "not-executed"));
+        if (!response) return Error{response.error()};
+        if (response->status != 200) return Error{response->detail()};
+        return {};
+    }
+
+  private:
+    struct Response {
+        int status = 0;
+        KeyEntry body;  // an object
+
+        std::string detail() const {
+            return body.value("detail", "the sidecar responded with status " + std::to_string(status));
+        }
+    };
+
+    KeysClient(config::HostPort address, Duration timeout)
+        : address_(std::move(address)), timeout_(timeout) {}
+
+    Result<Response> call(const std::string& method, const std::string& path) const {
+        const auto response = admin_call(address_, method, path, timeout_);
+        if (!response) return Error{unreachable_message(address_, response.error())};
+        KeyEntry body = KeyEntry::parse(response->body, nullptr, false);
+        if (!body.is_object()) return Error{"the sidecar's response to " + path + " is not a JSON object"};
+        return Response{response->status, std::move(body)};
+    }
+
+    config::HostPort address_;
+    Duration timeout_;
+    std::vector<std::string> stores_;
+};
+
+// Prints entries as one table or one JSON array, without holding them all.
+class EntryPrinter {
+  public:
+    EntryPrinter(std::FILE* out, bool json) : out_(out), json_(json) {}
+
+    void add(const KeyEntry& entry) {
+        if (json_) {
+            const std::string text = entry.dump(-1, ' ', true, KeyEntry::error_handler_t::replace);
+            std::fprintf(out_, "%s\n%s", std::exchange(begun_, true) ? "," : "[", text.c_str());
+            return;
+        }
+        rows_.emplace_back();
+        for (const char* member : {"claimed", "state", "store", "route", "key", "request_id", "id", "cause"})
+            rows_.back().push_back(cell_of(entry, member));
+        if (rows_.size() == kRowsMax) print_rows();
+    }
+
+    // Returns false if any output was lost.
+    bool finish() {
+        if (json_) {
+            std::fputs(begun_ ? "\n]\n" : "[]\n", out_);
+        } else {
+            print_rows();
+        }
+        return std::fflush(out_) == 0 && std::ferror(out_) == 0;
+    }
+
+  private:
+    // A longer table is sorted and aligned in parts of this size.
+    static constexpr std::size_t kRowsMax = 10'000;
+
+    void print_rows() {
+        std::ranges::sort(rows_);
+        Table table({"TIME", "STATE", "STORE", "ROUTE", "KEY", "REQUEST_ID", "ID", "CAUSE"});
+        for (std::vector<std::string>& row : std::exchange(rows_, {}))
+            table.add(std::move(row));
+        const std::string text = table.text();
+        std::fputs(text.c_str() + (std::exchange(begun_, true) ? text.find('\n') + 1 : 0), out_);
+    }
+
+    std::FILE* const out_;
+    const bool json_;
+    bool begun_ = false;
+    std::vector<std::vector<std::string>> rows_;
+};
+
+bool print_entries(std::FILE* out, bool json, const std::vector<KeyEntry>& entries) {
+    EntryPrinter printer(out, json);
+    for (const KeyEntry& entry : entries)
+        printer.add(entry);
+    return printer.finish();
+}
+
+constexpr const char* kOutputLost = "standard output cannot be written";
+
+int no_entry(const std::string& key) {
+    return keys_failed(key + ": no entry has this key or id");
+}
+
+int list_entries(const KeysClient& client, const KeysOptions& options) {
+    EntryPrinter printer(stdout, options.json);
+    int code = 0;
+    for (const std::string& store : client.stores()) {
+        const auto listed = client.list(store, options.state, [&](const KeyEntry& one) { printer.add(one); });
+        if (!listed) code = keys_failed(listed.error() + "; the list is incomplete");
+    }
+    return printer.finish() ? code : failed(kOutputLost);
+}
+
+int show_entries(const KeysClient& client, const KeysOptions& options) {
+    const auto matches = client.find(options.keys.front());
+    if (!matches) return keys_failed(matches.error());
+    if (matches->empty()) return no_entry(options.keys.front());
+    if (options.json) return print_entries(stdout, true, *matches) ? 0 : failed(kOutputLost);
+    const char* separator = "";
+    for (const KeyEntry& entry : *matches) {
+        std::fputs(std::exchange(separator, "\n"), stdout);
+        for (const auto& member : entry.items())
+            std::printf("%-13s %s\n", member.key().c_str(), cell_of(entry, member.key()).c_str());
+    }
+    return std::fflush(stdout) == 0 ? 0 : failed(kOutputLost);
+}
+
+// Looks all keys up before the first change, so that an ambiguous key changes nothing.
+int resolve_entries(const KeysClient& client, const KeysOptions& options) {
+    std::vector<std::pair<std::string, KeyEntry>> chosen;
+    std::set<std::string> seen;
+    bool ambiguous = false;
+    int code = 0;
+    for (const std::string& key : options.keys) {
+        const auto matches = client.find(key);
+        if (!matches) return keys_failed(matches.error() + "; nothing was changed");
+        if (matches->empty()) {
+            code = no_entry(key);
+        } else if (matches->size() > 1) {
+            ambiguous = true;
+            keys_failed(key + " matches several entries:");
+            print_entries(stderr, false, *matches);
+        } else if (const KeyEntry& entry = matches->front();
+                   seen.insert(entry.value("store", "") + "/" + entry.value("id", "")).second) {
+            chosen.emplace_back(key, entry);
+        }
+    }
+    if (ambiguous) return failed("nothing was changed; name one entry by its id, or add --store");
+    for (const auto& [key, entry] : chosen) {
+        if (const auto resolved = client.resolve(entry, options.executed); !resolved) {
+            code = keys_failed(key + ": " + resolved.error());
+            continue;
+        }
+        std::printf("%s: %s\n", printable(std::string_view(key)).c_str(),
+                    options.executed ? "executed; a retry gets 409 `done`"
+                                     : "not executed; the next retry is executed");
+        std::fflush(stdout);
+    }
+    return code;
+}
+
+}  // namespace
+
+void add_keys(CLI::App& app, int& code) {
+    auto* keys = app.add_subcommand("keys", "List idempotency keys, and resolve those of unknown outcome");
+    keys->require_subcommand(1);
+    const auto options = std::make_shared<KeysOptions>();
+    const auto add = [&](const char* name, const char* what,
+                         int (*run)(const KeysClient&, const KeysOptions&)) {
+        auto* command = keys->add_subcommand(name, what);
+        add_admin_options(*command, options->target);
+        command->add_option("--store", options->store, "Look in this store only");
+        command
+            ->add_option("--timeout", options->timeout, "Wait at most this long for a response (default 60s)")
+            ->check([](const std::string& text) {
+                const auto time = parse_duration(text);
+                return time ? std::string() : time.error();
+            });
+        command->callback([options, run, &code] {
+            const auto client = KeysClient::connect(*options);
+            code = client ? run(*client, *options) : keys_failed(client.error());
+        });
+        return command;
+    };
+    const auto not_empty = [](const std::string& text) {
+        return std::string(text.empty() ? "is empty" : "");
+    };
+    constexpr const char* kKeyHelp = "The client's key without quotes, or an entry's id";
+
+    auto* list = add("list", "List the keys of all stores", list_entries);
+    list->add_option("--state", options->state, "Only keys in this state")
+        ->check(CLI::IsMember({"unknown", "in_flight", "done"}));
+    list->add_flag("--json", options->json, "Print a JSON array");
+
+    auto* show = add("show", "Show the entries that have a key", show_entries);
+    show->add_option("key", options->keys, kKeyHelp)->required()->expected(1)->check(not_empty);
+    show->add_flag("--json", options->json, "Print a JSON array");
+
+    auto* resolve =
+        add("resolve", "Record whether the requests of unknown keys took effect", resolve_entries);
+    resolve->add_option("key", options->keys, kKeyHelp)->required()->check(not_empty);
+    auto* outcome = resolve->add_option_group("outcome", "What the application's records show");
+    outcome->add_flag("--executed", options->executed, "The request took effect: no retry is executed")
+        ->disable_flag_override();
+    outcome->add_flag("--not-executed", "The request had no effect: the next retry is executed")
+        ->disable_flag_override();
+    outcome->require_option(1);
+}
+
+}  // namespace outrider::cli

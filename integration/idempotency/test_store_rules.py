@@ -1,0 +1,408 @@
+"""One set of rules for all kinds of store: unknown keys, `outrider keys`, and sidecars that are killed.
+
+No test waits for an attempt_end: StoreKind.pass_time() moves the store's clock. test_keys_slow.py waits for
+the real one.
+"""
+import contextlib
+import datetime
+import json
+import re
+import urllib.parse
+
+import pytest
+
+from harness import free_port
+from harness.exposition import scrape
+from harness.keyed import (ALL_KINDS, SHARED, KeyedSubject, StoreKind, assert_replay, digest_of, forget,
+                           fresh_key, keyed_body, keyed_route, keys_command, listed, look, post, posted,
+                           problem_of, sidecar_with, state_of, store_page, waiting)
+from harness.resilience import Gate, Turns, closes, endpoints, heads, status
+from harness.sidecar import run, wait_until
+
+TIMEOUT = 30
+ATTEMPT = TIMEOUT + 60
+BOOKS = status(201, b"booked")
+HTML = [("Accept", "text/html")]
+
+every_store = pytest.mark.parametrize("subject", ALL_KINDS, indirect=True)
+durable = pytest.mark.parametrize("subject", ["log", *SHARED], indirect=True)
+shared = pytest.mark.parametrize("subject", SHARED, indirect=True)
+# The commands and pages do not depend on the kind of store.
+any_store = pytest.mark.parametrize("subject", ["memory"], indirect=True)
+
+
+class Subject(KeyedSubject):
+    def serve(self, *ports, **keys):
+        return super().serve(*ports, timeout=f"{TIMEOUT}s", **keys)
+
+    def restart(self):
+        self.sidecar.kill()
+        self.sidecar.start()
+        if self.store.shared:
+            wait_until(lambda: store_page(self.sidecar)["workers_connected"] == 2)
+
+
+def wait_for_alert(sidecar, text):
+    return wait_until(lambda: [one for one in sidecar.json("/overview")["alerts"] if text in one["what"]],
+                      30, f"the alert {text!r}", interval=0.2)[0]
+
+
+@pytest.fixture(scope="module")
+def subjects():
+    """Yields a function that starts one sidecar and store for each kind."""
+    made = {}
+    with contextlib.ExitStack() as stack:
+        def subject_of(kind):
+            if kind not in made:
+                made[kind] = Subject(stack.enter_context(StoreKind(kind, movable_clock=True))).start()
+                stack.callback(made[kind].sidecar.stop)
+            return made[kind]
+
+        yield subject_of
+
+
+@pytest.fixture
+def subject(request, subjects):
+    return subjects(request.param)
+
+
+def cut(sidecar, key=None, **options):
+    """Returns a key whose request the application has received and not answered."""
+    key = key or fresh_key()
+    assert post(sidecar, key, **options).status == 502
+    return key
+
+
+def resolve(sidecar, *words, code=0):
+    done = keys_command(sidecar, "resolve", *words)
+    assert done.returncode == code, done
+    return done.stderr
+
+
+def seconds(time):
+    return datetime.datetime.strptime(time, "%Y-%m-%dT%H:%M:%S%z").timestamp()
+
+
+# ---- outrider keys -----------------------------------------------------------------------------------------
+
+
+@every_store
+def test_the_list_names_unknown_keys_and_no_credentials(subject):
+    with endpoints(Turns(closes, BOOKS)) as (app,):
+        sidecar, lost, done = subject.serve(app.port), fresh_key("a/b?c=%"), fresh_key()
+        response = post(sidecar, lost, fields=[("Authorization", "Bearer hunter2")])
+        assert (response.status, post(sidecar, done).status) == (502, 201)
+        unknown = {entry["key"]: entry for entry in listed(sidecar, "--state", "unknown")}
+        entry = unknown[lost]
+        assert done not in unknown and {lost, done} <= {one["key"] for one in listed(sidecar)}
+        assert (entry["store"], entry["route"], entry["state"]) == ("keys", "all", "unknown")
+        assert entry["request_id"] == response.one("x-request-id").decode() and "broke off" in entry["cause"]
+        assert seconds(entry["attempt_end"]) - seconds(entry["claimed"]) in (ATTEMPT, ATTEMPT + 1)
+        assert "hunter2" not in json.dumps(entry)
+        assert json.loads(keys_command(sidecar, "show", "--json", lost).stdout)[0]["id"] == entry["id"]
+        assert look(sidecar, entry["id"])["key"] == lost
+
+
+@every_store
+def test_a_key_that_was_executed_is_never_executed_again(subject):
+    with endpoints(closes) as (app,):
+        sidecar = subject.serve(app.port)
+        key = cut(sidecar)
+        assert "`outrider keys resolve`" in problem_of(post(sidecar, key), 409, "unknown")["detail"]
+        resolve(sidecar, key, "--executed")
+        assert "status 0" not in problem_of(post(sidecar, key), 409, "done")["detail"]
+        problem_of(post(sidecar, key, fields=[("Authorization", "new")]), 409, "other-credentials")
+        subject.store.pass_time(ATTEMPT)
+        assert forget(sidecar, key).status == 409
+        assert (state_of(sidecar, key), heads(app)) == ("done", 1)
+        wait_until(lambda: re.search(f'resolved key "{key}" .* as executed', sidecar.log(limit=None)))
+
+
+@every_store
+def test_a_key_that_was_not_executed_is_freed_after_attempt_end(subject):
+    with endpoints(Turns(closes, closes, BOOKS)) as (app,):
+        sidecar = subject.serve(app.port)
+        key, other = (cut(sidecar, fields=[("Authorization", "old")]) for _ in range(2))
+        subject.store.pass_time(TIMEOUT + 10)
+        named = re.search(r"until (\S+);", resolve(sidecar, key, "--not-executed", code=1))[1]
+        assert abs(seconds(named) - seconds(look(sidecar, key)["attempt_end"])) <= 1
+        assert forget(sidecar, other).status == 409
+        problem_of(post(sidecar, key, fields=[("Authorization", "new")]), 409, "other-credentials")
+        subject.store.pass_time(ATTEMPT - TIMEOUT - 10)
+        resolve(sidecar, key, "--not-executed")
+        assert sidecar.admin(f"/idempotency/keys/{other}/forget?route=all&host=test", "POST").status == 200
+        assert post(sidecar, key, fields=[("Authorization", "new")]).status == 201
+        first = post(sidecar, other)
+        assert_replay(post(sidecar, other), first)
+        assert heads(app) == 4
+        wait_until(lambda: re.search(f'resolved key "{other}" .* as not-executed', sidecar.log(limit=None)))
+
+
+@every_store
+def test_only_an_unknown_key_is_resolved(subject):
+    gate = Gate(BOOKS)
+    with endpoints(gate) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+
+        def statuses():
+            return {sidecar.admin(f"/idempotency/keys/{key}/{action}", "POST").status
+                    for action in ("forget", "resolve?outcome=executed", "resolve?outcome=not-executed")}
+
+        assert statuses() == {404}
+        with posted(sidecar, key) as client:
+            wait_until(lambda: gate.waiting == 1)
+            assert statuses() == {409}
+            gate.open()
+            first = client.response()
+        subject.store.pass_time(ATTEMPT)
+        assert statuses() == {409}
+        assert_replay(post(sidecar, key), first)
+
+
+@every_store
+def test_a_key_of_several_entries_changes_nothing(subject):
+    with endpoints(closes) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        single = cut(sidecar)
+        for name in "ab":
+            cut(sidecar, key, body=name.encode(), fields=[("Authorization", name)])
+        ids = [digest_of(key, scope=(("credentials", f"authorization: {name}"),)) for name in "ab"]
+        cut(sidecar, ids[0])  # a key that imitates an id
+        subject.store.pass_time(ATTEMPT)
+        said = resolve(sidecar, single, key, "--executed", code=1)
+        assert ids[0] in said and ids[1] in said and "nothing was changed" in said
+        refusal = forget(sidecar, key)
+        assert (refusal.status, {one["id"] for one in json.loads(refusal.body)["keys"]}) == (409, set(ids))
+        assert [state_of(sidecar, name) for name in (single, *ids)] == ["unknown"] * 3
+        resolve(sidecar, single, ids[0], "--executed")
+        assert [state_of(sidecar, name) for name in (single, *ids, digest_of(ids[0]))] == [
+            "done", "done", "unknown", "unknown"]
+
+
+@every_store
+def test_reexecution_waits_for_attempt_end(subject):
+    with endpoints(Turns(closes, BOOKS)) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"on_unknown": "reexecute", "in_flight": "conflict"})
+        key = cut(sidecar)
+        problem_of(post(sidecar, key), 409, "in-flight")
+        subject.store.pass_time(ATTEMPT)
+        first = post(sidecar, key)
+        assert_replay(post(sidecar, key), first)
+        assert (first.status, heads(app)) == (201, 2)
+        assert look(sidecar, key)["generation"] > 1
+
+
+@every_store
+def test_a_key_lasts_for_its_window_and_at_least_until_attempt_end(subject):
+    with endpoints(BOOKS) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency={"window": f"{TIMEOUT + 10}s"}), fresh_key()
+        first = post(sidecar, key)
+        subject.store.pass_time(TIMEOUT + 10)
+        assert_replay(post(sidecar, key), first)
+        subject.store.pass_time(ATTEMPT - TIMEOUT - 10)
+        assert state_of(sidecar, key) == "absent" and key not in [entry["key"] for entry in listed(sidecar)]
+        assert (post(sidecar, key).all("idempotent-replayed"), heads(app)) == ([], 2)
+
+
+@any_store
+def test_the_commands_cover_all_stores_and_routes(subject):
+    with endpoints(closes) as (app,):
+        more = (keyed_route("refunds", match={"path": "/refund"})
+                + keyed_route("orders", {"store": "more"}, match={"path": "/order"}))
+        body = more + keyed_body(app.port) + subject.store.table() + subject.store.table("more")
+        sidecar, key = subject.sidecar, fresh_key()
+        assert sidecar.reload(body)[0] == 200
+        for target in ("/pay", "/order"):
+            cut(sidecar, key, target=target)
+        heading, *rows = keys_command(sidecar, "list").stdout.splitlines()
+        assert heading.split() == ["TIME", "STATE", "STORE", "ROUTE", "KEY", "REQUEST_ID", "ID", "CAUSE"]
+        assert sorted(row.split()[1:4] for row in rows if key in row) == [
+            ["unknown", "keys", "all"], ["unknown", "more", "orders"]]
+        assert keys_command(sidecar, "show", key).stdout.count("broke off") == 2
+        assert "several entries" in resolve(sidecar, key, "--executed", code=1)
+        assert "no entry" in resolve(sidecar, "absent", key, key, "--executed", "--store", "more", code=1)
+        assert [entry["state"] for entry in listed(sidecar, "--store", "more")] == ["done"]
+        cut(sidecar, key, target="/refund")
+        assert sidecar.admin(f"/idempotency/keys/{key}").status == 409
+        assert look(sidecar, key, route="refunds")["id"] == digest_of(key, route="refunds")
+        hashed = cut(sidecar, "ab" * 32)
+        assert look(sidecar, hashed)["id"] == digest_of(hashed), "a key may look like an id"
+
+
+@any_store
+def test_mistakes_change_nothing(subject):
+    with endpoints(closes) as (app,):
+        sidecar = subject.serve(app.port)
+        key = cut(sidecar)
+        subject.store.pass_time(ATTEMPT)
+        for words in (["resolve", key], ["resolve", key, "--executed", "--not-executed"],
+                      ["resolve", key, "--executed=false"], ["resolve", "--executed"], ["show", ""],
+                      ["list", "--state", "lost"]):
+            assert keys_command(sidecar, *words).returncode == 2, words
+        for words in (["show", "absent"], ["list", "--store", "absent"]):
+            assert keys_command(sidecar, *words).returncode == 1, words
+        assert "no outrider responds" in run("keys", "list", "--admin", f"127.0.0.1:{free_port()}").stderr
+        assert run("keys", "show", key, "-c", str(sidecar.config)).returncode == 0
+        path = f"/idempotency/keys/{key}/resolve"
+        for fields in ([("Origin", "http://evil.example")], [("Via", "1.1 proxy")]):
+            assert sidecar.admin(path + "?outcome=executed", "POST", fields).status == 403
+        assert [sidecar.admin(path, method).status for method in ("POST", "GET")] == [400, 405]
+        assert [sidecar.admin("/idempotency/" + rest).status
+                for rest in ("keys?state=lost", "keys/%zz", "absent")] == [400, 400, 404]
+        assert state_of(sidecar, key) == "unknown"
+
+
+@any_store
+def test_a_hostile_key_reaches_no_terminal_log_or_page(subject):
+    """No key has a C0 control, but a key in a body may have a C1 control, such as CSI."""
+    key = "<script>alert(1)</script>\x9b2J\x85"
+    with endpoints(closes) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"mode": "webhook", "key": ["json:/id"]})
+        assert post(sidecar, body=json.dumps({"id": key}).encode()).status == 502
+        subject.store.pass_time(5)
+        wait_until(lambda: "alert(1)" in sidecar.log(limit=None), 30, "the key in the log")
+        assert key in [entry["key"] for entry in listed(sidecar)]
+        pages = [sidecar.admin(path, fields=HTML).body.decode() for path in (
+            "/", "/idempotency/keys", "/idempotency/keys/" + urllib.parse.quote(key, safe=""))]
+        assert all("alert(1)" in page and "<script>alert" not in page for page in pages)
+        outputs = [keys_command(sidecar, *words).stdout for words in (
+            ["list"], ["list", "--json"], ["show", key], ["resolve", key, "--executed"])]
+        for text in (*outputs, sidecar.log(limit=None)):
+            assert "alert(1)" in text and not re.search("[\x9b\x85]", text), text
+
+
+# ---- gauges, alerts and the log ----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("subject", ["memory", "log"], indirect=True)
+def test_unknown_keys_are_reported_although_nobody_retries(subject):
+    with endpoints(closes) as (app,):
+        sidecar = subject.serve(app.port)
+        before = store_page(sidecar)["unknown"]
+        keys = [cut(sidecar) for _ in range(3)]
+        subject.store.pass_time(5)
+        assert_reported(sidecar, keys, before + 3)
+        resolve(sidecar, *(entry["id"] for entry in listed(sidecar, "--state", "unknown")), "--executed")
+        subject.store.pass_time(5)
+        wait_until(lambda: unknown_gauge(sidecar) == 0, 30, "the gauge's return to 0", interval=0.2)
+        assert not [one for one in sidecar.json("/overview")["alerts"] if "unknown" in one["what"]]
+        assert sidecar.log(limit=None).count(f'outcome of key "{keys[0]}"') == 1
+
+
+def unknown_gauge(sidecar):
+    return scrape(sidecar).sum("outrider_idempotency_unknown_keys", store="keys")
+
+
+def assert_reported(sidecar, keys, count):
+    """The log and the gauge come first, because they must not depend on a look at the page."""
+    wait_until(lambda: all(f'outcome of key "{key}"' in sidecar.log(limit=None) for key in keys), 30,
+               "the keys in the log", interval=0.1)
+    assert unknown_gauge(sidecar) == count
+    alert = wait_for_alert(sidecar, f"the outcome of {count} key")
+    assert "outrider keys resolve" in alert["action"]
+    assert all(key in "".join(alert["details"]) for key in keys)
+
+
+def test_a_flood_of_unknown_keys_and_a_store_that_fills_up():
+    with StoreKind("memory", movable_clock=True, max_memory="1MiB") as store, \
+         endpoints(Turns(*[closes] * 50, status(200, b"x" * 30_000))) as (app,), \
+         sidecar_with(store, keyed_body(app.port)) as sidecar:
+        for _ in range(50):
+            cut(sidecar)
+        store.pass_time(5)
+        wait_until(lambda: "unknown keys: 50;" in sidecar.log(limit=None), 30, "the count in the log")
+        assert sidecar.log(limit=None).count("the outcome of key") <= 40, "at most two polls have seen them"
+        assert wait_for_alert(sidecar, "50 keys")["details"][10:] == ["and 40 more"]
+        assert not [one for one in sidecar.json("/overview")["alerts"] if "% full" in one["what"]]
+        while store_page(sidecar)["memory_bytes"] < 0.8 * (1 << 20):
+            assert post(sidecar, fresh_key()).status == 200
+        store.pass_time(5)
+        assert not wait_for_alert(sidecar, "% full")["failing"] and store_page(sidecar)["ok"]
+        metrics = scrape(sidecar)
+        assert 0.8 <= (metrics.sum("outrider_idempotency_store_bytes")
+                       / metrics.sum("outrider_idempotency_store_max_bytes")) < 1
+        store.pass_time(24 * 3600)
+        wait_until(lambda: not [one for one in sidecar.json("/overview")["alerts"] if "Store" in one["what"]],
+                   30, "the end of the alerts with the keys' window", interval=0.2)
+
+
+def test_a_redis_that_may_lose_keys_is_a_problem():
+    with StoreKind("redis") as store:
+        assert store.redis.ask("CONFIG", "SET", "appendonly", "no") == b"+OK"
+        with sidecar_with(store, keyed_body(1)) as sidecar:
+            alert = wait_for_alert(sidecar, "may lose keys")
+            page = store_page(sidecar)
+            assert (page["ok"], page["works"], alert["failing"]) == (False, True, False)
+            assert alert["details"] == page["risks"] == [page["problem"]] and "append" in page["problem"]
+            assert scrape(sidecar).sum("outrider_idempotency_store_risks") == 1
+            store.redis.kill()
+            done = keys_command(sidecar, "list", "--json")
+            assert (done.returncode, done.stdout) == (1, "[]\n") and "incomplete" in done.stderr
+
+
+# ---- kill -9 -----------------------------------------------------------------------------------------------
+
+
+@durable
+def test_keys_and_resolutions_survive_kill_9(subject):
+    with endpoints(Turns(closes, closes, closes, status(429), BOOKS)) as (app,):
+        sidecar = subject.serve(app.port)
+        unknown, executed, not_executed = (cut(sidecar) for _ in range(3))
+        assert post(sidecar, released := fresh_key()).status == 429
+        firsts = {key: post(sidecar, key) for key in (fresh_key() for _ in range(10))}
+        subject.store.pass_time(ATTEMPT)
+        resolve(sidecar, executed, "--executed")
+        assert forget(sidecar, not_executed).status == 200
+        subject.restart()
+        assert [state_of(sidecar, key) for key in (unknown, executed, not_executed, released)] == [
+            "unknown", "done", "absent", "absent"]
+        for key, first in firsts.items():
+            assert_replay(post(sidecar, key), first)
+        assert post(sidecar, key, body=b"else").status == 422, "the fingerprint as well"
+        assert heads(app) == 14
+
+
+@durable
+def test_kill_9_while_the_application_is_at_work(subject):
+    gate = Gate(BOOKS)
+    with endpoints(gate) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        with posted(sidecar, key):
+            wait_until(lambda: gate.waiting == 1)
+            subject.restart()
+        gate.open()
+        subject.store.pass_time(30)
+        assert "lost before the response" in problem_of(post(sidecar, key), 409, "unknown")["detail"]
+        assert ("was lost" if subject.store.shared else "restarted") in look(sidecar, key)["cause"]
+        assert forget(sidecar, key).status == 409, "the application may outlive its sidecar"
+        assert heads(app) == 1
+        subject.store.pass_time(ATTEMPT - 30)
+        sidecar = subject.serve(app.port, idempotency={"on_unknown": "reexecute"})
+        first = post(sidecar, key)
+        assert_replay(post(sidecar, key), first)
+        assert heads(app) == 2
+
+
+@shared
+def test_sidecars_share_their_keys_and_report_those_of_a_killed_one(subject):
+    gate, never = Gate(BOOKS), Gate(closes)
+    with endpoints(Turns(gate, never)) as (app,), \
+         sidecar_with(subject.store, keyed_body(app.port, timeout=f"{TIMEOUT}s"), workers=2) as other:
+        sidecar, key = subject.serve(app.port), fresh_key()
+        with posted(sidecar, key) as first, posted(other, key) as second, posted(other, key) as third:
+            wait_until(lambda: gate.waiting == 1 and waiting(sidecar) + waiting(other) == 2)
+            gate.open()
+            responses = [client.response() for client in (first, second, third)]
+        assert {response.body for response in responses} == {b"booked"}
+        assert sorted(len(response.all("idempotent-replayed")) for response in responses) == [0, 1, 1]
+        assert post(other, key, body=b"else").status == 422
+
+        before = store_page(sidecar)["unknown"]
+        with posted(other, key := fresh_key()):
+            wait_until(lambda: never.waiting == 1)
+            other.kill()
+        never.open()
+        subject.store.pass_time(30)
+        assert_reported(sidecar, [key], before + 1)
+        problem_of(post(sidecar, key), 409, "unknown")
+        assert heads(app) == 2

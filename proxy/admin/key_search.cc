@@ -1,0 +1,136 @@
+#include "proxy/admin/key_search.h"
+
+#include <set>
+#include <utility>
+
+#include <fmt/core.h>
+
+namespace outrider::proxy {
+
+namespace {
+using idempotency::KeyPage;
+using idempotency::KeyPhase;
+using idempotency::KeyView;
+
+constexpr std::size_t kMatchesMax = 100;
+
+struct RunningSearch {
+    // A store may fail its outstanding calls while it is destroyed.
+    std::weak_ptr<idempotency::Store> store;
+    KeySearch search;
+    std::function<void(Result<KeyPage>)> done;
+    std::vector<KeyView> found{};
+    std::set<idempotency::Digest> seen{};
+    std::size_t steps = 0;
+};
+
+void take_step(const std::shared_ptr<RunningSearch>& running) {
+    const auto store = running->store.lock();
+    if (!store) return running->done(Error{"the store is closed"});
+    store->list(running->search.query, [running](Result<KeyPage> page) {
+        if (!page) return running->done(std::move(page));
+        KeySearch& search = running->search;
+        for (KeyView& entry : page->keys) {
+            if (!search.route.empty() && entry.label.route != search.route) continue;
+            if (running->seen.insert(entry.id).second) running->found.push_back(std::move(entry));
+        }
+        if (page->cursor.empty() || running->found.size() >= search.keys_max ||
+            ++running->steps >= search.steps_max)
+            return running->done(KeyPage{std::move(running->found), std::move(page->cursor)});
+        search.query.cursor = std::move(page->cursor);
+        take_step(running);
+    });
+}
+
+std::string ascii_quoted(const std::string& text) {
+    return Json(text).dump(-1, ' ', true, Json::error_handler_t::replace);
+}
+
+}  // namespace
+
+void search_keys(const std::shared_ptr<idempotency::Store>& store, KeySearch search,
+                 std::function<void(Result<KeyPage>)> done) {
+    take_step(std::make_shared<RunningSearch>(RunningSearch{store, std::move(search), std::move(done)}));
+}
+
+void find_entries(const std::shared_ptr<idempotency::Store>& store, const std::string& name,
+                  const std::string& route, std::function<void(Result<KeyPage>)> done) {
+    const auto by_key = std::make_shared<RunningSearch>(
+        RunningSearch{store, {{std::nullopt, name, {}}, route, kMatchesMax}, std::move(done)});
+    const auto id = idempotency::parse_digest(name);
+    if (!id) return take_step(by_key);
+    store->inspect(*id, [by_key, id](Result<KeyView> entry) {
+        if (!entry) return by_key->done(Error{entry.error()});
+        if (entry->phase == KeyPhase::kAbsent) return take_step(by_key);
+        entry->id = *id;
+        by_key->done(KeyPage{{std::move(*entry)}, {}});
+    });
+}
+
+std::string_view state_name(KeyPhase phase) {
+    switch (phase) {
+        case KeyPhase::kAbsent:
+            return "absent";
+        case KeyPhase::kInFlight:
+            return "in_flight";
+        case KeyPhase::kDone:
+            return "done";
+        case KeyPhase::kUnknown:
+            return "unknown";
+    }
+    return "";
+}
+
+std::optional<KeyPhase> parse_state(std::string_view name) {
+    for (const KeyPhase phase : {KeyPhase::kInFlight, KeyPhase::kDone, KeyPhase::kUnknown}) {
+        if (state_name(phase) == name) return phase;
+    }
+    return std::nullopt;
+}
+
+std::string_view cause_text(idempotency::UnknownReason why) {
+    switch (why) {
+        case idempotency::UnknownReason::kAborted:
+            return "the exchange with the application broke off";
+        case idempotency::UnknownReason::kLeasePassed:
+            return "its sidecar was lost, or got no response in time";
+        case idempotency::UnknownReason::kRestart:
+            return "the sidecar was restarted before the response";
+        case idempotency::UnknownReason::kUnmarked:
+            return "the application responded with a 2xx, but did not call outrider.mark()";
+    }
+    return "";
+}
+
+Json entry_json(const std::string& store, const KeyView& entry) {
+    Json out = {{"id", entry.id.hex()},
+                {"store", store},
+                {"route", entry.label.route},
+                {"key", entry.label.key},
+                {"request_id", entry.label.request_id},
+                {"state", state_name(entry.phase)}};
+    if (entry.phase == KeyPhase::kUnknown) out["cause"] = cause_text(entry.why);
+    if (entry.phase == KeyPhase::kDone) {
+        if (entry.status != 0) out["status"] = entry.status;
+        out["replayable"] = entry.replayable;
+        if (entry.replayable) out["answer_bytes"] = entry.response_bytes;
+    }
+    out["generation"] = entry.generation;
+    out["claimed"] = rfc3339(entry.claimed);
+    if (entry.lease_end) out["lease_end"] = rfc3339(*entry.lease_end);
+    // The time is rounded up, so that an operator who has waited for it is not too early.
+    if (entry.phase != KeyPhase::kDone)
+        out["attempt_end"] = rfc3339({entry.attempt_end.unix_micros + 999'999});
+    out["expires"] = rfc3339(entry.expires);
+    return out;
+}
+
+std::string entry_text(const KeyView& entry) {
+    const idempotency::KeyLabel& label = entry.label;
+    const std::string rest = fmt::format("claimed {}, id {}", rfc3339(entry.claimed), entry.id.hex());
+    if (label.key.empty()) return fmt::format("a key of an earlier version ({})", rest);
+    return fmt::format("key {} (route {}, request {}, {})", ascii_quoted(label.key),
+                       ascii_quoted(label.route), ascii_quoted(label.request_id), rest);
+}
+
+}  // namespace outrider::proxy

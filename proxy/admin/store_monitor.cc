@@ -1,0 +1,140 @@
+#include "proxy/admin/store_monitor.h"
+
+#include <algorithm>
+#include <cstdint>
+#include <set>
+#include <utility>
+
+#include <fmt/ranges.h>
+
+#include "base/log.h"
+#include "proxy/admin/key_search.h"
+#include "proxy/stores.h"
+
+namespace outrider::proxy {
+
+struct StoreMonitor::Polled {
+    static constexpr std::size_t kLoggedMax = 20;
+    static constexpr std::size_t kReportedMax = 10;
+    // The count stays the same if one key is resolved while another becomes unknown.
+    static constexpr Duration kListAgainAfter = std::chrono::seconds(30);
+
+    // Returns true if the unknown keys must be listed.
+    bool on_status(idempotency::StoreStatus status, Instant now);
+    void on_unknown_keys(std::vector<idempotency::KeyView> keys);
+
+    StoreReport report;
+    bool busy = false;
+    bool has_status = false;
+    Instant list_at{};
+    std::set<idempotency::Digest> listed{};
+};
+
+bool StoreMonitor::Polled::on_status(idempotency::StoreStatus status, Instant now) {
+    const bool has_count = status.unknown.has_value();
+    if (!has_count) status.unknown = report.status.unknown;
+    if (status.unknown != report.status.unknown) list_at = now;
+    report.status = std::move(status);
+    has_status = true;
+    if (report.status.unknown == 0U) on_unknown_keys({});
+    return has_count && report.status.unknown != 0U && now >= list_at;
+}
+
+void StoreMonitor::Polled::on_unknown_keys(std::vector<idempotency::KeyView> keys) {
+    std::ranges::sort(keys, std::greater(), [](const auto& key) { return key.claimed.unix_micros; });
+    std::set<idempotency::Digest> ids;
+    std::size_t added = 0;
+    for (const idempotency::KeyView& key : keys) {
+        ids.insert(key.id);
+        if (listed.contains(key.id) || ++added > kLoggedMax) continue;
+        log_warning("store {}: the outcome of {} is unknown: {}", report.name, entry_text(key),
+                    cause_text(key.why));
+    }
+    if (added != 0) {
+        log_warning("store {}: unknown keys: {}; `outrider keys list --state unknown` names them all",
+                    report.name, std::max<std::uint64_t>(*report.status.unknown, keys.size()));
+    }
+    listed = std::move(ids);
+    if (keys.size() > kReportedMax) keys.resize(kReportedMax);
+    report.unknown_keys = std::move(keys);
+}
+
+void StoreMonitor::poll(const Stores& stores, Instant now) {
+    for (const std::string& name : stores.names()) {
+        std::shared_ptr<Polled>& polled = stores_[name];
+        if (!polled) polled = std::make_shared<Polled>(Polled{{name}});
+        if (std::exchange(polled->busy, true)) continue;
+        const auto on_page = [polled, now](Result<idempotency::KeyPage> page) {
+            polled->busy = false;
+            if (!page) return;
+            polled->list_at = now + Polled::kListAgainAfter;
+            polled->on_unknown_keys(std::move(page->keys));
+        };
+        const std::shared_ptr<idempotency::Store> store = stores.find(name);
+        store->status([polled, now, on_page, weak = std::weak_ptr(store)](idempotency::StoreStatus status) {
+            const auto open = weak.lock();
+            polled->busy = open && polled->on_status(std::move(status), now);
+            if (polled->busy) search_keys(open, {{idempotency::KeyPhase::kUnknown, {}, {}}}, on_page);
+        });
+    }
+}
+
+std::vector<StoreReport> StoreMonitor::reports() const {
+    std::vector<StoreReport> out;
+    for (const auto& [name, polled] : stores_) {
+        if (polled->has_status) out.push_back(polled->report);
+    }
+    return out;
+}
+
+void StoreMonitor::collect(Samples& samples) const {
+    for (const auto& [name, polled] : stores_) {
+        if (!polled->has_status) continue;
+        const idempotency::StoreStatus& status = polled->report.status;
+        const Samples::Labels labels{{"store", name}};
+        if (status.unknown) {
+            samples.gauge("idempotency_unknown_keys", "Keys whose request may or may not have taken effect.",
+                          static_cast<double>(*status.unknown), labels);
+        }
+        samples.gauge("idempotency_store_risks", "Settings with which the store may lose keys.",
+                      static_cast<double>(status.risks.size()), labels);
+        if (status.memory_bytes_max == 0) continue;
+        samples.gauge("idempotency_store_bytes", "Memory that the store uses.",
+                      static_cast<double>(status.memory_bytes), labels);
+        samples.gauge("idempotency_store_max_bytes", "Memory at which the store refuses new keys.",
+                      static_cast<double>(status.memory_bytes_max), labels);
+    }
+}
+
+Json store_json(const std::string& name, const idempotency::StoreStatus& status, WallTime now) {
+    const bool ok = status.ok && status.risks.empty();
+    Json out = {{"store", name}, {"kind", status.kind}, {"ok", ok}, {"works", status.ok}};
+    if (!ok) out["problem"] = status.ok ? fmt::format("{}", fmt::join(status.risks, "; ")) : status.problem;
+    if (!status.risks.empty()) out["risks"] = status.risks;
+    if (status.counted) {
+        out["in_flight"] = status.in_flight;
+        out["done"] = status.done;
+    }
+    if (status.unknown) out["unknown"] = *status.unknown;
+    out["waiting"] = status.waiting;
+    if (status.memory_bytes_max != 0) {
+        out["memory_bytes"] = status.memory_bytes;
+        out["memory_bytes_max"] = status.memory_bytes_max;
+    }
+    if (status.kind == "redis" || status.kind == "postgres") {
+        out["workers"] = status.clients;
+        out["workers_connected"] = status.connected;
+    }
+    if (status.kind == "log") {
+        out["disk_bytes"] = status.disk_bytes;
+        out["segments"] = status.segments;
+    }
+    if (status.oldest) {
+        out["oldest"] = rfc3339(*status.oldest);
+        out["oldest_age_seconds"] =
+            std::max<std::int64_t>(0, now.unix_seconds() - status.oldest->unix_seconds());
+    }
+    return out;
+}
+
+}  // namespace outrider::proxy
