@@ -10,12 +10,14 @@
 namespace outrider::config {
 namespace {
 
-constexpr std::string_view kPlain = "redis://";
-constexpr std::string_view kSentinel = "redis-sentinel://";
 constexpr std::uint16_t kRedisPort = 6379;
 constexpr std::uint16_t kSentinelPort = 26379;
 constexpr std::uint64_t kDatabaseMax = 2147483647;  // Redis uses an int
 constexpr const char* kHiddenPassword = "***";
+
+std::string scheme_of(const RedisUrl& url) {
+    return std::string(url.tls ? "rediss" : "redis") + (url.sentinel ? "-sentinel://" : "://");
+}
 
 bool letter_or_digit(char c) {
     return (ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z') || ascii_digit(c);
@@ -86,25 +88,22 @@ Result<void> read_credentials(std::string_view text, RedisUrl& out) {
 }
 
 Result<void> read_hosts(std::string_view text, RedisUrl& out) {
-    if (!out.sentinel && text.find(',') != std::string_view::npos) {
-        return Error{"there are several hosts; only redis-sentinel:// takes a list"};
-    }
     const std::uint16_t port = out.sentinel ? kSentinelPort : kRedisPort;
+    const bool listed = out.sentinel || text.find(',') != std::string_view::npos;
+    const std::string noun = out.sentinel ? "sentinel" : "node";
     while (true) {
         const std::size_t comma = text.find(',');
+        const std::string which = noun + " " + std::to_string(out.hosts.size() + 1);
         const Result<HostPort> host = parse_host_port_or(text.substr(0, comma), port);
         if (!host) {
-            return Error{
-                "the host" + (out.sentinel ? " of sentinel " + std::to_string(out.hosts.size() + 1) : "") +
-                " is not an IPv4 address, an IPv6 address in brackets or a DNS name, with or without "
-                ":port (1 to 65535)"};
+            return Error{"the host" + (listed ? " of " + which : "") +
+                         " is not an IPv4 address, an IPv6 address in brackets or a DNS name, with or "
+                         "without :port (1 to 65535)"};
         }
-        if (std::find(out.hosts.begin(), out.hosts.end(), *host) != out.hosts.end()) {
-            return Error{"sentinel " + std::to_string(out.hosts.size() + 1) + " is listed twice"};
-        }
-        if (out.hosts.size() == kSentinelsMax) {
-            return Error{"there are more than " + std::to_string(kSentinelsMax) + " sentinels"};
-        }
+        if (std::find(out.hosts.begin(), out.hosts.end(), *host) != out.hosts.end())
+            return Error{which + " is listed twice"};
+        if (out.hosts.size() == kRedisHostsMax)
+            return Error{"there are more than " + std::to_string(kRedisHostsMax) + " " + noun + "s"};
         out.hosts.push_back(*host);
         if (comma == std::string_view::npos) return {};
         text.remove_prefix(comma + 1);
@@ -142,16 +141,16 @@ Result<RedisUrl> parse_redis_url(std::string_view text) {
     if (std::any_of(text.begin(), text.end(), [](char c) { return c <= ' ' || c >= 0x7f; })) {
         return Error{"the URL has a character that must be percent-encoded (a space is %20)"};
     }
-    if (text.starts_with("rediss://")) {
-        return Error{"rediss:// (TLS) is not supported; use redis:// on a trusted network"};
-    }
-    out.sentinel = text.starts_with(kSentinel);
-    if (!out.sentinel && !text.starts_with(kPlain)) {
+    out.tls = text.starts_with("rediss");
+    out.sentinel = text.starts_with(out.tls ? "rediss-" : "redis-");
+    const std::string scheme = scheme_of(out);
+    if (!text.starts_with(scheme)) {
         return Error{
             "is not the URL of a Redis (redis://[user:password@]host[:6379][/db] or "
-            "redis-sentinel://[user:password@]host1,host2/master[/db])"};
+            "redis-sentinel://[user:password@]host1,host2/master[/db]; with TLS rediss:// or "
+            "rediss-sentinel://)"};
     }
-    text.remove_prefix(out.sentinel ? kSentinel.size() : kPlain.size());
+    text.remove_prefix(scheme.size());
     if (const std::size_t at = text.rfind('@'); at != std::string_view::npos) {
         if (Result<void> read = read_credentials(text.substr(0, at), out); !read) return Error{read.error()};
         text.remove_prefix(at + 1);
@@ -169,7 +168,7 @@ Result<RedisUrl> parse_redis_url(std::string_view text) {
 }
 
 std::string to_string(const RedisUrl& url, Secrets secrets) {
-    std::string out(url.sentinel ? kSentinel : kPlain);
+    std::string out = scheme_of(url);
     if (!url.password.empty()) {
         out += encode(url.user) + ":" + (secrets == Secrets::kHide ? kHiddenPassword : encode(url.password)) +
                "@";

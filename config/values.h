@@ -53,14 +53,15 @@ struct RetryOn {
     friend bool operator==(const RetryOn&, const RetryOn&) = default;
 };
 
-// redis://[user:password@]host[:6379][/db], or redis-sentinel://[user:password@]h1[:26379],h2/name[/db]
+// Says where a Redis store is. redis_url.h has the grammar.
 struct RedisUrl {
     bool sentinel = false;
-    std::vector<HostPort> hosts;  // one, or the sentinels (1 to 16)
+    std::vector<HostPort> hosts;  // 1 to 16
     std::string service;          // sentinel: the master's name
     std::string user;
     std::string password;  // never printed
     std::uint32_t db = 0;
+    bool tls = false;
     friend bool operator==(const RedisUrl&, const RedisUrl&) = default;
 };
 

@@ -47,6 +47,9 @@ list(APPEND load fence_slow)
 # Servers freeze, crash and fail over.
 list(APPEND nightly postgres_store_slow)
 list(APPEND release postgres_store_slow)
+# These wait for fail-overs of Redis, and Debian 12 has no Valkey.
+list(APPEND nightly redis_failover valkey)
+list(APPEND release redis_failover valkey)
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
 set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin

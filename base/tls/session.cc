@@ -179,7 +179,7 @@ Session::Session(Options options, End end, WallTime now) : options_(std::move(op
     const bool is_public = options_.mode == Mode::kPublic;
     const std::shared_ptr<const Context> roots = options_.roots ? options_.roots->context() : nullptr;
     if (options_.roots && !roots) {
-        fail(FailureKind::kNoIdentity, "the cluster's ca file cannot be used");
+        fail(FailureKind::kNoIdentity, "the ca file cannot be used");
         return;
     }
     const Context* context = own.get();

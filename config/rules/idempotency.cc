@@ -130,7 +130,21 @@ void refuse_foreign(TableReader& table, StoreKind kind) {
     if (kind != StoreKind::kLog) refuse("\"log\"", {"path", "sync", "segment_bytes"});
     if (!is_shared(kind))
         refuse("\"redis\" or \"postgres\"", {"url", "operation_timeout", "connect_timeout"});
-    if (kind != StoreKind::kRedis) refuse("\"redis\"", {"prefix"});
+    if (kind != StoreKind::kRedis) {
+        refuse("\"redis\"",
+               {"prefix", "ca", "server_name", "sentinel_password", "wait_replicas", "accept_loss"});
+    }
+}
+
+void check_redis_connection(TableReader& table, const StoreSettings& s) {
+    for (const char* key : {"ca", "server_name"}) {
+        if (table.valid(key) && !s.url.tls)
+            table.error(key, "needs a rediss:// or rediss-sentinel:// url; this url uses plain text");
+    }
+    if (s.server_name.starts_with(tls::kSpiffe))
+        table.error("server_name", "must be a DNS name or an IP address");
+    if (table.valid("sentinel_password") && !s.url.sentinel)
+        table.error("sentinel_password", "needs a redis-sentinel:// or rediss-sentinel:// url");
 }
 
 }  // namespace
@@ -168,6 +182,7 @@ void apply_rules(TableReader& table, StoreSettings& s) {
     refuse_foreign(table, s.kind);
     if (s.kind == StoreKind::kLog) table.require_key("path", "path = \"/var/lib/outrider/keys\"");
     if (s.kind == StoreKind::kRedis) table.require_key("url", "url = \"redis://redis:6379\"");
+    if (s.kind == StoreKind::kRedis && table.valid("url")) check_redis_connection(table, s);
     if (s.kind == StoreKind::kPostgres) table.require_key("url", "url = \"${DATABASE_URL}\"");
     if (s.kind == StoreKind::kLog && s.sync == SyncMode::kNone) {
         table.warning("sync",

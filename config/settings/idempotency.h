@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/tls/caller.h"
 #include "config/fields.h"
 #include "config/postgres_url.h"
 #include "config/redis_url.h"
@@ -204,6 +205,11 @@ struct StoreSettings {
     Duration operation_timeout = 1s;
     Duration connect_timeout = 1s;
     std::string prefix = "outrider:";
+    std::string ca;
+    std::string server_name;
+    std::string sentinel_password;
+    std::uint32_t wait_replicas = 0;
+    bool accept_loss = false;
     friend bool operator==(const StoreSettings&, const StoreSettings&) = default;
 };
 
@@ -241,6 +247,33 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
              .shown = redis,
              .doc = "Only `redis`: the beginning of every key in Redis. Sidecars with the same prefix and "
                     "database share their keys, so use another prefix for a test system."});
+    v.field("ca", s.ca, parse_pem_path,
+            {.unset = "the system's roots",
+             .shown = redis,
+             .doc = "Only `redis` with TLS: the path of the roots that sign the servers and the Sentinels. "
+                    "Outrider reads the file again every 5 s."});
+    v.field("server_name", s.server_name, tls::parse_server_name,
+            {.unset = "each server's host",
+             .values = "a DNS name or IP address",
+             .shown = redis,
+             .doc = "Only `redis` with TLS: the name that the certificates of all servers and Sentinels "
+                    "must have."});
+    v.field("sentinel_password", s.sentinel_password, parse_any_text,
+            {.unset = "the user and password in `url`",
+             .values = "any text",
+             .secret = true,
+             .shown = redis,
+             .doc = "Only `redis` with Sentinels: their `requirepass`, if the master has another one."});
+    v.field("wait_replicas", s.wait_replicas, {0, 16},
+            {.shown = redis,
+             .doc = "Only `redis`: a request leaves only after [so many replicas have its "
+                    "key](idempotency-redis.md#replicas). If fewer confirm within `operation_timeout`, the "
+                    "store has failed (`on_store_error`). With the number of replicas, a failover loses no "
+                    "key, but new keys are refused while a replica is down."});
+    v.field("accept_loss", s.accept_loss,
+            {.shown = redis,
+             .doc = "Only `redis`: a Redis that may evict keys or has no append-only file is not reported "
+                    "as a problem. **A request whose key was lost is executed again.**"});
     v.field(
         "path", s.path, parse_directory,
         {.unset = "required with `log`",

@@ -36,6 +36,7 @@ class RedisBackend::Call final : public RedisCall {
         finish(CommandFailed{in_doubt, failure->kind == RedisError::kMemoryFull});
         backend_.link_.on_error(failure->kind, failure->error);
     }
+    bool needs_replicas(const redisReply& reply) const override { return reports_claim_or_response(reply); }
     void on_timeout() override { finish(CommandFailed{}); }
     void on_lost(std::unique_ptr<RedisCall>) override { finish(CommandFailed{}); }
 
@@ -51,20 +52,19 @@ class RedisBackend::Call final : public RedisCall {
 };
 
 RedisBackend::RedisBackend(uv::Loop& loop, RedisShared& shared, Backend::Listener& listener)
-    : scripts_(shared.scripts),
-      listener_(listener),
+    : listener_(listener),
       link_(loop, shared.settings, shared.master, shared.error_log, *this, RedisLink::Use::kCommands),
-      notices_(loop, shared.settings, shared.scripts, shared.master, shared.notices_error_log, *this) {}
+      notices_(loop, shared.settings, shared.master, shared.notices_error_log, *this) {}
 
 bool RedisBackend::claim(const Claim& claim, std::function<void(ClaimReply)> done) {
-    auto write = [this, claim](std::string& out, ScriptBy by) { scripts_.arrive(out, claim, by); };
+    auto write = [this, claim](std::string& out, ScriptBy by) { link_.scripts().arrive(out, claim, by); };
     return ready() && Call<ClaimReply>::start(*this, std::move(write), read_arrive, std::move(done));
 }
 
 bool RedisBackend::renew(const Claim& claim, Generation generation, Duration age,
                          std::function<void(RenewReply)> done) {
     auto write = [this, claim, generation, age](std::string& out, ScriptBy by) {
-        scripts_.renew(out, claim, generation, age, by);
+        link_.scripts().renew(out, claim, generation, age, by);
     };
     return ready() && Call<RenewReply>::start(*this, std::move(write), read_renew, std::move(done));
 }
@@ -72,7 +72,7 @@ bool RedisBackend::renew(const Claim& claim, Generation generation, Duration age
 bool RedisBackend::settle(const Settlement& settlement, std::function<void(SettleReply)> done) {
     auto write = [this, of = settlement.claim, generation = settlement.generation, report = settlement.report,
                   age = settlement.age, again = settlement.again](std::string& out, ScriptBy by) {
-        scripts_.settle(out, {of, generation, report, age, again}, by);
+        link_.scripts().settle(out, {of, generation, report, age, again}, by);
     };
     return ready() && Call<SettleReply>::start(*this, std::move(write), read_settle, std::move(done));
 }

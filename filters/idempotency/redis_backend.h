@@ -20,13 +20,11 @@ namespace outrider::idempotency {
 struct RedisShared : SharedCounts {
     explicit RedisShared(const config::StoreSettings& of)
         : settings(of),
-          scripts(of.prefix),
           master(of.url),
           error_log(of.name),
           notices_error_log(of.name + ", notices of settled keys") {}
 
     const config::StoreSettings settings;
-    const RedisScripts scripts;
     RedisMaster master;
     RedisErrorLog error_log;
     RedisErrorLog notices_error_log;
@@ -61,7 +59,6 @@ class RedisBackend final : public Backend, private RedisLink::Listener, private 
     void on_subscribed(const Digest& key) override { listener_.on_key_changed(key); }
     void on_notified(const Digest& key) override { listener_.on_key_changed(key); }
 
-    const RedisScripts& scripts_;
     Backend::Listener& listener_;
     std::string command_;
     RedisLink link_;

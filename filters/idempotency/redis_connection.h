@@ -1,17 +1,11 @@
-// One connection to Redis: hiredis's asynchronous context on our loop.
+// One connection to Redis or to a Sentinel, in plain text or with TLS. hiredis only parses the replies.
 //
-// The commands of one loop turn are sent in one write at its end. hiredis requests writability after each
-// command; this class takes that as a request to flush. The socket is polled for writability only while the
-// kernel has not accepted everything.
-//
-// hiredis aborts the process (assert) on an unsolicited reply that is not an error. This class checks for
-// such a reply before each read and after each reply, and closes the connection instead.
+// The commands of one loop turn are sent in one write at its end.
 //
 // Invariants
-//   * Each command gets one reply, in order. on_broken() comes last, at most once, and never after the
-//     destructor.
+//   * Each command gets one reply, in order. A reply without a command breaks the connection.
+//   * on_broken() comes last, at most once, and never after the destructor.
 //   * Callbacks run inside a Loop::Event, never from within a call, and may destroy the connection.
-//   * The process ignores SIGPIPE, because hiredis writes with write(2).
 #pragma once
 
 #include <cstdint>
@@ -19,9 +13,10 @@
 #include <string>
 #include <string_view>
 
-#include <hiredis/async.h>
+#include <hiredis/hiredis.h>
 
 #include "base/result.h"
+#include "base/tls/options.h"
 #include "base/uv/loop.h"
 
 namespace outrider::idempotency {
@@ -32,13 +27,19 @@ struct RedisAddress {
     std::string text() const;  // ip:port
 };
 
+struct FreeRedisReply {
+    void operator()(redisReply* reply) const { freeReplyObject(reply); }
+};
+using RedisReply = std::unique_ptr<redisReply, FreeRedisReply>;
+
 class RedisConnection {
   public:
     class Listener {
       public:
+        // With TLS, the server's certificate has been verified.
         virtual void on_connected() = 0;
-        // Delivers the reply to the oldest outstanding command. `reply` is valid during the call.
-        virtual void on_reply(const redisReply& reply) = 0;
+        // Delivers the reply to the oldest outstanding command.
+        virtual void on_reply(RedisReply reply) = 0;
         // A message of a subscription: the kind ("subscribe", "message", …) and the channel.
         virtual void on_channel(std::string_view kind, std::string_view channel) = 0;
         virtual void on_broken(const std::string& why) = 0;
@@ -48,10 +49,13 @@ class RedisConnection {
     };
 
     static constexpr std::size_t kReplyBytesMax = std::size_t{32} << 20;
+    // A thread that was stalled runs its timers before it reads the replies that have arrived. So a timeout
+    // counts only after this further delay, during which the loop polls at least once.
+    static constexpr Duration kReadDelay = std::chrono::milliseconds(1);
 
-    // Begins to connect; on_connected() or on_broken() follows.
+    // Begins to connect; on_connected() or on_broken() follows. The caller limits the time.
     static Result<std::unique_ptr<RedisConnection>> open(uv::Loop& loop, const RedisAddress& to,
-                                                         Listener& listener);
+                                                         const tls::Options& tls, Listener& listener);
     ~RedisConnection();
     RedisConnection(const RedisConnection&) = delete;
     RedisConnection& operator=(const RedisConnection&) = delete;
@@ -62,16 +66,13 @@ class RedisConnection {
     // afterwards.
     void channel_command(std::string_view formatted);
 
-    // Reads pending input. Call it before declaring a timeout.
-    void read_now();
-
-    std::uint64_t writes() const;  // write(2) calls
+    std::uint64_t writes() const;  // batches of commands
 
   private:
-    class Bridge;
-    explicit RedisConnection(std::shared_ptr<Bridge> bridge) : bridge_(std::move(bridge)) {}
+    class Stream;
+    explicit RedisConnection(Stream* stream) : stream_(stream) {}
 
-    std::shared_ptr<Bridge> bridge_;
+    Stream* const stream_;  // deletes itself when closed
 };
 
 }  // namespace outrider::idempotency

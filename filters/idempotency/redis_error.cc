@@ -1,5 +1,6 @@
 #include "filters/idempotency/redis_error.h"
 
+#include <algorithm>
 #include <array>
 
 #include "base/log.h"
@@ -26,10 +27,11 @@ constexpr std::array kKnown{
     Known{"MISCONF", RedisError::kCannotPersist},
     Known{"NOREPLICAS", RedisError::kNoReplicas},
     Known{"MASTERDOWN", RedisError::kNoReplicas},
-    Known{"CLUSTERDOWN", RedisError::kCluster},
-    Known{"MOVED", RedisError::kCluster},
-    Known{"ASK ", RedisError::kCluster},
-    Known{"CROSSSLOT", RedisError::kCluster},
+    Known{"CLUSTERDOWN", RedisError::kClusterDown},
+    Known{"MOVED ", RedisError::kMoving},
+    Known{"ASK ", RedisError::kMoving},
+    Known{"TRYAGAIN", RedisError::kMoving},
+    Known{"CROSSSLOT", RedisError::kCrossSlot},
     Known{"BUSY", RedisError::kBusy},
     Known{"ERR max number of clients", RedisError::kRefused},
     Known{"DENIED", RedisError::kRefused},
@@ -71,6 +73,7 @@ bool ends_connection(RedisError kind) {
         case RedisError::kCredentials:
         case RedisError::kLoading:
         case RedisError::kNoReplicas:
+        case RedisError::kClusterDown:
         case RedisError::kRefused:
             return true;
         default:
@@ -93,7 +96,7 @@ std::string describe_redis_error(RedisError kind, std::string_view where, std::s
             return redis + " refuses the login: correct the user and password in this store's url";
         case RedisError::kNotPermitted:
             return redis +
-                   " refuses a command: allow this user EVALSHA, EVAL, SCRIPT LOAD and ROLE, and keys and "
+                   " refuses a command: allow this user EVALSHA, EVAL, SCRIPT LOAD and WAIT, and keys and "
                    "channels that begin with the store's prefix: " +
                    quoted(error);
         case RedisError::kLoading:
@@ -113,10 +116,24 @@ std::string describe_redis_error(RedisError kind, std::string_view where, std::s
                    " refuses writes because Redis cannot save to its disk (MISCONF): read the log of Redis";
         case RedisError::kNoReplicas:
             return redis + " refuses commands because its master or enough of its replicas are out of reach";
-        case RedisError::kCluster:
+        case RedisError::kUnconfirmed:
             return redis +
-                   " is in cluster mode, which is not supported: use a single master, with Sentinel if it is "
-                   "to fail over";
+                   " has fewer than wait_replicas replicas that confirm a write within operation_timeout: "
+                   "check the replicas, or lower wait_replicas";
+        case RedisError::kMoving:
+            return redis +
+                   " is moving the store's hash slot to another node: keys are available again when the "
+                   "migration has ended";
+        case RedisError::kClusterDown:
+            return redis + " belongs to a cluster that is down: " + quoted(error);
+        case RedisError::kCrossSlot:
+            return redis +
+                   " spreads the store's keys over several shards: use a prefix with a hash tag, such as "
+                   "\"{outrider}:\"";
+        case RedisError::kNoCluster:
+            return redis +
+                   " is not a node of a cluster, but the url lists several servers: name only the master, or "
+                   "use a redis-sentinel:// url";
         case RedisError::kBusy:
             return redis + " is busy with a script of another client that runs too long";
         case RedisError::kRefused:
@@ -147,15 +164,13 @@ void RedisErrorLog::on_recovered(std::string_view where) {
     if (last_logged_) log_info("store {}: Redis at {} responds again", store_, where);
 }
 
-void RedisErrorLog::may_evict(std::string_view where, std::string_view policy) {
+void RedisErrorLog::on_risks(std::vector<std::string> risks) {
     const std::lock_guard lock(mutex_);
-    if (eviction_logged_) return;
-    eviction_logged_ = true;
-    log_warning(
-        "store {}: Redis at {} may evict keys (maxmemory-policy is {}): a request whose key was evicted is "
-        "executed again. Set "
-        "maxmemory-policy to noeviction",
-        store_, where, quoted(policy));
+    for (const std::string& risk : risks) {
+        if (std::find(risks_.begin(), risks_.end(), risk) == risks_.end())
+            log_warning("store {}: {}", store_, risk);
+    }
+    risks_ = std::move(risks);
 }
 
 std::string RedisErrorLog::problem() const {

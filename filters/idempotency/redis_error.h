@@ -5,6 +5,7 @@
 #include <mutex>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/time.h"
 
@@ -22,7 +23,11 @@ enum class RedisError : std::uint8_t {
     kMemoryFull,     // OOM: maxmemory is reached
     kCannotPersist,  // MISCONF: disk failure blocks writes
     kNoReplicas,     // NOREPLICAS, MASTERDOWN
-    kCluster,        // MOVED, ASK, CLUSTERDOWN, CROSSSLOT: cluster mode
+    kUnconfirmed,    // WAIT counted too few replicas
+    kMoving,         // MOVED, ASK, TRYAGAIN
+    kClusterDown,    // CLUSTERDOWN
+    kCrossSlot,      // CROSSSLOT: no common hash tag
+    kNoCluster,      // the url lists independent servers
     kBusy,           // BUSY: another client's slow script
     kNoScript,       // NOSCRIPT: restart or flush; harmless
     kRefused,        // too many clients, protected mode
@@ -51,8 +56,8 @@ class RedisErrorLog {
 
     void on_error(RedisError kind, std::string_view where, std::string_view error, Instant now);
     void on_recovered(std::string_view where);
-    // Warns once that Redis may evict keys.
-    void may_evict(std::string_view where, std::string_view policy);
+    // Logs each risk (redis_info.h) that the previous call did not name.
+    void on_risks(std::vector<std::string> risks);
     // Returns the current error as a sentence, or an empty string.
     std::string problem() const;
 
@@ -64,7 +69,7 @@ class RedisErrorLog {
     bool last_logged_ = false;
     RedisError logged_ = RedisError::kNone;  // in the last line
     Instant quiet_until_{};                  // no repeat of logged_ before
-    bool eviction_logged_ = false;
+    std::vector<std::string> risks_;
 };
 
 }  // namespace outrider::idempotency

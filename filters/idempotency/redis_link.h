@@ -1,33 +1,46 @@
 // One thread's link to the Redis of a store. It resolves, connects and handshakes, and reconnects whenever
 // the connection breaks.
 //
-// The link leaves a server as soon as the store's master changes (redis_master.h).
-//
-// Connecting resolves the address (redis_finder.h) and opens TCP. One write then sends AUTH, SELECT, ROLE (a
-// replica is refused), SCRIPT LOAD and INFO memory (to warn about eviction), all within connect_timeout.
-// Calls are then pipelined, and replies come in order. A failed connect is retried after a random part of 50
-// ms, 100 ms … 2 s ("full jitter", Brooker, "Exponential backoff and jitter").
+// Connecting resolves the address (redis_finder.h), opens TCP or TLS, and handshakes (redis_handshake.h)
+// within connect_timeout. Calls are then pipelined. A failed connect is retried after a random part of 50 ms,
+// 100 ms … 2 s ("full jitter", Brooker, "Exponential backoff and jitter"), with the next known server.
 //
 // A connection counts as broken when its oldest call is older than twice the operation_timeout (at least 200
 // ms). A merely slow connection is kept, because its late replies reveal which claims were made.
 //
+// Sentinel. The link leaves a server as soon as the store's master changes (redis_master.h).
+//
+// Cluster. All keys are in one slot (redis_cluster.h), so the whole link follows a redirect. It holds the
+// redirected and the new calls, waits for the outstanding replies, connects to the named node, and sends the
+// held calls in their order. It stays ready() meanwhile, but goes down if a held call would time out.
+//
+// Replicas. The link holds a reply that needs_replicas() until a later WAIT has counted wait_replicas. WAIT
+// covers all earlier writes of its connection, and blocks all later commands. So only one WAIT is in flight,
+// and it ends after half the operation_timeout. Replays thus succeed even while a replica is down.
+//
 // Invariants
 //   * An accepted call ends with exactly one of on_reply() and on_lost(), unless the link is destroyed.
-//     on_timeout() comes at most once before that. No callback runs from within submit().
+//     on_timeout() comes at most once before that. No callback runs from within submit() or destroys the
+//     link.
+//   * A command is sent again only after Redis has refused it with a redirect.
 //   * At most kOutstandingMax calls and kOutstandingBytes are outstanding; a single call may be larger.
 #pragma once
 
 #include <deque>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
 #include "base/random.h"
 #include "config/settings.h"
+#include "filters/idempotency/redis_cluster.h"
 #include "filters/idempotency/redis_connection.h"
 #include "filters/idempotency/redis_error.h"
 #include "filters/idempotency/redis_finder.h"
+#include "filters/idempotency/redis_handshake.h"
 #include "filters/idempotency/redis_master.h"
+#include "filters/idempotency/redis_scripts.h"
 
 namespace outrider::idempotency {
 
@@ -40,6 +53,9 @@ class RedisCall {
     virtual void on_timeout() = 0;
     // No reply will come, and Redis may or may not have executed the command.
     virtual void on_lost(std::unique_ptr<RedisCall> self) = 0;
+    // True if the reply reports a write that must survive a fail-over. If too few replicas confirm the write
+    // within operation_timeout, the call gets on_lost() instead of the reply.
+    virtual bool needs_replicas(const redisReply& /*reply*/) const { return false; }
 };
 
 class RedisLink final : private RedisConnection::Listener, private Timer {
@@ -66,7 +82,9 @@ class RedisLink final : private RedisConnection::Listener, private Timer {
               RedisErrorLog& error_log, Listener& listener, Use use);
     ~RedisLink() override;
 
-    bool ready() const { return state_ == State::kReady; }
+    bool ready() const { return up_; }
+    // Writes commands with the prefix that this link's server needs. It may change until the link is ready.
+    const RedisScripts& scripts() const { return scripts_; }
     // Returns false and leaves `call` untouched if the link is down or too many calls are outstanding.
     bool submit(std::unique_ptr<RedisCall>& call, std::string_view command);
     // Sends a subscription command on a ready kChannels link.
@@ -76,33 +94,54 @@ class RedisLink final : private RedisConnection::Listener, private Timer {
     void on_error(RedisError kind, std::string_view error);
 
     std::uint64_t writes() const { return connection_ != nullptr ? connection_->writes() : 0; }
-    std::size_t outstanding() const { return calls_.size(); }
+    std::size_t outstanding() const { return calls_.size() + held_.size() + unconfirmed_.size(); }
 
   private:
-    enum class State : std::uint8_t { kFinding, kConnecting, kReady, kBackoff };
-    enum class Step : std::uint8_t { kAuth, kSelect, kRole, kScript, kMemory };
+    // kLeaving: a redirect has come, and the remaining replies have not.
+    enum class State : std::uint8_t { kFinding, kConnecting, kReady, kLeaving, kBackoff };
     struct PendingCall {
-        std::unique_ptr<RedisCall> call;
+        std::unique_ptr<RedisCall> call;  // null for a WAIT
         Instant at{};
         std::size_t bytes = 0;
         bool overdue = false;
+        std::string command{};  // only in a cluster
+        RedisReply reply{};     // while unconfirmed
+    };
+    // Limits the time that the link takes to follow a redirect.
+    struct MoveTimer final : Timer {
+        explicit MoveTimer(RedisLink& of) : link(of) {}
+        void on_timeout(Instant) override { link.fail(RedisError::kMoving, {}); }
+        RedisLink& link;
     };
 
     void find();
     void on_master_changed();
-    void connect();
-    void handshake();
+    void connect(const RedisAddress& to);
+    void continue_handshake();
     void on_handshake_reply(const redisReply& reply);
-    void check_eviction_policy(const redisReply& reply);
     void become_ready();
     void tried();
+    void disconnect(Duration until_next);
     // Handles a broken connection or a failed connect.
     void fail(RedisError kind, std::string_view error);
-    void arm_for_oldest();
-    Duration broken_after() const;
 
-    void on_connected() override { handshake(); }
-    void on_reply(const redisReply& reply) override;
+    void send(PendingCall pending, std::string_view command);
+    void deliver(PendingCall pending, const redisReply& reply);
+    void lose(PendingCall pending);
+
+    void on_redirect(PendingCall pending, const redisReply& reply, RedisRedirect redirect);
+    void follow_redirect();
+
+    void wait_for_replicas();
+    void on_wait_reply(const redisReply& reply);
+
+    Duration broken_after() const;
+    Instant next_deadline() const;
+    void arm();
+    void expire_calls(Instant now);
+
+    void on_connected() override { continue_handshake(); }
+    void on_reply(RedisReply reply) override;
     void on_channel(std::string_view kind, std::string_view channel) override {
         failures_ = 0;
         listener_.on_channel(kind, channel);
@@ -119,15 +158,30 @@ class RedisLink final : private RedisConnection::Listener, private Timer {
     RedisMaster::Subscription subscription_;
     RedisFinder finder_;
     Random random_;
+    RedisScripts scripts_;
     State state_ = State::kBackoff;
+    bool up_ = false;
     config::HostPort server_;  // unless in kBackoff
-    std::vector<RedisAddress> addresses_;
-    std::string where_;  // for the log
+    std::string where_;        // for the log
     std::unique_ptr<RedisConnection> connection_;
-    std::deque<Step> steps_;
-    std::deque<PendingCall> calls_;
+    std::optional<RedisHandshake> handshake_;  // in kConnecting
+
+    std::deque<PendingCall> calls_;  // sent, in order
+    std::size_t overdue_ = 0;        // counts the oldest calls_
     std::size_t pending_bytes_ = 0;
-    std::size_t overdue_ = 0;      // counts the oldest calls_
+    std::optional<Instant> expired_at_;  // during kReadDelay
+
+    bool cluster_ = false;
+    std::optional<RedisRedirect> redirect_;
+    unsigned redirects_ = 0;        // since the last handshake
+    std::deque<PendingCall> held_;  // for the next node
+    std::size_t redirected_ = 0;    // counts the oldest held_
+    MoveTimer move_timer_{*this};
+
+    std::deque<PendingCall> unconfirmed_;
+    bool waiting_ = false;           // a WAIT is in flight
+    bool replicas_missing_ = false;  // until a WAIT succeeds
+
     bool error_reported_ = false;  // reported while ready
     bool tried_ = false;
     unsigned failures_ = 0;  // consecutive; a reply resets it

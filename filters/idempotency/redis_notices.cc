@@ -10,11 +10,11 @@ void RedisNotices::watch(const Digest& key) {
                                             RedisLink::Use::kChannels);
         return;
     }
-    send("SUBSCRIBE", scripts_.channel(key));
+    send("SUBSCRIBE", link_->scripts().channel(key));
 }
 
 void RedisNotices::unwatch(const Digest& key) {
-    if (watched_.erase(key) != 0) send("UNSUBSCRIBE", scripts_.channel(key));
+    if (watched_.erase(key) != 0) send("UNSUBSCRIBE", link_->scripts().channel(key));
 }
 
 void RedisNotices::send(std::string_view command, std::string_view channel) {
@@ -25,14 +25,14 @@ void RedisNotices::send(std::string_view command, std::string_view channel) {
 }
 
 void RedisNotices::on_link_up() {
-    // This subscription is permanent: without any, hiredis treats the connection as an ordinary one.
-    send("SUBSCRIBE", scripts_.prefix() + "done");
+    // This subscription is permanent, because Redis may close an idle connection that has none.
+    send("SUBSCRIBE", link_->scripts().prefix() + "done");
     for (const Digest& key : watched_)
-        send("SUBSCRIBE", scripts_.channel(key));
+        send("SUBSCRIBE", link_->scripts().channel(key));
 }
 
 void RedisNotices::on_channel(std::string_view kind, std::string_view channel) {
-    const auto key = scripts_.key_of_channel(channel);
+    const auto key = link_->scripts().key_of_channel(channel);
     if (!key || !watched_.contains(*key)) return;
     if (kind == "subscribe") listener_.on_subscribed(*key);
     if (kind == "message") listener_.on_notified(*key);

@@ -7,7 +7,6 @@
 #include <set>
 
 #include "filters/idempotency/redis_link.h"
-#include "filters/idempotency/redis_scripts.h"
 
 namespace outrider::idempotency {
 
@@ -24,14 +23,9 @@ class RedisNotices final : private RedisLink::Listener {
         ~Listener() = default;
     };
 
-    RedisNotices(uv::Loop& loop, const config::StoreSettings& settings, const RedisScripts& scripts,
-                 RedisMaster& master, RedisErrorLog& error_log, Listener& listener)
-        : loop_(loop),
-          settings_(settings),
-          scripts_(scripts),
-          master_(master),
-          error_log_(error_log),
-          listener_(listener) {}
+    RedisNotices(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master,
+                 RedisErrorLog& error_log, Listener& listener)
+        : loop_(loop), settings_(settings), master_(master), error_log_(error_log), listener_(listener) {}
 
     void watch(const Digest& key);
     void unwatch(const Digest& key);
@@ -43,7 +37,6 @@ class RedisNotices final : private RedisLink::Listener {
 
     uv::Loop& loop_;
     const config::StoreSettings& settings_;
-    const RedisScripts& scripts_;
     RedisMaster& master_;
     RedisErrorLog& error_log_;
     Listener& listener_;

@@ -96,18 +96,19 @@ RedisCommand& RedisCommand::number(std::uint64_t value) {
 RedisCommand RedisScripts::begin(std::string& out, RedisScript script, ScriptBy by, const Digest& key,
                                  std::size_t arguments) const {
     out.clear();
-    RedisCommand command(out, 6 + arguments);
+    RedisCommand command(out, 7 + arguments);
     if (by == ScriptBy::kSha) {
         command.word("EVALSHA").word(script_sha(script));
     } else {
         command.word("EVAL").word(script_text(script));
     }
-    command.number(2);
+    command.number(3);
     append_size(out, '$', prefix_.size() + 2 * Digest::kSize);
     out.append(prefix_).append(key.hex()).append("\r\n");
-    constexpr std::string_view kCounter = "generation";
-    append_size(out, '$', prefix_.size() + kCounter.size());
-    out.append(prefix_).append(kCounter).append("\r\n");
+    for (const std::string_view name : {"generation", "absent0"}) {
+        append_size(out, '$', prefix_.size() + name.size());
+        out.append(prefix_).append(name).append("\r\n");
+    }
     if (now_micros != 0) {
         command.number(now_micros);
     } else {
@@ -269,6 +270,11 @@ std::string_view text_of(const redisReply& reply) {
     const bool text = reply.type == REDIS_REPLY_STRING || reply.type == REDIS_REPLY_STATUS ||
                       reply.type == REDIS_REPLY_ERROR;
     return text ? std::string_view(reply.str, reply.len) : std::string_view();
+}
+
+bool reports_claim_or_response(const redisReply& reply) {
+    if (reply.type == REDIS_REPLY_ARRAY) return Fields(reply).text(0) == "claimed";
+    return reply.type == REDIS_REPLY_STRING && text_of(reply).starts_with("recorded");
 }
 
 std::optional<RedisFailure> error_of(const redisReply& reply) {

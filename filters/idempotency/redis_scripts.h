@@ -14,6 +14,8 @@
 //   PREFIXoperation:<hex>  a hash with one field, key: the digest of the key that holds the operation. It
 //                          counts only while that key lives and names the operation, so an earlier version
 //                          that shares the Redis may delete keys
+//   PREFIXabsent0          never exists. Each script declares it, and so cannot start while the slot of a
+//                          cluster migrates (redis_cluster.h)
 //   PREFIXgeneration       a counter, never deleted: generations grow with each claim of any key
 //   PREFIXdone:<digest>    a channel, notified when a key is settled or resolved
 // The layout is a stored format: a field's meaning never changes. So the field lease_end still says when
@@ -139,6 +141,10 @@ RedisResult<KeyView> read_inspect(const redisReply& reply);
 RedisResult<KeyPage> read_list(const redisReply& reply);
 // Returns no count if Redis forbids the commands of the index.
 RedisResult<std::optional<std::uint64_t>> read_count_unknown(const redisReply& reply);
+
+// True if the script has made a claim or recorded a response. If a fail-over loses either, a request may be
+// executed again. The loss of any other write leaves a key in flight or unknown.
+bool reports_claim_or_response(const redisReply& reply);
 
 // Returns nullopt if the reply is not an error.
 std::optional<RedisFailure> error_of(const redisReply& reply);

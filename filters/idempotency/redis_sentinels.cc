@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "filters/idempotency/redis_connection.h"
 #include "filters/idempotency/redis_finder.h"
+#include "filters/idempotency/redis_handshake.h"
 #include "filters/idempotency/redis_scripts.h"
 
 namespace outrider::idempotency {
@@ -38,21 +39,33 @@ Result<config::HostPort> read_address(const redisReply& reply) {
     return config::HostPort{std::string(text_of(*reply.element[0])), static_cast<std::uint16_t>(port)};
 }
 
+// Returns true if a reply to AUTH will come.
+bool log_in(RedisConnection& connection, const config::StoreSettings& settings) {
+    const bool own = !settings.sentinel_password.empty();
+    if (!own && settings.url.password.empty()) return false;
+    connection.command(own ? auth_command({}, settings.sentinel_password)
+                           : auth_command(settings.url.user, settings.url.password));
+    return true;
+}
+
 }  // namespace
 
 // Subscribes to one Sentinel's announcements of fail-overs.
 class RedisSentinels::Announcements final : private RedisConnection::Listener {
   public:
-    explicit Announcements(std::function<void()> announced) : announced_(std::move(announced)) {}
+    Announcements(const config::StoreSettings& settings, std::function<void()> announced)
+        : settings_(settings), announced_(std::move(announced)) {}
 
-    void keep_open(uv::Loop& loop, const RedisAddress& to) {
+    void keep_open(uv::Loop& loop, const RedisAddress& to, const tls::Options& tls) {
         if (connection_ != nullptr) return;
-        if (auto opened = RedisConnection::open(loop, to, *this)) connection_ = std::move(opened.value());
+        if (auto opened = RedisConnection::open(loop, to, tls, *this))
+            connection_ = std::move(opened.value());
     }
     void close() { connection_.reset(); }
 
   private:
     void on_connected() override {
+        log_in(*connection_, settings_);
         // The Sentinel that leads a fail-over sends +switch-master only at the very end.
         for (const char* channel : {"+failover-state-select-slave", "+promoted-slave", "+switch-master"}) {
             std::string command;
@@ -60,12 +73,13 @@ class RedisSentinels::Announcements final : private RedisConnection::Listener {
             connection_->channel_command(command);
         }
     }
-    void on_reply(const redisReply&) override {}
+    void on_reply(RedisReply) override {}
     void on_channel(std::string_view kind, std::string_view) override {
         if (kind == "message") announced_();
     }
     void on_broken(const std::string&) override { close(); }
 
+    const config::StoreSettings& settings_;
     const std::function<void()> announced_;
     std::unique_ptr<RedisConnection> connection_;
 };
@@ -78,7 +92,7 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
           index_(index),
           host_(owner.settings_.url.hosts[index]),
           finder_(owner.loop_),
-          announcements_([this] { query(); }) {
+          announcements_(owner.settings_, [this] { query(); }) {
         owner_.loop_.schedule(*this, Duration(0));
     }
 
@@ -95,11 +109,12 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
         finder_.find(host_, [this](const Result<std::vector<RedisAddress>>& found) {
             if (!found) return fail(found.error());
             address_ = (*found)[connects_++ % found->size()];
-            auto opened = RedisConnection::open(owner_.loop_, address_, *this);
+            auto opened = RedisConnection::open(owner_.loop_, address_, tls_options(), *this);
             if (!opened) return fail(opened.error());
             connection_ = std::move(opened.value());
         });
     }
+    tls::Options tls_options() const { return owner_.master_.tls_for(owner_.settings_, host_); }
     void send() {
         for (const char* subcommand : {"master", "get-master-addr-by-name"}) {
             std::string command;
@@ -115,15 +130,22 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
         finish({.failure = to_string(host_) + ": " + why});
     }
     void finish(SentinelState state) {
-        querying_ = false;
+        querying_ = overdue_ = false;
         info_.reset();
         owner_.loop_.schedule(*this,
                               std::exchange(query_again_, false) ? Duration(0) : owner_.poll_interval_);
         owner_.update(index_, std::move(state));
     }
 
-    void on_connected() override { send(); }
-    void on_reply(const redisReply& reply) override {
+    void on_connected() override {
+        logging_in_ = log_in(*connection_, owner_.settings_);
+        send();
+    }
+    void on_reply(RedisReply owned) override {
+        if (std::exchange(logging_in_, false)) return;
+        const redisReply& reply = *owned;
+        if (const auto error = error_of(reply); error && error->kind == RedisError::kCredentials)
+            return fail("the Sentinel refuses the login: set sentinel_password to its password");
         if (!info_) {
             if (reply.type == REDIS_REPLY_ERROR && text_of(reply).starts_with("NOPERM") &&
                 !std::exchange(warned_, true)) {
@@ -139,16 +161,15 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
         const Result<config::HostPort> address = read_address(reply);
         if (!address) return fail(address.error());
         info_->master = *address;
-        announcements_.keep_open(owner_.loop_, address_);
+        announcements_.keep_open(owner_.loop_, address_, tls_options());
         finish({.info = info_});
     }
     void on_channel(std::string_view, std::string_view) override {}
     void on_broken(const std::string& why) override { fail(why); }
     void on_timeout(Instant) override {
         if (!querying_) return query();
-        // If this thread was late, the replies have arrived.
-        if (connection_ != nullptr) connection_->read_now();
-        if (querying_) fail("no reply within connect_timeout");
+        if (!std::exchange(overdue_, true)) return owner_.loop_.schedule(*this, RedisConnection::kReadDelay);
+        fail("no reply within connect_timeout");
     }
 
     RedisSentinels& owner_;
@@ -161,7 +182,9 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
     std::unique_ptr<RedisConnection> connection_;
     std::optional<MasterInfo> info_;  // between the two replies
     bool warned_ = false;
+    bool logging_in_ = false;
     bool querying_ = false;
+    bool overdue_ = false;
     bool query_again_ = false;
 };
 

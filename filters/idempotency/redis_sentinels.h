@@ -2,7 +2,10 @@
 //
 // Each Sentinel has two connections, because a subscribed connection cannot send commands. An announcement of
 // a fail-over only triggers a query. Announcements can get lost, so each Sentinel is also polled every
-// second. Sentinels get no password: the url's password belongs to the master.
+// second.
+//
+// A Sentinel gets sentinel_password, or else the url's user and password. It may refuse them and still
+// respond, because many Sentinels have no password although their master has one.
 #pragma once
 
 #include <memory>

@@ -4,7 +4,10 @@
 #include <optional>
 
 #include "base/check.h"
+#include "base/tls/context.h"
+#include "base/uv/identity_files.h"
 #include "filters/idempotency/redis_backend.h"
+#include "filters/idempotency/redis_info.h"
 #include "filters/idempotency/redis_sentinels.h"
 #include "filters/idempotency/shared/client.h"
 
@@ -54,23 +57,32 @@ using CountQuery = ScriptQuery<std::optional<std::uint64_t>, read_count_unknown>
 
 class StatusQuery final : public AdminQuery {
   public:
-    StatusQuery(const RedisShared& shared, std::function<void(StoreStatus)> done)
+    StatusQuery(RedisShared& shared, std::function<void(StoreStatus)> done)
         : shared_(shared), done_(std::move(done)) {}
     void write(const RedisScripts&, std::string& out, ScriptBy) const override {
         out.clear();
-        RedisCommand(out, 1).word("PING");
+        RedisCommand(out, 1).word("INFO");
     }
     RedisError read(const redisReply& reply) override {
+        // A Redis that forbids INFO, or has renamed it, works all the same.
         const auto error = error_of(reply);
-        finish(error ? describe_redis_error(error->kind, "the store's url", error->error)
-                     : shared_.error_log.problem());
-        return error ? error->kind : RedisError::kNone;
+        if (error && error->kind != RedisError::kNotPermitted && error->kind != RedisError::kOther) {
+            finish(describe_redis_error(error->kind, "the store's url", error->error));
+            return error->kind;
+        }
+        const RedisInfo info = read_redis_info(text_of(reply));
+        StoreStatus status;
+        status.memory_bytes = info.memory_bytes;
+        status.memory_bytes_max = info.memory_bytes_max;
+        status.risks = redis_risks(info, shared_.settings);
+        shared_.error_log.on_risks(status.risks);
+        finish(shared_.error_log.problem(), std::move(status));
+        return RedisError::kNone;
     }
     void fail(const std::string& why) override { finish(why); }
 
   private:
-    void finish(const std::string& problem) {
-        StoreStatus status;
+    void finish(const std::string& problem, StoreStatus status = {}) {
         status.kind = "redis";
         status.ok = problem.empty();
         status.problem = problem;
@@ -79,7 +91,7 @@ class StatusQuery final : public AdminQuery {
         status.connected = shared_.connected;
         done_(std::move(status));
     }
-    const RedisShared& shared_;
+    RedisShared& shared_;
     std::function<void(StoreStatus)> done_;
 };
 
@@ -123,6 +135,13 @@ class RedisStore final : public Store, private RedisLink::Listener, private Time
     RedisStore(const config::StoreSettings& settings, uv::Loop& main, const StoreMetrics& metrics)
         : main_(main), shared_(std::make_shared<RedisShared>(settings)), metrics_(metrics) {
         require(settings.kind == config::StoreKind::kRedis, "a Redis store needs settings of kind redis");
+        if (!settings.ca.empty()) {
+            roots_.emplace(main, "store " + settings.name);
+            roots_->follow(tls::Files{.certificate = {}, .key = {}, .ca = settings.ca});
+            shared_->master.set_roots(roots_->identity());
+        } else if (settings.url.tls) {
+            tls::Context::system();  // spares workers the disk read
+        }
         if (settings.url.sentinel) sentinels_.emplace(main, shared_->settings, shared_->master);
     }
 
@@ -202,6 +221,7 @@ class RedisStore final : public Store, private RedisLink::Listener, private Time
     uv::Loop& main_;
     std::shared_ptr<RedisShared> shared_;
     StoreMetrics metrics_;
+    std::optional<uv::IdentityFiles> roots_;
     std::optional<RedisSentinels> sentinels_;
     std::list<Pending> pending_;
     std::string command_;
@@ -237,7 +257,7 @@ class RedisStore::Call final : public RedisCall {
 };
 
 bool RedisStore::send(std::unique_ptr<AdminQuery>& query, ScriptBy by) {
-    query->write(shared_->scripts, command_, by);
+    query->write(link_->scripts(), command_, by);
     std::unique_ptr<RedisCall> call = std::make_unique<Call>(*this, std::move(query), by);
     if (link_->submit(call, command_)) return true;
     query = static_cast<Call*>(call.get())->back();

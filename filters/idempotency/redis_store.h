@@ -1,12 +1,12 @@
-// A store in a Redis that many sidecars share: redis://, or redis-sentinel:// to follow fail-overs.
+// A store in a Redis that many sidecars share: one server, a master that Sentinels name, or a cluster.
 //
 // The guarantees of store.h hold only while Redis keeps what it has acknowledged. Redis can lose data:
 //   * Replication is asynchronous, so a fail-over may lose the last claims and responses. Those keys are
-//     absent, and a duplicate executes again. WAIT is not offered, because a replica that missed the write
-//     may be promoted anyway.
+//     absent, and a duplicate executes again. wait_replicas prevents that if it counts every replica.
 //   * appendfsync decides what is on disk: everything ("always"), all but the last second ("everysec"), or
 //     the last snapshot (no AOF). A killed and restarted Redis may have lost claims in flight.
-//   * Every maxmemory-policy except noeviction evicts keys; the store logs a warning.
+//   * Every maxmemory-policy except noeviction evicts keys.
+// The status names an eviction policy and a missing append-only file as risks (redis_info.h).
 // If you cannot accept that, use kind = "log" and one sidecar per service, or make the application
 // idempotent.
 #pragma once

@@ -34,6 +34,9 @@ TEST(RedisUrl, WhatIsRight) {
         {"redis://me:pw@h:1/2", {false, {{"h", 1}}, "", "me", "pw", 2}},
         {"redis://me:a:b@h", {false, {{"h", 6379}}, "", "me", "a:b", 0}},
         {"redis://m%40e:%2f%3F%25%c3%A4%20@h", {false, {{"h", 6379}}, "", "m@e", "/?%\u00e4 ", 0}},
+        {"redis://a,b:1", {false, {{"a", 6379}, {"b", 1}}, "", "", "", 0}},
+        {"rediss://:pw@h", {false, {{"h", 6379}}, "", "", "pw", 0, true}},
+        {"rediss-sentinel://a/m", {true, {{"a", 26379}}, "m", "", "", 0, true}},
         {"redis-sentinel://a/m", {true, {{"a", 26379}}, "m", "", "", 0}},
         {"redis-sentinel://:p@a:1,[::1],b/my-master/7",
          {true, {{"a", 1}, {"::1", 26379}, {"b", 26379}}, "my-master", "", "p", 7}},
@@ -62,7 +65,8 @@ TEST(RedisUrl, WhatIsWrongIsSaidWithoutTheUrl) {
         {"leak@h", "is not the URL of a Redis"},
         {"http://:leak@h", "is not the URL of a Redis"},
         {"REDIS://:leak@h", "is not the URL of a Redis"},
-        {"rediss://:leak@h", "rediss:// (TLS) is not supported"},
+        {"redisss://:leak@h", "is not the URL of a Redis"},
+        {"rediss-cluster://:leak@h", "is not the URL of a Redis"},
         {"redis://", "the host is not an IPv4 address"},
         {"redis://:leak@", "the host is not"},
         {"redis://:leak", "the host is not"},
@@ -74,7 +78,8 @@ TEST(RedisUrl, WhatIsWrongIsSaidWithoutTheUrl) {
         {"redis://:leak@::1", "the host is not"},
         {"redis://:leak@[::1", "the host is not"},
         {"redis://:leak@10.0.0.256", "the host is not"},
-        {"redis://:leak@a,b", "there are several hosts; only redis-sentinel:// takes a list"},
+        {"redis://:leak@a,", "the host of node 2 is not"},
+        {"redis://:leak@a,a:6379", "node 2 is listed twice"},
         {"redis://leak@h", "there is a user without a password; write user:password@, or :password@"},
         {"redis://leak:@h", "the password before the '@' is empty"},
         {"redis://@h", "there is a user without a password"},
@@ -121,6 +126,23 @@ TEST(RedisUrl, WhatIsWrongIsSaidWithoutTheUrl) {
         many += ",s" + std::to_string(i);
     EXPECT_TRUE(parse_redis_url(many + "/m"));
     EXPECT_THAT(parse_redis_url(many + ",s16/m").error(), HasSubstr("there are more than 16 sentinels"));
+}
+
+TEST(RedisUrl, DecidesWhichKeysOfTheConnectionApply) {
+    const auto errors = [](const char* url, const std::string& line) {
+        return lines_of(parse_text(in_redis(url) + line + "\n"));
+    };
+    for (const char* line : {"ca = \"/ca.crt\"", "server_name = \"cache.example\""}) {
+        EXPECT_THAT(errors("redis://h", line), ElementsAre(HasSubstr("needs a rediss://")));
+        EXPECT_THAT(errors("rediss://h", line), ElementsAre());
+    }
+    EXPECT_THAT(errors("rediss://h", "server_name = \"spiffe://shop.test/cache\""),
+                ElementsAre(HasSubstr("must be a DNS name or an IP address")));
+    const std::string password = "sentinel_password = \"leak\"\n";
+    EXPECT_THAT(errors("redis://h", password), ElementsAre(HasSubstr("needs a redis-sentinel://")));
+    const LoadResult result = parse_text(in_redis("redis-sentinel://h/m") + password);
+    ASSERT_TRUE(result.settings);
+    EXPECT_THAT(to_toml(*result.settings), Not(HasSubstr("leak")));
 }
 
 TEST(RedisUrl, APasswordFromTheEnvironmentIsShownNowhere) {

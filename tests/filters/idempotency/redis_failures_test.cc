@@ -25,8 +25,8 @@ TEST(RedisErrors, AreKnownByTheirFirstWordAlsoFromWithinAScript) {
               RedisError::kReadOnly);
     EXPECT_EQ(classify_redis_error("MISCONF Redis is configured to save RDB snapshots"),
               RedisError::kCannotPersist);
-    EXPECT_EQ(classify_redis_error("MOVED 3999 127.0.0.1:6381"), RedisError::kCluster);
-    EXPECT_EQ(classify_redis_error("CLUSTERDOWN The cluster is down"), RedisError::kCluster);
+    EXPECT_EQ(classify_redis_error("MOVED 3999 127.0.0.1:6381"), RedisError::kMoving);
+    EXPECT_EQ(classify_redis_error("CLUSTERDOWN The cluster is down"), RedisError::kClusterDown);
     EXPECT_EQ(classify_redis_error("ERR unknown command"), RedisError::kOther);
     EXPECT_EQ(classify_redis_error(""), RedisError::kOther);
 }
@@ -294,7 +294,7 @@ TEST(RedisFailures, AdminQueriesReportWhyRedisFailed) {
     });
     ASSERT_TRUE(run.until([&] { return status && view; }));
     EXPECT_FALSE(status->ok);
-    EXPECT_NE(status->problem.find("Connection refused"), std::string::npos) << status->problem;
+    EXPECT_NE(status->problem.find("connection refused"), std::string::npos) << status->problem;
     EXPECT_FALSE(view->ok());
 }
 

@@ -1,0 +1,43 @@
+"""No payment is executed twice while the master of a Redis store changes. bench/redis-failover repeats these
+runs and prints their figures."""
+import pytest
+
+from harness.redis_servers import Cluster, Payers, cluster_failovers, installed, sentinel_failovers
+
+
+@pytest.fixture
+def program():
+    if not installed("redis-server"):
+        pytest.skip("no redis-server on this machine")
+    return "redis-server"
+
+
+def assert_each_executed_once(figures, report):
+    report.append(str(figures))
+    assert (figures["doubled"], figures["missing"]) == (0, 0), figures
+
+
+def test_a_planned_failover_of_sentinel_doubles_nothing(program, report):
+    assert_each_executed_once(sentinel_failovers(1, program=program), report)
+
+
+def test_planned_failovers_of_a_shard_double_nothing(program, report):
+    assert_each_executed_once(cluster_failovers(2, program=program), report)
+
+
+def test_the_new_master_is_found_while_the_only_seed_is_dead(program, report):
+    assert_each_executed_once(cluster_failovers(1, wait_replicas=1, program=program, kill=True), report)
+
+
+def test_migrations_of_the_slot_double_nothing(program, report):
+    with Cluster(2, program=program) as nodes, Payers({"url": f"redis://{nodes.owner.address}"}) as payers:
+        for _ in range(4):
+            payers.wait_for_payments()
+            (target,) = nodes.others
+            nodes.begin_migration(target)
+            keys = nodes.keys()
+            for first in range(0, len(keys), 10):
+                nodes.migrate(target, keys[first:first + 10])
+            nodes.end_migration(target)
+        payers.wait_for_payments()
+        assert_each_executed_once(payers.settle(), report)

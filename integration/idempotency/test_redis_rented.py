@@ -1,0 +1,182 @@
+"""Redis as people rent it: TLS, Sentinels with a password, forbidden commands, cluster mode, replicas, and
+settings that lose keys. test_valkey.py runs the same tests against Valkey."""
+import concurrent.futures
+import re
+import signal
+
+import pytest
+
+from harness.keyed import assert_replay, problem_of, store_page
+from harness.pki import ROOT, STRANGER, TlsUpstream
+from harness.redis_servers import Cluster, Server, bookings, installed, pay, sidecar_for
+from harness.sidecar import app, wait_until
+
+BY_NAME = ROOT.issue("localhost")
+BY_ADDRESS = ROOT.issue("127.0.0.1")
+CA = str(ROOT.ca)
+
+
+@pytest.fixture
+def program():
+    if not installed("redis-server"):
+        pytest.skip("no redis-server on this machine")
+    return "redis-server"
+
+
+@pytest.fixture
+def upstream():
+    with app() as running:
+        yield running
+        assert set(bookings(running).values()) <= {1}, "a payment was executed twice"
+
+
+def paid(sidecar, key, store="keys"):
+    """Retries after 503, as a client does, and returns the response of the application."""
+    responses = []
+    wait_until(lambda: responses.append(pay(sidecar, key, store)) or responses[-1].status != 503, 30,
+               f"a payment in the store {store}", 0.05)
+    assert responses[-1].status == 200, responses[-1]
+    return responses[-1]
+
+
+def assert_works(sidecar, store):
+    first = paid(sidecar, store, store)
+    assert_replay(pay(sidecar, store, store), first)
+
+
+def assert_refused(sidecar, store, reason):
+    wait_until(lambda: re.search(f"store {store}: .*{reason}", sidecar.log(None)), 20, reason)
+    problem_of(pay(sidecar, store, store), 503, "store")
+
+
+def redirected(node):
+    """Returns how many scripts the node has refused before their start."""
+    return int(node.info("commandstats")["cmdstat_evalsha"].split("rejected_calls=")[1].split(",")[0])
+
+
+def test_tls_verifies_the_chain_and_the_name(program, upstream):
+    with Server(program=program, tls=BY_NAME, password="sesame") as server, TlsUpstream(asks=False) as spy:
+        by_name, by_address = (f"rediss://:sesame@{host}:{server.port}"
+                               for host in ("localhost", "127.0.0.1"))
+        stores = {"system": {"url": by_name},
+                  "named": {"url": by_address, "server_name": "localhost"},
+                  "stranger": {"url": by_name, "ca": str(STRANGER.ca)},
+                  "address": {"url": by_address},
+                  "sni": {"url": f"rediss://localhost:{spy.port}"}}
+        with sidecar_for(upstream, stores, environment={"SSL_CERT_FILE": CA}) as sidecar:
+            assert_works(sidecar, "system")
+            assert_works(sidecar, "named")
+            assert_refused(sidecar, "stranger", "TLS failed: self.signed certificate")
+            assert_refused(sidecar, "address", "TLS failed: the certificate is not valid for the server's")
+            wait_until(lambda: "localhost" in spy.names, what="the name in SNI")
+            large = b"x" * 60_000
+            first, again = (sidecar.get("/system", method="POST", body=large,
+                                        fields=[("Idempotency-Key", "large")]) for _ in range(2))
+            assert_replay(again, first)
+            assert "sesame" not in sidecar.log(None)
+
+
+def test_sentinels_take_tls_and_a_password(program, upstream):
+    with Server(program=program, tls=BY_ADDRESS, password="sesame") as master:
+        lines = f"sentinel monitor m 127.0.0.1 {master.port} 1", "sentinel auth-pass m sesame"
+        same, own, free = (Server(*lines, program=program, sentinel=True, tls=BY_ADDRESS, password=password)
+                           for password in ("sesame", "barley", None))
+
+        def store(sentinel, **keys):
+            return {"url": f"rediss-sentinel://:sesame@{sentinel.address}/m", "ca": CA, **keys}
+
+        stores = {"same": store(same), "own": store(own, sentinel_password="barley"), "free": store(free),
+                  "wrong": store(own), "untrusted": {"url": store(same)["url"]}}
+        with same, own, free, sidecar_for(upstream, stores) as sidecar:
+            for name, sentinel in ("same", same), ("own", own), ("free", free):
+                assert_works(sidecar, name)
+                wait_until(lambda: " sub=3 " in sentinel.ask("CLIENT", "LIST"), what="the subscriptions")
+            assert_refused(sidecar, "wrong", "set sentinel_password")
+            assert_refused(sidecar, "untrusted", "TLS failed")
+            assert "barley" not in sidecar.log(None) + sidecar.admin("/config").body.decode()
+
+
+def test_a_redis_that_may_forget_is_a_problem_unless_the_loss_is_accepted(program, upstream):
+    rented = [f'rename-command {name} ""' for name in ("ROLE", "CONFIG", "CLUSTER")]
+    with Server(*rented, "maxmemory 64mb", "maxmemory-policy volatile-lru", program=program) as forgetful, \
+            Server(*rented, "appendonly yes", "user blind on >pw ~* &* +@all -info", program=program) as safe:
+        stores = {"forgetful": {"url": f"redis://{forgetful.address}"},
+                  "accepted": {"url": f"redis://{forgetful.address}", "accept_loss": True},
+                  "safe": {"url": f"redis://{safe.address}"},
+                  "blind": {"url": f"redis://blind:pw@{safe.address}"},
+                  "listed": {"url": f"redis://{safe.address},{forgetful.address}"}}
+        with sidecar_for(upstream, stores) as sidecar:
+            for name, risks in {"forgetful": ["maxmemory-policy is volatile-lru", "no append-only file"],
+                                "accepted": [], "safe": [], "blind": ["allow this user INFO"]}.items():
+                assert_works(sidecar, name)
+                logged = [line for line in sidecar.log(None).splitlines() if f"store {name}: Redis" in line]
+                page = store_page(sidecar, name)
+                assert page["ok"] == (not risks), page
+                for risk in risks:
+                    assert risk in str(page) and any(risk in line for line in logged), (page, logged)
+            assert_refused(sidecar, "listed", "is not a node of a cluster")
+            # Earlier versions find the keys, and this version finds theirs.
+            assert not safe.ask("KEYS", "*{*") and safe.ask("EXISTS", "outrider:generation")
+
+
+def test_a_cluster_is_followed_through_a_migration_that_never_doubles(program, upstream):
+    with Cluster(2, program=program, tls=BY_NAME) as nodes:
+        source, (target,) = nodes.owner, nodes.others
+        # The seed redirects to an IP address, which the certificate does not name.
+        stores = {"keys": {"url": f"rediss://localhost:{target.port}", "ca": CA, "operation_timeout": "10s"},
+                  "hasty": {"url": f"rediss://localhost:1,localhost:{source.port}", "ca": CA,
+                            "server_name": "localhost", "prefix": "{keys}-", "operation_timeout": "300ms"}}
+        with sidecar_for(upstream, stores) as sidecar, concurrent.futures.ThreadPoolExecutor() as pool:
+            first = {key: paid(sidecar, key) for key in ("a", "b", "c")}
+            paid(sidecar, "d", "hasty")
+            assert sorted(nodes.keys()) == sorted(source.ask("KEYS", "*")) and not target.ask("DBSIZE")
+            assert {name[:7] for name in nodes.keys()} == {"outride", "{keys}-"}
+
+            # Each node has a part of what a claim reads. Every call is refused, and a long move is reported.
+            nodes.begin_migration(target)
+            nodes.migrate(target, [name for name in nodes.keys() if "operation:" not in name])
+            for key, fields in ("d", []), ("d", [("Authorization", "Bearer new")]), ("e", []):
+                problem_of(pay(sidecar, key, "hasty", fields), 503, "store")
+            assert_refused(sidecar, "hasty", "is moving the store's hash slot")
+
+            # A short move only delays requests.
+            before = redirected(source)
+            retry = pool.submit(pay, sidecar, "a")
+            wait_until(lambda: redirected(source) > before and target.calls("asking"), what="an ASK")
+            fresh = pool.submit(pay, sidecar, "f")
+            nodes.end_migration(target)
+            assert_replay(retry.result(), first["a"])
+            assert fresh.result().status == 200
+            assert paid(sidecar, "d", "hasty").one("idempotent-replayed") == b"true"
+            paid(sidecar, "e", "hasty")
+
+            # The source has every key until the end, and still runs no script.
+            nodes.begin_migration(source)
+            problem_of(pay(sidecar, "d", "hasty"), 503, "store")
+            nodes.end_migration(source)
+            assert_replay(pay(sidecar, "b"), first["b"])
+            problem_of(pay(sidecar, "c", fields=[("Authorization", "Bearer new")]), 409, "other-credentials")
+
+
+def test_a_request_leaves_only_when_the_replica_has_its_key(program, upstream):
+    with Server(program=program) as master, \
+            Server(f"replicaof 127.0.0.1 {master.port}", program=program) as replica:
+        master.wait_for_replicas(1)
+        store = {"url": f"redis://{master.address}", "wait_replicas": 1}
+        stores = {"keys": {**store, "operation_timeout": "10s"},
+                  "hasty": {**store, "operation_timeout": "1s", "prefix": "hasty:"}}
+        with sidecar_for(upstream, stores) as sidecar, concurrent.futures.ThreadPoolExecutor() as pool:
+            first = paid(sidecar, "before", "hasty")
+            paid(sidecar, "warm")
+            replica.signal(signal.SIGSTOP)
+            problem_of(pay(sidecar, "refused", "hasty"), 503, "store")
+            assert "fewer than wait_replicas" in sidecar.log(None)
+            assert_replay(paid(sidecar, "before", "hasty"), first)
+
+            waits = master.calls("wait")
+            waiting = pool.submit(pay, sidecar, "waits")
+            wait_until(lambda: master.calls("wait") > waits, what="a WAIT")
+            assert set(bookings(upstream)) == {"before", "warm"}
+            replica.signal(signal.SIGCONT)
+            assert waiting.result().status == 200
+            assert not paid(sidecar, "refused", "hasty").one("idempotent-replayed"), "its claim was released"
