@@ -113,6 +113,16 @@ def test_a_refusal_that_is_cut_short_frees_the_key(subject):
         assert [post(sidecar, body=event(key)).status for _ in range(2)] == [502, 202]
 
 
+def test_a_forger_who_does_not_read_a_large_refusal_holds_no_key(subject):
+    page = b"x" * (8 << 20)  # more than the sockets buffer
+    with endpoints(Turns(status(401, page), BOOKS)) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency=WEBHOOK), fresh_key()
+        with posted(sidecar, body=event(key)) as forger:
+            wait_until(lambda: heads(app) == 1)
+            assert post(sidecar, body=event(key)).body == b"a secret"
+            assert len(forger.response().body) == len(page)
+
+
 @pytest.mark.parametrize("key_at", ["json:/id", "header:Idempotency-Key"])
 def test_an_unfinished_forgery_holds_no_key(subject, key_at):
     with endpoints(BOOKS) as (app,):

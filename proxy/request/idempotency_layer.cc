@@ -24,6 +24,9 @@ namespace {
 constexpr Duration kConflictRetryAfter = std::chrono::seconds(1);
 // A full store gets room when its oldest key expires, which may take a day. An operator can make room sooner.
 constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
+// A webhook's refusal is buffered up to this size, whatever max_response says. A streamed one would hold the
+// key for as long as its forger delays reading.
+constexpr std::uint64_t kRefusalMax = std::uint64_t{16} << 20;
 
 idempotency::Fingerprints fingerprints_of(const filters::Context& context, std::string_view range_key,
                                           std::string_view body) {
@@ -117,6 +120,10 @@ class IdempotencyLayer::IdempotentRequest final : public RefCounted,
         kDone,      // finished with the store
     };
     const config::IdempotencySettings& settings() const { return *request_->route->settings->idempotency; }
+    bool delivery_refused() const { return settings().webhook() && status_ >= 300; }
+    std::uint64_t buffer_max() const {
+        return delivery_refused() ? kRefusalMax : settings().max_response.value;
+    }
 
     void leave() override;
     void on_whole_body() override;
@@ -354,7 +361,7 @@ void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
         if (head.content_length <= settings().max_response.value) body_.reserve(head.content_length);
     }
     head_ = http::serialize_head(head);
-    if (head_.size() <= settings().max_response.value) return;
+    if (head_.size() <= buffer_max()) return;
     // A response without a body is only its head, so the head waits for the record as a last byte would.
     head_too_large_ = code_ || has_no_body(*request_, head.status);
     if (!head_too_large_) stream();
@@ -365,8 +372,7 @@ void IdempotencyLayer::IdempotentRequest::on_body(std::span<const std::string_vi
         std::size_t more = 0;
         for (const std::string_view s : slices)
             more += s.size();
-        if (head_.size() + body_.size() + more <= settings().max_response.value &&
-            request_->reserve_bytes(more)) {
+        if (head_.size() + body_.size() + more <= buffer_max() && request_->reserve_bytes(more)) {
             for (const std::string_view s : slices)
                 body_.append(s);
             return;
@@ -452,7 +458,7 @@ idempotency::Report IdempotencyLayer::IdempotentRequest::outcome() const {
 void IdempotencyLayer::IdempotentRequest::on_failed(const Failed& failed) {
     failed_ = failed;
     // A server may cut its refusal of a forgery short, which must not block the genuine delivery.
-    if (settings().webhook() && status_ >= 300) {
+    if (delivery_refused()) {
         report(outcome());
     } else {
         failed.may_have_executed ? report(idempotency::Aborted{}) : report(idempotency::Released{});
