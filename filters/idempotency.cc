@@ -73,22 +73,24 @@ KeyValue value_of_part(const Context& c, const config::Selector& part) {
     return {KeyValue::Kind::kFound, std::string(lines.front())};
 }
 
-KeyValue checked_value(KeyValue value) {
+KeyValue checked_value(KeyValue value, const config::IdempotencySettings& settings) {
     if (value.kind != KeyValue::Kind::kFound) return value;
     // An empty id must not make different events one.
     if (value.text.empty()) return {KeyValue::Kind::kAbsent, "is empty"};
-    if (value.text.size() > idempotency::kIdempotencyKeyMax)
-        return {KeyValue::Kind::kMalformed, "is longer than 255 bytes"};
+    // A webhook's sender cannot choose another id, so a 400 would lose the event for good.
+    const KeyValue::Kind unusable =
+        settings.webhook() ? KeyValue::Kind::kUnreadable : KeyValue::Kind::kMalformed;
+    if (value.text.size() > idempotency::kIdempotencyKeyMax) return {unusable, "is longer than 255 bytes"};
     const auto is_control = [](unsigned char byte) { return byte < 0x20 || byte == 0x7f; };
     if (std::any_of(value.text.begin(), value.text.end(), is_control))
-        return {KeyValue::Kind::kMalformed, "holds a control byte"};
+        return {unusable, "holds a control byte"};
     return value;
 }
 
 // Returns the key that the selectors name. Otherwise the text is a sentence about the first unusable value.
-KeyValue select_key_parts(const Context& c, const std::vector<config::Selector>& parts) {
+KeyValue select_key_parts(const Context& c, const config::IdempotencySettings& settings) {
     std::vector<std::string_view> pointers;
-    for (const config::Selector& part : parts) {
+    for (const config::Selector& part : settings.key) {
         if (part.kind == config::Selector::Kind::kJson) pointers.push_back(part.name);
     }
     std::vector<KeyValue> in_body;
@@ -100,9 +102,9 @@ KeyValue select_key_parts(const Context& c, const std::vector<config::Selector>&
     }
     auto next_in_body = in_body.begin();
     std::vector<std::string> values;
-    for (const config::Selector& part : parts) {
-        KeyValue value = checked_value(part.kind == config::Selector::Kind::kJson ? std::move(*next_in_body++)
-                                                                                  : value_of_part(c, part));
+    for (const config::Selector& part : settings.key) {
+        const bool json = part.kind == config::Selector::Kind::kJson;
+        KeyValue value = checked_value(json ? std::move(*next_in_body++) : value_of_part(c, part), settings);
         if (value.kind != KeyValue::Kind::kFound)
             return {value.kind, config::to_string(part) + " " + value.text};
         values.push_back(std::move(value.text));
@@ -151,7 +153,7 @@ FilterStatus read_key_field(Context& c, const config::IdempotencySettings& setti
 FilterStatus read_key_parts(Context& c, const config::IdempotencySettings& settings) {
     // A gRPC stream or a tunnel may never end, and holds no JSON.
     if (settings.key_in_body() && c.body == nullptr && !c.grpc && !c.request->upgrade) return NeedBody{};
-    const KeyValue key = select_key_parts(c, settings.key);
+    const KeyValue key = select_key_parts(c, settings);
     if (key.kind == KeyValue::Kind::kFound) return accept_key(c, settings, key.text);
     if (key.kind == KeyValue::Kind::kMalformed)
         return refuse_malformed_key(c, "The idempotency key is malformed: " + key.text + ".");

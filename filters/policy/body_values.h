@@ -25,8 +25,8 @@ struct KeyValue {
     enum class Kind : std::uint8_t {
         kFound,
         kAbsent,      // also null
-        kUnreadable,  // no JSON, or no scalar
-        kMalformed,   // present, but unusable
+        kUnreadable,  // the request has no key
+        kMalformed,   // the request is refused
     };
     Kind kind = Kind::kAbsent;
     // This is the value if it was found. Otherwise it is a predicate that says why not: "is absent".

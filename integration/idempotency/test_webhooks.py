@@ -164,6 +164,8 @@ def test_a_delivery_may_have_16_mib_and_its_response_any_size(subject):
 @pytest.mark.parametrize("body, fields, reason", [
     (b'{"data":{"id":"a"}}', [], "json:/id is absent"),
     (b'{"id":"a"', [], "the body is not JSON"),
+    pytest.param(event("x" * 256), [], "json:/id is longer than 255 bytes", id="long"),
+    (event("a\tb"), [], "json:/id holds a control byte"),
     (gzip.compress(b'{"id":"a"}', mtime=0), [("Content-Encoding", "gzip")], "the body is compressed")])
 def test_a_delivery_without_the_key_is_forwarded_and_counted_unless_required(subject, body, fields, reason):
     with endpoints(Turns(status(401), echo)) as (app,):
