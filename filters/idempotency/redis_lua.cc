@@ -35,9 +35,10 @@ local function expire(name, at) redis.call('PEXPIRE', name, text(math.ceil((at -
 local function read(name)
   local v = redis.call('HMGET', prefix .. name, 'phase', 'alias_of', 'why', 'fingerprint', 'operation',
     'token', 'generation', 'again', 'resolved', 'key', 'claimed', 'renewed_until', 'lease_end', 'expires',
-    'window_end')
+    'window_end', 'multipart_operation')
   if not v[1] then return {name = name} end
-  local k = {name = name, stored_phase = v[1], why = v[3], fingerprint = v[4], operation = v[5], token = v[6],
+  local k = {name = name, stored_phase = v[1], why = v[3], fingerprint = v[4], token = v[6],
+    operation = v[16] or v[5], former_operation = v[16] and v[5],
     generation = v[7], reexecution = v[8] == '1', resolved = v[9] == '1', key = v[10] or '',
     claimed = tonumber(v[11]), lease_end = tonumber(v[12] or v[13]), attempt_end = tonumber(v[13]),
     expires = tonumber(v[14]), window_end = tonumber(v[15] or v[14])}
@@ -66,8 +67,10 @@ end
 // These functions change the key of KEYS[1].
 constexpr std::string_view kChanges = R"lua(
 local function release_operation(k)
-  local entry = k.operation and prefix .. 'operation:' .. k.operation
-  if entry and redis.call('HMGET', entry, 'key')[1] == digest then redis.call('DEL', entry) end
+  for _, held in ipairs({k.operation, k.former_operation}) do
+    local entry = held and prefix .. 'operation:' .. held
+    if entry and redis.call('HMGET', entry, 'key')[1] == digest then redis.call('DEL', entry) end
+  end
 end
 local function notify(k)
   index(k)
@@ -220,9 +223,14 @@ end
 // ---------------------------------------------------------------------------------------------------------
 
 constexpr std::string_view kArrive = R"lua(
+local former_operation = ARGV[13]
+local function same_request(k)
+  if k.operation == former_operation then return true end
+  return k.fingerprint == fingerprint and (not k.operation or k.operation == operation)
+end
 local function judge(k)
   if not k.phase then return nil end
-  if k.fingerprint ~= fingerprint or (k.operation and k.operation ~= operation) then return {'mismatch'} end
+  if not same_request(k) then return {'mismatch'} end
   if k.phase == 'in_flight' then return {'in_flight', k.lease_end - now, k.name} end
   if k.phase == 'unknown' then
     if on_unknown ~= 'reexecute' then
@@ -238,7 +246,6 @@ local k = read(digest)
 local result = judge(k)
 if not k.phase and former_key ~= '' then result = judge(read(former_key)) end
 if result then return result end
-local former_operation = ARGV[13]
 local holder = other_holder(operation) or (former_operation ~= '' and other_holder(former_operation))
 if holder and holder.phase == 'in_flight' then return {'in_flight', holder.lease_end - now, holder.name} end
 if holder then return {'other_credentials'} end
@@ -248,7 +255,14 @@ if k.generation and generation <= tonumber(k.generation) then  -- the counter wa
   generation = k.generation + 1
   redis.call('SET', KEYS[2], text(generation))
 end
-write_claim(new_claim(now), text(generation), true)
+local claim = new_claim(now)
+write_claim(claim, text(generation), true)
+if former_operation ~= '' then
+  local entry = prefix .. 'operation:' .. former_operation
+  redis.call('HSET', KEYS[1], 'operation', former_operation, 'multipart_operation', operation)
+  redis.call('HSET', entry, 'key', digest)
+  expire(entry, claim.window_end)
+end
 if k.phase then redis.call('HSET', KEYS[1], 'again', '1', 'why', k.why) end
 index_call('HINCRBY', prefix .. 'index', 'claims', 1)
 return {'claimed', generation, k.phase and 1 or 0}

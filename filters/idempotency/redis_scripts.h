@@ -13,7 +13,9 @@
 //                          key in flight, and does not execute the request again
 //   PREFIXoperation:<hex>  a hash with one field, key: the digest of the key that holds the operation. It
 //                          counts only while that key lives and names the operation, so an earlier version
-//                          that shares the Redis may delete keys
+//                          that shares the Redis may delete keys.
+//                          A multipart request holds two operations. The key's field operation counts the
+//                          boundary, as an earlier version expects; multipart_operation does not
 //   PREFIXabsent0          never exists. Each script declares it, and so cannot start while the slot of a
 //                          cluster migrates (redis_cluster.h)
 //   PREFIXgeneration       a counter, never deleted: generations grow with each claim of any key

@@ -87,26 +87,46 @@ def test_the_older_version_sees_a_new_key_of_a_default_port_as_in_flight():
             assert store.redis.ask("EVAL", script, "1", "outrider:" + LOST, FINGERPRINT) == b":1"
 
 
-def test_a_multipart_request_that_was_stored_with_its_boundary_is_not_executed_again():
+MULTIPART, PARTS = b"multipart/mixed; boundary=b", b"--b\r\n\r\nfile\r\n--b--\r\n"
+
+
+def upload(sidecar, *fields):
+    return post(sidecar, "upload", body=PARTS, fields=[("Content-Type", MULTIPART.decode()), *fields])
+
+
+def former_digests():
+    """Returns the fingerprint and the operation of upload() in the versions that counted the boundary."""
     def digest(*parts, raw=b"", last=b""):
         def part(text):
             return len(text).to_bytes(8, "little") + text
 
         return hashlib.sha256(part(parts[0]) + raw + b"".join(map(part, parts[1:])) + last).digest()
 
-    def upload(fields):
-        return post(sidecar, "upload", body=body, fields=[("Content-Type", kind.decode()), *fields])
-
-    kind, body = b"multipart/mixed; boundary=b", b"--b\r\n\r\nfile\r\n--b--\r\n"
     fingerprint = digest(b"outrider fingerprint 1", b"POST", b"/pay",
-                         last=b"1" + len(kind).to_bytes(8, "little") + kind + body)
+                         last=b"1" + len(MULTIPART).to_bytes(8, "little") + MULTIPART + PARTS)
     shared = digest(b"outrider key 1", b"all", b"upload", raw=bytes(8))
-    operation = digest(b"outrider operation 1", b"", raw=shared + fingerprint).hex()
+    return fingerprint, digest(b"outrider operation 1", b"", raw=shared + fingerprint).hex()
+
+
+def test_a_multipart_request_that_was_stored_with_its_boundary_is_replayed():
+    fingerprint, operation = former_digests()
     with StoreKind("redis") as store, endpoints(status(201)) as (app,):
         fields = {**DONE, "body": "first", "fingerprint": fingerprint, "operation": operation}
         store.redis.ask("HSET", "outrider:" + digest_of("upload"), *itertools.chain(*fields.items()))
         store.redis.ask("HSET", "outrider:operation:" + operation, "key", digest_of("upload"))
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
-            problem_of(upload([]), 422, "reused")
-            problem_of(upload([("Authorization", "new")]), 409, "other-credentials")
+            assert upload(sidecar).body == b"first"
+            problem_of(upload(sidecar, ("Authorization", "new")), 409, "other-credentials")
             assert heads(app) == 0
+
+
+@pytest.mark.parametrize("code, held", [(201, True), (400, False), (429, False)])
+def test_the_older_version_finds_the_holder_of_a_new_multipart_operation(code, held):
+    # The older version's claim makes this check before it executes a request with other credentials.
+    script = ("local name = redis.call('HGET', 'outrider:operation:' .. ARGV[1], 'key') "
+              "return name and redis.call('HGET', 'outrider:' .. name, 'operation') == ARGV[1]")
+    with StoreKind("redis") as store, endpoints(status(code)) as (app,):
+        with sidecar_with(store, keyed_body(app.port)) as sidecar:
+            assert upload(sidecar).status == code
+            assert (store.redis.ask("EVAL", script, "0", former_digests()[1]) == b":1") == held
+            assert upload(sidecar, ("Authorization", "new")).status == (409 if held else code)

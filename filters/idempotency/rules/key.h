@@ -130,7 +130,7 @@ struct KeyedRequest {
     // The `shared_key` of operation_digest(). Requests that can affect each other have the same value.
     Digest shared_key{};
     KeyLabel label{};
-    // The operation under Fingerprints::former. Stores look for its holder too, and never claim it.
+    // The operation under Fingerprints::former. A key of an earlier version holds this one.
     std::optional<Digest> former_operation{};
 
     // True if a store gives both requests the same result.

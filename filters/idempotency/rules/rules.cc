@@ -9,6 +9,8 @@ namespace outrider::idempotency {
 namespace {
 
 bool same_request(const KeyState& key, const KeyedRequest& request) {
+    // An operation includes its fingerprint, so an earlier version has stored these very bytes.
+    if (key.operation && key.operation == request.former_operation) return true;
     return key.fingerprint == request.fingerprint && (!key.operation || *key.operation == request.operation);
 }
 

@@ -30,7 +30,7 @@
 //   * Only an absent or expired key yields Forward, or an unknown key with OnUnknown::kReexecute. A caller
 //     that makes each claim durable first forwards a key at most once in its window.
 //   * Before attempt_end, only its owner's release lets a key be executed again.
-//   * A different fingerprint or operation is a mismatch in every state.
+//   * A different fingerprint or operation is a mismatch in every state, except for the former operation.
 //   * A result depends on `now` only through the claim's three times and wait_timeout. It does not matter
 //     whether lapse() was called in time.
 #pragma once

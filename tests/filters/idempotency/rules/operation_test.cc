@@ -65,6 +65,16 @@ TEST_F(Operations, AnOperationThatAnEarlierVersionNamedDifferentlyIsStillHeld) {
     EXPECT_TRUE(gets<Forward>(retry));
 }
 
+TEST_F(Operations, ARequestThatAnEarlierVersionNamedDifferentlyIsReplayed) {
+    ASSERT_TRUE(gets<Forward>(from("alice", "with its boundary")));
+    respond("alice", 201);
+    KeyedRequest retry = from("alice", "without its boundary");
+    retry.former_operation = from("alice", "with another boundary").operation;
+    EXPECT_TRUE(gets<Mismatch>(retry));
+    retry.former_operation = from("alice", "with its boundary").operation;
+    EXPECT_TRUE(gets<Replay>(retry));
+}
+
 TEST_F(Operations, OtherCredentialsWaitAndAreThenRefusedUntilTheWindowEnds) {
     ASSERT_TRUE(gets<Forward>(from("alice")));
     EXPECT_TRUE(gets<Wait>(from("bob")));
