@@ -175,7 +175,7 @@ TEST(ConfigIdempotency, Values) {
             {"on_store_error = \"forwrd\"",
              "'forwrd' is not one of: reject, forward (did you mean 'forward'?)"},
             {"on_unknown = \"rexecute\"",
-             "'rexecute' is not one of: reject, reexecute (did you mean 'reexecute'?)"},
+             "'rexecute' is not one of: reject, reexecute, fence (did you mean 'reexecute'?)"},
             {"record = \"all\"", "record: was replaced by not_executed"},
             {"not_executed = []", ""},
             {"not_executed = [300, \"429\", \"599+retry-after\", \"NOT_FOUND\"]", ""},
