@@ -126,7 +126,7 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
     v.field("window", s.window, {1s, 30 * 24h},
             {.doc = "How long outrider remembers a key, from its first request on. Make it longer than any "
                     "client retries, because a later retry is executed again. Memory and disk use grow with "
-                    "it. A key is always kept for at least the route's `timeout` (a warning says so)."});
+                    "it. A key is always kept for at least the route's `timeout` plus 60 s."});
     v.field("store", s.store, parse_name,
             {.required = "store = \"local\", a [store.local]",
              .values = "a store's name",
@@ -298,7 +298,7 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
              .doc = "Only `memory` and `log`: the memory for all keys and responses. The default is lower "
                     "[under a memory limit](operations.md#memory-limits). When the memory is full, "
                     "`on_store_error` decides about new keys until old ones expire. You need the rate of "
-                    "requests with a key × `window` × (the size of a response + 400 bytes), and at least "
+                    "requests with a key × `window` × (the size of a response + 600 bytes), and at least "
                     "four times the largest `max_response` of the store's routes."});
     v.field("max_waiting", s.max_waiting, {0, 1'000'000},
             {.doc = "How many retries may wait for a first request (`in_flight = \"wait\"`), in the whole "

@@ -224,17 +224,6 @@ Result<Resolved> LocalEngine::resolve(const Digest& key, Resolution resolution, 
     return resolved;
 }
 
-Result<Forgotten> LocalEngine::forget(const Digest& key, std::vector<Reply>& replies) {
-    rounds_->begin(env_.clock());
-    const Forgotten forgotten = rounds_->forget(key);
-    const auto committed = commit();
-    rounds_->take_replies(replies);
-    if (!committed && forgotten == Forgotten::kForgotten)
-        return Error{
-            fmt::format("the key is forgotten now, but may return after a restart: {}", committed.error())};
-    return forgotten;
-}
-
 void LocalEngine::maintain() {
     if (log_) log_->maintain(rounds_->low_water());
 }

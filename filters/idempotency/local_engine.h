@@ -59,7 +59,6 @@ class LocalEngine {
     Result<KeyPage> list(const KeyQuery& query) const { return rounds_->list(query, env_.clock()); }
     // Runs a round of its own, and appends to `replies`. After an error the key is still unknown.
     Result<Resolved> resolve(const Digest& key, Resolution resolution, std::vector<Reply>& replies);
-    Result<Forgotten> forget(const Digest& key, std::vector<Reply>& replies);
     StoreStatus status() const;
     // Makes everything written durable, whatever [store.NAME].sync says.
     void finish();

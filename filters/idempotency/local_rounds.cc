@@ -153,14 +153,6 @@ void LocalRounds::apply_settle(Ticket ticket, SettleCommand command) {
     if (effects.wake) wake(command.key);
 }
 
-Forgotten LocalRounds::forget(const Digest& key) {
-    const KeyState* const state = table_.find(key);
-    const Generation generation = state != nullptr ? state->owner.generation : Generation{};
-    const ForgetEffects effects = table_.forget(key, now_);
-    if (effects.persist) write(*effects.persist, generation);
-    return effects.forgotten;
-}
-
 Resolved LocalRounds::propose(const Digest& key, Resolution resolution) {
     const ResolveEffects effects = table_.would_resolve(key, resolution, now_);
     if (effects.persist) write(*effects.persist, table_.find(key)->owner.generation);

@@ -107,8 +107,6 @@ class LocalRounds {
     // Starts a round: expires keys and leases, and times out parked requests.
     void begin(Instant now);
     void apply(Command command);
-    // Forgets a key for an operator. Commit the round before replying; kForgotten is void if the round fails.
-    Forgotten forget(const Digest& key);
     // Adds the record of an operator's resolution, and changes no key. So a failed write leaves the key
     // unknown.
     Resolved propose(const Digest& key, Resolution resolution);

@@ -61,12 +61,6 @@ void LocalStore::inspect(const Digest& key, std::function<void(Result<KeyView>)>
     });
 }
 
-void LocalStore::forget(const Digest& key, std::function<void(Result<Forgotten>)> done) {
-    submit([this, key, done = std::move(done)](LocalEngine& engine, std::vector<Reply>& replies) {
-        main_.post([done, forgotten = engine.forget(key, replies)] { done(forgotten); });
-    });
-}
-
 void LocalStore::list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) {
     submit([this, query, done = std::move(done)](LocalEngine& engine, std::vector<Reply>&) {
         main_.post([done, page = engine.list(query)]() mutable { done(std::move(page)); });

@@ -159,14 +159,6 @@ class RedisStore final : public Store, private RedisLink::Listener, private Time
                 scripts.inspect(out, key, by);
             }));
     }
-    void forget(const Digest& key, std::function<void(Result<Forgotten>)> done) override {
-        // TRANSITION: this function goes with Store::forget().
-        resolve(key, Resolution::kNotExecuted, [done](const Result<Resolved>& result) {
-            if (!result) return done(Error{result.error()});
-            if (result.value() == Resolved::kAbsent) return done(Forgotten::kAbsent);
-            done(result.value() == Resolved::kResolved ? Forgotten::kForgotten : Forgotten::kInFlight);
-        });
-    }
     void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) override {
         submit(std::make_unique<ListQuery>(
             std::move(done), [query](const RedisScripts& scripts, std::string& out, ScriptBy by) {

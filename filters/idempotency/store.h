@@ -150,12 +150,10 @@ class Store {
 
     // The admin endpoint calls these on the main thread. `done` runs later on that thread, exactly once.
     virtual void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) = 0;
-    virtual void forget(const Digest& key, std::function<void(Result<Forgotten>)> done) = 0;
-    // TRANSITION: these two become pure virtual, and forget() goes.
-    virtual void list(const KeyQuery&, std::function<void(Result<KeyPage>)> done) { done(Error{"missing"}); }
-    virtual void resolve(const Digest&, Resolution, std::function<void(Result<Resolved>)> done) {
-        done(Error{"missing"});
-    }
+    virtual void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) = 0;
+    // The result is kResolved only after the resolution is durable.
+    virtual void resolve(const Digest& key, Resolution resolution,
+                         std::function<void(Result<Resolved>)> done) = 0;
     // Does a bounded amount of work, so that a timer may call it.
     virtual void status(std::function<void(StoreStatus)> done) = 0;
 };

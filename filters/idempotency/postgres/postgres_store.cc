@@ -58,10 +58,6 @@ class PostgresStore final : public Store, private Connection::Listener, private 
     void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) override {
         ask(call_inspect(key), read_inspect, std::move(done));
     }
-    // TRANSITION: this goes with Store::forget().
-    void forget(const Digest&, std::function<void(Result<Forgotten>)> done) override {
-        fail_later(std::move(done), "use resolve");
-    }
     void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) override {
         const std::optional<Digest> after = parse_digest(query.cursor);
         if (!after && !query.cursor.empty())

@@ -167,12 +167,4 @@ Resolved resolve(KeyState& key, Resolution resolution, Instant now) {
     return Resolved::kResolved;
 }
 
-Forgotten forget(KeyState& key, Instant now) {
-    const KeyPhase phase = phase_at(key, now);
-    if (phase == KeyPhase::kInFlight) return Forgotten::kInFlight;
-    if (phase == KeyPhase::kAbsent) return Forgotten::kAbsent;
-    key = KeyState{};
-    return Forgotten::kForgotten;
-}
-
 }  // namespace outrider::idempotency

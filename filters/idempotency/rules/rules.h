@@ -283,11 +283,4 @@ enum class Resolved : std::uint8_t {
 // After kResolved the caller records the key's new state, or that the key is absent, and wakes the waiters.
 Resolved resolve(KeyState& key, Resolution resolution, Instant now);
 
-enum class Forgotten : std::uint8_t {
-    kForgotten,
-    kAbsent,
-    kInFlight,  // refused until its lease expires
-};
-Forgotten forget(KeyState& key, Instant now);
-
 }  // namespace outrider::idempotency

@@ -123,7 +123,7 @@ OwnerEffects IdempotencyTable::settle(Entry& entry, const Owner& owner, OwnerSte
 bool IdempotencyTable::renewed(const Digest& key, const Owner& owner, Duration lease, Instant now) {
     Entry* const entry = lookup(key);
     if (entry == nullptr || entry->second.state.expired(now)) return false;
-    // A lapsed key has given up its reserve, and needs it again.
+    // A lapsed key holds no reserve, and needs one again.
     if (!make_room(entry, entry->second.state.label.bytes() + limits_.reserve.value, now)) return false;
     count(*entry, false);
     const bool extended = outrider::idempotency::renewed(entry->second.state, owner, lease, now);
@@ -148,16 +148,6 @@ ResolveEffects IdempotencyTable::resolve(const Digest& key, Resolution resolutio
     outrider::idempotency::resolve(entry.second.state, resolution, now);
     reinsert(entry);
     return effects;
-}
-
-ForgetEffects IdempotencyTable::forget(const Digest& key, Instant now) {
-    Entry* const entry = lookup(key);
-    if (entry == nullptr) return {std::nullopt, Forgotten::kAbsent};
-    count(*entry, false);
-    const Forgotten forgotten = outrider::idempotency::forget(entry->second.state, now);
-    reinsert(*entry);
-    if (forgotten != Forgotten::kForgotten) return {std::nullopt, forgotten};
-    return {ForgottenRecord{key}, forgotten};
 }
 
 // Time

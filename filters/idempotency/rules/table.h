@@ -60,11 +60,6 @@ struct OwnerEffects {               // carried out in this order
     bool wake = false;  // wake the key's waiters
 };
 
-struct ForgetEffects {              // carried out in this order
-    std::optional<Record> persist;  // durable BEFORE the reply
-    Forgotten forgotten{};
-};
-
 struct ResolveEffects {             // carried out in this order
     std::optional<Record> persist;  // durable BEFORE the reply
     Resolved resolved{};            // kResolved: wake the key's waiters
@@ -116,7 +111,6 @@ class IdempotencyTable {
     // Returns what resolve() would return, so that the caller can write the record first.
     ResolveEffects would_resolve(const Digest& key, Resolution resolution, Instant now) const;
     ResolveEffects resolve(const Digest& key, Resolution resolution, Instant now);
-    ForgetEffects forget(const Digest& key, Instant now);
 
     // Expires at most `steps_max` leases and windows. More are due if next_due() <= now.
     Advanced advance(Instant now, std::size_t steps_max);

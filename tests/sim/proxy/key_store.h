@@ -23,7 +23,6 @@ class KeyStore final : public idempotency::Store {
 
     // The simulated sidecar has no admin interface, which alone calls these.
     void inspect(const idempotency::Digest&, std::function<void(Result<idempotency::KeyView>)>) override {}
-    void forget(const idempotency::Digest&, std::function<void(Result<idempotency::Forgotten>)>) override {}
     void list(const idempotency::KeyQuery&, std::function<void(Result<idempotency::KeyPage>)>) override {}
     void resolve(const idempotency::Digest&, idempotency::Resolution,
                  std::function<void(Result<idempotency::Resolved>)>) override {}

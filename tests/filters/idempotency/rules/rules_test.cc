@@ -26,6 +26,8 @@ std::string name(UnknownReason why) {
             return "lease";
         case UnknownReason::kRestart:
             return "restart";
+        case UnknownReason::kUnmarked:
+            return "unmarked";
     }
     return "?";
 }
