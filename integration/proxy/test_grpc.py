@@ -362,6 +362,20 @@ def test_a_call_with_a_key_outlives_its_deadline(subject):
         assert (call(sidecar, idempotency_key=key)[:2], len(server.calls)) == ((0, [b"late"]), 1)
 
 
+def test_a_late_call_leaves_its_stream_to_the_clients_next_call(subject):
+    subject.sidecar.inbound = {"max_streams": 1}
+    with GrpcServer(slow := Hangs(), echo) as server:
+        sidecar, key = subject.serve(server.port, idempotency={"store": "keys"}, more=STORE), fresh_key()
+        with channel(sidecar.port) as through:
+            running = begin(through, timeout=1, idempotency_key=key)
+            wait_until(lambda: server.calls)
+            running.cancel()
+            wait_until(lambda: result(begin(through)).code == 0, 20, "a free stream", interval=0.1)
+        assert not slow.ended.is_set()
+        slow.go.set()
+        assert call(sidecar, idempotency_key=key)[:2] == (0, [b"late"])
+
+
 def test_health_checks_ask_for_the_service(subject):
     with GrpcServer() as server:
         health = {"kind": "grpc", "service": "t.T", "interval": "200ms", "timeout": "200ms",

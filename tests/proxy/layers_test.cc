@@ -1,6 +1,8 @@
 // Drives the layers of a route with random event orders. Clients arrive, stop reading, leave or time out; the
 // upstream responds, fails or stalls; the store is slow. Each client must get one response, complete or
 // aborted, and nothing may remain at the end.
+#include <algorithm>
+#include <deque>
 #include <map>
 #include <memory>
 #include <set>
@@ -83,6 +85,7 @@ class Store final : public idempotency::StoreClient {
     }
     void close() override {}
 
+    void clear() { done_.clear(); }
     bool idle() const { return open_.empty(); }
     void complete_one(Random& random, Instant now) {
         const std::size_t at = random.below(open_.size());
@@ -190,6 +193,7 @@ class Layers : public testing::Test, private Timer {
     void run(std::uint64_t seed, const Ref<Layer>& stack, std::string method, const std::string& body) {
         SCOPED_TRACE("seed " + std::to_string(seed));
         random_ = Random(seed);
+        store_.clear();
         stack_ = stack;
         method_ = std::move(method);
         body_ = body;
@@ -226,8 +230,10 @@ class Layers : public testing::Test, private Timer {
         } else {
             if (kind != 0) context.batch_group = "group";
             if (random_.below(2) == 0)
-                context.key = new (made->arena.take(sizeof(filters::IdempotencyKey))) filters::IdempotencyKey{
-                    {idempotency::key_digest({}, "route", "key " + std::to_string(random_.below(40)))}, {}};
+                context.key = &keys_.emplace_back(filters::IdempotencyKey{
+                    {idempotency::key_digest({}, "route", "key " + std::to_string(random_.below(40)))},
+                    {},
+                    {}});
         }
         made->body.replace(body_);
         return made;
@@ -252,7 +258,9 @@ class Layers : public testing::Test, private Timer {
             clients_.push_back(std::make_unique<Client>(random_.below(2) == 0));
             clients_.back()->handle(*stack_, request());
         } else if (what < 4 && !clients_.empty()) {
-            const std::size_t at = random_.below(clients_.size());
+            // Most of the older clients have their responses.
+            const std::size_t among = random_.below(2) == 0 ? clients_.size() : 4;
+            const std::size_t at = clients_.size() - 1 - random_.below(std::min(among, clients_.size()));
             Client& client = *clients_[at];
             switch (random_.below(4)) {
                 case 0:
@@ -341,6 +349,7 @@ class Layers : public testing::Test, private Timer {
     std::string method_;
     std::string body_;
     std::string text_;
+    std::deque<filters::IdempotencyKey> keys_;
     unsigned left_ = 0;
     std::vector<std::unique_ptr<Client>> clients_;
 };
