@@ -88,7 +88,7 @@ class LocalRounds {
     // One list() returns at most kPageKeys keys, and reads at most kScanKeys keys and kScanBuckets buckets.
     // It finishes the bucket that it has begun, and takes about a millisecond.
     static constexpr std::size_t kPageKeys = 1000;
-    static constexpr std::size_t kScanKeys = 4096;
+    static constexpr std::size_t kScanKeys = 1024;
     static constexpr std::size_t kScanBuckets = 65'536;
     static constexpr std::size_t kUnwrittenMax = 65'536;
     static constexpr Duration kRewriteAfter = std::chrono::seconds(1);

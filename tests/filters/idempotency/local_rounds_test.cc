@@ -368,7 +368,7 @@ TEST_F(LocalRoundsTest, AListingComesInBoundedStepsAndFindsUnknownKeysWithoutASc
     EXPECT_EQ(list({KeyPhase::kUnknown, {}, {}}), unknown);
     EXPECT_EQ(steps_, 2u);
     EXPECT_EQ(list({{}, "order-7", {}}), std::multiset<std::string>{"order-7"});
-    EXPECT_EQ(steps_, 3u);
+    EXPECT_EQ(steps_, 9u);
     EXPECT_EQ(list({KeyPhase::kUnknown, "order-8", {}}).size(), 1u);
     EXPECT_EQ(list({KeyPhase::kUnknown, "order-7", {}}).size(), 0u);
     EXPECT_EQ(list({KeyPhase::kDone, {}, {}}).size(), kKeys - unknown.size());
