@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from harness.keyed import assert_replay, problem_of, store_page
+from harness.keyed import assert_replay, listed, problem_of, store_page
 from harness.pki import ROOT, STRANGER, TlsUpstream
 from harness.redis_servers import Cluster, Server, bookings, installed, pay, sidecar_for
 from harness.sidecar import app, wait_until
@@ -103,8 +103,7 @@ def test_a_redis_that_may_forget_is_a_problem_unless_the_loss_is_accepted(progra
         stores = {"forgetful": {"url": f"redis://{forgetful.address}"},
                   "accepted": {"url": f"redis://{forgetful.address}", "accept_loss": True},
                   "safe": {"url": f"redis://{safe.address}"},
-                  "blind": {"url": f"redis://blind:pw@{safe.address}"},
-                  "listed": {"url": f"redis://{safe.address},{forgetful.address}"}}
+                  "blind": {"url": f"redis://blind:pw@{safe.address}"}}
         with sidecar_for(upstream, stores) as sidecar:
             for name, risks in {"forgetful": ["maxmemory-policy is volatile-lru", "no append-only file"],
                                 "accepted": [], "safe": [], "blind": ["allow this user INFO"]}.items():
@@ -114,9 +113,14 @@ def test_a_redis_that_may_forget_is_a_problem_unless_the_loss_is_accepted(progra
                 assert page["ok"] == (not risks), page
                 for risk in risks:
                     assert risk in str(page) and any(risk in line for line in logged), (page, logged)
-            assert_refused(sidecar, "listed", "is not a node of a cluster")
             # Earlier versions find the keys, and this version finds theirs.
             assert not safe.ask("KEYS", "*{*") and safe.ask("EXISTS", "outrider:generation")
+
+
+def test_a_list_of_independent_servers_is_refused(program, upstream):
+    with Server(program=program) as one, Server(program=program) as other, \
+            sidecar_for(upstream, {"keys": {"url": f"redis://{one.address},{other.address}"}}) as sidecar:
+        assert_refused(sidecar, "keys", "is not a node of a cluster")
 
 
 def test_a_cluster_is_followed_through_a_migration_that_never_doubles(program, upstream):
@@ -156,6 +160,7 @@ def test_a_cluster_is_followed_through_a_migration_that_never_doubles(program, u
             nodes.end_migration(source)
             assert_replay(pay(sidecar, "b"), first["b"])
             problem_of(pay(sidecar, "c", fields=[("Authorization", "Bearer new")]), 409, "other-credentials")
+            assert {entry["key"] for entry in listed(sidecar)} == set("abcdef")
 
 
 def test_a_request_leaves_only_when_the_replica_has_its_key(program, upstream):
