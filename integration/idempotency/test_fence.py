@@ -1,0 +1,198 @@
+"""on_unknown = "fence" with a real PostgreSQL, in front of scripts and the examples of docs/postgres.md."""
+import contextlib
+import json
+import pathlib
+import re
+import subprocess
+import sys
+
+import psycopg2
+import pytest
+
+from harness import Process, accepts, free_port, node_environment, toml_table
+from harness.exposition import scrape
+from harness.grpc_peers import GrpcServer, call, fails
+from harness.keyed import assert_replay, fresh_key, post, posted, problem_of
+from harness.postgres import MISSING, SCHEMA, Postgres, query
+from harness.resilience import Turns, closes, status
+from harness.sidecar import PROGRAM, Sidecar, cluster, request_bytes, route, wait_until
+from harness.upstream import ScriptedUpstream
+
+pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs/postgres.md"
+FENCE = {"store": "db", "on_unknown": "fence"}
+FORGED = [(name, "forged") for name in ("Outrider-Claim", "outrider_claim", "OUTRIDER.CLAIM")]
+PAYMENT = b'{"amount": 5}'
+
+
+@pytest.fixture(scope="module")
+def postgres():
+    with Postgres() as server:
+        server.sql(re.search(r"`(CREATE TABLE payments .*?)`", DOCS.read_text())[1]
+                   + "; GRANT ALL ON payments, payments_id_seq TO app")
+        yield server
+
+
+@pytest.fixture(scope="module")
+def serve(postgres):
+    """Gives the one sidecar a fenced route to a port."""
+    store = toml_table("[store.db]", {"kind": "postgres", "url": postgres.url(), "operation_timeout": "10s"})
+
+    def reload(port, more="", idempotency=FENCE, **keys):
+        postgres.sql("DELETE FROM payments")
+        if idempotency:
+            keys["idempotency"] = idempotency
+        code, result = sidecar.reload(route(cluster="app", **keys) + cluster("app", port) + more + store)
+        assert code == 200, result
+        return sidecar
+
+    with Sidecar(route(cluster="app", idempotency=FENCE) + cluster("app", 1) + store,
+                 inbound={"trust_forwarded": True}) as sidecar:
+        yield reload
+
+
+class Example(Process):
+    """Runs a code block of the documentation."""
+
+    name = "example"
+
+    def __init__(self, language, postgres):
+        super().__init__()
+        self.port = free_port()
+        (self.text,) = re.findall(rf"```{language}\n(.*?)```", DOCS.read_text(), re.DOTALL)
+        self.interpreter = [sys.executable, "-c"] if language == "python" else ["node", "-e"]
+        self.environment = {"PORT": self.port, "DATABASE_URL": postgres.url("app"),
+                            **(node_environment("pg") if language == "js" else {})}
+
+    def command(self):
+        return ["env", *(f"{name}={value}" for name, value in self.environment.items()), *self.interpreter,
+                self.text]
+
+    def ready(self):
+        return accepts(self.port)
+
+    def stop(self):
+        self.kill()
+
+
+def claims_of(message):
+    return [value.decode() for name, value in [*message.fields, *message.trailers]
+            if re.fullmatch(rb"outrider.claim", name.lower())]
+
+
+def book(postgres, claim):
+    postgres.sql("SELECT outrider.mark(%s); INSERT INTO payments (amount) VALUES (5)", claim, user="app")
+
+
+def books(postgres, then):
+    def script(exchange):
+        book(postgres, *claims_of(exchange.request))
+        then(exchange)
+
+    return script
+
+
+def bookings(postgres):
+    return postgres.sql("SELECT count(*) FROM payments")[0][0]
+
+
+def unmarked(sidecar):
+    return scrape(sidecar).sum("outrider_idempotency_unmarked_total")
+
+
+def test_the_command_prints_the_schema():
+    assert subprocess.run([PROGRAM, "schema", "postgres"], stdout=subprocess.PIPE,
+                          check=True).stdout == SCHEMA.read_bytes()
+
+
+@pytest.mark.parametrize("language", ["python", "js"])
+def test_the_example_books_once_although_it_is_killed_after_its_mark(postgres, serve, language):
+    key = fresh_key()
+    with Example(language, postgres) as example:
+        sidecar = serve(example.port)
+        with contextlib.closing(postgres.connect(autocommit=False)) as blocker:
+            query(blocker, "LOCK payments")
+            with posted(sidecar, key, body=PAYMENT) as client:
+                wait_until(lambda: postgres.sql("SELECT 1 FROM pg_locks WHERE NOT granted"), 20, "the INSERT")
+                example.kill()
+                blocker.rollback()
+                assert client.response(b"POST").status == 502
+        example.start()
+        first = post(sidecar, key, body=PAYMENT)
+        assert first.status == 201
+        assert_replay(post(sidecar, key, body=PAYMENT), first)
+
+        problem_of(post(sidecar, body=PAYMENT), 400, "missing")
+        for fields, message in (([], "has no Outrider-Claim"), (FORGED[:1], "is not an Outrider-Claim")):
+            assert post(sidecar, fresh_key(), body=PAYMENT, fields=fields, port=example.port).status == 500
+            wait_until(lambda: message in example.log(), 10, "the mark's message")
+        assert postgres.sql("SELECT id FROM payments") == [(json.loads(first.body)["id"],)]
+
+
+@pytest.mark.parametrize("failure", [status(500), status(429), closes], ids=["500", "429", "cut"])
+def test_after_a_failure_the_retry_is_executed_unless_the_mark_was_committed(postgres, serve, failure):
+    key = fresh_key()
+    with ScriptedUpstream(Turns(failure, books(postgres, failure))) as upstream:
+        sidecar = serve(upstream.port)
+        assert post(sidecar, key).status >= 429
+        with pytest.raises(psycopg2.Error, match="revoked"):
+            book(postgres, *claims_of(upstream.heads[0]))
+        assert post(sidecar, key).status >= 429
+        detail = problem_of(post(sidecar, key), 409, "done")["detail"]
+        assert "took effect, but its response was lost" in detail
+        assert (len(upstream.heads), bookings(postgres)) == (2, 1)
+
+
+def test_a_failed_grpc_call_is_no_success_without_a_mark(postgres, serve):
+    def succeeds(requests, context):
+        book(postgres, dict(context.invocation_metadata())["outrider-claim"])
+        yield b"booked"
+
+    key = {"idempotency_key": fresh_key()}
+    with GrpcServer(fails(13), succeeds) as server:
+        sidecar = serve(server.port)
+        results = [call(sidecar, **key) for _ in range(3)]
+    assert [result.code for result in results] == [13, 0, 0]
+    assert bookings(postgres) == 1
+
+
+def test_a_success_without_a_mark_raises_an_alert_and_is_not_executed_again(serve):
+    key = fresh_key()
+    with ScriptedUpstream(status(201)) as upstream:
+        sidecar = serve(upstream.port)
+        assert unmarked(sidecar) == 0
+        assert post(sidecar, key).status == 201
+        problem_of(post(sidecar, key), 409, "unknown")
+        assert (len(upstream.heads), unmarked(sidecar)) == (1, 1)
+    wait_until(lambda: "succeeded without a committed outrider.mark()" in sidecar.log(), 10, "the warning")
+    alert = b"Route all: 1 request succeeded without outrider.mark()"
+    wait_until(lambda: alert in sidecar.admin("/overview").body, 30, "the alert", interval=0.2)
+
+
+@pytest.mark.parametrize("idempotency", [None, {"store": "db"}, FENCE], ids=["plain", "reject", "fence"])
+def test_no_upstream_gets_a_clients_claim_and_a_mirror_gets_none(postgres, serve, idempotency):
+    fenced = idempotency is FENCE
+    with ScriptedUpstream(books(postgres, status(201)) if fenced else status(201)) as upstream, \
+         ScriptedUpstream() as shadow:
+        sidecar = serve(upstream.port, cluster("shadow", shadow.port), idempotency,
+                        mirror={"cluster": "shadow"})
+        with sidecar.client() as client:
+            for fields in (FORGED, [("Connection", "Outrider-Claim")]):
+                head = request_bytes(method="POST", fields=[*fields, ("Idempotency-Key", fresh_key()),
+                                                            ("Transfer-Encoding", "chunked")])
+                body = b"1\r\nx\r\n0\r\nOutrider-Claim: forged\r\nOutrider_Claim: forged\r\n\r\n"
+                assert client.request(head + body).status == 201
+        options = [f"-H{name}: {value}" for name, value in [*FORGED, ("Idempotency-Key", fresh_key())]]
+        subprocess.run(["curl", "-fsS", "--noproxy", "*", "--http2-prior-knowledge", "-d", "x", *options,
+                        f"http://127.0.0.1:{sidecar.port}/"], check=True, stdout=subprocess.DEVNULL)
+        assert shadow.wait_for(lambda: len(shadow.requests) == 3)
+        assert [len(claims_of(request)) for request in upstream.requests] == [int(fenced)] * 3
+        assert [claims_of(request) for request in shadow.requests] == [[]] * 3
+
+
+def test_a_batch_carries_no_claim(serve):
+    with ScriptedUpstream(status(200, b"[1]")) as upstream:
+        sidecar = serve(upstream.port, idempotency=None, batch={"format": "json-array", "path": "/bulk"})
+        fields = [("Content-Type", "application/json"), *FORGED]
+        assert post(sidecar, body=PAYMENT, fields=fields).status == 200
+        assert [(request.target, claims_of(request)) for request in upstream.requests] == [(b"/bulk", [])]

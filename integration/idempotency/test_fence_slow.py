@@ -1,0 +1,74 @@
+"""The long proofs of on_unknown = "fence": interleavings, a million keys, and bench/fence."""
+import pathlib
+import subprocess
+import sys
+import time
+
+import pytest
+
+from harness import toml_table
+from harness.key_schema import assert_one_booking_each
+from harness.keyed import fresh_key, post
+from harness.ledger_group import Group, Ledger
+from harness.postgres import MISSING, PgBouncer, Postgres
+from harness.sidecar import PROGRAM, wait_until
+
+pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+BENCH = pathlib.Path(__file__).resolve().parents[2] / "bench/fence"
+
+
+@pytest.mark.parametrize("reports", [False, True])
+@pytest.mark.parametrize("pooled", [False, True], ids=["direct", "pgbouncer"])
+def test_two_attempts_book_once_in_every_interleaving(pooled, reports):
+    with Postgres() as postgres, PgBouncer(postgres) as pgbouncer:
+        assert_one_booking_each(pgbouncer if pooled else postgres, reports)
+
+
+def test_the_leaders_claim_reaches_its_application_through_any_member():
+    class Marking(Ledger):
+        def serve(self, exchange):
+            if exchange.request.method == b"POST":
+                postgres.sql("SELECT outrider.mark(%s)", exchange.request.one("outrider-claim").decode())
+            super().serve(exchange)
+
+    with Postgres() as postgres:
+        group = Group(kind=Marking)
+        for sidecar in group.sidecars:
+            fence = 'idempotency = { store = "db", on_unknown = "fence" }\n'
+            sidecar.body = (sidecar.body.replace("leader_guard", fence + "leader_guard")
+                            + toml_table("[store.db]", {"kind": "postgres", "url": postgres.url()}))
+        with group:
+            group.leader()
+            for sidecar in group.sidecars:
+                key, forged = fresh_key(), [("Outrider-Claim", "forged")]
+                wait_until(lambda: post(sidecar, key, fields=forged).status == 200, 20, "the payment")
+                assert post(sidecar, key).one("idempotent-replayed") == b"true"
+        assert len(group.written) == 3
+
+
+def test_unknown_keys_are_found_among_a_million(report):
+    with Postgres(shared_buffers="256MB") as postgres:
+        postgres.sql("""
+            INSERT INTO outrider.keys (token, generation, claimed, lease_end, attempt_end, window_end,
+                expires, state, cause, id, fingerprint, operation, route, client_key, request_id)
+            SELECT n, n, now(), now(), now(), now() + '1 day', now() + '1 day',
+                   CASE WHEN n % 2000 = 0 THEN 'unknown' ELSE 'done' END, 'aborted', id, id, id, 'payments',
+                   ('key-' || n)::bytea, ''
+            FROM generate_series(1, 1000000) n, sha256(int4send(n)) id""")
+        began = time.monotonic()
+        assert len(postgres.sql("SELECT id FROM outrider.list('unknown', NULL, NULL, 1000)")) == 500
+        assert len(postgres.sql("SELECT id FROM outrider.list(NULL, 'key-7', NULL, 1000)")) == 1
+        assert len(postgres.sql("SELECT id FROM outrider.list('done', NULL, NULL, 1000)")) > 990
+        assert postgres.sql("SELECT outrider.count_unknown(), outrider.delete_expired(200)") == [(500, 0)]
+        seconds = time.monotonic() - began
+        report.append(f"three listings and a count among a million keys: {seconds:.2f} s")
+        assert seconds < 2
+
+
+@pytest.mark.parametrize("options", [[], ["--pgbouncer"]], ids=["direct", "pgbouncer"])
+def test_retried_payments_are_booked_once_under_kills_and_freezes(options, report):
+    result = subprocess.run([sys.executable, BENCH, "--program", PROGRAM, *options],
+                            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    report.append(result.stdout)
+    assert result.returncode == 0, result.stdout
+    assert "10000 payments: 0 doubled, 0 unknown, 0 missing" in result.stdout
