@@ -232,13 +232,19 @@ std::string fenced(std::string_view lines) {
 
 TEST(ConfigIdempotency, FenceRefusesWhatSendsARequestWithoutItsOwnClaim) {
     EXPECT_TRUE(idempotency_of(fenced("")).require);
-    check(fenced, {{"", ""},
-                   {"require = true", ""},
-                   {"require = false", "on_unknown: \"fence\" cannot be used with require = false"},
-                   {"on_store_error = \"forward\"", "cannot be used with on_store_error = \"forward\""},
-                   {"[route.batch]\nformat = \"json-array\"\npath = \"/bulk\"", "cannot be used with batch"},
-                   {"[route.retry]", "cannot be used with retry"},
-                   {"[route.hedge]\nafter = \"1s\"", "cannot be used with hedge"}});
+    check(fenced, {{"", ""}, {"require = true", ""}});
+    // Some of these settings also get a warning of their own.
+    const std::vector<Row> refused{{"require = false", "require = false"},
+                                   {"on_store_error = \"forward\"", "on_store_error = \"forward\""},
+                                   {"[route.batch]\nformat = \"json-array\"\npath = \"/bulk\"", "batch"},
+                                   {"[route.retry]", "retry"},
+                                   {"[route.hedge]\nafter = \"1s\"", "hedge"}};
+    for (const Row& row : refused) {
+        const LoadResult result = parse_text(fenced(row.lines));
+        EXPECT_FALSE(result.settings) << row.lines;
+        EXPECT_THAT(lines_of(result), testing::Contains(testing::HasSubstr(
+                                          "on_unknown: \"fence\" cannot be used with " + row.expected)));
+    }
     check(keyed, {{"on_unknown = \"fence\"", "\"fence\" requires store.s to have kind = \"postgres\""}});
 }
 
