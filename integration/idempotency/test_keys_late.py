@@ -4,6 +4,7 @@ The end of such an attempt, a minute later, is in test_keys_late_slow.py and in 
 """
 import json
 import signal
+import socket
 
 import pytest
 
@@ -189,6 +190,23 @@ def test_a_streamed_response_is_cut_for_its_client_and_its_key_is_done(serve):
         problem_of(post(sidecar, key), 409, "done")
 
 
+@pytest.mark.parametrize("head_is_late", [False, True])
+def test_a_refusal_that_stalls_has_no_late_attempt(serve, head_is_late):
+    def stalls_in_refusal(exchange):
+        exchange.read_body()
+        exchange.send(b"HTTP/1.1 429 No\r\nContent-Length: 100\r\n\r\n")
+        exchange.connection.wait_closed(30)
+
+    with endpoints(gate := Gate(stalls_in_refusal)) as (app,):
+        if not head_is_late:
+            gate.open()
+        sidecar, key = serve(app.port, cluster_keys={"read_timeout": "200ms"}), fresh_key()
+        assert post(sidecar, key).status == 504
+        gate.open()
+        wait_until(lambda: state_of(sidecar, key) == "absent")
+        wait_until_idle(sidecar)
+
+
 def test_the_attempt_of_a_client_that_left_outlasts_the_timeout(serve):
     with endpoints(gate := Gate(BOOKS)) as (app,):
         sidecar, key = serve(app.port, timeout="1s"), fresh_key()
@@ -244,6 +262,15 @@ def test_a_callers_sidecar_does_not_store_the_timeout_of_the_services_sidecar(se
         assert (post(caller, key).body, heads(app)) == (b"booked", 1)
 
 
+def test_a_proxys_timeout_releases_no_key_that_the_upstream_did_not_get(serve):
+    timeout = status(504, fields=[(b"Proxy-Status", b"next; error=http_response_timeout")])
+    with endpoints(Turns(timeout, BOOKS)) as (app,):
+        sidecar = serve(app.port, upstream_deduplicates=True,
+                        headers={"request": {"remove": ["Idempotency-Key"]}})
+        key = fresh_key()
+        assert ([post(sidecar, key).status for _ in range(2)], heads(app)) == ([504, 504], 1)
+
+
 # ---- batches -----------------------------------------------------------------------------------------------
 
 BATCH = {"format": "json-array", "path": "/bulk"}
@@ -279,6 +306,17 @@ def test_a_silent_batch_goes_on_for_its_parts_with_keys(serve, script, state):
         assert heads(app) == 1
 
 
+def test_a_scheduled_retry_of_a_batch_completes_the_key_of_a_part_that_timed_out(serve):
+    with endpoints(Turns(status(502, fields=[(b"Retry-After", b"2")]), doubles)) as (app,):
+        sidecar = serve(app.port, batch={**BATCH, "linger": "1s", "max_items": 2}, upstream_deduplicates=True,
+                        retry={**GENEROUS_RETRY, "backoff": {"base": "1ms", "max": "2s"}})
+        key, hasty = fresh_key(), [("Outrider-Deadline-Ms", "1500")]
+        with posted(sidecar, fresh_key(), body=b"2", fields=JSON) as patient:
+            assert post(sidecar, key, body=b"1", fields=JSON + hasty).status == 504
+            assert patient.response().body == b"4"
+        assert (post(sidecar, key, body=b"1", fields=JSON).body, heads(app)) == (b"2", 2)
+
+
 # ---- limits and health -------------------------------------------------------------------------------------
 
 
@@ -289,6 +327,30 @@ def test_a_late_attempt_gives_way_at_max_requests(serve):
         wait_until(lambda: heads(app) == 1)
         assert sidecar.get().status == 200
         problem_of(post(sidecar, key), 409, "unknown")
+
+
+def test_a_late_attempt_does_not_give_way_to_a_hedge(serve):
+    with endpoints(Turns(gate := Gate(BOOKS), silent)) as (app,):
+        sidecar = serve(app.port, hedge={"after": "1ms"}, cluster_keys={"limits": {"max_requests": 2}})
+        key = time_out(sidecar)
+        wait_until(lambda: gate.waiting == 1)
+        assert sidecar.get(fields=HASTY).status == 504
+        gate.open()
+        assert_stored(sidecar, key)
+
+
+def test_late_attempts_take_at_most_three_quarters_of_the_budget():
+    few_files = ["sh", "-c", 'ulimit -n 80 && exec "$@"', "sh"]
+    with socket.create_server(("127.0.0.1", 0), backlog=256) as hung, endpoints(echo) as (app,):
+        body = (route("pay", match={"path": "/pay"}, cluster="hung", idempotency={"store": "keys"}) + STORE
+                + cluster("hung", hung.getsockname()[1], read_timeout="1ms")
+                + route(cluster="app") + cluster("app", app.port))
+        with Sidecar(body, workers=1, prefix=few_files, drain={"timeout": "100ms"}) as sidecar:
+            keys = [fresh_key() for _ in range(80 * 3 // 4)]
+            assert {post(sidecar, key).status for key in keys} == {504}
+            states = [state_of(sidecar, key, route="pay") for key in (keys[0], keys[-1])]
+            assert states == ["in_flight", "unknown"]
+            assert sidecar.get().status == 200
 
 
 def test_a_late_attempt_gives_its_connection_to_another_endpoint(serve):

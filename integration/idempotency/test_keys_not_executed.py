@@ -47,6 +47,27 @@ def test_a_refusal_above_max_response_releases_its_key_too(subject):
         assert [post(sidecar, key).body for _ in range(2)] == [b"x" * 5000, b"booked"]
 
 
+@pytest.mark.parametrize("idempotency", [{}, {"max_response": "1KiB"}, {"mode": "webhook"}],
+                         ids=["buffered", "streamed", "webhook"])
+def test_the_head_of_a_refusal_releases_the_key(subject, idempotency):
+    gate = Gate()
+
+    def stalls_in_refusal(exchange):
+        exchange.read_body()
+        exchange.send(b"HTTP/1.1 401 No\r\nContent-Length: 4000\r\n\r\n" + b"a" * 2000)
+        assert gate.event.wait(20)
+        exchange.send(b"b" * 2000)
+
+    with endpoints(Turns(stalls_in_refusal, BOOKS)) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency=idempotency), fresh_key()
+        with posted(sidecar, key) as refused:
+            wait_until(lambda: heads(app) == 1)
+            assert post(sidecar, key).body == b"booked"
+            gate.open()
+            assert refused.response().body == b"a" * 2000 + b"b" * 2000
+        assert post(sidecar, key).one("idempotent-replayed")
+
+
 def test_after_a_release_one_waiting_copy_is_executed_and_the_others_go_on_waiting(subject):
     refusal, booking = Gate(status(429)), Gate(BOOKS)
     with endpoints(Turns(refusal, booking)) as (app,), contextlib.ExitStack() as stack:

@@ -484,6 +484,8 @@ void BatchLayer::Batch::abandon(const Part& part) {
     expire_unless_awaited();
 }
 
+// A retry that is scheduled already still goes out with this part. The part's key is in flight, and its
+// outcome would otherwise stay unknown.
 void BatchLayer::Batch::time_out(Part& part, const Failed& failed) {
     request_->late = true;
     copy_log_fields(part);

@@ -140,6 +140,9 @@ void Call::begin_attempt(AttemptOptions options) {
     if (!options.released && cluster_->waiting() != 0) cluster_->release_waiting();
     Ref<Endpoint> endpoint;
     Admission admission = admit(endpoint);
+    const bool busy = admission == Admission::kRequestsBusy || admission == Admission::kConnectionsBusy;
+    if (busy && cluster_->evict_late(admission, *endpoint))
+        admission = cluster_->admit_to(endpoint, protocol_, request_->downstream.get());
     if (admission == Admission::kYes && !options.released && cluster_->waiting() != 0) {
         admission = Admission::kConnectionsBusy;
         // Earlier waiters may need a whole connection, while this request only needs a stream.

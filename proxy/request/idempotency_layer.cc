@@ -24,9 +24,6 @@ namespace {
 constexpr Duration kConflictRetryAfter = std::chrono::seconds(1);
 // A full store gets room when its oldest key expires, which may take a day. An operator can make room sooner.
 constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
-// A webhook's refusal is buffered up to this size, whatever max_response says. A streamed one would hold the
-// key for as long as its forger delays reading.
-constexpr std::uint64_t kRefusalMax = std::uint64_t{16} << 20;
 
 idempotency::Fingerprints fingerprints_of(const filters::Context& context, std::string_view range_key,
                                           std::string_view body) {
@@ -72,6 +69,22 @@ std::string done_detail(std::uint16_t status) {
                     : "completed with status " + std::to_string(status) +
                           "; its response was not stored: it was too large, or the store had no room for it";
     return "The first request with this key " + what + ". Look the operation up; do not use a new key.";
+}
+
+// True if the next sidecar has responded in place of an attempt that may still go on. That sidecar guards the
+// key, and only a retry can fetch the response from there.
+bool in_flight_upstream(const Request& request, const http::ResponseHead& head) {
+    // The request is not repeatable if the route has removed its key.
+    if (!request.route->settings->upstream_deduplicates || !request.repeatable.value_or(false)) return false;
+    return (head.status == 409 && proxy_asks_for_retry(head)) ||
+           (head.status == 504 && head.find("Proxy-Status") != nullptr);
+}
+
+// A response that says "not executed" says nothing about another attempt, and a replay would hide that
+// attempt.
+idempotency::Report report_of_refusal(const Request& request) {
+    if (request.other_attempt_sent) return idempotency::Aborted{};
+    return idempotency::Released{};
 }
 
 void count_unmarked(const Request& request, Worker& worker) {
@@ -120,33 +133,21 @@ class IdempotencyLayer::IdempotentRequest final : public RefCounted,
         kDone,      // finished with the store
     };
     const config::IdempotencySettings& settings() const { return *request_->route->settings->idempotency; }
-    bool delivery_refused() const { return settings().webhook() && status_ >= 300; }
-    std::uint64_t buffer_max() const {
-        return delivery_refused() ? kRefusalMax : settings().max_response.value;
-    }
+    Instant now() const { return layer_->worker_.loop().now(); }
 
-    void leave() override;
+    // The claim.
     void on_whole_body() override;
     void on_body_refused(bool too_large) override;
     void on_claim_result(const idempotency::ClaimResult& result) override;
-    void on_settled(idempotency::Settled settled, bool durable) override;
-    void on_detached_timeout() override;
-    void on_worker_stop() override {
-        leave_list();
-        held_by_store_.reset();
-    }
-    void continue_without_client();
-
-    void forward(const idempotency::Forward& forward);
+    void forward(const idempotency::Forward& allowed);
     void replay_response(const idempotency::Replay& replay);
     void on_conflict(const idempotency::Conflict& conflict);
-    void on_delivery_conflict(const idempotency::Conflict& conflict);
+    void on_unknown(const idempotency::OutcomeUnknown& unknown);
     void without_store(Failure failure, Duration retry_after);
-    void fail_sink(const Failed& failed);
     void refuse(KeyOutcome outcome, Failure failure, std::string detail = {}, Duration retry_after = {});
-    idempotency::Report outcome() const;
-    void report(idempotency::Report report);
+    void fail_sink(const Failed& failed);
 
+    // The owner's response.
     void on_informational(http::ResponseHead& head) override {
         if (sink_ != nullptr) sink_->on_informational(head);
     }
@@ -154,39 +155,54 @@ class IdempotencyLayer::IdempotentRequest final : public RefCounted,
     void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;
     void on_end(std::span<const http::Field> trailers) override;
     void on_failed(const Failed& failed) override;
-    void on_overdue(const Failed& failed) override;
     bool blocked() const override { return streaming_ && sink_ != nullptr && sink_->blocked(); }
     std::size_t response_limit() const override { return uv::TcpStream::kRead; }
     void stream();
     void stream_body(std::span<const std::string_view> slices);
 
+    // The report.
+    idempotency::Report report_at_end() const;
+    void report_response(idempotency::Report result);
+    void report(idempotency::Report result);
+    void on_settled(idempotency::Settled settled, bool durable) override;
+    void finish_if_ready();
+
+    // Timeouts, and clients that leave.
+    void on_overdue(const Failed& failed) override;
+    void leave() override;
+    void continue_without_client();
+    void on_detached_timeout() override;
+    void on_worker_stop() override {
+        leave_list();
+        held_by_store_.reset();
+    }
+
     const Ref<IdempotencyLayer> layer_;
     const Ref<Request> request_;
     ResponseSink* sink_;  // null once released or finished
     Ref<IdempotentRequest> held_by_sink_;
-    // Set from a claim or a report until the store's last callback.
+    // This is set from the claim until the store's last callback.
     Ref<IdempotentRequest> held_by_store_;
     WholeBody body_in_;
     Stage stage_ = Stage::kBody;
     idempotency::Owner owner_;
     ResponseHandle inner_;  // set after the claim result
 
-    // These hold the response until it is recorded.
+    // These hold the response until it has ended and the store has the report.
     int status_ = 0;
-    bool retry_after_ = false;         // the response has Retry-After
-    bool in_flight_upstream_ = false;  // the next sidecar's 409, 504
-    std::optional<grpc::Code> code_;   // of a gRPC call
-    std::string head_;                 // http::serialize_head()
+    std::optional<grpc::Code> code_;       // of a gRPC call
+    std::optional<std::uint64_t> length_;  // Content-Length, if known
+    std::string head_;                     // http::serialize_head()
     std::string body_;
     std::shared_ptr<const idempotency::StoredResponse> record_;  // head and body, once complete
-    std::optional<std::uint64_t> length_;                        // Content-Length, if known
+    // True if the head or the trailers exceed max_response, so that the response is not recorded.
+    bool head_too_large_ = false;
     // A response above max_response streams to the client, except for its last byte.
     bool streaming_ = false;
     std::optional<char> last_;  // the withheld byte
     // The trailers of a streamed response live in the request's arena.
     std::vector<http::Field> trailers_;
-    // True if the head or the trailers exceed max_response, so that the response is not recorded.
-    bool head_too_large_ = false;
+    bool ended_ = false;            // completely, or with failed_
     std::optional<Failed> failed_;  // replaces the response
 };
 
@@ -195,7 +211,7 @@ ResponseHandle IdempotencyLayer::handle(const Ref<Request>& request, ResponseSin
     return ResponseHandle(new IdempotentRequest(*this, request, sink));
 }
 
-// ---- before it is forwarded -------------------------------------------------------------------------------
+// ---- the claim --------------------------------------------------------------------------------------------
 
 void IdempotencyLayer::IdempotentRequest::on_whole_body() {
     const filters::RequestIdentity identity = filters::identity_of(request_->context);
@@ -215,7 +231,7 @@ void IdempotencyLayer::IdempotentRequest::on_whole_body() {
         key.shared,
         {request_->route->settings->name, std::string(key.text), std::string(request_->context.request_id)}};
     if (prints.former) keyed.former_operation = operation_of(*prints.former);
-    layer_->store_.arrive(*this, keyed, request_->route->idempotency->policy, layer_->worker_.loop().now());
+    layer_->store_.arrive(*this, keyed, request_->route->idempotency->policy, now());
 }
 
 void IdempotencyLayer::IdempotentRequest::on_body_refused(bool too_large) {
@@ -226,17 +242,6 @@ void IdempotencyLayer::IdempotentRequest::on_body_refused(bool too_large) {
     refuse(KeyOutcome::kTooLarge, Failure::kKeyBodyTooLarge,
            "The body is larger than " + outrider::to_string(settings().max_request) +
                ", this route's limit for a request with an idempotency key.");
-}
-
-void IdempotencyLayer::IdempotentRequest::refuse(KeyOutcome outcome, Failure failure, std::string detail,
-                                                 Duration retry_after) {
-    stage_ = Stage::kDone;
-    request_->context.key_outcome = outcome;
-    fail_sink({failure, std::move(detail), retry_after, false});
-}
-
-void IdempotencyLayer::IdempotentRequest::fail_sink(const Failed& failed) {
-    std::exchange(sink_, nullptr)->on_failed(failed);
 }
 
 void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::ClaimResult& result) {
@@ -260,21 +265,9 @@ void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::Cla
             [&](const idempotency::OtherCredentials&) {
                 refuse(KeyOutcome::kOtherCredentials, Failure::kKeyOtherCredentials);
             },
-            [&](const idempotency::OutcomeUnknown& unknown) {
-                if (settings().webhook()) {
-                    return refuse(KeyOutcome::kUnknown, Failure::kKeyDeliveryOpen, {},
-                                  unknown.until - layer_->worker_.loop().now());
-                }
-                // The refusal names the digest under which an operator finds the key.
-                idempotency::KeyNames& names = request_->context.key->names;
-                if (unknown.former_key) names.key = *names.former_key;
-                refuse(KeyOutcome::kUnknown, unknown.why == idempotency::UnknownReason::kAborted
-                                                 ? Failure::kKeyUnknownAborted
-                                                 : Failure::kKeyUnknownLost);
-            },
+            [&](const idempotency::OutcomeUnknown& unknown) { on_unknown(unknown); },
             [&](const idempotency::StoreFull& full) {
-                without_store(Failure::kKeyStoreFull,
-                              std::min(full.room_at - layer_->worker_.loop().now(), kFullRetryAfterMax));
+                without_store(Failure::kKeyStoreFull, std::min(full.room_at - now(), kFullRetryAfterMax));
             },
             [&](const idempotency::StoreFailed&) {
                 without_store(Failure::kKeyStoreFailed, kConflictRetryAfter);
@@ -299,36 +292,6 @@ void IdempotencyLayer::IdempotentRequest::forward(const idempotency::Forward& al
     inner_->start();
 }
 
-// on_store_error decides whether the request is refused, or is forwarded without protection.
-void IdempotencyLayer::IdempotentRequest::without_store(Failure failure, Duration retry_after) {
-    if (settings().on_store_error == config::OnStoreError::kReject) {
-        refuse(KeyOutcome::kStoreError, failure, {}, retry_after);
-        return;
-    }
-    request_->context.key_outcome = KeyOutcome::kUnprotected;
-    request_->context.flags.set(filters::Flag::kIS);
-    inner_ = layer_->next_->handle(request_, *sink_);
-    inner_->start();
-}
-
-void IdempotencyLayer::IdempotentRequest::on_conflict(const idempotency::Conflict& conflict) {
-    if (settings().webhook()) return on_delivery_conflict(conflict);
-    Failure failure = Failure::kKeyInFlight;
-    if (conflict.why == idempotency::ConflictReason::kWaitedTooLong) failure = Failure::kKeyWaitedTooLong;
-    if (conflict.why == idempotency::ConflictReason::kDoneNotReplayable) failure = Failure::kKeyDone;
-    std::string detail = failure == Failure::kKeyDone ? done_detail(conflict.status) : std::string();
-    refuse(KeyOutcome::kConflict, failure, std::move(detail), kConflictRetryAfter);
-}
-
-// A sender repeats its delivery until it gets a 2xx, so a key that is done needs no stored response.
-void IdempotencyLayer::IdempotentRequest::on_delivery_conflict(const idempotency::Conflict& conflict) {
-    if (conflict.why != idempotency::ConflictReason::kDoneNotReplayable)
-        return refuse(KeyOutcome::kConflict, Failure::kKeyDeliveryOpen, {}, kConflictRetryAfter);
-    // A key that an operator has resolved has no status.
-    const std::uint16_t status = conflict.status / 100 == 2 ? conflict.status : 200;
-    replay_response({status, status_only(status)});
-}
-
 void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Replay& replay) {
     http::StoredHead kept;
     if (!kept.parse(replay.response->headers, replay.status)) {
@@ -345,34 +308,87 @@ void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Rep
                    has_no_body(*request_, replay.status));
 }
 
-// ---- the response of the first ----------------------------------------------------------------------------
+void IdempotencyLayer::IdempotentRequest::on_conflict(const idempotency::Conflict& conflict) {
+    const bool done = conflict.why == idempotency::ConflictReason::kDoneNotReplayable;
+    if (settings().webhook()) {
+        if (!done) return refuse(KeyOutcome::kConflict, Failure::kKeyDeliveryOpen, {}, kConflictRetryAfter);
+        // A sender repeats its delivery until it gets a 2xx. A key that an operator has resolved has no
+        // status.
+        const std::uint16_t status = conflict.status / 100 == 2 ? conflict.status : 200;
+        return replay_response({status, status_only(status)});
+    }
+    if (done) return refuse(KeyOutcome::kConflict, Failure::kKeyDone, done_detail(conflict.status));
+    const bool timed_out = conflict.why == idempotency::ConflictReason::kWaitedTooLong;
+    refuse(KeyOutcome::kConflict, timed_out ? Failure::kKeyWaitedTooLong : Failure::kKeyInFlight, {},
+           kConflictRetryAfter);
+}
+
+void IdempotencyLayer::IdempotentRequest::on_unknown(const idempotency::OutcomeUnknown& unknown) {
+    if (settings().webhook())
+        return refuse(KeyOutcome::kUnknown, Failure::kKeyDeliveryOpen, {}, unknown.until - now());
+    // The refusal names the digest under which an operator finds the key.
+    idempotency::KeyNames& names = request_->context.key->names;
+    if (unknown.former_key) names.key = *names.former_key;
+    const bool aborted = unknown.why == idempotency::UnknownReason::kAborted;
+    refuse(KeyOutcome::kUnknown, aborted ? Failure::kKeyUnknownAborted : Failure::kKeyUnknownLost);
+}
+
+// on_store_error decides whether the request is refused, or is forwarded without protection.
+void IdempotencyLayer::IdempotentRequest::without_store(Failure failure, Duration retry_after) {
+    if (settings().on_store_error == config::OnStoreError::kReject) {
+        refuse(KeyOutcome::kStoreError, failure, {}, retry_after);
+        return;
+    }
+    request_->context.key_outcome = KeyOutcome::kUnprotected;
+    request_->context.flags.set(filters::Flag::kIS);
+    inner_ = layer_->next_->handle(request_, *sink_);
+    inner_->start();
+}
+
+void IdempotencyLayer::IdempotentRequest::refuse(KeyOutcome outcome, Failure failure, std::string detail,
+                                                 Duration retry_after) {
+    stage_ = Stage::kDone;
+    request_->context.key_outcome = outcome;
+    fail_sink({failure, std::move(detail), retry_after, false});
+}
+
+void IdempotencyLayer::IdempotentRequest::fail_sink(const Failed& failed) {
+    std::exchange(sink_, nullptr)->on_failed(failed);
+}
+
+// ---- the owner's response ---------------------------------------------------------------------------------
 
 void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
+    status_ = head.status;
+    if (request_->context.grpc) code_ = grpc::code_of(head);
+    // A body that stalls, breaks off or is not read must not hold a key that will not store it.
+    if (in_flight_upstream(*request_, head)) {
+        report_response(idempotency::Released{});
+    } else if (request_->not_executed(status_, head.find("Retry-After") != nullptr, code_)) {
+        report_response(report_of_refusal(*request_));
+    }
+
     for (http::FieldRef& f : head.all())
         f.dropped |= f.id == http::FieldId::kTrailer;  // only gRPC trailers are recorded
-    status_ = head.status;
-    retry_after_ = head.find("Retry-After") != nullptr;
-    // The next sidecar's attempt goes on after its 504, as ours does.
-    in_flight_upstream_ = (head.status == 409 && proxy_asks_for_retry(head)) ||
-                          (head.status == 504 && head.find("Proxy-Status") != nullptr);
-    if (request_->context.grpc) code_ = grpc::code_of(head);
     if (head.framing == http::Framing::kLength) {
         length_ = head.content_length;
         if (head.content_length <= settings().max_response.value) body_.reserve(head.content_length);
     }
     head_ = http::serialize_head(head);
-    if (head_.size() <= buffer_max()) return;
+    if (head_.size() <= settings().max_response.value) return;
     // A response without a body is only its head, so the head waits for the record as a last byte would.
     head_too_large_ = code_ || has_no_body(*request_, head.status);
     if (!head_too_large_) stream();
 }
 
 void IdempotencyLayer::IdempotentRequest::on_body(std::span<const std::string_view> slices, SliceLifetime) {
+    const Ref<IdempotentRequest> self(this);
     if (!streaming_) {
         std::size_t more = 0;
         for (const std::string_view s : slices)
             more += s.size();
-        if (head_.size() + body_.size() + more <= buffer_max() && request_->reserve_bytes(more)) {
+        const bool fits = head_.size() + body_.size() + more <= settings().max_response.value;
+        if (fits && request_->reserve_bytes(more)) {
             for (const std::string_view s : slices)
                 body_.append(s);
             return;
@@ -422,54 +438,57 @@ void IdempotencyLayer::IdempotentRequest::on_end(std::span<const http::Field> tr
         record_ = std::make_shared<const idempotency::StoredResponse>(
             idempotency::StoredResponse{std::move(head_), std::move(body_)});
     }
-    if (request_->late) request_->route->idempotency->late_responses[layer_->worker_.index()]->add();
-    report(outcome());
-}
-
-// Maps a complete response to the report for the store.
-idempotency::Report IdempotencyLayer::IdempotentRequest::outcome() const {
-    // The next sidecar guards this key, and only a retry can fetch the response from there.
-    if (in_flight_upstream_ && request_->route->settings->upstream_deduplicates)
-        return idempotency::Released{};
-    const bool only_attempt = !request_->other_attempt_sent;
-    if (request_->not_executed(status_, retry_after_, code_)) {
-        // The refusal says nothing about another attempt, and a replay of it would hide that attempt.
-        return only_attempt ? idempotency::Report(idempotency::Released{}) : idempotency::Aborted{};
-    }
-    // A server's library sends these two codes while its handler may still be at work.
-    if (code_ == grpc::Code::kDeadlineExceeded || code_ == grpc::Code::kCanceled)
-        return idempotency::Aborted{};
-    const int counted = code_ ? grpc::status_for(*code_) : status_;
-    // The store would take a failed gRPC call's 200 for a success. It releases the key only if it is
-    // unmarked.
-    if (!request_->claim.empty() && counted != status_ && !idempotency::is_rejection(counted))
-        return idempotency::Released{};
-    idempotency::Completion completion;
-    if (!head_too_large_) completion.response = record_;
-    if (settings().webhook()) completion.response = status_only(status_);
-    // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
-    completion.status = static_cast<std::uint16_t>(completion.response ? status_ : counted);
-    completion.rejected = only_attempt && idempotency::is_rejection(counted);
-    return idempotency::Completed{std::move(completion)};
+    ended_ = true;
+    if (stage_ == Stage::kOwner) report_response(report_at_end());
+    finish_if_ready();
 }
 
 // The store learns of the failure first. Only a client that already has a part of the response is aborted at
 // once.
 void IdempotencyLayer::IdempotentRequest::on_failed(const Failed& failed) {
     failed_ = failed;
-    // A server may cut its refusal of a forgery short, which must not block the genuine delivery.
-    if (delivery_refused()) {
-        report(outcome());
-    } else {
+    ended_ = true;
+    if (stage_ == Stage::kOwner)
         failed.may_have_executed ? report(idempotency::Aborted{}) : report(idempotency::Released{});
-    }
-    if (streaming_ && sink_ != nullptr) fail_sink(*failed_);
+    if (streaming_ && sink_ != nullptr) return fail_sink(failed);
+    finish_if_ready();
 }
 
-void IdempotencyLayer::IdempotentRequest::report(idempotency::Report report) {
+// ---- the report -------------------------------------------------------------------------------------------
+
+// Returns the report for a complete response whose head has not decided it.
+idempotency::Report IdempotencyLayer::IdempotentRequest::report_at_end() const {
+    // The code of a gRPC call may have come in the trailers.
+    if (code_ && request_->not_executed(status_, false, code_)) return report_of_refusal(*request_);
+    // A server's library sends these two codes while its handler may still be at work.
+    if (code_ == grpc::Code::kDeadlineExceeded || code_ == grpc::Code::kCanceled)
+        return idempotency::Aborted{};
+    const int counted = code_ ? grpc::status_for(*code_) : status_;
+    const bool rejected = idempotency::is_rejection(counted);
+    // With a fence, the store would take a failed gRPC call's 200 for a success. After a release the
+    // application's mark decides.
+    if (!request_->claim.empty() && counted != status_ && !rejected) return idempotency::Released{};
+    idempotency::Completion completion;
+    if (settings().webhook()) {
+        completion.response = status_only(status_);
+    } else if (!head_too_large_) {
+        completion.response = record_;
+    }
+    // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
+    completion.status = static_cast<std::uint16_t>(completion.response ? status_ : counted);
+    completion.rejected = rejected && !request_->other_attempt_sent;
+    return idempotency::Completed{std::move(completion)};
+}
+
+void IdempotencyLayer::IdempotentRequest::report_response(idempotency::Report result) {
+    if (request_->late) request_->route->idempotency->late_responses[layer_->worker_.index()]->add();
+    report(std::move(result));
+}
+
+void IdempotencyLayer::IdempotentRequest::report(idempotency::Report result) {
     stage_ = Stage::kReport;
     held_by_store_ = Ref<IdempotentRequest>(this);
-    layer_->store_.settle(*this, request_->context.key->names.key, owner_, std::move(report));
+    layer_->store_.settle(*this, request_->context.key->names.key, owner_, std::move(result));
 }
 
 void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
@@ -477,7 +496,15 @@ void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settle
     stage_ = Stage::kDone;
     if (!durable) request_->context.flags.set(filters::Flag::kIS);
     if (settled == idempotency::Settled::kUnmarked) count_unmarked(*request_, layer_->worker_);
-    if (sink_ == nullptr) return;
+    // Without a client, the rest of a refusal has no reader.
+    if (sink_ == nullptr) return inner_.reset();
+    finish_if_ready();
+}
+
+// Sends what was withheld from the client, once the response has ended and the store has the report.
+void IdempotencyLayer::IdempotentRequest::finish_if_ready() {
+    if (!ended_ || stage_ != Stage::kDone || sink_ == nullptr) return;
+    const Ref<IdempotentRequest> self(this);
     if (failed_) {
         fail_sink(*failed_);
     } else if (streaming_) {
@@ -485,7 +512,7 @@ void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settle
             const std::string_view last(&*last_, 1);
             sink_->on_body({&last, 1}, SliceLifetime::kReturn);
         }
-        std::exchange(sink_, nullptr)->on_end(trailers_);
+        if (sink_ != nullptr) std::exchange(sink_, nullptr)->on_end(trailers_);
     } else {
         http::StoredHead kept;
         require(kept.parse(record_->headers, status_), "a head that was just stored must parse");
@@ -493,40 +520,26 @@ void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settle
     }
 }
 
-// ---- ends -------------------------------------------------------------------------------------------------
+// ---- timeouts, and clients that leave ---------------------------------------------------------------------
 
 void IdempotencyLayer::IdempotentRequest::expire() {
-    if (request_->late) return;
-    if (inner_) {
-        if (stage_ != Stage::kReport) inner_->expire();
-    } else if (sink_ != nullptr) {
-        if (stage_ == Stage::kClaiming) layer_->store_.leave(*this);
-        fail_sink({Failure::kRouteTimeout, {}, {}, false});
-    }
+    if (request_->late || ended_) return;
+    if (inner_) return inner_->expire();
+    if (sink_ == nullptr) return;
+    if (stage_ == Stage::kClaiming) layer_->store_.leave(*this);
+    fail_sink({Failure::kRouteTimeout, {}, {}, false});
 }
 
-// The key stays in flight, so the store has nothing to record before the client gets its error.
 void IdempotencyLayer::IdempotentRequest::on_overdue(const Failed& failed) {
+    // The head has decided the report, so the rest of the response is of no use.
+    if (stage_ != Stage::kOwner) {
+        inner_.reset();
+        return on_failed(failed);
+    }
+    // The key stays in flight, so the store has nothing to record before the client gets its error.
     request_->late = true;
     continue_without_client();
     if (sink_ != nullptr) fail_sink(failed);
-}
-
-void IdempotencyLayer::IdempotentRequest::continue_without_client() {
-    const Instant now = layer_->worker_.loop().now();
-    inner_->resume();
-    if (!request_->late) return detach(request_->time_left(now));
-    detach(std::max(request_->attempt_end - now, Duration(0)));
-    // The client's connection and the operator's metrics must not wait for a hung application.
-    request_->stream_slot.reset();
-    if (request_->client) request_->count();
-}
-
-void IdempotencyLayer::IdempotentRequest::on_detached_timeout() {
-    if (stage_ != Stage::kOwner) return;
-    if (!request_->late) return inner_->expire();
-    inner_.reset();
-    report(idempotency::Aborted{});
 }
 
 void IdempotencyLayer::IdempotentRequest::leave() {
@@ -541,6 +554,23 @@ void IdempotencyLayer::IdempotentRequest::leave() {
     if (stage_ == Stage::kOwner) return continue_without_client();
     detach(std::nullopt);
     if (stage_ == Stage::kClaiming && !was_finished) layer_->store_.leave(*this);
+}
+
+// Sets the timer for the request's timeout, or for attempt_end if the request is late.
+void IdempotencyLayer::IdempotentRequest::continue_without_client() {
+    inner_->resume();
+    if (!request_->late) return detach(request_->time_left(now()));
+    detach(std::max(request_->attempt_end - now(), Duration(0)));
+    // The client's connection and the operator's metrics must not wait for a hung application.
+    request_->stream_slot.reset();
+    if (request_->client) request_->count();
+}
+
+void IdempotencyLayer::IdempotentRequest::on_detached_timeout() {
+    if (stage_ != Stage::kOwner) return;
+    if (!request_->late) return inner_->expire();
+    inner_.reset();
+    report(idempotency::Aborted{});
 }
 
 }  // namespace outrider::proxy

@@ -8,6 +8,9 @@
 // up to max_response, or the last byte of a larger one. If the first request's client disconnects, the
 // request continues, and the layer still reports its outcome to the store.
 //
+// A response that the key will not store, such as a refusal, is reported at its head. Its body cannot hold
+// the key, and goes on only for its client.
+//
 // If the first request times out after it was sent, its client gets the error, and the request is late: the
 // key stays in flight, and the attempt goes on until attempt_end. Its response is recorded for the retry.
 #pragma once

@@ -104,20 +104,16 @@ Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config
     return check_limits(endpoint, protocol, client, hash == 0);
 }
 
-Admission WorkerCluster::check_limits(Ref<Endpoint>& endpoint, config::Protocol protocol, Downstream* client,
-                                      bool any_endpoint) {
-    const Admission admission = find_room(endpoint, protocol, client, any_endpoint);
-    if (admission == Admission::kYes) [[likely]]
-        return admission;
-    // Otherwise one hung handler or endpoint could use up a limit for a minute.
+// Without evictions, one hung handler or endpoint could use up a limit for a minute.
+bool WorkerCluster::evict_late(Admission why, const Endpoint& wanted) {
     for (LateAttempt& attempt : late_) {
-        if (admission == Admission::kRequestsBusy || attempt.endpoint().get() != endpoint.get() ||
+        if (why == Admission::kRequestsBusy || attempt.endpoint().get() != &wanted ||
             may_evict_in_place(attempt)) {
             attempt.evict();
-            return find_room(endpoint, protocol, client, any_endpoint);
+            return true;
         }
     }
-    return admission;
+    return false;
 }
 
 // max_connections protects an endpoint's processes or threads, and closing a connection frees none of them.
@@ -125,8 +121,8 @@ bool WorkerCluster::may_evict_in_place(const LateAttempt& attempt) const {
     return context_.settings.limits.max_connections == 0 || !attempt.occupies_endpoint();
 }
 
-Admission WorkerCluster::find_room(Ref<Endpoint>& endpoint, config::Protocol protocol, Downstream* client,
-                                   bool any_endpoint) {
+Admission WorkerCluster::check_limits(Ref<Endpoint>& endpoint, config::Protocol protocol, Downstream* client,
+                                      bool any_endpoint) {
     if (requests_.has_reached(context_.settings.limits.max_requests)) return Admission::kRequestsBusy;
     const bool room =
         protocol == config::Protocol::kHttp2

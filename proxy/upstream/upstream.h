@@ -59,7 +59,8 @@ struct ClusterReport {
 };
 
 // An attempt that goes on for an idempotency key after its client has timed out. It counts against the
-// cluster's limits, but gives way to a request that the limits would keep out.
+// cluster's limits, but gives way to a request that the limits would keep out. A hedge or a mirrored copy is
+// not worth a key, and evicts nothing.
 class LateAttempt : public Linked {
   public:
     virtual const Ref<Endpoint>& endpoint() const = 0;
@@ -124,6 +125,9 @@ class WorkerCluster final : public ClusterCapacity {
         late_.push_back(attempt);
         pending_.release_soon();
     }
+    // Ends the oldest late attempt that is in the way of a request for `wanted`. `why` is the limit that
+    // admit() has named. Returns false if there is no such attempt.
+    bool evict_late(Admission why, const Endpoint& wanted);
     void count_replay() {
         if (metrics().pipeline.replays != nullptr) metrics().pipeline.replays->add();
     }
@@ -179,8 +183,6 @@ class WorkerCluster final : public ClusterCapacity {
     }
     Admission check_limits(Ref<Endpoint>& endpoint, config::Protocol protocol, Downstream* client,
                            bool any_endpoint);
-    Admission find_room(Ref<Endpoint>& endpoint, config::Protocol protocol, Downstream* client,
-                        bool any_endpoint);
     bool may_evict_in_place(const LateAttempt& attempt) const;
     bool find_stream(Ref<Endpoint>& endpoint, Downstream* client, bool any_endpoint);
     bool free_slot_for(const Endpoint& wanted);

@@ -3,6 +3,7 @@
 // aborted, and nothing may remain at the end.
 #include <algorithm>
 #include <deque>
+#include <iterator>
 #include <map>
 #include <memory>
 #include <set>
@@ -289,7 +290,9 @@ class Layers : public testing::Test, private Timer {
             }
             response.begun = true;
             http::ResponseHead head;
-            head.status = random_.below(8) == 0 ? 503 : 200;
+            // A 429 releases its key before its body has come.
+            constexpr int kStatuses[] = {200, 200, 200, 200, 200, 429, 429, 503};
+            head.status = kStatuses[random_.below(std::size(kStatuses))];
             head.framing = http::Framing::kUntilClose;
             response.sink.on_head(head);
             return;
