@@ -83,6 +83,12 @@ local function make_absent(k)
   k.phase = nil
   notify(k)
 end
+local function make_void(token, ends)
+  local mark = prefix .. 'void:' .. token
+  redis.call('DEL', mark)  -- for a full Redis
+  redis.call('HSET', mark, 'key', digest)
+  expire(mark, ends)
+end
 local function make_settled(k, phase, ...)
   if phase == 'done' then k.expires = k.window_end end
   expire(KEYS[1], k.expires)
@@ -141,17 +147,18 @@ local function write_claim(k, generation, holds_operation)
 end
 )lua";
 
-// ARGV[13] to ARGV[15] are the generation or 0, the claim's age, and '1' for a report that is sent again.
+// ARGV[13] to ARGV[15] are the generation or 0, the claim's age, and '1' for Settlement::again.
 // `open` mirrors may_settle() in rules.cc. restore() claims a free key again, unless the time of the claim
-// that `limit` names has passed.
+// that `limit` names has passed. Only a response restores a void claim, because it proves an execution.
 constexpr std::string_view kOwner = R"lua(
 local generation, age, again = ARGV[13], ARGV[14], ARGV[15] == '1'
 local k = read(digest)
 local own = k.phase and k.token == token and (generation == '0' or k.generation == generation)
 local open = own and k.phase ~= 'done'
 
-local function restore(limit)
+local function restore(limit, has_response)
   if k.phase then return false end
+  if not has_response and redis.call('HEXISTS', prefix .. 'void:' .. token, 'key') == 1 then return false end
   local lost = new_claim(now - age)
   if now >= lost[limit] then return false end
   lost.expires = math.max(lost.expires, lost[limit])
@@ -281,7 +288,9 @@ return 'renewed'
 constexpr std::string_view kCompleted = R"lua(
 local status, stored, headers, body, rejected = ARGV[16], ARGV[17] == '1', ARGV[18], ARGV[19], ARGV[20] == '1'
 local recorded = stored and 'recorded' or 'recorded_without_response'
-if not (open or own and k.resolved or restore('window_end')) then return own and again and recorded or 'late' end
+if not (open or own and k.resolved or restore('window_end', true)) then
+  return own and again and recorded or 'late'
+end
 make_settled(k, 'done', 'status', status)
 if stored then redis.call('HSET', KEYS[1], 'headers', headers, 'body', body) end
 if k.resolved then redis.call('HSET', KEYS[1], 'resolved', '0') end
@@ -291,6 +300,7 @@ return recorded
 
 // A released reexecution reverts to unknown. The earlier attempt ended before this claim.
 constexpr std::string_view kReleased = R"lua(
+if again then make_void(token, new_claim(now).window_end) end
 if again and not k.phase then return 'released' end
 if not open then return 'late' end
 if k.reexecution then make_settled(k, 'unknown', 'lease_end', text(k.claimed)) else make_absent(k) end
@@ -314,6 +324,7 @@ if ARGV[2] == '1' then
 elseif now < k.attempt_end then
   return 'early'
 else
+  make_void(k.token, k.expires)
   make_absent(k)
 end
 return 'resolved'

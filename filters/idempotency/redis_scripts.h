@@ -16,6 +16,9 @@
 //                          that shares the Redis may delete keys.
 //                          A multipart request holds two operations. The key's field operation counts the
 //                          boundary, as an earlier version expects; multipart_operation does not
+//   PREFIXvoid:<token>     a hash that says that this claim was removed, and not lost. It is written only if
+//                          a command of the owner may still arrive: by a resolution as not executed, and by
+//                          a release after a command in doubt. It expires within a window
 //   PREFIXabsent0          never exists. Each script declares it, and so cannot start while the slot of a
 //                          cluster migrates (redis_cluster.h)
 //   PREFIXgeneration       a counter, never deleted: generations grow with each claim of any key
@@ -41,7 +44,7 @@
 // the worker stops no later than Redis admits another owner.
 //
 // Unlike a local store, Redis can lose a claim whose owner lives. If the key is still free, the owner's next
-// renewal, completion or abort restores the claim.
+// renewal, completion or abort restores the claim. A renewal or an abort restores no void claim.
 //
 // The scripts need Redis 5 (script effects replication) or a compatible server. A forbidden PUBLISH is
 // skipped, since waiters also poll.

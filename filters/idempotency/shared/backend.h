@@ -90,7 +90,8 @@ struct Settlement {
     const Report& report;
     // The time since claim() was sent. A restored key counts its window and its attempt from then.
     Duration age{};
-    // An earlier command with this report is in doubt, so its effect counts as the success of this one.
+    // An earlier renewal or report of this claim is in doubt, and may even arrive after this command. The
+    // effect of an earlier report counts as the success of this one.
     bool again = false;
 };
 

@@ -125,11 +125,13 @@ void OpenClaims::renew(Entry& entry) {
     entry.outstanding =
         backend_.renew(entry.claim, entry.generation, now - entry.sent,
                        [this, &entry, now](const RenewReply& reply) { on_renew_reply(entry, now, reply); });
-    if (!entry.outstanding) on_renew_reply(entry, now, CommandFailed{});
+    if (!entry.outstanding) on_renew_reply(entry, now, CommandFailed{.in_doubt = false});
 }
 
 void OpenClaims::on_renew_reply(Entry& entry, Instant sent, const RenewReply& reply) {
     entry.outstanding = false;
+    const auto* const failure = std::get_if<CommandFailed>(&reply);
+    if (failure != nullptr && failure->in_doubt) entry.again = true;
     if (entry.report) return send_report(entry);
     const Duration lease = entry.claim.policy.lease;
     if (std::holds_alternative<Renewed>(reply)) {

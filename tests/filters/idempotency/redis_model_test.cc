@@ -1,5 +1,5 @@
 // Compares the scripts with rules/table.cc. Random sequences on a few keys, under a test clock, must give the
-// same results and leave the same state.
+// same results and leave the same state. The table never restores a claim, so that has tests of its own.
 #include <map>
 #include <set>
 
@@ -281,6 +281,46 @@ TEST(RedisModel, TheScriptsDoWhatThePolicyDoes) {
     EXPECT_EQ(seen.size(), kOutcomes);
     for (const auto& [outcome, times] : seen)
         EXPECT_GT(times, 20u) << outcome << " hardly occurred";
+}
+
+// One claim, whose owner's commands arrive late.
+class RedisLateCommands : public ::testing::Test {
+  protected:
+    RedisLateCommands() {
+        redis.scripts.now_micros = kEpoch;
+        redis.scripts.arrive(command, claim, ScriptBy::kText);
+        generation = std::get<Claimed>(value_of(read_arrive(*redis.ask(command)))).generation;
+    }
+    bool renew() {
+        redis.scripts.renew(command, claim, generation, 7s, ScriptBy::kText);
+        return std::holds_alternative<Renewed>(value_of(read_renew(*redis.ask(command))));
+    }
+    Settled settle(const Report& report, bool again = false) {
+        redis.scripts.settle(command, {claim, generation, report, 10s, again}, ScriptBy::kText);
+        return std::get<Settled>(value_of(read_settle(*redis.ask(command))));
+    }
+
+    RedisServer server;
+    Scripts redis{server};
+    const Claim claim{request_of("k"), {}, {42}};
+    Generation generation;
+    std::string command;
+};
+
+TEST_F(RedisLateCommands, ARenewalDoesNotRestoreAReleasedClaim) {
+    ASSERT_EQ(server.ask({"CONFIG", "SET", "maxmemory", "1"}), "OK");
+    EXPECT_EQ(settle(Released{}, true), Settled::kReleased);
+    EXPECT_FALSE(renew());
+    EXPECT_GT(std::stol(server.ask({"PTTL", "m:void:42"})), 0);
+}
+
+TEST_F(RedisLateCommands, OnlyAResponseRestoresAClaimThatWasResolvedAsNotExecuted) {
+    redis.scripts.now_micros = static_cast<std::uint64_t>(micros_at(Instant{} + claim.policy.attempt));
+    redis.scripts.resolve(command, claim.request.key, Resolution::kNotExecuted, ScriptBy::kText);
+    ASSERT_EQ(value_of(read_resolve(*redis.ask(command))), Resolved::kResolved);
+    EXPECT_FALSE(renew());
+    EXPECT_EQ(settle(Aborted{}), Settled::kTooLate);
+    EXPECT_EQ(settle(completed_with("x")), Settled::kRecorded);
 }
 
 }  // namespace

@@ -104,6 +104,20 @@ TEST_F(SharedClientTest, RenewsALeaseThroughFailuresUntilTheReport) {
     EXPECT_TRUE(backend->renewals.empty());
 }
 
+TEST_F(SharedClientTest, AReleaseSaysWhetherARenewalMayStillArrive) {
+    open();
+    for (const bool in_doubt : {false, true}) {
+        TestCall call;
+        arrive(call, Claimed{{1}}, {.lease = 15ms});
+        const auto renewal = next(backend->renewals);
+        settle(call, Released{});
+        reply(renewal, CommandFailed{.in_doubt = in_doubt});
+        const auto release = next(backend->reports);
+        EXPECT_EQ(release.again, in_doubt);
+        reply(release.done, Settled::kReleased);
+    }
+}
+
 TEST_F(SharedClientTest, StopsRenewingALeaseThatIsLostOrCoversTheAttempt) {
     open();
     TestCall lost, covered;
