@@ -35,6 +35,7 @@ struct KeysOptions {
     std::vector<std::string> keys;
     bool json = false;
     bool executed = false;
+    bool not_executed = false;
 };
 
 std::string url_component(std::string_view text) {
@@ -316,7 +317,9 @@ void add_keys(CLI::App& app, int& code) {
     auto* outcome = resolve->add_option_group("outcome", "What the application's records show");
     outcome->add_flag("--executed", options->executed, "The request took effect: no retry is executed")
         ->disable_flag_override();
-    outcome->add_flag("--not-executed", "The request had no effect: the next retry is executed")
+    outcome
+        ->add_flag("--not-executed", options->not_executed,
+                   "The request had no effect: the next retry is executed")
         ->disable_flag_override();
     outcome->require_option(1);
 }

@@ -26,7 +26,7 @@ set(release
     clocks descriptors silence
     # Other suites and the unit tests run the same code under sanitizers, and these would take minutes.
     children cli clients_view control control_disks control_history control_members coordination ctl demo failover
-    overview page patroni quorum_view
+    overview page patroni quorum_view store_rules
     # The first runs no outrider, and the second takes minutes.
     postgres_schema fence_slow
     # This suite needs systemd's tools.
@@ -119,6 +119,7 @@ endforeach()
 foreach(suite IN ITEMS idempotency idempotency_wire keys_credentials keys_not_executed webhooks)
   add_suite(on_postgres.${suite} ${suite} "release;nightly" OUTRIDER_STORES=postgres)
 endforeach()
+add_suite(sanitized.store_rules store_rules "sanitized;nightly")
 add_dependencies(threaded outrider)
 
 # These need both cores: beside other suites they would starve a quorum.

@@ -1,4 +1,5 @@
 // /idempotency shows operators the stores of idempotency keys and their entries, and resolves unknown keys.
+#include <functional>
 #include <memory>
 #include <optional>
 #include <utility>
