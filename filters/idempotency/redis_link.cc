@@ -15,6 +15,7 @@ namespace {
 constexpr Duration kBackoffFirst = 50ms;
 constexpr Duration kBackoffMax = 2s;
 constexpr Duration kBrokenAfterMin = 200ms;
+constexpr Duration kReplicaProbeInterval = 1s;
 // A seed names the slot's owner, and the owner may name the target of a migration.
 constexpr unsigned kRedirectsAtOnce = 3;
 
@@ -252,14 +253,25 @@ void RedisLink::follow_redirect() {
 // ---------------------------------------------------------------------------------------------------------
 
 void RedisLink::wait_for_replicas() {
-    if (unconfirmed_.empty() || std::exchange(waiting_, true)) return;
+    if (!unconfirmed_.empty()) send_wait(settings_.operation_timeout / 2);
+}
+
+// The WAIT is brief, because it delays the replays behind it.
+void RedisLink::probe_replicas() {
+    if (!replicas_missing_ || state_ != State::kReady) return;
+    send_wait(1ms);
+    loop_.schedule(replica_timer_, kReplicaProbeInterval);
+}
+
+void RedisLink::send_wait(Duration limit) {
+    if (std::exchange(waiting_, true)) return;
     // The limit is rounded up, because 0 would mean that WAIT blocks forever.
-    const auto limit = std::chrono::ceil<std::chrono::milliseconds>(settings_.operation_timeout / 2);
+    const auto millis = std::chrono::ceil<std::chrono::milliseconds>(limit);
     std::string command;
     RedisCommand(command, 3)
         .word("WAIT")
         .number(settings_.wait_replicas)
-        .number(static_cast<std::uint64_t>(limit.count()));
+        .number(static_cast<std::uint64_t>(millis.count()));
     send({nullptr, loop_.now()}, command);
 }
 
@@ -325,6 +337,7 @@ void RedisLink::expire_calls(Instant now) {
         PendingCall pending = std::move(unconfirmed_.front());
         unconfirmed_.pop_front();
         replicas_missing_ = true;
+        loop_.schedule(replica_timer_, kReplicaProbeInterval);
         error_log_.on_error(RedisError::kUnconfirmed, where_, {}, now);
         lose(std::move(pending));
     }

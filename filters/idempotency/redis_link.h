@@ -17,6 +17,7 @@
 // Replicas. The link holds a reply that needs_replicas() until a later WAIT has counted wait_replicas. WAIT
 // covers all earlier writes of its connection, and blocks all later commands. So only one WAIT is in flight,
 // and it ends after half the operation_timeout. Replays thus succeed even while a replica is down.
+// After replicas were missing, a brief WAIT each second notices their return, also without any call.
 //
 // Invariants
 //   * An accepted call ends with exactly one of on_reply() and on_lost(), unless the link is destroyed.
@@ -113,6 +114,11 @@ class RedisLink final : private RedisConnection::Listener, private Timer {
         void on_timeout(Instant) override { link.fail(RedisError::kMoving, {}); }
         RedisLink& link;
     };
+    struct ReplicaTimer final : Timer {
+        explicit ReplicaTimer(RedisLink& of) : link(of) {}
+        void on_timeout(Instant) override { link.probe_replicas(); }
+        RedisLink& link;
+    };
 
     void find();
     void on_master_changed();
@@ -133,6 +139,8 @@ class RedisLink final : private RedisConnection::Listener, private Timer {
     void follow_redirect();
 
     void wait_for_replicas();
+    void probe_replicas();
+    void send_wait(Duration limit);
     void on_wait_reply(const redisReply& reply);
 
     Duration broken_after() const;
@@ -181,6 +189,7 @@ class RedisLink final : private RedisConnection::Listener, private Timer {
     std::deque<PendingCall> unconfirmed_;
     bool waiting_ = false;           // a WAIT is in flight
     bool replicas_missing_ = false;  // until a WAIT succeeds
+    ReplicaTimer replica_timer_{*this};
 
     bool error_reported_ = false;  // reported while ready
     bool tried_ = false;

@@ -361,8 +361,17 @@ return reply
 )lua";
 
 constexpr std::string_view kCountUnknown = R"lua(
+-- A server that takes no writes can still count what the index has.
+local function takes_no_writes(problem)
+  local message = type(problem) == 'table' and problem.err or tostring(problem)
+  for _, code in ipairs({'OOM ', 'READONLY ', 'MISCONF ', 'NOREPLICAS '}) do
+    if string.find(message, code, 1, true) then return true end
+  end
+  return false
+end
 local allowed, count = pcall(function()
-  update_index()
+  local updated, problem = pcall(update_index)
+  if not updated and not takes_no_writes(problem) then return nil end
   return redis.call('ZCOUNT', unknown, '(' .. text(now), '+inf') + redis.call('ZCOUNT', leases, '-inf', text(now))
 end)
 return allowed and count or 'forbidden'

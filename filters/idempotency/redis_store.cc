@@ -21,11 +21,12 @@ class AdminQuery {
     virtual void write(const RedisScripts& scripts, std::string& out, ScriptBy by) const = 0;
     virtual RedisError read(const redisReply& reply) = 0;  // completes, except on NOSCRIPT
     virtual void fail(const std::string& why) = 0;
+    virtual bool needs_replicas(const redisReply& /*reply*/) const { return false; }
 };
 
 // A query that is one script, whose reply `Read` parses.
 template <typename T, auto Read>
-class ScriptQuery final : public AdminQuery {
+class ScriptQuery : public AdminQuery {
   public:
     using Write = std::function<void(const RedisScripts&, std::string& out, ScriptBy)>;
 
@@ -54,6 +55,14 @@ using InspectQuery = ScriptQuery<KeyView, read_inspect>;
 using ListQuery = ScriptQuery<KeyPage, read_list>;
 using ResolveQuery = ScriptQuery<Resolved, read_resolve>;
 using CountQuery = ScriptQuery<std::optional<std::uint64_t>, read_count_unknown>;
+
+// If a fail-over lost this resolution, the key would be unknown again, and kReexecute would repeat its
+// request.
+class ResolveExecutedQuery final : public ResolveQuery {
+  public:
+    using ResolveQuery::ResolveQuery;
+    bool needs_replicas(const redisReply& reply) const override { return text_of(reply) == "resolved"; }
+};
 
 class StatusQuery final : public AdminQuery {
   public:
@@ -167,17 +176,26 @@ class RedisStore final : public Store, private RedisLink::Listener, private Time
     }
     void resolve(const Digest& key, Resolution resolution,
                  std::function<void(Result<Resolved>)> done) override {
-        submit(std::make_unique<ResolveQuery>(
-            std::move(done), [key, resolution](const RedisScripts& scripts, std::string& out, ScriptBy by) {
-                scripts.resolve(out, key, resolution, by);
-            }));
+        const auto write = [key, resolution](const RedisScripts& scripts, std::string& out, ScriptBy by) {
+            scripts.resolve(out, key, resolution, by);
+        };
+        if (resolution == Resolution::kExecuted) {
+            submit(std::make_unique<ResolveExecutedQuery>(std::move(done), write));
+        } else {
+            submit(std::make_unique<ResolveQuery>(std::move(done), write));
+        }
     }
     void status(std::function<void(StoreStatus)> done) override {
         const auto parts = std::make_shared<StatusParts>(std::move(done));
+        // The page must not hang during an outage that the workers have already reported.
+        const bool down =
+            shared_->clients != 0 && shared_->connected == 0 && !shared_->error_log.problem().empty();
         submit(std::make_unique<StatusQuery>(
-            *shared_, [parts](StoreStatus server) { parts->add_server(std::move(server)); }));
+                   *shared_, [parts](StoreStatus server) { parts->add_server(std::move(server)); }),
+               !down);
         submit(std::make_unique<CountQuery>([parts](const auto& count) { parts->add_count(count); },
-                                            &RedisScripts::count_unknown));
+                                            &RedisScripts::count_unknown),
+               !down);
     }
 
   private:
@@ -189,15 +207,15 @@ class RedisStore final : public Store, private RedisLink::Listener, private Time
     };
     class Call;
 
-    void submit(std::unique_ptr<AdminQuery> query) {
+    void submit(std::unique_ptr<AdminQuery> query, bool await_connection = true) {
         if (link_ == nullptr) {
             RedisLink::Listener& self = *this;
             link_ = std::make_unique<RedisLink>(main_, shared_->settings, shared_->master, shared_->error_log,
                                                 self, RedisLink::Use::kCommands);
         }
-        const bool full = pending_.size() >= kPendingMax;
+        const bool waits = await_connection && pending_.size() < kPendingMax;
         pending_.push_back(
-            {std::move(query), full ? main_.now() : main_.now() + shared_->settings.connect_timeout});
+            {std::move(query), waits ? main_.now() + shared_->settings.connect_timeout : main_.now()});
         // The callback must not run from within this call.
         main_.schedule(*this, Duration(0));
     }
@@ -232,6 +250,9 @@ class RedisStore::Call final : public RedisCall {
             return;
         }
         if (kind != RedisError::kNone) store_.link_->on_error(kind, text_of(reply));
+    }
+    bool needs_replicas(const redisReply& reply) const override {
+        return query_ != nullptr && query_->needs_replicas(reply);
     }
     void on_timeout() override {
         store_.fail(*query_);

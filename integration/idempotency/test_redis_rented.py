@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from harness.keyed import assert_replay, listed, problem_of, store_page
+from harness.keyed import assert_replay, keys_command, listed, problem_of, store_page
 from harness.pki import ROOT, STRANGER, TlsUpstream
 from harness.redis_servers import Cluster, Server, bookings, installed, pay, sidecar_for
 from harness.sidecar import app, wait_until
@@ -185,3 +185,38 @@ def test_a_request_leaves_only_when_the_replica_has_its_key(program, upstream):
             replica.signal(signal.SIGCONT)
             assert waiting.result().status == 200
             assert not paid(sidecar, "refused", "hasty").one("idempotent-replayed"), "its claim was released"
+
+
+def test_a_resolution_waits_for_the_replica_and_its_return_needs_no_request(program, upstream):
+    with Server(program=program) as master, \
+            Server(f"replicaof 127.0.0.1 {master.port}", program=program) as replica:
+        master.wait_for_replicas(1)
+        store = {"url": f"redis://{master.address}", "wait_replicas": 1, "operation_timeout": "1s",
+                 "accept_loss": True}
+        with sidecar_for(upstream, {"keys": store}) as sidecar:
+            paid(sidecar, "cut")
+            (entry,) = listed(sidecar)
+            master.ask("HSET", "outrider:" + entry["id"], "phase", "unknown")
+            replica.signal(signal.SIGSTOP)
+            done = keys_command(sidecar, "resolve", entry["id"], "--executed")
+            assert done.returncode != 0 and "fewer than wait_replicas" in sidecar.log(None), done
+            problem_of(pay(sidecar, "refused"), 503, "store")
+            replica.signal(signal.SIGCONT)
+            wait_until(lambda: store_page(sidecar)["ok"], 20, "the end of the problem")
+
+
+def test_the_status_does_not_wait_for_a_redis_that_is_down(upstream):
+    store = {"url": "redis://127.0.0.1:1", "connect_timeout": "60s"}
+    with sidecar_for(upstream, {"keys": store}) as sidecar:
+        assert_refused(sidecar, "keys", "cannot be reached")
+        assert "cannot be reached" in store_page(sidecar)["problem"]
+
+
+def test_a_redis_that_takes_no_writes_still_counts_unknown_keys(program, upstream):
+    with Server(program=program) as server, \
+            sidecar_for(upstream, {"keys": {"url": f"redis://{server.address}"}}) as sidecar:
+        paid(sidecar, "first")
+        server.ask("INCR", "outrider:generation")  # the index is now behind
+        server.ask("CONFIG", "SET", "min-replicas-to-write", "1")
+        page = store_page(sidecar)
+        assert page["unknown"] == 0 and "permissions" not in str(page), page

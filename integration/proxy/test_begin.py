@@ -8,6 +8,7 @@ import pytest
 
 from harness import free_port
 from harness.pki import ROOT, TlsUpstream
+from harness.redis_servers import Server, installed
 from harness.sidecar import PROGRAM, Sidecar, app, route, run, wait_until
 
 
@@ -67,6 +68,16 @@ def test_https_is_served_although_the_admin_port_is_taken():
             assert sidecar.get("/a", host="127.0.0.1:8080").body == b"/a"
             assert api.heads[0].one("host") == b"localhost:%d" % api.port
             assert f"only with --admin 127.0.0.1:{sidecar.admin_port}" in sidecar.log()
+
+
+@pytest.mark.skipif(not installed("redis-server"), reason="no redis-server on this machine")
+def test_keys_may_be_in_a_redis_with_tls():
+    with app() as upstream, Server(tls=ROOT.issue("localhost"), password="sesame") as redis, \
+            WithoutFile("--to", upstream.port, "--keys", f"rediss://:sesame@localhost:{redis.port}",
+                        environment={"SSL_CERT_FILE": str(ROOT.ca)}) as sidecar:
+        wait_until(lambda: pay(sidecar).status == 200)
+        assert pay(sidecar).one("idempotent-replayed") == b"true"
+        assert len(upstream.heads) == 1
 
 
 def test_without_a_file_a_reload_is_refused_and_a_password_is_never_shown():
