@@ -1,8 +1,8 @@
 #include "filters/idempotency/open_store.h"
 
-#include "filters/idempotency/local_store.h"
+#include "filters/idempotency/local/store.h"
 #include "filters/idempotency/postgres/postgres_store.h"
-#include "filters/idempotency/redis_store.h"
+#include "filters/idempotency/redis/store.h"
 
 namespace outrider::idempotency {
 

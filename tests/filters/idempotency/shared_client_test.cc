@@ -2,7 +2,7 @@
 // these orders of events on demand.
 #include <deque>
 
-#include "tests/filters/idempotency/redis_fixture.h"
+#include "tests/filters/idempotency/redis/fixture.h"
 
 namespace outrider::idempotency::test::shared_client_test {
 namespace {

@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "config/settings.h"
-#include "filters/idempotency/local_engine.h"
+#include "filters/idempotency/local/engine.h"
 #include "filters/idempotency/store.h"
 #include "tests/sim/proxy/world.h"
 

@@ -1,0 +1,114 @@
+#include "filters/idempotency/local/client.h"
+
+#include <utility>
+
+#include "base/check.h"
+#include "base/uv/acceptor.h"
+
+namespace outrider::idempotency {
+
+LocalClient::LocalClient(LocalStore& store, std::shared_ptr<LocalStore::ClientHandle> end, uv::Loop& loop,
+                         const StoreMetrics& metrics)
+    : store_(store), end_(std::move(end)), loop_(loop), metrics_(metrics), random_(uv::random_seed()) {
+    end_->client = this;
+}
+
+LocalClient::~LocalClient() {
+    close();
+}
+
+void LocalClient::arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
+                         Instant arrived) {
+    const bool full = outstanding_ >= store_.commands_max_;
+    const Ticket ticket = take_slot(claimant);
+    if (full) return refuse({ticket, {}, ClaimResult(StoreFailed{}), false});
+    loop_.add_turn_end(*this);
+    commands_.push_back({ticket, ClaimCommand{request, policy, {random_.next()}, arrived}});
+}
+
+void LocalClient::leave(Claimant& claimant) {
+    if (claimant.store_slot == nullptr) return;
+    const Slot& slot = *static_cast<Slot*>(claimant.store_slot);
+    loop_.add_turn_end(*this);
+    commands_.push_back({{end_->id, slot.index}, LeaveCommand{}});
+}
+
+void LocalClient::settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) {
+    const bool full = outstanding_ >= 2 * store_.commands_max_;
+    const Ticket ticket = take_slot(claimant);
+    if (full) return refuse({ticket, {}, SettledReply{Settled::kTooLate, false}, false});
+    loop_.add_turn_end(*this);
+    commands_.push_back({ticket, SettleCommand{key, owner, std::move(report)}});
+}
+
+void LocalClient::close() {
+    if (end_->client == nullptr) return;
+    end_->client = nullptr;
+    {
+        const std::lock_guard lock(end_->mutex);
+        end_->loop = nullptr;
+    }
+    commands_.push_back({{end_->id, 0}, ClientGone{}});  // after this turn's reports
+    on_turn_end();
+}
+
+Ticket LocalClient::take_slot(Claimant& claimant) {
+    require(end_->client != nullptr, "a closed store client must not be used");
+    require(claimant.store_slot == nullptr, "a claimant must have at most one command outstanding");
+    if (free_.empty()) {
+        free_.push_back(static_cast<std::uint32_t>(slots_.size()));
+        slots_.push_back({free_.back()});
+    }
+    Slot& slot = slots_[free_.back()];
+    free_.pop_back();
+    slot.claimant = &claimant;
+    slot.sent_at = loop_.now();
+    claimant.store_slot = &slot;
+    ++outstanding_;
+    return {end_->id, slot.index};
+}
+
+Claimant& LocalClient::free_slot(Slot& slot) {
+    require(slot.claimant != nullptr, "a command must get exactly one reply");
+    Claimant& claimant = *std::exchange(slot.claimant, nullptr);
+    claimant.store_slot = nullptr;
+    free_.push_back(slot.index);
+    --outstanding_;
+    return claimant;
+}
+
+void LocalClient::refuse(Reply reply) {
+    if (metrics_.errors != nullptr) metrics_.errors->add();
+    refused_.push_back(std::move(reply));
+    if (refused_.size() > 1) return;
+    loop_.post([end = end_] {
+        if (end->client != nullptr) end->client->deliver(std::exchange(end->client->refused_, {}));
+    });
+}
+
+// A callback may call arrive(), settle() or close() on this client.
+void LocalClient::deliver(const std::vector<Reply>& replies) {
+    const std::shared_ptr<LocalStore::ClientHandle> end = end_;
+    const Instant now = loop_.now();
+    for (const Reply& reply : replies) {
+        if (end->client == nullptr) return;
+        Slot& slot = slots_[reply.ticket.slot];
+        if (metrics_.seconds != nullptr) metrics_.seconds->observe(now - slot.sent_at - reply.parked);
+        Claimant& claimant = free_slot(slot);
+        if (const auto* result = std::get_if<ClaimResult>(&reply.what)) {
+            if (std::holds_alternative<StoreFull>(*result) && metrics_.errors != nullptr)
+                metrics_.errors->add();
+            claimant.waited = reply.waited;
+            claimant.on_claim_result(*result);
+        } else {
+            const auto& settled = std::get<SettledReply>(reply.what);
+            claimant.on_settled(settled.settled, settled.durable);
+        }
+    }
+}
+
+void LocalClient::on_turn_end() {
+    if (!commands_.empty()) store_.enqueue(commands_);
+}
+
+}  // namespace outrider::idempotency

@@ -1,0 +1,58 @@
+// One worker's client of a LocalStore. The commands of one loop turn are submitted together at its end.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <memory>
+#include <vector>
+
+#include "base/random.h"
+#include "base/uv/loop.h"
+#include "filters/idempotency/local/rounds.h"
+#include "filters/idempotency/local/store.h"
+#include "filters/idempotency/store.h"
+
+namespace outrider::idempotency {
+
+class LocalClient final : public StoreClient, private uv::TurnEnd {
+  public:
+    LocalClient(LocalStore& store, std::shared_ptr<LocalStore::ClientHandle> end, uv::Loop& loop,
+                const StoreMetrics& metrics);
+    ~LocalClient() override;
+
+    void arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
+                Instant arrived) override;
+    void leave(Claimant& claimant) override;
+    void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;
+    void close() override;
+
+  private:
+    friend class LocalStore;
+
+    // Claimant::store_slot points here.
+    struct Slot {
+        std::uint32_t index = 0;
+        Claimant* claimant = nullptr;
+        Instant sent_at{};
+    };
+
+    Ticket take_slot(Claimant& claimant);
+    Claimant& free_slot(Slot& slot);
+    void refuse(Reply reply);
+    void deliver(const std::vector<Reply>& replies);
+    void on_turn_end() override;
+
+    LocalStore& store_;
+    std::shared_ptr<LocalStore::ClientHandle> end_;
+    uv::Loop& loop_;
+    const StoreMetrics metrics_;
+    Random random_;
+    std::deque<Slot> slots_;
+    std::vector<std::uint32_t> free_;
+    std::size_t outstanding_ = 0;
+    std::vector<Command> commands_;  // of this turn
+    std::vector<Reply> refused_;     // posted to our own loop
+};
+
+}  // namespace outrider::idempotency

@@ -1,0 +1,27 @@
+#include "filters/idempotency/local/commit_delay.h"
+
+namespace outrider::idempotency {
+
+void CommitDelay::finished(std::size_t commands, bool synced) {
+    worthwhile_ = synced && commands >= kRoundSizeMin;
+}
+
+bool CommitDelay::begins() {
+    yields_ = 0;
+    if (!worthwhile_) return false;
+    if (pause_ > 0) {
+        --pause_;
+        return false;
+    }
+    return true;
+}
+
+bool CommitDelay::yielded(std::size_t more, Duration took) {
+    if (took > kYieldTimeMax) {
+        pause_ = kPauseRounds;
+        return false;
+    }
+    return more > 0 && ++yields_ < kYieldsMax;
+}
+
+}  // namespace outrider::idempotency

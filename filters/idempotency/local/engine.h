@@ -1,0 +1,91 @@
+// One local store without its thread: rounds (local/rounds.h), made durable by the log (local/log.h) for kind
+// log. Each call may block on the disk. Tests and simulations supply their own clock and disk.
+//
+// A round first rewrites records that failed earlier or must move off the log's front. These get a separate
+// write, so that they cannot make claims fail for lack of space. The round then expires keys and leases, and
+// applies commands until there is enough to write.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "base/metrics.h"
+#include "base/result.h"
+#include "base/time.h"
+#include "base/wal/files.h"
+#include "config/settings.h"
+#include "filters/idempotency/local/log.h"
+#include "filters/idempotency/local/rounds.h"
+
+namespace outrider::idempotency {
+
+class LocalEngine {
+  public:
+    struct Environment {
+        wal::FileSystem* files = nullptr;  // kind log; outlives the engine
+        std::function<Instant()> clock;
+        std::function<WallTime()> wall;
+        std::uint64_t secret = 0;  // random, of this process
+        // How long to retry the lock, which a killed predecessor may still hold.
+        Duration lock_timeout = std::chrono::seconds(1);
+        std::function<void(Duration)> pause;
+        StoreMetrics metrics{};
+        std::optional<Bytes> memory_limit{};  // of the process
+        Bytes memory_in_use{};                // before this store opens
+    };
+    static constexpr std::size_t kCommandsMax = 8192;  // per round
+
+    // Opens a store of kind memory or log. The error is a whole sentence. A log is read whole or not at all.
+    // Above max_memory the store opens and refuses new keys; near the process's memory limit it does not
+    // open.
+    static Result<std::unique_ptr<LocalEngine>> open(const config::StoreSettings& settings, Environment env);
+
+    // Applies a prefix of `commands` (at least one, if any) and returns its length. Appends to `replies`.
+    std::size_t round(std::span<Command> commands, std::vector<Reply>& replies);
+    // True if the last round synced its records.
+    bool waited_for_disk() const { return synced_; }
+    // Call this after the replies of a round are dispatched.
+    void maintain();
+    // Returns when a round and maintain() are due even without commands. The time may be in the past.
+    std::optional<Instant> next_due() const;
+
+    KeyView inspect(const Digest& key) const { return rounds_->inspect(key, env_.clock()); }
+    Result<KeyPage> list(const KeyQuery& query) const { return rounds_->list(query, env_.clock()); }
+    // Runs a round of its own, and appends to `replies`. After an error the key is still unknown.
+    Result<Resolved> resolve(const Digest& key, Resolution resolution, std::vector<Reply>& replies);
+    StoreStatus status() const;
+    // Makes everything written durable, whatever [store.NAME].sync says.
+    void finish();
+
+    const LocalRounds& rounds() const { return *rounds_; }
+    const LocalLog* log() const { return log_.get(); }
+
+  private:
+    LocalEngine(const config::StoreSettings& settings, Environment env);
+
+    Result<std::unique_ptr<wal::FileLock>> take_lock(const std::string& file) const;
+    Result<void> open_log();
+    bool has_memory_for(std::uint64_t segment_bytes) const;
+    Error too_large_for_memory() const;
+    void make_rounds();
+    void rewrite_if_due(Instant now);
+    bool log_wants_moves() const;
+    Result<void> commit();
+
+    const config::StoreSettings settings_;
+    const Environment env_;
+    const Instant started_;
+    std::unique_ptr<wal::FileLock> lock_;  // precedes log_; see local/log.h
+    std::unique_ptr<LocalRounds> rounds_;
+    std::unique_ptr<LocalLog> log_;    // kind log
+    std::uint64_t next_position_ = 1;  // kind memory
+    bool synced_ = false;
+};
+
+}  // namespace outrider::idempotency

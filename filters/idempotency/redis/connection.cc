@@ -1,0 +1,131 @@
+#include "filters/idempotency/redis/connection.h"
+
+#include <utility>
+
+#include "base/check.h"
+#include "base/uv/tcp_stream.h"
+#include "filters/idempotency/redis/scripts.h"
+
+namespace outrider::idempotency {
+
+std::string RedisAddress::text() const {
+    const bool v6 = ip.find(':') != std::string::npos;
+    return (v6 ? "[" + ip + "]" : ip) + ":" + std::to_string(port);
+}
+
+// The stream outlives its connection until libuv has closed the socket.
+class RedisConnection::Stream final : public uv::TcpStream, private uv::TurnEnd {
+  public:
+    Stream(uv::Loop& on, Listener& listener) : TcpStream(on), listener_(&listener) {
+        require(reader_ != nullptr, "memory for a Redis connection");
+    }
+
+    void command(std::string_view formatted) {
+        ++outstanding_;
+        append(formatted);
+    }
+    void channel_command(std::string_view formatted) {
+        subscribed_ = true;
+        append(formatted);
+    }
+    void abandon() {
+        listener_ = nullptr;
+        close();
+    }
+    std::uint64_t writes() const { return writes_; }
+
+  private:
+    void append(std::string_view formatted) {
+        output_.append(formatted);
+        loop().add_turn_end(*this);
+    }
+    void dispatch(RedisReply reply);
+    void broken(const std::string& why) {
+        if (Listener* const listener = std::exchange(listener_, nullptr)) listener->on_broken(why);
+    }
+
+    void on_turn_end() override;
+    void on_connected() override {
+        keep_alive();
+        start_reading();
+        if (listener_ != nullptr) listener_->on_connected();
+    }
+    void on_read(std::string_view data) override;
+    void on_eof() override { broken("the server closed the connection"); }
+    void on_error(int error) override {
+        const tls::Failure failure = tls_failure();
+        broken(failure ? std::string("TLS failed: ") + failure.reason : uv::error_text(error));
+    }
+    void on_closed() override { delete this; }
+
+    Listener* listener_;  // null: notified or gone
+    const std::unique_ptr<redisReader, void (*)(redisReader*)> reader_{redisReaderCreate(), redisReaderFree};
+    std::string output_;
+    std::size_t unparsed_ = 0;  // bytes since the last reply
+    std::uint64_t outstanding_ = 0;
+    std::uint64_t writes_ = 0;
+    bool subscribed_ = false;
+};
+
+void RedisConnection::Stream::on_turn_end() {
+    ++writes_;
+    write_stable(output_);
+    loop().flush();
+    output_.clear();
+    // One large response must not keep its memory for the life of the connection.
+    if (output_.capacity() > uv::Loop::kReadBuffer) output_.shrink_to_fit();
+}
+
+void RedisConnection::Stream::on_read(std::string_view data) {
+    unparsed_ += data.size();
+    if (unparsed_ > kReplyBytesMax) return broken("a reply of more than 32 MiB");
+    // A failure to feed the reader is reported by the next call.
+    redisReaderFeed(reader_.get(), data.data(), data.size());
+    while (listener_ != nullptr) {
+        void* reply = nullptr;
+        if (redisReaderGetReply(reader_.get(), &reply) != REDIS_OK) return broken(reader_->errstr);
+        if (reply == nullptr) return;
+        unparsed_ = 0;
+        dispatch(RedisReply(static_cast<redisReply*>(reply)));
+    }
+}
+
+void RedisConnection::Stream::dispatch(RedisReply reply) {
+    if (outstanding_ != 0) {
+        --outstanding_;
+        return listener_->on_reply(std::move(reply));
+    }
+    if (reply->type == REDIS_REPLY_ERROR) return broken(std::string(text_of(*reply)));
+    if (!subscribed_ || reply->type != REDIS_REPLY_ARRAY || reply->elements < 2)
+        return broken("Redis sent a reply without a request");
+    listener_->on_channel(text_of(*reply->element[0]), text_of(*reply->element[1]));
+}
+
+Result<std::unique_ptr<RedisConnection>> RedisConnection::open(uv::Loop& loop, const RedisAddress& to,
+                                                               const tls::Options& tls, Listener& listener) {
+    const auto address = uv::SocketAddress::parse(to.ip, to.port);
+    if (!address) return Error{address.error()};
+    std::unique_ptr<RedisConnection> connection(new RedisConnection(new Stream(loop, listener)));
+    if (const int error = connection->stream_->connect(*address); error != 0)
+        return Error{uv::error_text(error)};
+    connection->stream_->secure(tls);
+    return connection;
+}
+
+RedisConnection::~RedisConnection() {
+    stream_->abandon();
+}
+
+void RedisConnection::command(std::string_view formatted) {
+    stream_->command(formatted);
+}
+
+void RedisConnection::channel_command(std::string_view formatted) {
+    stream_->channel_command(formatted);
+}
+
+std::uint64_t RedisConnection::writes() const {
+    return stream_->writes();
+}
+
+}  // namespace outrider::idempotency

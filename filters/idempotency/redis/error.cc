@@ -1,0 +1,181 @@
+#include "filters/idempotency/redis/error.h"
+
+#include <algorithm>
+#include <array>
+
+#include "base/log.h"
+
+namespace outrider::idempotency {
+namespace {
+
+struct Known {
+    std::string_view begin;  // prefix of the error
+    RedisError kind;
+};
+
+constexpr std::array kKnown{
+    Known{"NOSCRIPT", RedisError::kNoScript},
+    Known{"WRONGPASS", RedisError::kCredentials},
+    Known{"NOAUTH", RedisError::kCredentials},
+    Known{"ERR invalid password", RedisError::kCredentials},
+    Known{"ERR AUTH", RedisError::kCredentials},
+    Known{"ERR Client sent AUTH", RedisError::kCredentials},
+    Known{"NOPERM", RedisError::kNotPermitted},
+    Known{"LOADING", RedisError::kLoading},
+    Known{"READONLY", RedisError::kReadOnly},
+    Known{"OOM", RedisError::kMemoryFull},
+    Known{"MISCONF", RedisError::kCannotPersist},
+    Known{"NOREPLICAS", RedisError::kNoReplicas},
+    Known{"MASTERDOWN", RedisError::kNoReplicas},
+    Known{"CLUSTERDOWN", RedisError::kClusterDown},
+    Known{"MOVED ", RedisError::kMoving},
+    Known{"ASK ", RedisError::kMoving},
+    Known{"TRYAGAIN", RedisError::kMoving},
+    Known{"CROSSSLOT", RedisError::kCrossSlot},
+    Known{"BUSY", RedisError::kBusy},
+    Known{"ERR max number of clients", RedisError::kRefused},
+    Known{"DENIED", RedisError::kRefused},
+};
+
+// "ERR Error running script (call to f_…): @user_script:7: -OOM command not allowed …" (before Redis 7)
+constexpr std::string_view kInScript = "@user_script:";
+
+constexpr std::size_t kQuotedMax = 160;
+
+std::string quoted(std::string_view error) {
+    std::string out;
+    for (const char c : error.substr(0, kQuotedMax)) {
+        const bool printable = c >= ' ' && c <= '~';
+        out.push_back(printable ? c : '?');
+    }
+    return out;
+}
+
+}  // namespace
+
+RedisError classify_redis_error(std::string_view error) {
+    if (const auto script = error.find(kInScript);
+        error.starts_with("ERR") && script != std::string_view::npos) {
+        error.remove_prefix(script + kInScript.size());
+        const auto cause = error.find(": ");
+        if (cause != std::string_view::npos) error.remove_prefix(cause + 2);
+        if (error.starts_with('-')) error.remove_prefix(1);
+    }
+    for (const Known& known : kKnown) {
+        if (error.starts_with(known.begin)) return known.kind;
+    }
+    return RedisError::kOther;
+}
+
+bool ends_connection(RedisError kind) {
+    switch (kind) {
+        case RedisError::kReadOnly:
+        case RedisError::kCredentials:
+        case RedisError::kLoading:
+        case RedisError::kNoReplicas:
+        case RedisError::kClusterDown:
+        case RedisError::kRefused:
+            return true;
+        default:
+            return false;
+    }
+}
+
+std::string describe_redis_error(RedisError kind, std::string_view where, std::string_view error) {
+    const std::string redis = "Redis at " + std::string(where);
+    switch (kind) {
+        case RedisError::kNone:
+        case RedisError::kNoScript:
+            return redis + " responds";
+        case RedisError::kUnreachable:
+            return redis + " cannot be reached: " + quoted(error);
+        case RedisError::kSlow:
+            return redis +
+                   " does not respond within operation_timeout: Redis is overloaded, stopped or unreachable";
+        case RedisError::kCredentials:
+            return redis + " refuses the login: correct the user and password in this store's url";
+        case RedisError::kNotPermitted:
+            return redis +
+                   " refuses a command: allow this user EVALSHA, EVAL, SCRIPT LOAD and WAIT, and keys and "
+                   "channels that begin with the store's prefix: " +
+                   quoted(error);
+        case RedisError::kLoading:
+            return redis + " has been started and is still loading its data";
+        case RedisError::kReadOnly:
+            return redis +
+                   " is a read-only replica, and a store needs the master: use a redis-sentinel:// url, "
+                   "which follows the master";
+        case RedisError::kReplaced:
+            return redis + " is no longer used, because Sentinel is replacing this master";
+        case RedisError::kMemoryFull:
+            return redis +
+                   " has reached its maxmemory and takes no new keys: raise it, or shorten the routes' "
+                   "window, but not below the time for which clients retry";
+        case RedisError::kCannotPersist:
+            return redis +
+                   " refuses writes because Redis cannot save to its disk (MISCONF): read the log of Redis";
+        case RedisError::kNoReplicas:
+            return redis + " refuses commands because its master or enough of its replicas are out of reach";
+        case RedisError::kUnconfirmed:
+            return redis +
+                   " has fewer than wait_replicas replicas that confirm a write within operation_timeout: "
+                   "check the replicas, or lower wait_replicas";
+        case RedisError::kMoving:
+            return redis +
+                   " is moving the store's hash slot to another node: keys are available again when the "
+                   "migration has ended";
+        case RedisError::kClusterDown:
+            return redis + " belongs to a cluster that is down: " + quoted(error);
+        case RedisError::kCrossSlot:
+            return redis +
+                   " spreads the store's keys over several shards: use a prefix with a hash tag, such as "
+                   "\"{outrider}:\"";
+        case RedisError::kNoCluster:
+            return redis +
+                   " is not a node of a cluster, but the url lists several servers: name only the master, or "
+                   "use a redis-sentinel:// url";
+        case RedisError::kBusy:
+            return redis + " is busy with a script of another client that runs too long";
+        case RedisError::kRefused:
+            return redis + " refuses the connection: " + quoted(error);
+        case RedisError::kOther:
+            break;
+    }
+    return redis + " returned an error: " + quoted(error);
+}
+
+void RedisErrorLog::on_error(RedisError kind, std::string_view where, std::string_view error, Instant now) {
+    const std::lock_guard lock(mutex_);
+    problem_ = describe_redis_error(kind, where, error);
+    if (kind == last_ && last_logged_) return;
+    last_ = kind;
+    last_logged_ = kind != logged_ || now >= quiet_until_;
+    if (!last_logged_) return;
+    logged_ = kind;
+    quiet_until_ = now + kLogInterval;
+    log_warning("store {}: {}", store_, problem_);
+}
+
+void RedisErrorLog::on_recovered(std::string_view where) {
+    const std::lock_guard lock(mutex_);
+    problem_.clear();
+    if (last_ == RedisError::kNone) return;
+    last_ = RedisError::kNone;
+    if (last_logged_) log_info("store {}: Redis at {} responds again", store_, where);
+}
+
+void RedisErrorLog::on_risks(std::vector<std::string> risks) {
+    const std::lock_guard lock(mutex_);
+    for (const std::string& risk : risks) {
+        if (std::find(risks_.begin(), risks_.end(), risk) == risks_.end())
+            log_warning("store {}: {}", store_, risk);
+    }
+    risks_ = std::move(risks);
+}
+
+std::string RedisErrorLog::problem() const {
+    const std::lock_guard lock(mutex_);
+    return problem_;
+}
+
+}  // namespace outrider::idempotency

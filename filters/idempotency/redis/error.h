@@ -1,0 +1,75 @@
+// Classifies and describes Redis errors. Pure.
+#pragma once
+
+#include <cstdint>
+#include <mutex>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/time.h"
+
+namespace outrider::idempotency {
+
+enum class RedisError : std::uint8_t {
+    kNone,
+    kUnreachable,    // DNS, connect or connection failure
+    kSlow,           // no reply within operation_timeout
+    kCredentials,    // NOAUTH, WRONGPASS, needless AUTH
+    kNotPermitted,   // NOPERM
+    kLoading,        // LOADING: still reading its data
+    kReadOnly,       // READONLY: a replica, perhaps demoted
+    kReplaced,       // Sentinel promotes another server
+    kMemoryFull,     // OOM: maxmemory is reached
+    kCannotPersist,  // MISCONF: disk failure blocks writes
+    kNoReplicas,     // NOREPLICAS, MASTERDOWN
+    kUnconfirmed,    // WAIT counted too few replicas
+    kMoving,         // MOVED, ASK, TRYAGAIN
+    kClusterDown,    // CLUSTERDOWN
+    kCrossSlot,      // CROSSSLOT: no common hash tag
+    kNoCluster,      // the url lists independent servers
+    kBusy,           // BUSY: another client's slow script
+    kNoScript,       // NOSCRIPT: restart or flush; harmless
+    kRefused,        // too many clients, protected mode
+    kOther,
+};
+
+// Classifies an error reply. An error from a script contains the failed command's error, in the middle of the
+// text before Redis 7.
+RedisError classify_redis_error(std::string_view error);
+
+// True if this connection is useless, and a new one, perhaps to another server, may help.
+bool ends_connection(RedisError kind);
+
+// Returns a sentence like "Redis at 10.0.0.1:6379 is a read-only replica: …". kOther and kUnreachable quote
+// `error`, shortened and without control characters. Redis puts no password or key into those errors.
+std::string describe_redis_error(RedisError kind, std::string_view where, std::string_view error);
+
+// Logs errors for all connections of a store: one line per failure and one per recovery, however many threads
+// notice. An error that recurs within kLogInterval of its last line is not logged, nor is its recovery,
+// unless the error outlasts the interval. Any thread may use it.
+class RedisErrorLog {
+  public:
+    static constexpr Duration kLogInterval = std::chrono::seconds(10);
+
+    explicit RedisErrorLog(std::string store) : store_(std::move(store)) {}
+
+    void on_error(RedisError kind, std::string_view where, std::string_view error, Instant now);
+    void on_recovered(std::string_view where);
+    // Logs each risk (redis/info.h) that the previous call did not name.
+    void on_risks(std::vector<std::string> risks);
+    // Returns the current error as a sentence, or an empty string.
+    std::string problem() const;
+
+  private:
+    mutable std::mutex mutex_;
+    std::string store_;
+    RedisError last_ = RedisError::kNone;
+    std::string problem_;
+    bool last_logged_ = false;
+    RedisError logged_ = RedisError::kNone;  // in the last line
+    Instant quiet_until_{};                  // no repeat of logged_ before
+    std::vector<std::string> risks_;
+};
+
+}  // namespace outrider::idempotency

@@ -1,0 +1,215 @@
+#include "filters/idempotency/redis/sentinels.h"
+
+#include <utility>
+
+#include "base/bytes.h"
+#include "base/log.h"
+#include "filters/idempotency/redis/connection.h"
+#include "filters/idempotency/redis/finder.h"
+#include "filters/idempotency/redis/handshake.h"
+#include "filters/idempotency/redis/scripts.h"
+
+namespace outrider::idempotency {
+namespace {
+
+// Reads the reply to SENTINEL MASTER, a list of names and values. An ACL may forbid that command; the
+// address alone is then followed.
+MasterInfo read_details(const redisReply& reply) {
+    MasterInfo info;
+    for (std::size_t i = 0; reply.type == REDIS_REPLY_ARRAY && i + 1 < reply.elements; i += 2) {
+        const std::string_view name = text_of(*reply.element[i]);
+        const std::string_view value = text_of(*reply.element[i + 1]);
+        if (name == "config-epoch") info.epoch = parse_decimal(value).value_or(0);
+        if (name == "failover-state")
+            info.promoting =
+                value == "select_slave" || value == "send_slaveof_noone" || value == "wait_promotion";
+    }
+    return info;
+}
+
+Result<config::HostPort> read_address(const redisReply& reply) {
+    if (reply.type == REDIS_REPLY_NIL) return Error{"the Sentinel knows no master of that name"};
+    std::uint64_t port = 0;
+    if (reply.type == REDIS_REPLY_ARRAY && reply.elements == 2)
+        port = parse_decimal(text_of(*reply.element[1])).value_or(0);
+    if (port == 0 || port > 65535) {
+        const std::string text(text_of(reply));
+        return Error{text.empty() ? "the Sentinel's reply is not an address" : text};
+    }
+    return config::HostPort{std::string(text_of(*reply.element[0])), static_cast<std::uint16_t>(port)};
+}
+
+// Returns true if a reply to AUTH will come.
+bool log_in(RedisConnection& connection, const config::StoreSettings& settings) {
+    const bool own = !settings.sentinel_password.empty();
+    if (!own && settings.url.password.empty()) return false;
+    connection.command(own ? auth_command({}, settings.sentinel_password)
+                           : auth_command(settings.url.user, settings.url.password));
+    return true;
+}
+
+}  // namespace
+
+// Subscribes to one Sentinel's announcements of fail-overs.
+class RedisSentinels::Announcements final : private RedisConnection::Listener {
+  public:
+    Announcements(const config::StoreSettings& settings, std::function<void()> announced)
+        : settings_(settings), announced_(std::move(announced)) {}
+
+    void keep_open(uv::Loop& loop, const RedisAddress& to, const tls::Options& tls) {
+        if (connection_ != nullptr) return;
+        if (auto opened = RedisConnection::open(loop, to, tls, *this))
+            connection_ = std::move(opened.value());
+    }
+    void close() { connection_.reset(); }
+
+  private:
+    void on_connected() override {
+        log_in(*connection_, settings_);
+        // The Sentinel that leads a fail-over sends +switch-master only at the very end.
+        for (const char* channel : {"+failover-state-select-slave", "+promoted-slave", "+switch-master"}) {
+            std::string command;
+            RedisCommand(command, 2).word("SUBSCRIBE").word(channel);
+            connection_->channel_command(command);
+        }
+    }
+    void on_reply(RedisReply) override {}
+    void on_channel(std::string_view kind, std::string_view) override {
+        if (kind == "message") announced_();
+    }
+    void on_broken(const std::string&) override { close(); }
+
+    const config::StoreSettings& settings_;
+    const std::function<void()> announced_;
+    std::unique_ptr<RedisConnection> connection_;
+};
+
+// While a query is in flight, the timer is its deadline. Otherwise the timer starts the next query.
+class RedisSentinels::Sentinel final : private RedisConnection::Listener, private Timer {
+  public:
+    Sentinel(RedisSentinels& owner, std::size_t index)
+        : owner_(owner),
+          index_(index),
+          host_(owner.settings_.url.hosts[index]),
+          finder_(owner.loop_),
+          announcements_(owner.settings_, [this] { query(); }) {
+        owner_.loop_.schedule(*this, Duration(0));
+    }
+
+  private:
+    void query() {
+        // The reply to a query in flight may be older than the announcement.
+        query_again_ = querying_;
+        if (querying_) return;
+        querying_ = true;
+        owner_.loop_.schedule(*this, owner_.settings_.connect_timeout);
+        connection_ != nullptr ? send() : connect();
+    }
+    void connect() {
+        finder_.find(host_, [this](const Result<std::vector<RedisAddress>>& found) {
+            if (!found) return fail(found.error());
+            address_ = (*found)[connects_++ % found->size()];
+            auto opened = RedisConnection::open(owner_.loop_, address_, tls_options(), *this);
+            if (!opened) return fail(opened.error());
+            connection_ = std::move(opened.value());
+        });
+    }
+    tls::Options tls_options() const { return owner_.master_.tls_for(owner_.settings_, host_); }
+    void send() {
+        for (const char* subcommand : {"master", "get-master-addr-by-name"}) {
+            std::string command;
+            RedisCommand(command, 3).word("SENTINEL").word(subcommand).word(owner_.settings_.url.service);
+            connection_->command(command);
+        }
+    }
+    void fail(const std::string& why) {
+        finder_.cancel();
+        connection_.reset();
+        announcements_.close();
+        query_again_ = false;
+        finish({.failure = to_string(host_) + ": " + why});
+    }
+    void finish(SentinelState state) {
+        querying_ = overdue_ = false;
+        info_.reset();
+        owner_.loop_.schedule(*this,
+                              std::exchange(query_again_, false) ? Duration(0) : owner_.poll_interval_);
+        owner_.update(index_, std::move(state));
+    }
+
+    void on_connected() override {
+        logging_in_ = log_in(*connection_, owner_.settings_);
+        send();
+    }
+    void on_reply(RedisReply owned) override {
+        if (std::exchange(logging_in_, false)) return;
+        const redisReply& reply = *owned;
+        if (const auto error = error_of(reply); error && error->kind == RedisError::kCredentials)
+            return fail("the Sentinel refuses the login: set sentinel_password to its password");
+        if (!info_) {
+            if (reply.type == REDIS_REPLY_ERROR && text_of(reply).starts_with("NOPERM") &&
+                !std::exchange(warned_, true)) {
+                log_warning(
+                    "store {}: the Sentinel at {} refuses SENTINEL MASTER, so a planned fail-over can lose "
+                    "keys; "
+                    "permit that command and SUBSCRIBE in its ACL",
+                    owner_.settings_.name, to_string(host_));
+            }
+            info_ = read_details(reply);
+            return;
+        }
+        const Result<config::HostPort> address = read_address(reply);
+        if (!address) return fail(address.error());
+        info_->master = *address;
+        announcements_.keep_open(owner_.loop_, address_, tls_options());
+        finish({.info = info_});
+    }
+    void on_channel(std::string_view, std::string_view) override {}
+    void on_broken(const std::string& why) override { fail(why); }
+    void on_timeout(Instant) override {
+        if (!querying_) return query();
+        if (!std::exchange(overdue_, true)) return owner_.loop_.schedule(*this, RedisConnection::kReadDelay);
+        fail("no reply within connect_timeout");
+    }
+
+    RedisSentinels& owner_;
+    const std::size_t index_;
+    const config::HostPort host_;
+    RedisFinder finder_;
+    Announcements announcements_;
+    RedisAddress address_;
+    std::size_t connects_ = 0;
+    std::unique_ptr<RedisConnection> connection_;
+    std::optional<MasterInfo> info_;  // between the two replies
+    bool warned_ = false;
+    bool logging_in_ = false;
+    bool querying_ = false;
+    bool overdue_ = false;
+    bool query_again_ = false;
+};
+
+RedisSentinels::RedisSentinels(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master,
+                               Duration poll_interval)
+    : loop_(loop),
+      settings_(settings),
+      master_(master),
+      poll_interval_(poll_interval),
+      chooser_(settings.url.service),
+      states_(settings.url.hosts.size()) {
+    for (std::size_t i = 0; i < states_.size(); ++i)
+        sentinels_.push_back(std::make_unique<Sentinel>(*this, i));
+}
+
+RedisSentinels::~RedisSentinels() = default;
+
+void RedisSentinels::update(std::size_t index, SentinelState state) {
+    states_[index] = std::move(state);
+    MasterChoice choice = chooser_.choose(states_);
+    if (choice.master && choice.master != master_.get().master) {
+        log_info("store {}: Sentinel names {} as the master of \"{}\"", settings_.name,
+                 to_string(*choice.master), settings_.url.service);
+    }
+    master_.set(std::move(choice));
+}
+
+}  // namespace outrider::idempotency

@@ -1,0 +1,42 @@
+// Follows the Sentinels of one store, and publishes the master that they name (sentinel_choice.h).
+//
+// Each Sentinel has two connections, because a subscribed connection cannot send commands. An announcement of
+// a fail-over only triggers a query. Announcements can get lost, so each Sentinel is also polled every
+// second.
+//
+// A Sentinel gets sentinel_password, or else the url's user and password. It may refuse them and still
+// respond, because many Sentinels have no password although their master has one.
+#pragma once
+
+#include <memory>
+#include <vector>
+
+#include "base/uv/loop.h"
+#include "config/settings.h"
+#include "filters/idempotency/redis/master.h"
+#include "filters/idempotency/redis/sentinel_choice.h"
+
+namespace outrider::idempotency {
+
+class RedisSentinels {
+  public:
+    // It runs on the thread of `loop`. `settings` and `master` outlive it.
+    RedisSentinels(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master,
+                   Duration poll_interval = std::chrono::seconds(1));
+    ~RedisSentinels();
+
+  private:
+    class Announcements;
+    class Sentinel;
+    void update(std::size_t index, SentinelState state);
+
+    uv::Loop& loop_;
+    const config::StoreSettings& settings_;
+    RedisMaster& master_;
+    const Duration poll_interval_;
+    MasterChooser chooser_;
+    std::vector<SentinelState> states_;  // parallel to the url's hosts
+    std::vector<std::unique_ptr<Sentinel>> sentinels_;
+};
+
+}  // namespace outrider::idempotency

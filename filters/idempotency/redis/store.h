@@ -1,0 +1,26 @@
+// A store in a Redis that many sidecars share: one server, a master that Sentinels name, or a cluster.
+//
+// The guarantees of ../store.h hold only while Redis keeps what it has acknowledged. Redis can lose data:
+//   * Replication is asynchronous, so a fail-over may lose the last claims and responses. Those keys are
+//     absent, and a duplicate executes again. wait_replicas prevents that if it counts every replica.
+//   * appendfsync decides what is on disk: everything ("always"), all but the last second ("everysec"), or
+//     the last snapshot (no AOF). A killed and restarted Redis may have lost claims in flight.
+//   * Every maxmemory-policy except noeviction evicts keys.
+// The status names an eviction policy and a missing append-only file as risks (redis/info.h).
+// If you cannot accept that, use kind = "log" and one sidecar per service, or make the application
+// idempotent.
+#pragma once
+
+#include <memory>
+
+#include "config/settings.h"
+#include "filters/idempotency/store.h"
+
+namespace outrider::idempotency {
+
+// Makes a store of kind redis. Call it on the thread of `main`, to which `metrics` belong. The admin queries
+// open their connection on first use.
+std::unique_ptr<Store> make_redis_store(const config::StoreSettings& settings, uv::Loop& main,
+                                        const StoreMetrics& metrics);
+
+}  // namespace outrider::idempotency

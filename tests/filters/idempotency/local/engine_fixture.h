@@ -1,0 +1,114 @@
+// A local store without its thread on a disk and a clock of the test's own.
+#pragma once
+
+#include <memory>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/wal/files.h"
+#include "filters/idempotency/local/engine.h"
+
+namespace outrider::idempotency::test {
+
+inline Digest digest(std::uint64_t number) {
+    return key_digest({}, "engine", std::to_string(number));
+}
+
+inline std::shared_ptr<const StoredResponse> response(std::string body) {
+    return std::make_shared<const StoredResponse>(StoredResponse{"h: v\r\n", std::move(body)});
+}
+
+// The result in a reply, if it is a V.
+template <typename V>
+const V* result_in(const Reply& reply) {
+    const auto* result = std::get_if<ClaimResult>(&reply.what);
+    return result != nullptr ? std::get_if<V>(result) : nullptr;
+}
+
+// Stops between two rounds and comes back: the process's memory is gone, the disk stays.
+class EngineOnDisk {
+  public:
+    explicit EngineOnDisk(wal::FileSystem& files) : files_(files) {
+        settings.name = "test";
+        settings.kind = config::StoreKind::kLog;
+        settings.path = "/log";
+        settings.segment_bytes = {16 << 10};
+    }
+
+    config::StoreSettings settings;
+    Duration time{std::chrono::hours(1000)};  // of the world
+    Duration wall_error{};                    // of the wall clock
+    Duration paused{};
+    Counter errors;
+    std::optional<Bytes> memory_limit;
+
+    std::string start() {
+        auto opened =
+            LocalEngine::open(settings, {.files = &files_,
+                                         .clock = [this] { return Instant(time); },
+                                         .wall =
+                                             [this] {
+                                                 using std::chrono::microseconds;
+                                                 return WallTime{(time + wall_error) / microseconds(1)};
+                                             },
+                                         .secret = 5,
+                                         .pause = [this](Duration d) { paused += d; },
+                                         .metrics = {.errors = &errors},
+                                         .memory_limit = memory_limit});
+        if (!opened) return opened.error();
+        engine = std::move(*opened);
+        return {};
+    }
+    void stop() { engine.reset(); }
+
+    std::vector<Reply> round(std::vector<Command> commands) {
+        std::vector<Reply> replies;
+        std::size_t taken = 0;
+        do {
+            taken += engine->round(std::span(commands).subspan(taken), replies);
+            engine->maintain();
+        } while (taken < commands.size());
+        return replies;
+    }
+    // One command, one reply.
+    Reply one(Command command) {
+        std::vector<Command> commands;
+        commands.push_back(std::move(command));
+        auto replies = round(std::move(commands));
+        require(replies.size() == 1, "one command has one reply");
+        return std::move(replies[0]);
+    }
+    Reply ask(std::uint64_t key, std::uint32_t slot = 0) {
+        const KeyLabel label{"payments", "order-" + std::to_string(key), "id"};
+        return one({{1, slot},
+                    ClaimCommand{{digest(key), digest(99), digest(key), {}, {}, label},
+                                 policy,
+                                 {++last_token},
+                                 Instant(time)}});
+    }
+    Reply tell(std::uint64_t key, const Owner& owner, Report report) {
+        return one({{1, 0}, SettleCommand{digest(key), owner, std::move(report)}});
+    }
+    // Lets everything come that is due without commands, until `end`.
+    void pass_time(Duration d) {
+        const Instant end = Instant(time + d);
+        for (int i = 0; i < 100'000; ++i) {
+            const auto due = engine->next_due();
+            if (!due || *due > end) break;
+            if (*due > Instant(time)) time = due->time_since_epoch();
+            round({});
+        }
+        time = end.time_since_epoch();
+        round({});
+    }
+
+    IdempotencyPolicy policy{.window = std::chrono::hours(1), .attempt = std::chrono::seconds(30)};
+    std::uint64_t last_token = 0;
+    std::unique_ptr<LocalEngine> engine;
+
+  private:
+    wal::FileSystem& files_;
+};
+
+}  // namespace outrider::idempotency::test
