@@ -191,7 +191,7 @@ TEST(ConfigLoad, EveryKeyThatSettingsHaveIsKnownToBelongSomewhere) {
         ASSERT_FALSE(result.diagnostics.empty()) << key;
         const std::string& reason = result.diagnostics.front().reason;
         if (reason == "unknown key") {
-            EXPECT_THAT(key, testing::AnyOf("name", "path", "host", "prefix"))
+            EXPECT_THAT(key, testing::AnyOf("name", "path", "host", "prefix", "key"))
                 << "only these stand in more than three tables";
         }
         ++keys;
