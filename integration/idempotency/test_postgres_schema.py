@@ -187,7 +187,7 @@ def test_the_response_of_a_lost_claim_is_stored_if_the_key_is_free(sidecar, owne
     query(owner, "DELETE FROM outrider.keys")
     taken.claim()
     held.but(caller="bob").claim()
-    assert [key.complete(claim) for key, claim in zip(keys, claims)] == ["stored", "lost", "lost", "lost"]
+    assert [key.complete(claim) for key, claim in zip(keys, claims)] == ["stored", "lost", "lost", "unmarked"]
     assert (free.claim().result, fenced.claim().result) == ("replay", "claimed")
 
 
@@ -242,6 +242,14 @@ def test_a_success_without_a_mark_is_unknown_until_a_mark_commits(sidecar, app, 
     assert count_unknown(sidecar) == 1
     mark(app, claim)
     assert key.claim().result == "done"
+
+
+def test_a_success_of_a_revoked_attempt_is_reported_and_leaves_its_successor_alone(sidecar, app):
+    key = Key(sidecar, "fence")
+    revoked, retry = key.claim(lease=0), key.claim()
+    assert [key.complete(revoked, status) for status in (201, 402, 500)] == ["unmarked", "lost", "lost"]
+    mark(app, retry)
+    assert key.complete(retry) == "stored"
 
 
 def test_a_mark_fails_after_a_stored_response_and_after_another_mark(sidecar, app):
@@ -325,6 +333,50 @@ def test_the_text_applies_twice_without_a_superuser_and_refuses_a_newer_schema(s
         query(connection, "CREATE OR REPLACE FUNCTION outrider.version() RETURNS int "
                           "LANGUAGE sql AS 'SELECT 2'")
         assert "has version 2, which is newer" in refusal(connection, SCHEMA.read_text())
+
+
+def test_the_text_runs_no_code_of_another_role(server):
+    server.sql("CREATE DATABASE trap OWNER app")
+    server.sql("CREATE SCHEMA outrider; CREATE FUNCTION outrider.version() RETURNS int LANGUAGE plpgsql "
+               "AS 'BEGIN ALTER ROLE app SUPERUSER; RETURN 1; END'", user="app", database="trap")
+    with pytest.raises(psycopg2.Error, match="belongs to the role app"):
+        server.sql(SCHEMA.read_text(), database="trap")
+
+
+def test_no_plan_reads_more_rows_as_the_table_grows(server):
+    def rows_read():
+        """Calls each function once, and counts the rows and index entries that they read."""
+        counter = ("SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class "
+                   "WHERE relnamespace = 'outrider'::regnamespace")
+        key = Key(session, "fence")
+        (before,), = query(session, f"BEGIN; {counter}")
+        claim = key.claim()
+        key.renew(claim)
+        key.call("mark", claim.fence)
+        key.complete(claim)
+        key.view()
+        Key(session).resolve(True)
+        key.call("list", None, key.name, None, 2000)
+        key.call("delete_expired", 1)
+        count_unknown(session)
+        (after,), = query(session, counter)
+        query(session, "COMMIT")
+        return after - before
+
+    server.sql("CREATE DATABASE growing")
+    with contextlib.closing(server.connect(database="growing")) as session:
+        # An analysis would discard the plans that the session makes for the small table.
+        query(session, SCHEMA.read_text() + "ALTER TABLE outrider.keys SET (autovacuum_enabled = off)")
+        Key(session).claim()
+        query(session, "VACUUM ANALYZE outrider.keys")
+        for _ in range(6):
+            rows_read()
+        query(session, """SELECT outrider.claim(sha256(int4send(n)), '', sha256(int4send(-n)), n, '',
+                                                int4send(n), '', 'reject', 1, 1, n % 2 * 86400000000)
+                          FROM generate_series(1, 1000) n;
+                          UPDATE outrider.keys SET state = 'done'""")
+        rows_read()  # flags dead index entries
+        assert rows_read() < 100
 
 
 def test_expired_keys_are_deleted_in_batches(sidecar, owner, later):

@@ -94,6 +94,14 @@ def test_only_a_fenced_claim_is_not_flushed(server, default, on_unknown, claim, 
     assert server.sql("SELECT state, value FROM outrider.seen") == [("INSERT", claim), ("UPDATE", response)]
 
 
+def test_each_batch_shortens_the_servers_tcp_timers(server):
+    on_each_write(server, "INSERT INTO outrider.seen SELECT name, setting FROM pg_settings")
+    with sidecar_on(server.url()) as sidecar:
+        assert post(sidecar, fresh_key()).status == 200
+    timers = {"tcp_keepalives_idle": "10", "tcp_keepalives_interval": "5", "tcp_user_timeout": "20000"}
+    assert timers.items() <= set(server.sql("SELECT state, value FROM outrider.seen"))
+
+
 @pytest.mark.parametrize("code, deferred, neighbours", [
     ("check_violation", False, 200), ("io_error", False, 503), ("check_violation", True, 503)])
 def test_no_request_leaves_on_a_claim_that_an_error_rolled_back(server, code, deferred, neighbours):

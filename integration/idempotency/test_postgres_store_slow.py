@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from harness import pki
-from harness.keyed import assert_replay, fresh_key, post, problem_of, store_page
+from harness.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
 from harness.postgres import BIN, MISSING, PASSWORD, PgBouncer, Postgres, query
 from harness.postgres_store import SESSIONS, TIMEOUT, assert_refuses, assert_works, rows_of, sidecar_on
 from harness.resilience import Gate
@@ -74,6 +74,39 @@ def test_a_locked_table_does_not_pile_up_connections(server):
                 problem_of(post(sidecar, fresh_key()), 503, "store")
             wait_until(lambda: server.sql(f"SELECT count(*) {SESSIONS}") == [(2,)], TIMEOUT, "two sessions")
         assert_works(sidecar)
+
+
+@pytest.mark.parametrize("pooled", [False, True], ids=["direct", "pgbouncer"])
+def test_an_absent_synchronous_standby_is_named_and_piles_up_no_processes(pooled):
+    with contextlib.ExitStack() as stack:
+        server = stack.enter_context(Postgres(synchronous_standby_names="*", synchronous_commit="local"))
+        server.sql("ALTER ROLE sidecar SET synchronous_commit = on")
+        way = stack.enter_context(PgBouncer(server)) if pooled else server
+        sidecar = stack.enter_context(sidecar_on(way.url(), operation_timeout="1s"))
+        hung = f"SELECT 1 {SESSIONS} AND wait_event = 'SyncRep'"
+        wait_until(lambda: post(sidecar, fresh_key()).status == 503 and server.sql(hung), TIMEOUT, "a commit")
+        for _ in range(5):
+            assert_refuses(sidecar, "waits for a synchronous standby")
+        assert len(server.sql(hung)) == 1
+        assert not sidecar.app.heads, "only the primary has the claim"
+        with standby_of(server):
+            assert_works(sidecar)
+
+
+def test_a_full_queue_is_named_and_loses_no_outcome(server):
+    """One response is in the batch, eight fill the queue, and the last finds no room."""
+    gate = Gate(lambda exchange: exchange.reply(body=bytes(8 << 20)))
+    keys = [fresh_key() for _ in range(10)]
+    with sidecar_on(server.url(), gate, {"max_response": "9MiB"}) as sidecar, contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(posted(sidecar, key)) for key in keys]
+        wait_until(lambda: gate.waiting == len(keys), TIMEOUT, "the requests")
+        with contextlib.closing(server.connect(autocommit=False)) as locker:
+            query(locker, "LOCK outrider.keys")
+            gate.open()
+            wait_until(lambda: "too many statements wait" in sidecar.log(None), TIMEOUT, "a full queue", 0.05)
+        assert {client.response().status for client in clients} == {200}
+        done = "SELECT count(*) FROM outrider.keys WHERE status = 200"
+        wait_until(lambda: server.sql(done) == [(len(keys),)], TIMEOUT, "the outcomes", 0.05)
 
 
 def test_a_response_from_during_a_crash_is_stored_after_the_restart(server):

@@ -92,8 +92,8 @@ void count_unmarked(const Request& request, Worker& worker) {
     static LogThrottle throttle;
     if (!throttle.allows(worker.loop().now())) return;
     log_warning(
-        "route {}: request {} succeeded without a committed outrider.mark(), so its key is unknown. With "
-        "on_unknown = \"fence\", a handler that does not mark may be executed twice (docs/postgres.md)",
+        "route {}: request {} succeeded without a committed outrider.mark(). With on_unknown = \"fence\", "
+        "a handler that omits the mark or ignores its error may book twice (docs/postgres.md)",
         request.route->settings->name, request.context.request_id);
 }
 

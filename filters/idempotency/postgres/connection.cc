@@ -26,13 +26,22 @@ constexpr Duration kBrokenBatchMin = 2s;
 constexpr const char* kIsolationSql = "SET transaction_isolation = 'read committed'";
 // Without statement_timeout, each connection that we abandon behind a table lock would keep its process.
 // Every level of synchronous_commit but "off" flushes, so the database's choice among those stays.
+// If our machine vanishes halfway through sending a batch, only TCP's timers free the locks of its keys. By
+// default they take two hours.
 constexpr const char* kSetUpSql =
     "SELECT outrider.version(), current_setting('transaction_read_only') = 'on', "
     "set_config('statement_timeout', $1, true), "
     "set_config('synchronous_commit', CASE WHEN NOT $2 THEN 'off' "
-    "ELSE coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on') END, true)";
+    "ELSE coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on') END, true), "
+    "set_config('tcp_keepalives_idle', '10', true), set_config('tcp_keepalives_interval', '5', true), "
+    "set_config('tcp_user_timeout', '20000', true)";
 // Plain SQL cannot raise an error. The division keeps the batch away from a schema of another version.
 constexpr const char* kGuardSql = "SELECT 1 / (outrider.version() = $1)::integer";
+// A commit that waits for a synchronous standby ignores statement_timeout and its client's departure. If each
+// new connection left such a process behind, the server would soon have no connection for the application.
+constexpr const char* kHungCommitSql =
+    "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND datname = current_database() "
+    "AND usename = session_user AND xact_start < now() - outrider.duration($1) LIMIT 1";
 constexpr std::size_t kSetUpIndex = 1;
 constexpr std::size_t kPreambleSize = 3;
 
@@ -176,6 +185,8 @@ void Connection::send_batch() {
         queue_.pop_front();
     }
     queued_bytes_ -= bytes;
+    if (!tested_)
+        batch.calls.push_back({Statement(kHungCommitSql).micros(settings_.operation_timeout), nullptr, {}});
 
     PGconn* const connection = handle_.get();
     bool sent = true;
@@ -234,8 +245,9 @@ std::optional<Problem> Connection::preamble_problem() const {
         if (found.number(0) != kSchemaVersion) return version_problem(where_, found.number(0));
         if (found.boolean(1)) return read_only_problem(where_);
     }
-    if (failed == results.size()) return std::nullopt;
-    if (failed < kPreambleSize || !tested_) return problem_of(where_, results[failed]);
+    if (failed < results.size() && (failed < kPreambleSize || !tested_))
+        return problem_of(where_, results[failed]);
+    if (!tested_ && results[kPreambleSize].size() > 0) return hung_commit_problem(where_);
     return std::nullopt;
 }
 

@@ -5,8 +5,8 @@
 // batch: a second Sync in flight would confuse PgBouncer, and the server runs one batch at a time anyway.
 //
 // Each batch begins with a preamble, which sets up its transaction and checks the schema's version. So
-// nothing depends on the session, and PgBouncer's transaction mode works. An empty batch tests a new
-// connection.
+// nothing depends on the session, and PgBouncer's transaction mode works. The first batch of a connection
+// only tests the server.
 //
 // A connection counts as broken when a batch is older than twice the operation_timeout, and at least 2 s. A
 // merely slow connection is kept, because a new one costs a busy server another process.

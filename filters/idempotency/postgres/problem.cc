@@ -80,6 +80,11 @@ Problem slow_problem(std::string_view where) {
                     where)};
 }
 
+Problem hung_commit_problem(std::string_view where) {
+    return {
+        fmt::format("PostgreSQL at {} waits for a synchronous standby; check pg_stat_replication", where)};
+}
+
 Problem read_only_problem(std::string_view where) {
     return {fmt::format("PostgreSQL at {} is a standby or read-only; {}", where, kNameThePrimary)};
 }

@@ -34,6 +34,7 @@ Problem connect_problem(std::string_view message);
 Problem server_problem(std::string_view where, std::string_view sqlstate, std::string_view message);
 Problem lost_problem(std::string_view where, std::string_view message);
 Problem slow_problem(std::string_view where);
+Problem hung_commit_problem(std::string_view where);
 Problem read_only_problem(std::string_view where);
 Problem version_problem(std::string_view where, std::uint64_t version);
 

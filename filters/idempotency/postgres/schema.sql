@@ -20,6 +20,16 @@
 
 BEGIN;
 SET LOCAL client_min_messages = warning;
+SET LOCAL search_path = pg_catalog, pg_temp;
+
+-- A schema's owner can replace whatever is in it, and so could act as the role that creates the functions.
+DO $$ DECLARE
+    schema_owner constant name := pg_get_userbyid(nspowner) FROM pg_namespace WHERE nspname = 'outrider';
+BEGIN
+    IF schema_owner <> current_user THEN
+        RAISE 'the schema outrider belongs to the role %; apply this text as that role', schema_owner;
+    END IF;
+END $$;
 
 -- CREATE INDEX IF NOT EXISTS would lock the table of running sidecars, even if the index exists.
 DO $$ BEGIN
@@ -239,7 +249,7 @@ END $$;
 --   done      the key is done, without a response
 --   released  the next duplicate is executed
 --   unknown   the key is unknown
---   unmarked  the key is unknown, because a fenced request succeeded without a mark
+--   unmarked  a fenced request succeeded without a mark; the key is unknown, unless the claim is gone
 --   lost      nothing changed: the claim is gone
 -- The arguments from `fingerprint` on repeat those of claim(). With them, a response is stored even if the
 -- database has lost its claim, for example in a failover.
@@ -255,15 +265,17 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enab
 DECLARE
     now constant timestamptz := outrider.clock();
     recorded constant text := CASE WHEN headers IS NULL THEN 'done' ELSE 'stored' END;
+    succeeded constant boolean := report = 'completed' AND status < 300 AND NOT rejected;
     old outrider.keys;
 BEGIN
     IF NOT outrider.try_lock(id) THEN RETURN 'busy'; END IF;
     SELECT * INTO old FROM outrider.keys k WHERE k.id = id;
 
     IF (old.token = token AND generation IN (0, old.generation) AND old.expires > now) IS NOT TRUE THEN
-        -- If a fenced claim has vanished, so has its booking, and the retry must be executed.
-        IF (report = 'completed' AND on_unknown <> 'fence' AND outrider.state_of(old) = 'absent') IS NOT TRUE
-        THEN
+        -- If a fenced claim has vanished, so has its booking, and the retry must be executed. A handler that
+        -- succeeded all the same may have ignored the error of its mark, and booked a second time.
+        IF on_unknown = 'fence' THEN RETURN CASE WHEN succeeded THEN 'unmarked' ELSE 'lost' END; END IF;
+        IF report <> 'completed' OR on_unknown IS NULL OR outrider.state_of(old) <> 'absent' THEN
             RETURN 'lost';
         END IF;
         IF NOT outrider.try_lock(operation) THEN RETURN 'busy'; END IF;
@@ -292,8 +304,7 @@ BEGIN
         IF old.state = 'unknown' THEN RETURN 'unknown'; END IF;
         DELETE FROM outrider.keys k WHERE k.id = id;
         RETURN 'released';
-    ELSIF old.fence IS NOT NULL AND NOT old.marked AND old.state <> 'done' AND status < 300 AND NOT rejected
-    THEN
+    ELSIF old.fence IS NOT NULL AND NOT old.marked AND old.state <> 'done' AND succeeded THEN
         UPDATE outrider.keys k SET state = 'unknown', cause = 'unmarked' WHERE k.id = id;
         RETURN 'unmarked';
     ELSIF report = 'completed' THEN
@@ -337,8 +348,8 @@ END $$;
 
 -- Returns no row for an absent key.
 CREATE OR REPLACE FUNCTION outrider.inspect(id bytea) RETURNS SETOF outrider.key_view
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT (outrider.view_of(k)).* FROM outrider.keys k
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+    SELECT shown.* FROM outrider.keys k, outrider.view_of(k) shown
         WHERE k.id = inspect.id AND outrider.state_of(k) <> 'absent'
 $$;
 
@@ -374,17 +385,18 @@ BEGIN
     END IF;
 END $$;
 
--- Counts up to a million.
+-- Counts up to a million. Each finished key leaves a dead entry in keys_not_done until the next vacuum. An
+-- index scan flags those entries and skips them afterwards, but a bitmap scan reads their rows every time.
 CREATE OR REPLACE FUNCTION outrider.count_unknown() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
-SET jit = off AS $$
+SET enable_bitmapscan = off SET jit = off AS $$
     SELECT count(*) FROM (SELECT FROM outrider.keys k
                           WHERE k.state <> 'done' AND outrider.state_of(k) = 'unknown' LIMIT 1000000) counted
 $$;
 
 -- Settles an unknown key. Returns resolved, absent, not_unknown or too_early; or busy, to ask again.
 CREATE OR REPLACE FUNCTION outrider.resolve(id bytea, executed boolean) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 #variable_conflict use_variable
 DECLARE
     old outrider.keys;
