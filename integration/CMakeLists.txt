@@ -14,9 +14,9 @@ endif()
 #   threads     CI also runs it under ThreadSanitizer
 #   nightly     CI leaves it out
 
-set(load clients_view control_history control_sessions demo everything failover gossip http2_bounds leadership
-         leadership_control leadership_faults leadership_partitions patroni pipeline quorum_view reads reload_storm
-         rollouts slow stripe)
+set(load clients_view control_history control_sessions demo everything failover fence_slow gossip http2_bounds
+         leadership leadership_control leadership_faults leadership_partitions patroni pipeline quorum_view reads
+         reload_storm rollouts slow stripe)
 
 # Memory pools are off under AddressSanitizer, and resident memory means nothing there. So these run in both presets.
 set(both budget clients everything framing_roundtrip http2 http2_bounds ledger reload_storm)
@@ -27,8 +27,10 @@ set(release
     # Other suites and the unit tests run the same code under sanitizers, and these would take minutes.
     children cli clients_view control control_disks control_history control_members coordination ctl demo failover
     overview page patroni quorum_view store_rules
-    # The first runs no outrider, and the second takes minutes.
-    postgres_schema fence_slow
+    # These do not run the program that was built here.
+    image postgres_schema
+    # These wait for crashes and fail-overs of stores.
+    fence_slow postgres_store_slow redis_failover valkey
     # This suite needs systemd's tools.
     systemd
     # These test real servers and clients; the suite `differential` runs the same code under a sanitizer.
@@ -39,17 +41,13 @@ set(release
     pause_slow)
 
 set(threads admin collapse everything idempotency_stores pause reload_storm signals workers)
-set(nightly grpc_go grpc_slow http2_timeouts leadership_faults page patroni pause_slow slow systemd uploads_slow)
-list(APPEND nightly keys_late_slow keys_slow)
-list(APPEND nightly differential_long npm recipes_long webhook_recipes)  # heavy programs
-list(APPEND nightly fence_slow)
-list(APPEND load fence_slow)
-# Servers freeze, crash and fail over.
-list(APPEND nightly postgres_store_slow)
-list(APPEND release postgres_store_slow)
-# These wait for fail-overs of Redis, and Debian 12 has no Valkey.
-list(APPEND nightly redis_failover valkey)
-list(APPEND release redis_failover valkey)
+set(nightly
+    # These wait for long timers.
+    grpc_go grpc_slow http2_timeouts keys_late_slow keys_slow leadership_faults pause_slow slow uploads_slow
+    # These need heavy programs.
+    differential_long image npm page patroni recipes_long systemd valkey webhook_recipes
+    # Servers freeze, crash and fail over.
+    fence_slow postgres_store_slow redis_failover)
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
 set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin

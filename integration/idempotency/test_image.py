@@ -1,0 +1,84 @@
+"""The two programs of the container image, which `.ci/nightly image` builds. podman needs root here."""
+import os
+import pathlib
+import shutil
+import subprocess
+
+import pytest
+
+from harness import Process, accepts, free_port, pki
+from harness.keyed import assert_replay, fresh_key, post_bytes
+from harness.postgres import SCHEMA, Postgres
+from harness.resilience import echo, endpoints
+
+os.environ.setdefault("CONTAINERS_CONF",
+                      str(pathlib.Path(__file__).parents[2] / "tests/kubernetes/containers.conf"))
+# As in the manifests: no capabilities, and nothing to write to.
+RUN = ["podman", "run", "--rm", "--network", "host", "--read-only", "--read-only-tmpfs=false",
+       "--cap-drop", "all", "--security-opt", "no-new-privileges"]
+
+
+def output_of(*command):
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+
+
+@pytest.fixture(scope="module")
+def image():
+    name = "localhost/outrider:" + output_of(os.environ["OUTRIDER_BIN"], "--version").stdout.strip()
+    if not shutil.which("podman") or os.geteuid() != 0 or \
+            output_of("podman", "image", "exists", name).returncode:
+        pytest.skip(f"needs podman, root's rights, and the image {name}")
+    return name
+
+
+class Container(Process):
+    name = "container"
+
+    def __init__(self, *arguments):
+        super().__init__()
+        self.port, self.arguments = free_port(), arguments
+
+    def command(self):
+        return [*RUN, *self.arguments, "--listen", f"127.0.0.1:{self.port}",
+                "--admin", f"127.0.0.1:{free_port()}"]
+
+    def ready(self):
+        return accepts(self.port)
+
+    def post(self, key):
+        with self.client() as client:
+            client.send(post_bytes(key))
+            return client.response()
+
+
+def test_the_entry_point_keeps_keys_in_postgres_by_name_and_over_tls(image):
+    server = Postgres(ssl="on")
+    for setting, file in ("ssl_cert_file", pki.LEDGER.certificate), ("ssl_key_file", pki.LEDGER.key):
+        copy = server.settings[setting] = shutil.copy(file, server.directory)
+        os.chmod(copy, 0o600)
+        os.chown(copy, server.directory.stat().st_uid, -1)
+    url = server.url().replace("127.0.0.1", "ledger.internal") + "?sslmode=verify-full&sslrootcert=system"
+    # A user id without an account is what a pod's runAsUser gives.
+    options = ["--user", "12345", "--passwd=false", "--add-host", "ledger.internal:127.0.0.1",
+               "--volume", f"{pki.ROOT.ca}:/etc/ssl/certs/ca-certificates.crt:ro"]
+    with server, endpoints(echo) as (app,), \
+            Container(*options, image, "run", "--to", f"127.0.0.1:{app.port}", "--keys", url) as sidecar:
+        key = fresh_key()
+        first = sidecar.post(key)
+        assert first.status == 200, sidecar.log()
+        assert_replay(sidecar.post(key), first)
+        assert server.sql("SELECT state FROM outrider.keys") == [("done",)]
+
+
+def test_the_static_program_says_that_it_lacks_the_store(image):
+    static = [*RUN, "--entrypoint", "outrider-static", image]
+    refused = output_of(*static, "run", "--to", "3000", "--keys", "postgres://db/shop")
+    assert refused.returncode != 0 and "this static binary lacks the PostgreSQL store" in refused.stderr
+    assert output_of(*static, "schema", "postgres").stdout == SCHEMA.read_text()
+
+
+def test_the_static_program_runs_without_libraries_and_the_image_has_no_shell(image):
+    hidden = [*RUN, "--tmpfs", "/lib:notmpcopyup"]
+    assert output_of(*hidden, "--entrypoint", "outrider-static", image, "--version").returncode == 0
+    assert output_of(*hidden, image, "--version").returncode != 0
+    assert output_of(*RUN, "--entrypoint", "/bin/sh", image, "-c", "true").returncode == 127
