@@ -274,6 +274,17 @@ int resolve_entries(const KeysClient& client, const KeysOptions& options) {
     return code;
 }
 
+// If an option allows extra arguments, CLI11 reads the key "[a,b]" as the keys "a" and "b".
+CLI::Option* add_key_argument(CLI::App& command, std::vector<std::string>& keys) {
+    return command
+        .add_option("key", keys,
+                    "The client's key without quotes, or an entry's id; put `--` before a key that begins "
+                    "with a dash")
+        ->required()
+        ->allow_extra_args(false)
+        ->check([](const std::string& text) { return std::string(text.empty() ? "is empty" : ""); });
+}
+
 }  // namespace
 
 void add_keys(CLI::App& app, int& code) {
@@ -297,10 +308,6 @@ void add_keys(CLI::App& app, int& code) {
         });
         return command;
     };
-    const auto not_empty = [](const std::string& text) {
-        return std::string(text.empty() ? "is empty" : "");
-    };
-    constexpr const char* kKeyHelp = "The client's key without quotes, or an entry's id";
 
     auto* list = add("list", "List the keys of all stores", list_entries);
     list->add_option("--state", options->state, "Only keys in this state")
@@ -308,12 +315,14 @@ void add_keys(CLI::App& app, int& code) {
     list->add_flag("--json", options->json, "Print a JSON array");
 
     auto* show = add("show", "Show the entries that have a key", show_entries);
-    show->add_option("key", options->keys, kKeyHelp)->required()->expected(1)->check(not_empty);
+    add_key_argument(*show, options->keys)->expected(1);
     show->add_flag("--json", options->json, "Print a JSON array");
 
     auto* resolve =
         add("resolve", "Record whether the requests of unknown keys took effect", resolve_entries);
-    resolve->add_option("key", options->keys, kKeyHelp)->required()->check(not_empty);
+    auto* many = add_key_argument(*resolve, options->keys);
+    // Without extra arguments CLI11 takes words only up to the minimum, which take_all() does not enforce.
+    many->expected(many->get_expected_max(), many->get_expected_max())->take_all();
     auto* outcome = resolve->add_option_group("outcome", "What the application's records show");
     outcome->add_flag("--executed", options->executed, "The request took effect: no retry is executed")
         ->disable_flag_override();

@@ -253,6 +253,23 @@ def test_mistakes_change_nothing(subject):
 
 
 @any_store
+def test_a_key_on_the_command_line_is_taken_as_it_is(subject):
+    with endpoints(closes) as (app,):
+        sidecar, plain = subject.serve(app.port), fresh_key()
+        odd = [f"[{plain}]", f"[{plain},b]", f"{plain} /?#%41+", "..", "list"]
+        dashed = ["-" + plain, "--not-executed"]
+        for key in (plain, *odd, *dashed):
+            cut(sidecar, f'"{key}"')
+        admin = ("--admin", f"127.0.0.1:{sidecar.admin_port}")
+        for key in (odd[0], dashed[0]):
+            assert json.loads(run("keys", "show", "--json", *admin, "--", key).stdout)[0]["key"] == key
+        done = run("keys", "resolve", "--executed", *admin, *odd, "--", *dashed)
+        assert done.returncode == 0, done
+        assert {state_of(sidecar, key) for key in (*odd, *dashed)} == {"done"}
+        assert state_of(sidecar, plain) == "unknown"
+
+
+@any_store
 def test_a_hostile_key_reaches_no_terminal_log_or_page(subject):
     """No key has a C0 control, but a key in a body may have a C1 control, such as CSI."""
     key = "<script>alert(1)</script>\x9b2J\x85"
