@@ -125,6 +125,9 @@ struct StoreStatus {
     std::uint64_t disk_bytes = 0;    // log
     std::uint64_t segments = 0;      // log
     std::optional<WallTime> oldest;  // the oldest key's claim time
+    // These describe the file system of a log, with all its other files. Both are 0 if it reports no size.
+    std::uint64_t volume_bytes = 0;
+    std::uint64_t volume_bytes_max = 0;
 };
 
 // The store's own threads write these metrics, and a scrape reads them.

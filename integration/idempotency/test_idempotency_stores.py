@@ -12,7 +12,7 @@ import pytest
 from harness import accepts, toml_table
 from harness.exposition import scrape
 from harness.keyed import (StoreKind, assert_replay, forget, fresh_key, key_path, keyed_body,
-                           keyed_route, post, post_bytes, posted, problem_of, sidecar_with, state_of,
+                           keyed_route, listed, post, post_bytes, posted, problem_of, sidecar_with, state_of,
                            store_page, wait_for_store, waiting)
 from harness.resilience import Gate, endpoints, heads
 from harness.sidecar import Sidecar, cluster, wait_until
@@ -234,8 +234,28 @@ class SmallDisk:
             except OSError as error:
                 assert error.errno == errno.ENOSPC
 
+    def leave_free(self, share):
+        space = shutil.disk_usage(self.inside)
+        with open(f"{self.inside}/filler", "wb") as file:
+            file.write(b"x" * int(space.free - share * space.total))
+
     def empty(self):
         os.unlink(f"{self.inside}/filler")
+
+
+def test_a_disk_that_fills_up_raises_an_alert():
+    with StoreKind("log") as store, SmallDisk(store, keyed_body(1)) as disk:
+        sidecar = disk.sidecar
+        page = store_page(sidecar)
+        assert page["volume_bytes_max"] == 4 << 20 and page["volume_bytes"] < 2 << 20
+        disk.leave_free(0.15)
+        (alert,) = wait_until(
+            lambda: [one for one in sidecar.json("/overview")["alerts"] if "disk" in one["what"]],
+            30, "the alert", interval=0.2)
+        assert not alert["failing"] and store_page(sidecar)["ok"]
+        metrics = scrape(sidecar)
+        assert 0.8 <= (metrics.sum("outrider_idempotency_store_volume_bytes")
+                       / metrics.sum("outrider_idempotency_store_volume_max_bytes")) < 0.9
 
 
 @pytest.mark.parametrize("policy", ["reject", "forward"])
@@ -250,6 +270,7 @@ def test_a_full_disk(policy):
         assert_replay(post(sidecar, key), first)
         page = store_page(sidecar)
         assert not page["ok"] and "space" in page["problem"].lower(), page
+        assert key in [entry["key"] for entry in listed(sidecar)]
         other = fresh_key()
         before = heads(app)
         responses = [post(sidecar, other) for _ in range(2)]

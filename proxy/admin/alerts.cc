@@ -22,6 +22,10 @@ std::string count_of(std::uint64_t n, const std::string& noun) {
     return std::to_string(n) + " " + noun + (n == 1 ? "" : "s");
 }
 
+std::uint64_t percent_of(std::uint64_t used, std::uint64_t limit) {
+    return limit == 0 ? 0 : used * 100 / limit;
+}
+
 // A request that waits for a moment is normal, and so is an endpoint that has just been found.
 constexpr Duration kGrace = 1s;
 
@@ -212,12 +216,18 @@ void check_store(std::vector<Alert>& out, const StoreReport& store) {
              "Change these settings of the store's server: the retry of a lost key is executed again.",
              status.risks});
     }
-    const std::uint64_t percent =
-        status.memory_bytes_max == 0 ? 0 : status.memory_bytes * 100 / status.memory_bytes_max;
-    if (percent >= kStoreFullPercent) {
+    if (const auto percent = percent_of(status.memory_bytes, status.memory_bytes_max);
+        percent >= kStoreFullPercent) {
         out.push_back({"full " + name, false, "Store " + name + " is " + std::to_string(percent) + " % full",
                        std::string("Raise ") + (status.kind == "redis" ? "Redis's maxmemory" : "max_memory") +
                            ", or shorten the routes' window. A full store refuses new keys with 503."});
+    }
+    if (const auto percent = percent_of(status.volume_bytes, status.volume_bytes_max);
+        percent >= kStoreFullPercent) {
+        out.push_back({"volume " + name, false,
+                       "The disk of store " + name + " is " + std::to_string(percent) + " % full",
+                       "Enlarge the disk, or delete other files on it, but none of the store's. "
+                       "With a full disk the store refuses new keys with 503."});
     }
     check_unknown_keys(out, store);
 }

@@ -99,6 +99,14 @@ void StoreMonitor::collect(Samples& samples) const {
         }
         samples.gauge("idempotency_store_risks", "Settings with which the store may lose keys.",
                       static_cast<double>(status.risks.size()), labels);
+        if (status.volume_bytes_max != 0) {
+            samples.gauge("idempotency_store_volume_bytes",
+                          "Space in use on the file system of the store's log.",
+                          static_cast<double>(status.volume_bytes), labels);
+            samples.gauge("idempotency_store_volume_max_bytes",
+                          "Space in use at which the store refuses new keys.",
+                          static_cast<double>(status.volume_bytes_max), labels);
+        }
         if (status.memory_bytes_max == 0) continue;
         samples.gauge("idempotency_store_bytes", "Memory that the store uses.",
                       static_cast<double>(status.memory_bytes), labels);
@@ -129,6 +137,10 @@ Json store_json(const std::string& name, const idempotency::StoreStatus& status,
     if (status.kind == "log") {
         out["disk_bytes"] = status.disk_bytes;
         out["segments"] = status.segments;
+    }
+    if (status.volume_bytes_max != 0) {
+        out["volume_bytes"] = status.volume_bytes;
+        out["volume_bytes_max"] = status.volume_bytes_max;
     }
     if (status.oldest) {
         out["oldest"] = rfc3339(*status.oldest);

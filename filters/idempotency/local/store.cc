@@ -1,7 +1,9 @@
 #include "filters/idempotency/local/store.h"
 
 #include <algorithm>
+#include <filesystem>
 #include <iterator>
+#include <system_error>
 #include <utility>
 
 #include "base/log.h"
@@ -14,6 +16,15 @@ namespace {
 
 // The engine reads the wall clock at least this often, since the clock may be set at any time.
 constexpr Duration kSleepMax = std::chrono::seconds(1);
+
+// Like df(1), this leaves out the blocks that are reserved for root.
+void describe_volume(const std::string& directory, StoreStatus& status) {
+    std::error_code error;
+    const std::filesystem::space_info space = std::filesystem::space(directory, error);
+    if (error) return;
+    status.volume_bytes = space.capacity - space.free;
+    status.volume_bytes_max = status.volume_bytes + space.available;
+}
 
 }  // namespace
 
@@ -39,12 +50,16 @@ Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings
                  status.in_flight + status.done + status.unknown.value_or(0), log->recovery().records,
                  settings.path, millis_of(uv::read_clock() - begin));
     }
-    return std::unique_ptr<LocalStore>(
-        new LocalStore(std::move(*engine), settings.max_waiting + kCommandsMax, main));
+    return std::unique_ptr<LocalStore>(new LocalStore(std::move(*engine), settings, main));
 }
 
-LocalStore::LocalStore(std::unique_ptr<LocalEngine> engine, std::size_t commands_max, uv::Loop& main)
-    : engine_(std::move(engine)), commands_max_(commands_max), main_(main), thread_([this] { run(); }) {}
+LocalStore::LocalStore(std::unique_ptr<LocalEngine> engine, const config::StoreSettings& settings,
+                       uv::Loop& main)
+    : engine_(std::move(engine)),
+      directory_(settings.path),
+      commands_max_(settings.max_waiting + kCommandsMax),
+      main_(main),
+      thread_([this] { run(); }) {}
 
 LocalStore::~LocalStore() {
     {
@@ -76,7 +91,9 @@ void LocalStore::resolve(const Digest& key, Resolution resolution,
 
 void LocalStore::status(std::function<void(StoreStatus)> done) {
     submit([this, done = std::move(done)](LocalEngine& engine, std::vector<Reply>&) {
-        main_.post([done, status = engine.status()] { done(status); });
+        StoreStatus found = engine.status();
+        if (engine.log() != nullptr) describe_volume(directory_, found);
+        main_.post([done, found] { done(found); });
     });
 }
 

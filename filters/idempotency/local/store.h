@@ -14,6 +14,7 @@
 #include <map>
 #include <memory>
 #include <mutex>
+#include <string>
 #include <thread>
 #include <vector>
 
@@ -66,7 +67,7 @@ class LocalStore final : public Store {
     // Runs between two rounds, and may add to the replies of the earlier round.
     using AdminTask = std::function<void(LocalEngine&, std::vector<Reply>&)>;
 
-    LocalStore(std::unique_ptr<LocalEngine> engine, std::size_t commands_max, uv::Loop& main);
+    LocalStore(std::unique_ptr<LocalEngine> engine, const config::StoreSettings& settings, uv::Loop& main);
 
     // From any thread.
     void enqueue(std::vector<Command>& commands);
@@ -82,6 +83,7 @@ class LocalStore final : public Store {
     void forget_closed(const std::vector<std::uint32_t>& ids);
 
     const std::unique_ptr<LocalEngine> engine_;
+    const std::string directory_;  // kind log
     const std::size_t commands_max_;
     uv::Loop& main_;
 
