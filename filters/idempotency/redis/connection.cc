@@ -8,6 +8,28 @@
 
 namespace outrider::idempotency {
 
+RedisReader make_redis_reader() {
+    constexpr std::size_t kElementsMax = std::size_t{1} << 20;
+    constexpr int kDepthMax = 8;
+    RedisReader reader(redisReaderCreate(), redisReaderFree);
+    require(reader != nullptr, "memory for a Redis connection");
+    static const redisReplyObjectFunctions plain = *reader->fn;
+    static redisReplyObjectFunctions bounded = [] {
+        redisReplyObjectFunctions functions = plain;
+        // The type of `elements` depends on the version of hiredis.
+        functions.createArray = [](const redisReadTask* task, auto elements) -> void* {
+            int depth = 0;
+            for (const redisReadTask* outer = task; outer != nullptr; outer = outer->parent)
+                ++depth;
+            if (depth > kDepthMax || std::cmp_greater(elements, kElementsMax)) return nullptr;
+            return plain.createArray(task, elements);
+        };
+        return functions;
+    }();
+    reader->fn = &bounded;
+    return reader;
+}
+
 std::string RedisAddress::text() const {
     const bool v6 = ip.find(':') != std::string::npos;
     return (v6 ? "[" + ip + "]" : ip) + ":" + std::to_string(port);
@@ -16,9 +38,7 @@ std::string RedisAddress::text() const {
 // The stream outlives its connection until libuv has closed the socket.
 class RedisConnection::Stream final : public uv::TcpStream, private uv::TurnEnd {
   public:
-    Stream(uv::Loop& on, Listener& listener) : TcpStream(on), listener_(&listener) {
-        require(reader_ != nullptr, "memory for a Redis connection");
-    }
+    Stream(uv::Loop& on, Listener& listener) : TcpStream(on), listener_(&listener) {}
 
     void command(std::string_view formatted) {
         ++outstanding_;
@@ -59,7 +79,7 @@ class RedisConnection::Stream final : public uv::TcpStream, private uv::TurnEnd 
     void on_closed() override { delete this; }
 
     Listener* listener_;  // null: notified or gone
-    const std::unique_ptr<redisReader, void (*)(redisReader*)> reader_{redisReaderCreate(), redisReaderFree};
+    const RedisReader reader_ = make_redis_reader();
     std::string output_;
     std::size_t unparsed_ = 0;  // bytes since the last reply
     std::uint64_t outstanding_ = 0;

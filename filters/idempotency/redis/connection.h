@@ -32,6 +32,12 @@ struct FreeRedisReply {
 };
 using RedisReply = std::unique_ptr<redisReply, FreeRedisReply>;
 
+// hiredis allocates an array as soon as it is announced, and frees nested arrays by recursion. So this reader
+// refuses arrays that are longer or deeper than any that we ask for. hiredis reports that as a lack of
+// memory.
+using RedisReader = std::unique_ptr<redisReader, void (*)(redisReader*)>;
+RedisReader make_redis_reader();
+
 class RedisConnection {
   public:
     class Listener {
