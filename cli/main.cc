@@ -1,6 +1,7 @@
 // outrider: one binary, its subcommands. Exit codes: 0 clean, 1 configuration or start error, 2 usage.
 #include <algorithm>
 #include <cstdio>
+#include <functional>
 
 #include <CLI/CLI.hpp>
 
@@ -58,10 +59,17 @@ std::string unknown_command(const CLI::App& app) {
 
 constexpr const char* kDashesHint = "put `--` before the command, so that it keeps its own options";
 
-// In `pause sh -c true`, outrider would take -c for its own option.
-void refuse_options_after_command(const CLI::App& app) {
+// Returns the command at the end of `arguments`. CLI11's own copy has words such as [a,b] split up.
+std::vector<std::string> trailing_command(const CLI::App& app, std::span<const std::string> arguments) {
+    // In `pause sh -c true`, outrider would take -c for its own option.
     const auto is_option = [](const CLI::Option* one) { return one->nonpositional(); };
     if (!std::ranges::is_partitioned(app.parse_order(), is_option)) throw CLI::ValidationError(kDashesHint);
+    const auto dashes = std::ranges::find(arguments, "--");
+    auto first = arguments.end();
+    for (auto words = std::ranges::count_if(app.parse_order(), std::not_fn(is_option)); words > 0;) {
+        if (--first != dashes) --words;
+    }
+    return {first, arguments.end()};
 }
 
 }  // namespace
@@ -152,6 +160,7 @@ int main(int argc, char** argv) {
     reload->callback([&] { code = cli::reload(target, *outrider::parse_duration(reload_timeout)); });
 
     std::string wait_timeout = "60s";
+    const std::vector<std::string> arguments(argv, argv + argc);
     std::vector<std::string> command;
     auto* wait_for =
         app.add_subcommand("wait", "Wait until the sidecar is ready, then run a command: wait -- CMD ARG…");
@@ -159,7 +168,7 @@ int main(int argc, char** argv) {
     wait_for->add_option("--timeout", wait_timeout, "Give up after this long")->check(check_duration);
     wait_for->add_option("command", command, "What to run");
     wait_for->callback([&] {
-        refuse_options_after_command(*wait_for);
+        command = trailing_command(*wait_for, arguments);
         code = cli::wait_and_exec(target, *outrider::parse_duration(wait_timeout), command);
     });
 
@@ -176,7 +185,7 @@ int main(int argc, char** argv) {
     pause->add_option("command", command, "What to run; it must return only when the old application is gone")
         ->required();
     pause->callback([&] {
-        refuse_options_after_command(*pause);
+        command = trailing_command(*pause, arguments);
         code = cli::pause_and_run(target, clusters, *outrider::parse_duration(wait_timeout), command);
     });
 

@@ -263,9 +263,10 @@ def test_wait_becomes_the_command(sidecar):
     """exec: same process, its arguments untouched, its exit code ours."""
     script = "echo $$ \"$@\"; exit 7"
     child = subprocess.Popen([PROGRAM, "wait", "--admin", admin(sidecar), "--", "sh", "-c", script, "sh",
-                              "--admin", "a b", "-x"], stdout=subprocess.PIPE, text=True)
+                              "--admin", "a b", "-x", "[a,b]", "[]", "--", "[::1]"],
+                             stdout=subprocess.PIPE, text=True)
     out, _ = child.communicate(timeout=20)
-    assert out == f"{child.pid} --admin a b -x\n"
+    assert out == f"{child.pid} --admin a b -x [a,b] [] -- [::1]\n"
     assert child.returncode == 7
 
 
