@@ -213,7 +213,7 @@ bool print_entries(std::FILE* out, bool json, const std::vector<KeyEntry>& entri
 constexpr const char* kOutputLost = "standard output cannot be written";
 
 int no_entry(const std::string& key) {
-    return keys_failed(key + ": no entry has this key or id");
+    return keys_failed(key + ": no entry has this key or id; write a key without quotes, and an id in full");
 }
 
 int list_entries(const KeysClient& client, const KeysOptions& options) {

@@ -80,7 +80,8 @@ AdminReply resolved_reply(const std::string& store, const KeyView& entry, Resolu
         case Resolved::kNotUnknown:
             return admin_problem(409,
                                  entry.phase == idempotency::KeyPhase::kInFlight
-                                     ? "the key is in flight; only an unknown key can be resolved"
+                                     ? "the key is in flight; only an unknown key can be resolved. If its "
+                                       "sidecar was killed, try again in 20 s"
                                      : "the key's outcome is known; only an unknown key can be resolved");
         case Resolved::kTooEarly:
             return admin_problem(409, "the application may execute the request until " +

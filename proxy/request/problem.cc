@@ -160,15 +160,15 @@ Problem problem_for(Failure failure) {
         case Failure::kKeyInFlight:
             return {409,
                     "http_request_error",
-                    "A request with this idempotency key is being worked on.",
+                    "The first request with this idempotency key is in flight. Retry with the same key.",
                     Flag::kIC,
                     true,
                     "urn:outrider:idempotency:in-flight"};
         case Failure::kKeyWaitedTooLong:
             return {409,
                     "http_request_error",
-                    "A request with this idempotency key is still being worked on; waiting for its response "
-                    "took too long.",
+                    "The first request with this idempotency key is still in flight, and the wait for its "
+                    "response has ended. Retry with the same key.",
                     Flag::kIC,
                     true,
                     "urn:outrider:idempotency:in-flight"};
@@ -202,7 +202,8 @@ Problem problem_for(Failure failure) {
             return {409,
                     "http_request_error",
                     "Whether the first request with this idempotency key took effect is not known: its "
-                    "sidecar was lost before the response. Look the operation up; do not use a new key. "
+                    "sidecar was lost before the response, or the application did not mark its transaction. "
+                    "Look the operation up; do not use a new key. "
                     "The operator can record the outcome with `outrider keys resolve`.",
                     Flag::kIC,
                     false,
@@ -229,7 +230,7 @@ Problem problem_for(Failure failure) {
         case Failure::kKeyStoreFailed:
             return {503,
                     "destination_unavailable",
-                    "The store of idempotency keys does not respond.",
+                    "The store of idempotency keys is not available. Retry with the same key.",
                     Flag::kIS,
                     true,
                     "urn:outrider:idempotency:store"};

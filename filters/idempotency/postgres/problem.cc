@@ -56,8 +56,8 @@ Problem server_problem(std::string_view where, std::string_view sqlstate, std::s
         return problem(fmt::format("lacks outrider's schema; {}", kApplySchema));
     if (sqlstate == "42501") {
         return problem(
-            "denies permission; run GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider TO the user "
-            "of the store's url");
+            "denies permission; run GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider TO ROLE, where ROLE is "
+            "the user of the store's url");
     }
     if (sqlstate == "25006") return read_only_problem(where);
     if (sqlstate == "53100") return problem("has a full disk; free some space", Kind::kDiskFull);
