@@ -15,8 +15,8 @@ endif()
 #   nightly     CI leaves it out
 
 set(load clients_view control_history control_sessions demo everything failover fence_slow gossip http2_bounds
-         leadership leadership_control leadership_faults leadership_partitions patroni pipeline quorum_view reads
-         reload_storm rollouts slow stripe)
+         keys_under_faults leadership leadership_control leadership_faults leadership_partitions patroni pipeline
+         quorum_view reads reload_storm rollouts slow stripe)
 
 # Memory pools are off under AddressSanitizer, and resident memory means nothing there. So these run in both presets.
 set(both budget clients everything framing_roundtrip http2 http2_bounds ledger reload_storm)
@@ -47,7 +47,7 @@ set(nightly
     # These need heavy programs.
     differential_long image npm page patroni recipes_long systemd valkey webhook_recipes
     # Servers freeze, crash and fail over.
-    fence_slow postgres_store_slow redis_failover)
+    fence_slow keys_under_faults postgres_store_slow redis_failover)
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
 set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin
