@@ -266,9 +266,9 @@ int resolve_entries(const KeysClient& client, const KeysOptions& options) {
             code = keys_failed(key + ": " + resolved.error());
             continue;
         }
-        std::printf("%s: %s\n", printable(std::string_view(key)).c_str(),
-                    options.executed ? "executed; a retry gets 409 `done`"
-                                     : "not executed; the next retry is executed");
+        std::printf(
+            "%s: %s\n", printable(std::string_view(key)).c_str(),
+            options.executed ? "executed; no retry is executed" : "not executed; the next retry is executed");
         std::fflush(stdout);
     }
     return code;
