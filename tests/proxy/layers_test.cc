@@ -126,10 +126,12 @@ class Client final : private ResponseSink {
     // its connection.
     explicit Client(bool releases_at_once) : releases_at_once_(releases_at_once) {}
     void handle(Layer& layer, const Ref<Request>& request) {
+        request_ = request.get();
         source_ = layer.handle(request, *this);
         source_->start();
     }
     bool over() const { return over_; }
+    bool awaits(const Request& request) const { return !over_ && request_ == &request; }
     void leave() { source_.reset(); }
     void expire() {
         if (!over_) source_->expire();
@@ -168,6 +170,7 @@ class Client final : private ResponseSink {
     std::size_t response_limit() const override { return uv::TcpStream::kRead; }
 
     const bool releases_at_once_;
+    const Request* request_ = nullptr;
     ResponseHandle source_;
     std::string body_;
     bool begun_ = false;
@@ -282,6 +285,12 @@ class Layers : public testing::Test, private Timer {
     }
 
     void respond(Upstream::Response& response) {
+        // Few of the timeouts in step() meet a request that is upstream.
+        if (left_ > 0 && random_.below(8) == 0) {
+            for (const auto& client : clients_) {
+                if (client->awaits(*response.request)) return client->expire();
+            }
+        }
         if (!response.begun) {
             if (random_.below(6) == 0) {
                 response.over();
@@ -373,7 +382,7 @@ TEST_F(Layers, KeysAroundBatches) {
         run(seed, Ref<Layer>(new IdempotencyLayer(worker_, store_, batches)), "POST", "{\"a\":1}");
     }
     EXPECT_EQ(waiting_.value(), 0);
-    EXPECT_GT(late_responses_.value(), 0u);
+    EXPECT_GT(late_responses_.value(), 10u);
 }
 
 }  // namespace
