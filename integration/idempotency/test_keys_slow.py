@@ -4,8 +4,9 @@ import contextlib
 import json
 import time
 
+from harness import faulty_disk
 from harness.keyed import (ALL_KINDS, StoreKind, forget, fresh_key, keyed_body, keys_command, listed, post,
-                           post_bytes, sidecar_with)
+                           post_bytes, posted, sidecar_with)
 from harness.resilience import Turns, closes, endpoints, status
 from harness.sidecar import wait_until
 from harness.wire import RawClient
@@ -45,3 +46,21 @@ def test_the_real_attempt_end_and_a_list_of_several_pages():
             sidecars.append(stack.enter_context(sidecar_with(store, keyed_body(app.port, timeout="5s"))))
         with concurrent.futures.ThreadPoolExecutor(len(sidecars)) as pool:
             list(pool.map(check, sidecars))
+
+
+def test_a_log_whose_disk_hangs_is_reported_as_failing(tmp_path):
+    def problems():
+        return [one.get("problem", "") for one in sidecar.json("/overview")["stores"]]
+
+    with StoreKind("log") as store, endpoints(status(201)) as (app,):
+        disk = faulty_disk.FaultyDisk(store.directory, tmp_path)
+        environment = {"LD_PRELOAD": faulty_disk.library(), **disk.environment()}
+        with sidecar_with(store, keyed_body(app.port), environment=environment) as sidecar:
+            wait_until(lambda: problems() == [""], 30, "the first status", 0.2)
+            disk.delay_syncs(35)
+            with posted(sidecar, fresh_key()):
+                wait_until(disk.delayed, 30, "the sync that hangs")
+                disk.heal()
+                wait_until(lambda: "has not reported its status" in problems()[0], 35, "the problem", 0.2)
+                assert b"Store keys does not work" in sidecar.admin("/overview").body
+                wait_until(lambda: problems() == [""], 60, "the recovery", 0.2)

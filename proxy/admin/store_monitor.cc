@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstdint>
 #include <functional>
+#include <optional>
 #include <set>
 #include <utility>
 
@@ -19,13 +20,17 @@ struct StoreMonitor::Polled {
     static constexpr std::size_t kReportedMax = 10;
     // The count stays the same if one key is resolved while another becomes unknown.
     static constexpr Duration kListAgainAfter = std::chrono::seconds(30);
+    // A log whose disk hangs never reports its status.
+    static constexpr Duration kSilenceMax = std::chrono::seconds(15);
 
     // Returns true if the unknown keys must be listed.
     bool on_status(idempotency::StoreStatus status, Instant now);
     void on_unknown_keys(std::vector<idempotency::KeyView> keys);
+    void on_silence();
 
     StoreReport report;
-    bool busy = false;
+    std::optional<Instant> asked_at{};  // until the status comes
+    bool listing = false;
     bool has_status = false;
     Instant list_at{};
     std::set<idempotency::Digest> listed{};
@@ -60,13 +65,24 @@ void StoreMonitor::Polled::on_unknown_keys(std::vector<idempotency::KeyView> key
     report.unknown_keys = std::move(keys);
 }
 
+void StoreMonitor::Polled::on_silence() {
+    has_status = true;
+    report.status.ok = false;
+    report.status.problem =
+        "the store has not reported its status for 15 s or more; check its disk or its server";
+}
+
 void StoreMonitor::poll(const Stores& stores, Instant now) {
     for (const std::string& name : stores.names()) {
         std::shared_ptr<Polled>& polled = stores_[name];
         if (!polled) polled = std::make_shared<Polled>(Polled{{name}});
-        if (std::exchange(polled->busy, true)) continue;
+        if (polled->asked_at) {
+            if (now - *polled->asked_at >= Polled::kSilenceMax) polled->on_silence();
+            continue;
+        }
+        polled->asked_at = now;
         const auto on_page = [polled, now](Result<idempotency::KeyPage> page) {
-            polled->busy = false;
+            polled->listing = false;
             if (!page) return;
             polled->list_at = now + Polled::kListAgainAfter;
             polled->on_unknown_keys(std::move(page->keys));
@@ -74,8 +90,10 @@ void StoreMonitor::poll(const Stores& stores, Instant now) {
         const std::shared_ptr<idempotency::Store> store = stores.find(name);
         store->status([polled, now, on_page, weak = std::weak_ptr(store)](idempotency::StoreStatus status) {
             const auto open = weak.lock();
-            polled->busy = open && polled->on_status(std::move(status), now);
-            if (polled->busy) search_keys(open, {{idempotency::KeyPhase::kUnknown, {}, {}}}, on_page);
+            polled->asked_at.reset();
+            if (!open || !polled->on_status(std::move(status), now)) return;
+            if (std::exchange(polled->listing, true)) return;
+            search_keys(open, {{idempotency::KeyPhase::kUnknown, {}, {}}}, on_page);
         });
     }
 }

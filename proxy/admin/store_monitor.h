@@ -4,7 +4,8 @@
 // asks the store, and every sidecar of a shared store reports the same keys.
 //
 // Invariants
-//   * A store has at most one poll outstanding.
+//   * A store has at most one request for its status and one listing outstanding.
+//   * A store whose status has not come for 15 s is reported as failing.
 //   * A store that cannot count its unknown keys keeps its last count, so an outage clears no alert.
 //   * A poll reads about 1,000 unknown keys at most, and logs at most 20 of them.
 #pragma once
