@@ -149,9 +149,9 @@ struct Session::Callbacks {
         const bool fits = wanted.starts_with(kSpiffe)  ? session.caller_ == wanted
                           : session.options_.to_member ? has_member_host(session.ssl_, leaf, wanted)
                                                        : has_host(leaf, wanted, true);
-        return fits
-                   ? nullptr
-                   : "the certificate is not valid for the server's name; check server_name or --server-name";
+        return fits ? nullptr
+                    : "the certificate is not valid for the server's name; check server_name (in `outrider "
+                      "ctl`, --server-name)";
     }
 
     // Watches the messages after the handshake. OpenSSL alone would reply to renegotiations and key updates

@@ -38,7 +38,8 @@ std::string RedisAddress::text() const {
 // The stream outlives its connection until libuv has closed the socket.
 class RedisConnection::Stream final : public uv::TcpStream, private uv::TurnEnd {
   public:
-    Stream(uv::Loop& on, Listener& listener) : TcpStream(on), listener_(&listener) {}
+    Stream(uv::Loop& on, Listener& listener, bool plain)
+        : TcpStream(on), listener_(&listener), plain_(plain) {}
 
     void command(std::string_view formatted) {
         ++outstanding_;
@@ -63,6 +64,11 @@ class RedisConnection::Stream final : public uv::TcpStream, private uv::TurnEnd 
     void broken(const std::string& why) {
         if (Listener* const listener = std::exchange(listener_, nullptr)) listener->on_broken(why);
     }
+    // A TLS port ends the connection without a reply when it reads a command in plain text.
+    void ended(const std::string& why) {
+        const bool may_need_tls = plain_ && outstanding_ != 0 && !replied_;
+        broken(may_need_tls ? why + "; if the port uses TLS, begin the url with rediss" : why);
+    }
 
     void on_turn_end() override;
     void on_connected() override {
@@ -71,20 +77,23 @@ class RedisConnection::Stream final : public uv::TcpStream, private uv::TurnEnd 
         if (listener_ != nullptr) listener_->on_connected();
     }
     void on_read(std::string_view data) override;
-    void on_eof() override { broken("the server closed the connection"); }
+    void on_eof() override { ended("the server closed the connection"); }
     void on_error(int error) override {
         const tls::Failure failure = tls_failure();
-        broken(failure ? std::string("TLS failed: ") + failure.reason : uv::error_text(error));
+        if (failure) return broken(std::string("TLS failed: ") + failure.reason);
+        ended(uv::error_text(error));
     }
     void on_closed() override { delete this; }
 
     Listener* listener_;  // null: notified or gone
+    const bool plain_;
     const RedisReader reader_ = make_redis_reader();
     std::string output_;
     std::size_t unparsed_ = 0;  // bytes since the last reply
     std::uint64_t outstanding_ = 0;
     std::uint64_t writes_ = 0;
     bool subscribed_ = false;
+    bool replied_ = false;
 };
 
 void RedisConnection::Stream::on_turn_end() {
@@ -97,6 +106,7 @@ void RedisConnection::Stream::on_turn_end() {
 }
 
 void RedisConnection::Stream::on_read(std::string_view data) {
+    replied_ = true;
     unparsed_ += data.size();
     if (unparsed_ > kReplyBytesMax) return broken("a reply of more than 32 MiB");
     // A failure to feed the reader is reported by the next call.
@@ -125,11 +135,17 @@ Result<std::unique_ptr<RedisConnection>> RedisConnection::open(uv::Loop& loop, c
                                                                const tls::Options& tls, Listener& listener) {
     const auto address = uv::SocketAddress::parse(to.ip, to.port);
     if (!address) return Error{address.error()};
-    std::unique_ptr<RedisConnection> connection(new RedisConnection(new Stream(loop, listener)));
+    std::unique_ptr<RedisConnection> connection(
+        new RedisConnection(new Stream(loop, listener, tls.mode == tls::Mode::kOff)));
     if (const int error = connection->stream_->connect(*address); error != 0)
         return Error{uv::error_text(error)};
     connection->stream_->secure(tls);
     return connection;
+}
+
+// A plain Redis takes the TLS handshake for the beginning of a command, and waits for its end.
+std::string RedisConnection::timeout_hint(bool uses_tls) {
+    return uses_tls ? "; if the port has no TLS, begin the url with redis, not rediss" : "";
 }
 
 RedisConnection::~RedisConnection() {

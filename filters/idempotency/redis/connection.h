@@ -66,6 +66,9 @@ class RedisConnection {
     RedisConnection(const RedisConnection&) = delete;
     RedisConnection& operator=(const RedisConnection&) = delete;
 
+    // Returns a likely cause to append to the message about a connect timeout. It may be empty.
+    static std::string timeout_hint(bool uses_tls);
+
     // Sends a command that is encoded in Redis's protocol. Call it only after on_connected().
     void command(std::string_view formatted);
     // Sends SUBSCRIBE or UNSUBSCRIBE; on_channel() follows. The connection must send no other command

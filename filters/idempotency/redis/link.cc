@@ -319,8 +319,10 @@ void RedisLink::arm() {
 
 void RedisLink::on_timeout(Instant now) {
     if (state_ == State::kBackoff) return find();
-    if (state_ == State::kConnecting)
-        return fail(RedisError::kUnreachable, "no connection within connect_timeout");
+    if (state_ == State::kConnecting) {
+        return fail(RedisError::kUnreachable, "no connection within connect_timeout" +
+                                                  RedisConnection::timeout_hint(settings_.url.tls));
+    }
     if (const auto expired_at = std::exchange(expired_at_, std::nullopt)) {
         expire_calls(*expired_at);
     } else if (next_deadline() <= now) {

@@ -169,7 +169,7 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
     void on_timeout(Instant) override {
         if (!querying_) return query();
         if (!std::exchange(overdue_, true)) return owner_.loop_.schedule(*this, RedisConnection::kReadDelay);
-        fail("no reply within connect_timeout");
+        fail("no reply within connect_timeout" + RedisConnection::timeout_hint(owner_.settings_.url.tls));
     }
 
     RedisSentinels& owner_;
