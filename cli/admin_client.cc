@@ -3,7 +3,7 @@
 #include <CLI/CLI.hpp>
 
 #include "base/bytes.h"
-#include "config/load.h"
+#include "config/load_admin.h"
 #include "config/syntax.h"
 
 namespace outrider::cli {
@@ -41,12 +41,7 @@ Result<config::HostPort> admin_address(const AdminTarget& target) {
         return config::HostPort{host, static_cast<std::uint16_t>(*port)};
     }
     if (target.config_path.empty()) return config::AdminSettings().listen;
-    const config::LoadResult loaded = config::load_file(target.config_path);
-    if (!loaded.settings) {
-        return Error{loaded.diagnostics.empty() ? target.config_path + " cannot be read"
-                                                : config::to_string(loaded.diagnostics.front())};
-    }
-    return loaded.settings->admin.listen;
+    return config::load_admin_address(target.config_path);
 }
 
 Result<HttpResponse> admin_call(const config::HostPort& address, const std::string& method,

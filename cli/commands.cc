@@ -46,6 +46,15 @@ int print_schema(const char* text) {
     return failed(std::string("cannot write the schema: ") + std::strerror(errno));
 }
 
+Result<void> check_store_roots(const std::vector<config::StoreSettings>& stores) {
+    for (const config::StoreSettings& store : stores) {
+        if (store.ca.empty()) continue;
+        if (const auto roots = uv::read_identity({"", "", store.ca}); !roots)
+            return Error{"store " + store.name + ": " + roots.error()};
+    }
+    return {};
+}
+
 int serve(std::string config_path, std::optional<std::string> text) {
     proxy::Server server(std::move(config_path), std::move(text));
     const std::vector<std::string> problems = server.start();
@@ -147,6 +156,7 @@ int validate(const std::string& config_path) {
         config::LoadResult loaded = config::load_file(config_path);
         valid = loaded.settings.has_value();
         if (valid) roots = proxy::check_roots(loaded.settings->clusters);
+        if (valid && roots) roots = check_store_roots(loaded.settings->stores);
         if (valid) files = loaded.settings->tls;
         diagnostics = std::move(loaded.diagnostics);
     }

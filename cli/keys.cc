@@ -74,7 +74,10 @@ class KeysClient {
         if (response->status != 200) return Error{response->detail()};
         for (const KeyEntry& store : response->body.value("stores", KeyEntry::array())) {
             const std::string name = store.value("store", "");
-            if (options.store.empty() || name == options.store) client.stores_.push_back(name);
+            if (!options.store.empty() && name != options.store) continue;
+            client.stores_.push_back(name);
+            const std::string kind = store.value("kind", "");
+            if (kind == "redis" || kind == "postgres") client.has_shared_store_ = true;
         }
         if (!client.stores_.empty()) return client;
         return Error{options.store.empty() ? "this sidecar has no store of idempotency keys"
@@ -82,6 +85,7 @@ class KeysClient {
     }
 
     const std::vector<std::string>& stores() const { return stores_; }
+    bool has_shared_store() const { return has_shared_store_; }
 
     // Passes each entry of the store to `on_entry` once.
     Result<void> list(const std::string& store, const std::string& state,
@@ -155,6 +159,7 @@ class KeysClient {
     config::HostPort address_;
     Duration timeout_;
     std::vector<std::string> stores_;
+    bool has_shared_store_ = false;
 };
 
 // Prints entries as one table or one JSON array, without holding them all.
@@ -219,11 +224,22 @@ int no_entry(const std::string& key) {
 int list_entries(const KeysClient& client, const KeysOptions& options) {
     EntryPrinter printer(stdout, options.json);
     int code = 0;
+    bool empty = true;
     for (const std::string& store : client.stores()) {
-        const auto listed = client.list(store, options.state, [&](const KeyEntry& one) { printer.add(one); });
+        const auto listed = client.list(store, options.state, [&](const KeyEntry& one) {
+            empty = false;
+            printer.add(one);
+        });
         if (!listed) code = keys_failed(listed.error() + "; the list is incomplete");
     }
-    return printer.finish() ? code : failed(kOutputLost);
+    if (!printer.finish()) return failed(kOutputLost);
+    if (code == 0 && empty && options.state == "unknown" && client.has_shared_store()) {
+        std::fputs(
+            "outrider: no key is unknown now; the keys of a killed sidecar stay in flight for up to 20 s, "
+            "see --state in_flight\n",
+            stderr);
+    }
+    return code;
 }
 
 int show_entries(const KeysClient& client, const KeysOptions& options) {
@@ -311,6 +327,7 @@ void add_keys(CLI::App& app, int& code) {
 
     auto* list = add("list", "List the keys of all stores", list_entries);
     list->add_option("--state", options->state, "Only keys in this state")
+        ->transform([](const std::string& text) { return text == "in-flight" ? "in_flight" : text; })
         ->check(CLI::IsMember({"unknown", "in_flight", "done"}));
     list->add_flag("--json", options->json, "Print a JSON array");
 

@@ -40,20 +40,23 @@ std::string check_image(const std::string& text) {
     return cli::is_image(text) ? std::string() : "'" + text + "' is not the name of an image";
 }
 
-// Returns a message that names the unknown command and lists the valid ones; empty if no command was given.
+// Returns a message that lists the valid commands if one is missing or unknown, or else an empty string.
 std::string unknown_command(const CLI::App& app) {
     const CLI::App* last = &app;
     while (!last->get_subcommands().empty())
         last = last->get_subcommands().front();
-    const auto commands = last->get_subcommands([](const CLI::App*) { return true; });
-    const std::vector<std::string> words = app.remaining(true);
-    if (commands.empty() || words.empty() || words.front().front() == '-') return {};
+    const auto is_named = [](const CLI::App* one) { return !one->get_name().empty(); };
+    const auto commands = last->get_subcommands(is_named);
+    if (commands.empty() || last->get_require_subcommand_min() == 0) return {};
     std::string path;
     for (const CLI::App* at = last; at->get_parent() != nullptr; at = at->get_parent())
         path = " " + at->get_name() + path;
     std::string names;
     for (const CLI::App* command : commands)
         names += (names.empty() ? "" : ", ") + command->get_name();
+    const std::vector<std::string> words = app.remaining(true);
+    if (words.empty() || words.front().starts_with('-'))
+        return "outrider" + path + " needs a command; there are " + names + "\n";
     return "\"" + words.front() + "\" is not a command of outrider" + path + "; there are " + names + "\n";
 }
 

@@ -4,9 +4,11 @@
 #include <span>
 
 #include "base/process_limits.h"
+#include "config/control_settings.h"
 #include "config/diagnostics.h"
 #include "config/document.h"
 #include "config/field_reader.h"
+#include "config/load_admin.h"
 #include "config/reader.h"
 #include "config/resources.h"
 #include "config/rules/rules.h"
@@ -78,6 +80,27 @@ LoadResult load_file(const std::string& path) {
         return {.settings = std::nullopt, .diagnostics = diagnostics.take()};
     }
     return parse(*text, path, process_environment(), host_name(), memory_limit());
+}
+
+Result<HostPort> load_admin_address(const std::string& path) {
+    const Result<std::string> text = read_file(path);
+    if (!text) return Error{path + ": " + text.error()};
+    Diagnostics diagnostics(path);
+    const Value document = is_text(*text, diagnostics) ? parse_document(*text, diagnostics) : Value();
+    const EnvLookup env = process_environment();
+    ReadContext context{diagnostics, env, all_keys};
+    TableReader root(context, document, "");
+    const Settings settings = read_sections(root, root, host_name());
+    root.finish();
+    if (diagnostics.has_errors() && is_control_file(path))
+        return Error{path + " configures a node of the quorum, not a sidecar"};
+    for (const Diagnostic& d : diagnostics.take()) {
+        const bool in_other_table = d.key.find('.') != std::string::npos && !d.key.starts_with("admin.");
+        if (d.severity == Diagnostic::Severity::kError && !in_other_table) return Error{to_string(d)};
+    }
+    if (!root.has("listener"))
+        return Error{path + " has no [[listener]], so it does not configure a sidecar"};
+    return settings.admin.listen;
 }
 
 }  // namespace outrider::config

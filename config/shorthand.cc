@@ -107,6 +107,9 @@ Result<std::string> store_for(const std::string& keys, const std::string& direct
     // A colon before the first slash ends a scheme (RFC 3986 section 4.2). So a mistyped URL never becomes a
     // directory.
     if (expanded.text.find(':') < expanded.text.find('/')) {
+        if (!iequals(std::string_view(expanded.text).substr(0, 5), "redis")) {
+            return Error{"expected a directory, or a postgres://, redis:// or rediss:// URL"};
+        }
         if (const Result<RedisUrl> url = parse_redis_url(expanded.text); !url) return Error{url.error()};
         return "kind = \"redis\"\nurl  = " + toml_string(keys) + "\n";
     }

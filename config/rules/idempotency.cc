@@ -74,6 +74,11 @@ void apply_webhook_rules(TableReader& table, IdempotencySettings& s) {
     if (table.has("on_unknown")) refuse("on_unknown", "a delivery that was cut frees its key by itself");
     if (s.in_flight == InFlight::kConflict)
         refuse("in_flight", "a genuine delivery must wait while a forged one is in flight");
+    if (!table.has("key") && !table.has("header")) {
+        table.warning("mode",
+                      "without key or header the key is Idempotency-Key, which few senders of webhooks use; "
+                      "say where the event's id is, for example key = [\"json:/id\"]");
+    }
     // A sender cannot make its events smaller, so the default is the largest value.
     if (!table.has("max_request")) s.max_request = Bytes{16 * kMiB};
 }

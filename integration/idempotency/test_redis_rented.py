@@ -68,12 +68,31 @@ def test_tls_verifies_the_chain_and_the_name(program, upstream):
             assert_works(sidecar, "named")
             assert_refused(sidecar, "stranger", "TLS failed: self.signed certificate")
             assert_refused(sidecar, "address", "TLS failed: the certificate is not valid for the server's")
+            assert "check server_name (in `outrider ctl`" in sidecar.log(None)
             wait_until(lambda: "localhost" in spy.names, what="the name in SNI")
             large = b"x" * 60_000
             first, again = (sidecar.get("/system", method="POST", body=large,
                                         fields=[("Idempotency-Key", "large")]) for _ in range(2))
             assert_replay(again, first)
             assert "sesame" not in sidecar.log(None)
+
+
+def test_a_url_with_the_wrong_scheme_gets_a_hint(program, upstream):
+    with Server(program=program, tls=BY_ADDRESS) as secure, Server(program=program) as plain:
+        stores = {"secure": {"url": f"redis://{secure.address}"},
+                  "plain": {"url": f"rediss://{plain.address}", "ca": CA}}
+        with sidecar_for(upstream, stores) as sidecar:
+            assert_refused(sidecar, "secure", "if the port uses TLS, begin the url with rediss")
+            assert_refused(sidecar, "plain", "if the port has no TLS, begin the url with redis, not rediss")
+
+
+def test_an_empty_list_of_unknown_keys_mentions_the_lease(program, upstream):
+    with Server(program=program) as server, \
+            sidecar_for(upstream, {"keys": {"url": f"redis://{server.address}"}}) as sidecar:
+        paid(sidecar, "a")
+        for state, hint in ("unknown", True), ("in-flight", False), ("in_flight", False):
+            done = keys_command(sidecar, "list", "--json", "--state", state)
+            assert (done.returncode, done.stdout, "up to 20 s" in done.stderr) == (0, "[]\n", hint), done
 
 
 def test_sentinels_take_tls_and_a_password(program, upstream):

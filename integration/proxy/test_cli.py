@@ -77,6 +77,13 @@ def test_usage_errors_exit_with_2_and_say_why(arguments):
     assert result.stderr.strip() and not result.stdout, result
 
 
+@pytest.mark.parametrize("command, names", [("keys", "list, show, resolve"), ("schema", "config, postgres")])
+def test_a_missing_subcommand_lists_the_choices(command, names):
+    result = run(command)
+    assert (result.returncode, result.stderr) == (
+        2, f"outrider {command} needs a command; there are {names}\n")
+
+
 def test_a_file_of_the_other_kind_names_the_other_command(written, tmp_path):
     result = run("control", "-c", written.config)
     assert (result.returncode, result.stderr) == (
@@ -112,6 +119,13 @@ def test_warnings_do_not_fail_and_stay_off_stdout(written):
     result = run("validate", "-c", written.config)
     assert (result.returncode, result.stdout) == (0, "OK\n")
     assert re.search(r"outrider\.toml:\d+:\d+: warning: route\[2\]: .*never matches", result.stderr)
+
+
+def test_validate_warns_of_a_stores_missing_ca(written):
+    written.write(written.text() + '[store.keys]\nkind = "redis"\nurl = "rediss://db"\nca = "/absent.crt"\n')
+    result = run("validate", "-c", written.config)
+    assert (result.returncode, result.stdout) == (0, "OK\n")
+    assert "warning: store keys: the ca file cannot be read" in result.stderr
 
 
 def test_validate_of_what_cannot_be_read(written):
@@ -214,6 +228,21 @@ def test_another_web_server_is_no_outrider(command, status):
     assert (result.returncode, result.stdout) == (1, "")
     assert (result.stderr
             == f"outrider: no outrider responds at 127.0.0.1:{other.port}: another web server does\n")
+
+
+def test_a_command_needs_only_the_admin_table_of_the_file(sidecar, tmp_path):
+    file = tmp_path / "on_call.toml"
+    file.write_text(sidecar.text() + '[store.keys]\nkind = "postgres"\nurl = "${UNSET_URL}"\n')
+    result = run("ready", "-c", file)
+    assert (result.returncode, result.stdout, result.stderr) == (0, "ready\n", ""), result
+    listener = '[[listener]]\nname = "in"\nlisten = "127.0.0.1:1"\n'
+    for text, reason in [(listener + '[admin]\nlisten = "${UNSET_ADDRESS}"', "UNSET_ADDRESS is not set"),
+                         (listener + '[admn]\nlisten = "127.0.0.1:1"', "admn"),
+                         ("", "listener"),
+                         ('[control]\ndata = "/data"', "a node of the quorum")]:
+        file.write_text(text)
+        result = run("ready", "-c", file)
+        assert result.returncode == 1 and reason in result.stderr, result
 
 
 def test_ready_with_a_bad_configuration(written):

@@ -114,14 +114,21 @@ TEST(ConfigIdempotency, KeysAndWebhooks) {
                   {R"(key = ["json:/id"], header = "A")", "header: cannot be combined with key"},
                   {R"(key = ["header:A"], syntax = "strict")", ""},
                   {R"(key = ["json:/id"], syntax = "strict")", "syntax: only for a key in one header field"},
-                  {R"(mode = "webhook", scope = [])", ""},
-                  {R"(mode = "webhook", syntax = "strict")", "syntax: only for a key in one header field"},
-                  {R"(mode = "webhook", not_executed = [429])", "not_executed: cannot be used with mode"},
-                  {R"(mode = "webhook", on_unknown = "reject")", "on_unknown: cannot be used with mode"},
-                  {R"(mode = "webhook", in_flight = "conflict")", "in_flight: cannot be used with mode"}});
+                  {R"(mode = "webhook")", "warning: route[1].idempotency.mode: without key or header"},
+                  {R"(mode = "webhook", key = ["header:Idempotency-Key"])", ""},
+                  {R"(mode = "webhook", header = "A", scope = [])", ""},
+                  {R"(mode = "webhook", header = "A", syntax = "strict")",
+                   "syntax: only for a key in one header field"},
+                  {R"(mode = "webhook", header = "A", not_executed = [429])",
+                   "not_executed: cannot be used with mode"},
+                  {R"(mode = "webhook", header = "A", on_unknown = "reject")",
+                   "on_unknown: cannot be used with mode"},
+                  {R"(mode = "webhook", header = "A", in_flight = "conflict")",
+                   "in_flight: cannot be used with mode"}});
     EXPECT_EQ(idempotency_of(keyed(R"(header = "A")")), idempotency_of(keyed(R"(key = ["header:A"])")));
-    EXPECT_EQ(idempotency_of(keyed(R"(mode = "webhook")")).max_request, Bytes{16 << 20});
-    EXPECT_EQ(idempotency_of(keyed(R"(mode = "webhook", max_request = "1MiB")")).max_request, Bytes{1 << 20});
+    EXPECT_EQ(idempotency_of(keyed(R"(mode = "webhook", header = "A")")).max_request, Bytes{16 << 20});
+    EXPECT_EQ(idempotency_of(keyed(R"(mode = "webhook", header = "A", max_request = "1MiB")")).max_request,
+              Bytes{1 << 20});
 }
 
 TEST(ConfigIdempotency, TheSettingsOfAWebhookLoadAgainAsTheyArePrinted) {

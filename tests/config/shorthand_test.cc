@@ -94,6 +94,7 @@ TEST(ConfigShorthand, NamesTheWrongOptionAndNoPassword) {
         {{"3000", "https://localhost"}, "certificate"},
         {{"3000", "http://app:81"}, "--listen: "},
         {{"3000", "", "localhost:6379"}, "--keys: "},
+        {{"3000", "", "mysql://me:sesame@db"}, "a directory, or a postgres://, redis://"},
         {{"3000", "", "redis:/:sesame@cache"}, "--keys: "},
         {{"3000", "", "postgres://me:open@sesame@db"}, "%40"},
         {{"3000", "", "password=open sesame"}, "--keys: "},
