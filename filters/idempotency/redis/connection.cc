@@ -9,8 +9,8 @@
 namespace outrider::idempotency {
 
 RedisReader make_redis_reader() {
-    constexpr std::size_t kElementsMax = std::size_t{1} << 20;
-    constexpr int kDepthMax = 8;
+    static constexpr std::size_t kElementsMax = std::size_t{1} << 20;
+    static constexpr int kDepthMax = 8;
     RedisReader reader(redisReaderCreate(), redisReaderFree);
     require(reader != nullptr, "memory for a Redis connection");
     static const redisReplyObjectFunctions plain = *reader->fn;

@@ -10,15 +10,6 @@ namespace outrider::idempotency {
 
 using namespace std::chrono_literals;
 
-namespace {
-struct PollIntervals {
-    Duration first;
-    Duration max;
-};
-constexpr PollIntervals kPollsWithNotifications{250ms, 1s};
-constexpr PollIntervals kPollsWithoutNotifications{20ms, 250ms};
-}  // namespace
-
 std::optional<ClaimResult> shared_result(const ClaimReply& reply, Instant now) {
     if (const auto* replay = std::get_if<Replay>(&reply)) return *replay;
     if (const auto* unknown = std::get_if<Unknown>(&reply))
@@ -55,6 +46,13 @@ class WaitingDuplicates::WaitQueue final : public Timer {
     Instant lease_end{};
 
   private:
+    struct PollIntervals {
+        Duration first;
+        Duration max;
+    };
+    static constexpr PollIntervals kPollsWithNotifications{250ms, 1s};
+    static constexpr PollIntervals kPollsWithoutNotifications{20ms, 250ms};
+
     void on_timeout(Instant) override { owner_.poll_key(*this); }
     WaitingDuplicates& owner_;
     const PollIntervals intervals_;
