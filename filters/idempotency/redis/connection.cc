@@ -8,9 +8,20 @@
 
 namespace outrider::idempotency {
 
+namespace {
+
+bool is_allowed_array(const redisReadTask& task, std::size_t elements) {
+    constexpr std::size_t kElementsMax = std::size_t{1} << 20;
+    constexpr int kDepthMax = 8;
+    int depth = 0;
+    for (const redisReadTask* outer = &task; outer != nullptr; outer = outer->parent)
+        ++depth;
+    return depth <= kDepthMax && elements <= kElementsMax;
+}
+
+}  // namespace
+
 RedisReader make_redis_reader() {
-    static constexpr std::size_t kElementsMax = std::size_t{1} << 20;
-    static constexpr int kDepthMax = 8;
     RedisReader reader(redisReaderCreate(), redisReaderFree);
     require(reader != nullptr, "memory for a Redis connection");
     static const redisReplyObjectFunctions plain = *reader->fn;
@@ -18,11 +29,8 @@ RedisReader make_redis_reader() {
         redisReplyObjectFunctions functions = plain;
         // The type of `elements` depends on the version of hiredis.
         functions.createArray = [](const redisReadTask* task, auto elements) -> void* {
-            int depth = 0;
-            for (const redisReadTask* outer = task; outer != nullptr; outer = outer->parent)
-                ++depth;
-            if (depth > kDepthMax || std::cmp_greater(elements, kElementsMax)) return nullptr;
-            return plain.createArray(task, elements);
+            const bool allowed = is_allowed_array(*task, static_cast<std::size_t>(elements));
+            return allowed ? plain.createArray(task, elements) : nullptr;
         };
         return functions;
     }();
