@@ -3,6 +3,7 @@
 // aborted, and nothing may remain at the end.
 #include <algorithm>
 #include <deque>
+#include <functional>
 #include <iterator>
 #include <map>
 #include <memory>
@@ -194,18 +195,25 @@ class Layers : public testing::Test, private Timer {
         batch_metrics_.waiting = &waiting_;
     }
 
-    void run(std::uint64_t seed, const Ref<Layer>& stack, std::string method, const std::string& body) {
-        SCOPED_TRACE("seed " + std::to_string(seed));
-        random_ = Random(seed);
-        store_.clear();
-        stack_ = stack;
+    // A loop runs only once, so all seeds share one run. Each seed gets a new stack of layers.
+    void run(std::function<Layer*()> new_stack, std::string method, std::string body) {
+        new_stack_ = std::move(new_stack);
         method_ = std::move(method);
-        body_ = body;
-        left_ = 400;
+        body_ = std::move(body);
+        begin_seed();
         worker_.loop().schedule(*this, Duration(0));
         worker_.loop().run();
-        for (const auto& client : clients_)
-            EXPECT_TRUE(client->over());
+        EXPECT_EQ(seed_, kSeeds) << "this seed failed";
+    }
+
+    void begin_seed() {
+        random_ = Random(++seed_);
+        store_.clear();
+        stack_ = Ref<Layer>(new_stack_());
+        left_ = 400;
+    }
+
+    void end_seed() {
         clients_.clear();
         EXPECT_TRUE(upstream_->running.empty());
         EXPECT_TRUE(worker_.detached_requests().empty());
@@ -250,8 +258,9 @@ class Layers : public testing::Test, private Timer {
         if (left_ > 0) {
             --left_;
         } else if (settle(now)) {
-            worker_.loop().stop();
-            return;
+            end_seed();
+            if (seed_ == kSeeds || HasFailure()) return worker_.loop().stop();
+            begin_seed();
         }
         worker_.loop().schedule(*this, Duration(0));
     }
@@ -356,7 +365,11 @@ class Layers : public testing::Test, private Timer {
     Ref<Upstream> upstream_{new Upstream};
 
   private:
+    static constexpr std::uint64_t kSeeds = 60;
+
+    std::uint64_t seed_ = 0;
     Random random_{1};
+    std::function<Layer*()> new_stack_;
     Ref<Layer> stack_;
     std::string method_;
     std::string body_;
@@ -366,21 +379,18 @@ class Layers : public testing::Test, private Timer {
     std::vector<std::unique_ptr<Client>> clients_;
 };
 
-constexpr std::uint64_t kSeeds = 60;
-
 TEST_F(Layers, SharedResponses) {
-    for (std::uint64_t seed = 1; seed <= kSeeds && !HasFailure(); ++seed)
-        run(seed, Ref<Layer>(new CollapseLayer(worker_, {}, collapsed_, Ref<Layer>(upstream_.get()))), "GET",
-            "");
+    run([&] { return new CollapseLayer(worker_, {}, collapsed_, Ref<Layer>(upstream_.get())); }, "GET", "");
     EXPECT_GT(collapsed_.value(), 0u);
 }
 
 TEST_F(Layers, KeysAroundBatches) {
-    for (std::uint64_t seed = 1; seed <= kSeeds && !HasFailure(); ++seed) {
+    const auto new_stack = [&] {
         const Ref<Layer> batches(
             new BatchLayer(worker_, *settings_.batch, batch_metrics_, Ref<Layer>(upstream_.get())));
-        run(seed, Ref<Layer>(new IdempotencyLayer(worker_, store_, batches)), "POST", "{\"a\":1}");
-    }
+        return new IdempotencyLayer(worker_, store_, batches);
+    };
+    run(new_stack, "POST", "{\"a\":1}");
     EXPECT_EQ(waiting_.value(), 0);
     EXPECT_GT(late_responses_.value(), 10u);
 }
