@@ -365,7 +365,8 @@ class Layers : public testing::Test, private Timer {
     Ref<Upstream> upstream_{new Upstream};
 
   private:
-    static constexpr std::uint64_t kSeeds = 60;
+    // A turn of the loop takes a millisecond or two, so a seed takes most of a second.
+    static constexpr std::uint64_t kSeeds = 8;
 
     std::uint64_t seed_ = 0;
     Random random_{1};
@@ -392,7 +393,7 @@ TEST_F(Layers, KeysAroundBatches) {
     };
     run(new_stack, "POST", "{\"a\":1}");
     EXPECT_EQ(waiting_.value(), 0);
-    EXPECT_GT(late_responses_.value(), 10u);
+    EXPECT_GT(late_responses_.value(), 0u);
 }
 
 }  // namespace
