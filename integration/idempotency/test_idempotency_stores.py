@@ -171,7 +171,8 @@ def test_a_store_in_memory_that_is_full(policy):
 def test_responses_beyond_the_memory_are_not_kept_but_their_keys_are():
     """A claim is small: there is room for it long after there is none for responses. A duplicate never
     runs."""
-    with StoreKind("memory", max_memory="1MiB") as store, endpoints(numbered(60_000)) as (app,), \
+    # Nine of these responses fit, and leave about 50 kB for the other keys.
+    with StoreKind("memory", max_memory="1MiB") as store, endpoints(numbered(110_000)) as (app,), \
             sidecar_with(store, keyed_body(app.port, {"max_response": "128KiB"})) as sidecar:
         for _ in range(30):
             first = post(sidecar, key := fresh_key())

@@ -151,7 +151,9 @@ def test_what_belongs_to_the_key(subject):
 def test_a_delivery_may_have_16_mib_and_its_response_any_size(subject):
     with endpoints(status(200, b"x" * 300_000)) as (app,):
         sidecar, key = subject.serve(app.port, idempotency=WEBHOOK), fresh_key()
-        assert len(post(sidecar, body=event(key).rjust(16 << 20)).body) == 300_000
+        # This takes a second of CPU under a sanitizer, of which a busy machine gives little.
+        with RawClient(sidecar.port, timeout=120) as client:
+            assert len(client.request(post_bytes(body=event(key).rjust(16 << 20))).body) == 300_000
         assert_status_replayed(post(sidecar, body=event(key)), 200)
         with RawClient(sidecar.port) as client:
             client.send(b"POST /pay HTTP/1.1\r\nHost: test\r\nContent-Length: %d\r\n\r\n" % ((16 << 20) + 1))
