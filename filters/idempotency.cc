@@ -56,7 +56,7 @@ IdempotencyKey delivery_key_of(const Context& c, const config::IdempotencySettin
     return {{digest}, digest, c.arena->copy(key)};
 }
 
-// The client chooses its key anyway, so these lines need no trust, unlike those of a scope.
+// A client chooses its own key, so this field counts from any sender, unlike a scope's field.
 std::vector<std::string_view> lines_of(const Context& c, std::string_view name) {
     std::vector<std::string_view> lines;
     for (const http::FieldRef& f : c.request->all()) {
@@ -75,7 +75,7 @@ KeyValue value_of_part(const Context& c, const config::Selector& part) {
 
 KeyValue checked_value(KeyValue value, const config::IdempotencySettings& settings) {
     if (value.kind != KeyValue::Kind::kFound) return value;
-    // An empty id must not make different events one.
+    // Events with an empty id must not share one key.
     if (value.text.empty()) return {KeyValue::Kind::kAbsent, "is empty"};
     // A webhook's sender cannot choose another id, so a 400 would lose the event for good.
     const KeyValue::Kind unusable =

@@ -404,7 +404,7 @@ TEST(ConfigStore, Values) {
               {"kind = \"rediss\"",
                "f.toml:15:8: store.s.kind: 'rediss' is not one of: memory, log, redis, postgres (did you "
                "mean 'redis'?)"},
-              // Of a kind that is not known nothing more can be said.
+              // An unknown kind gets one error, and its other keys get none.
               {"kind = \"lg\"\npath = \"/k\"\nurl = \"redis://h\"", "store.s.kind: 'lg' is not one of"},
               {"kind = \"memory\"\nmax_memory = \"1MiB\"\nmax_waiting = 1000000", ""},
               {"kind = \"memory\"\nmax_memory = \"1023KiB\"",
