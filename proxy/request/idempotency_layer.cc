@@ -496,7 +496,7 @@ void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settle
     stage_ = Stage::kDone;
     if (!durable) request_->context.flags.set(filters::Flag::kIS);
     if (settled == idempotency::Settled::kUnmarked) count_unmarked(*request_, layer_->worker_);
-    // The client has left, so nobody needs the rest of the response.
+    // The client has left, so the rest of the response is not needed.
     if (sink_ == nullptr) return inner_.reset();
     finish_if_ready();
 }
