@@ -132,6 +132,7 @@ bool FieldPrinter::on_list(Key key, const std::vector<std::string>& current, Par
     for (const std::string& text : current)
         elements.push_back(notes.numbers && parse_decimal(text) ? text : literal(text, notes.secret));
     std::string whole = "[" + joined(elements, ", ") + "]";
+    if (notes.or_string && elements.size() == 1) whole = elements.front();
     if (notes.or_boolean != nullptr && current.empty()) whole = *notes.or_boolean ? "true" : "false";
     on_value(key,
              {PrintedField::Type::kList, whole, current.empty(), std::to_string(count.min),

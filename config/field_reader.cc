@@ -73,6 +73,10 @@ bool FieldReader::on_list(Key key, const std::vector<std::string>&, Parse append
         });
         return false;
     }
+    if (notes.or_string && !reader_.holds(key, Value::Kind::kArray)) {
+        on_text(key, {}, append, notes);
+        return false;
+    }
     const auto integers = notes.numbers ? TableReader::Integers::kAsText : TableReader::Integers::kRefused;
     return read(key, notes, [&] { return reader_.for_each_text(key, count, integers, append); });
 }

@@ -61,6 +61,8 @@ struct Notes {
     bool secret = false;
     // The elements of this list may also be integers.
     bool numbers = false;
+    // The key may be one string in place of a list of one.
+    bool or_string = false;
     // The key may be true or false in place of this list. That value goes to this member.
     bool* or_boolean = nullptr;
     // /config writes this table as { key = value }, not under a header.

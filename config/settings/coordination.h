@@ -76,6 +76,13 @@ inline constexpr Choice<LeadershipBackend> kLeadershipBackends[] = {{"members", 
 enum class Reads : std::uint8_t { kLeader, kFollowers };
 inline constexpr Choice<Reads> kReads[] = {{"leader", Reads::kLeader}, {"followers", Reads::kFollowers}};
 
+// Chooses where the application runs.
+enum class Standby : std::uint8_t {
+    kHot,   // beside every member
+    kCold,  // only beside the leader, under `outrider exec`
+};
+inline constexpr Choice<Standby> kStandbys[] = {{"hot", Standby::kHot}, {"cold", Standby::kCold}};
+
 // [leadership.NAME]: a group of sidecars of which one lets requests through.
 struct LeadershipSettings {
     struct Member {
@@ -84,34 +91,47 @@ struct LeadershipSettings {
         friend bool operator==(const Member&, const Member&) = default;
     };
     std::string name;
-    std::string secret;
+    std::vector<std::string> secrets;  // the first one is sent, and all are accepted
     LeadershipBackend backend = LeadershipBackend::kMembers;
     std::vector<Member> members;  // sorted by name
     std::uint32_t partitions = 0;
     std::optional<Selector> partition_by;
     Duration lease = 5s;
-    Duration hold = 2s;
+    Duration hold{};  // 0: long enough for a crash
+    Standby standby = Standby::kHot;
     Reads reads = Reads::kLeader;
     Duration max_staleness = 2s;
     friend bool operator==(const LeadershipSettings&, const LeadershipSettings&) = default;
 };
 
+// Returns `hold`, or its default for a hot standby.
+inline Duration hold_of(const LeadershipSettings& group) {
+    return group.hold != 0s ? group.hold : group.lease + 2s;
+}
+
 inline void describe(FieldVisitor& v, LeadershipSettings& s) {
     Entries members;
     for (const LeadershipSettings::Member& member : s.members)
         members.emplace_back(member.name, to_string(member.address));
-    v.field("secret", s.secret, parse_secret,
-            {.required = "secret = \"${LEDGER_SECRET}\"",
-             .values = "32 to 256 characters",
-             .secret = true,
-             .doc = "Encrypts the messages between members. It must be the same in all members."});
+    v.list("secret", s.secrets, parse_secret, {1, 4},
+           {.required = "secret = \"${LEDGER_SECRET}\"",
+            .values = "32 to 256 characters",
+            .secret = true,
+            .or_string = true,
+            .doc = "Authenticates the members to each other: one secret, or a list. A member sends with the "
+                   "first and accepts all, so a [rolling update can change it](leadership.md#changes)."});
     v.field(
-        "lease", s.lease, {2s, 60s},
+        "standby", s.standby, kStandbys,
+        {.doc = "With `hot` the application runs beside every member. With `cold` it runs only beside the "
+                "leader, under `outrider exec`."});
+    v.field(
+        "lease", s.lease, {1s, 60s},
         {.doc = "After this time a dead leader is replaced, and a leader that reaches no other member stops. "
                 "Shorter replaces it sooner, and lets a slow network or machine cost a leader its lead."});
     v.field("hold", s.hold, {1s, 5min},
-            {.doc = "How long a request waits while the group has no leader, before it gets 503. `\"2s\"` "
-                    "covers an orderly change, `lease` + 2 s also a crash."});
+            {.unset = "`lease` + 2 s, plus the start timeout of a cold standby",
+             .doc = "How long a request waits while the group has no leader, before it gets 503. The default "
+                    "covers a crash. The time of a planned hand-over does not count."});
     v.field(
         "reads", s.reads, kReads,
         {.doc =

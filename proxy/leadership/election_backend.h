@@ -12,6 +12,7 @@
 #include "config/settings.h"
 #include "control/client/client.h"
 #include "control/leadership/candidacy.h"
+#include "control/leadership/member_status.h"
 #include "proxy/leadership/token_files.h"
 
 namespace outrider::proxy {
@@ -34,6 +35,12 @@ class ElectionBackend {
     virtual std::string waits_for() const = 0;
     // Describes a problem of the group for the log. Empty if there is none.
     virtual std::string problem() const { return {}; }
+
+    // Tells the other members this member's status. Does nothing if it is unchanged. A change arrives within
+    // a few round trips, and makes the other backends call `changed`. With a quorum each change is a write.
+    virtual void set_status(const leadership::MemberStatus&) {}
+    // Returns the other members' statuses. A member that has died disappears within about a lease.
+    virtual leadership::MemberStatuses statuses() const { return {}; }
 
     // Only partitions use these two; see partitions.h.
     virtual void on_leader_event(const client::v3::Event&) {}

@@ -26,7 +26,7 @@ config::ClusterSettings cluster_for(const config::LeadershipSettings& group,
                                     const config::Settings& settings) {
     config::ClusterSettings out;
     out.name = leader_cluster(group.name);
-    out.limits.hold = group.hold;
+    out.limits.hold = config::hold_of(group);
     // The leader's sidecar keeps forwarded requests apart (Call::stream_options).
     out.reuse = config::Reuse::kAlways;
     std::vector<std::uint32_t> bounds;

@@ -24,7 +24,7 @@ constexpr Duration kLastResponsesGrace = std::chrono::seconds(1);
 // Members authenticate each other with this password. The secret cannot be computed from it.
 std::string password_of(const config::LeadershipSettings& settings) {
     std::string out;
-    for (const unsigned char byte : hmac_sha256(settings.secret, "outrider member " + settings.name))
+    for (const unsigned char byte : hmac_sha256(settings.secrets.front(), "outrider member " + settings.name))
         out += fmt::format("{:02x}", byte);
     return out;
 }
@@ -63,7 +63,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
           group_(settings.name),
           name_(partition),
           self_(self),
-          hold_(settings.hold),
+          hold_(config::hold_of(settings)),
           leader_state_(std::make_shared<LeaderState>(partition, password_of(settings))) {}
 
     const std::optional<config::HostPort>& leader_address() const { return leader_address_; }
@@ -300,7 +300,7 @@ void Leadership::publish_leaders(const std::string& group) {
 void Leadership::configure(const config::Settings& settings) {
     for (const config::LeadershipSettings& group : settings.leadership) {
         for (const auto& partition : groups_[group.name])
-            partition->set_hold(group.hold);
+            partition->set_hold(config::hold_of(group));
     }
 }
 

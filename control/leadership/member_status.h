@@ -1,0 +1,43 @@
+// What the members of a group tell each other beside the election itself. Each backend carries it in its own
+// way (proxy/leadership/election_backend.h).
+//
+// A status only influences which member leads, and when. It may be late or lost, so the safety of the lease
+// never depends on it. Only a member's latest status counts.
+#pragma once
+
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+
+#include "control/leadership/position.h"
+
+namespace outrider::leadership {
+
+// Asks the leader to hand over.
+struct TransferRequest {
+    Token leader = 0;    // applies only to the leader with this token; 0: there was none
+    std::string to;      // a member's name; empty: any member
+    bool force = false;  // `to` leads even if it lacks acknowledged writes
+    friend bool operator==(const TransferRequest&, const TransferRequest&) = default;
+};
+
+struct MemberStatus {
+    // True if this member would campaign: it is healthy, and neither drains nor stands aside.
+    bool may_lead = false;
+
+    std::optional<TransferRequest> transfer;
+
+    // The position that this member's application last reported.
+    std::optional<Position> position;
+
+    // The token of a leader whose guarded listener this member cannot reach. 0: none.
+    Token unreachable_leader = 0;
+
+    friend bool operator==(const MemberStatus&, const MemberStatus&) = default;
+};
+
+// The latest status of each other member that is known to run, by node name.
+using MemberStatuses = std::map<std::string, MemberStatus, std::less<>>;
+
+}  // namespace outrider::leadership
