@@ -11,37 +11,38 @@ constexpr Duration kAsideAfterTransfer = 1s;
 
 }  // namespace
 
-void Candidacy::set_healthy(bool healthy, Instant now) {
+void Candidacy::set_healthy(bool healthy, Instant now, HandOver kind) {
     now_ = now;
-    if (healthy == healthy_) return;
+    // A repeated report may make a hand-over urgent.
+    if (healthy == healthy_ && (healthy || !lead_)) return;
     healthy_ = healthy;
-    if (!healthy) return step_down();
+    if (!healthy) return step_down(kind);
     if (!lead_) try_after(0ms, kTryWithin);
 }
 
 void Candidacy::drain(Instant now) {
     now_ = now;
     draining_ = true;
-    step_down();
+    step_down(HandOver::kPlanned);
 }
 
-bool Candidacy::transfer(Instant now) {
+bool Candidacy::transfer(Instant now, HandOver kind) {
     now_ = now;
     if (!lead(now)) return false;
     transferring_ = true;
-    step_down();
+    step_down(kind);
     return true;
 }
 
 void Candidacy::outdated(Token token, Instant now) {
     now_ = now;
     seen_ = std::max(seen_, std::min(token, kReportedTokenMax));
-    if (lead_ && token > lead_->token) step_down();
+    if (lead_ && token > lead_->token) step_down(HandOver::kUrgent);
 }
 
-void Candidacy::step_down() {
+void Candidacy::step_down(HandOver kind) {
     if (lead_) {
-        releasing_ = true;
+        if (hand_over_ != HandOver::kUrgent) hand_over_ = kind;
     } else {
         abort_round();
     }
@@ -49,19 +50,19 @@ void Candidacy::step_down() {
 
 void Candidacy::on_quiesced(Instant now) {
     now_ = now;
-    if (!releasing_) return;
+    if (!hand_over_) return;
     if (transferring_) aside_until_ = now + kAsideAfterTransfer;
     end_lead(true);
 }
 
 void Candidacy::on_stuck(Instant now) {
     now_ = now;
-    renews_ = !releasing_;
+    renews_ = !hand_over_;
     if (!renews_) abort_round();
 }
 
 State Candidacy::state() const {
-    if (lead_) return releasing_ ? State::kReleasing : State::kLeading;
+    if (lead_) return hand_over_ ? State::kReleasing : State::kLeading;
     return may_lead() ? State::kFollowing : State::kAside;
 }
 
@@ -71,7 +72,8 @@ std::optional<Leader> Candidacy::lead(Instant now) const {
 
 void Candidacy::end_lead(bool released) {
     lead_.reset();
-    releasing_ = transferring_ = false;
+    hand_over_.reset();
+    transferring_ = false;
     renews_ = true;
     lead_ended(released);
     try_after(0ms, kTryWithin);

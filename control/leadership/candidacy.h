@@ -17,6 +17,7 @@
 
 #include "base/random.h"
 #include "base/time.h"
+#include "control/leadership/hand_over.h"
 #include "control/leadership/message.h"
 
 namespace outrider::leadership {
@@ -48,12 +49,12 @@ class Candidacy {
     virtual std::optional<Leader> leader(Instant now) const = 0;
 
     // Starts as false. A sidecar with an unhealthy application does not lead, and releases leadership if it
-    // has it.
-    void set_healthy(bool healthy, Instant now);
+    // has it. An operator or a wrapper that withdraws a working application passes kPlanned.
+    void set_healthy(bool healthy, Instant now, HandOver kind = HandOver::kUrgent);
     // Releases leadership for good, because the process is stopping.
     void drain(Instant now);
     // Releases leadership and does not campaign for a second. Returns false if this process does not lead.
-    bool transfer(Instant now);
+    bool transfer(Instant now, HandOver kind = HandOver::kPlanned);
     // Reports a token that the application knows. A leader with a lower token releases, and the next token is
     // higher.
     void outdated(Token token, Instant now);
@@ -64,6 +65,8 @@ class Candidacy {
     void on_stuck(Instant now);
 
     State state() const;
+    // Has a value exactly in kReleasing. A planned hand-over may become urgent, but never the reverse.
+    std::optional<HandOver> hand_over() const { return hand_over_; }
     // If this process leads, even in kReleasing, returns its token and until when it may admit requests.
     std::optional<Leader> lead(Instant now) const;
 
@@ -96,9 +99,10 @@ class Candidacy {
     Instant aside_until_{};
 
   private:
-    void step_down();
+    void step_down(HandOver kind);
 
-    bool releasing_ = false, transferring_ = false;
+    std::optional<HandOver> hand_over_;
+    bool transferring_ = false;
 };
 
 }  // namespace outrider::leadership

@@ -69,6 +69,8 @@ class LeaderState {
     }
     // Members authenticate each other with this value, in the field Outrider-Member.
     const std::string& password() const { return password_; }
+    // Returns how long a request waits for a leader.
+    Duration hold() const { return hold_.load(std::memory_order_relaxed); }
     // Records that the application knows a higher token than the one that it was sent.
     void on_newer_token(std::uint64_t token) {
         std::uint64_t known = known_.load(std::memory_order_relaxed);
@@ -83,6 +85,7 @@ class LeaderState {
     void set_leader(std::string address) {
         leader_.store(&*addresses_.insert(std::move(address)).first, std::memory_order_release);
     }
+    void set_hold(Duration hold) { hold_.store(hold, std::memory_order_relaxed); }
     void open(std::uint64_t token, Instant until) {
         if (LeaderTerm* const current = term(); current != nullptr && current->token == token) {
             current->until.store(until, std::memory_order_relaxed);
@@ -102,6 +105,7 @@ class LeaderState {
     const std::string password_;
     std::atomic<LeaderTerm*> term_{nullptr};
     std::atomic<std::uint64_t> known_{0};
+    std::atomic<Duration> hold_{};
     // Keeps every term since the start, because a request may still hold an old one.
     std::deque<LeaderTerm> terms_;
     std::atomic<const std::string*> leader_{nullptr};

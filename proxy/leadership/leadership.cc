@@ -18,6 +18,8 @@ namespace {
 constexpr Duration kDrainPoll = std::chrono::milliseconds(5);
 // A request that is still in flight this long after an abort cannot be aborted.
 constexpr Duration kAbortGrace = std::chrono::seconds(1);
+// A cold group assumes this start timeout until a wrapper has said its own.
+constexpr Duration kStartTimeoutGuess = std::chrono::seconds(60);
 constexpr Duration kCatchUpMax = std::chrono::seconds(1);
 constexpr Duration kLastResponsesGrace = std::chrono::seconds(1);
 
@@ -63,8 +65,9 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
           group_(settings.name),
           name_(partition),
           self_(self),
-          hold_(config::hold_of(settings)),
-          leader_state_(std::make_shared<LeaderState>(partition, password_of(settings))) {}
+          leader_state_(std::make_shared<LeaderState>(partition, password_of(settings))) {
+        if (settings.standby == config::Standby::kCold) limits_.start_timeout = kStartTimeoutGuess;
+    }
 
     const std::optional<config::HostPort>& leader_address() const { return leader_address_; }
 
@@ -101,7 +104,18 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     void set_takeover_delay(Duration delay) override { backend_->set_takeover_delay(delay); }
     bool leads() const override { return leads_; }
     bool handing_over() const override { return candidacy().state() == leadership::State::kReleasing; }
-    void set_hold(Duration hold) { hold_ = hold; }
+    void configure(const config::LeadershipSettings& group, const config::DrainSettings& drain) {
+        limits_.lease = group.lease;
+        limits_.configured_hold = group.hold;
+        limits_.drain_timeout = drain.timeout;
+        leader_state_->set_hold(limits_.hold());
+    }
+    // Takes the wrapper's --start-timeout and --stop-timeout.
+    void set_program_timeouts(Duration start, Duration stop) {
+        limits_.start_timeout = start;
+        limits_.stop_timeout = stop;
+        leader_state_->set_hold(limits_.hold());
+    }
     std::string waits_for() const { return backend_->waits_for(); }
     View view() const {
         const Instant now = uv::read_boot_clock();
@@ -184,11 +198,17 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         if (!open && leads_) {
             leader_state_->close();
             owner_.hooks_.abort_requests(name_, AbortScope::kUnsent);
-            abort_at_ = now + hold_ / 2;
-            stuck_at_ = abort_at_ + kAbortGrace;
+            abort_at_ = stuck_at_ = Instant::max();
             ++changes_[lead ? "released" : "lost"];
             log_info("{}: this sidecar {}", name_,
                      lead ? "hands over the lead" : "has lost the lead: its lease has ended");
+        }
+        if (const std::optional<leadership::HandOver> kind = candidacy().hand_over()) {
+            // A hand-over that becomes urgent waits less.
+            if (const Instant last = now + limits_.request_wait(*kind); last + kAbortGrace < stuck_at_) {
+                abort_at_ = last;
+                stuck_at_ = last + kAbortGrace;
+            }
         }
         if (!lead && had_lead_) owner_.hooks_.abort_requests(name_, AbortScope::kAdmitted);
         had_lead_ = lead.has_value();
@@ -212,14 +232,14 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         // After an orderly change, the former leader's last responses are still in flight. Each change
         // restarts this wait. Without a successor the former leader may still work, so the wait also includes
         // `hold`.
-        abort_forwarded_at_ = now + kLastResponsesGrace + (address ? Duration(0) : hold_);
+        abort_forwarded_at_ = now + kLastResponsesGrace + (address ? Duration(0) : limits_.hold());
     }
 
     Leadership& owner_;
     const std::string group_;
     const std::string name_;
     const std::string self_;
-    Duration hold_;
+    leadership::HandOverLimits limits_;
     const std::shared_ptr<LeaderState> leader_state_;
     std::unique_ptr<ElectionBackend> backend_;  // set by open()
     std::optional<config::HostPort> leader_address_;
@@ -258,6 +278,7 @@ Result<void> Leadership::start(const config::Settings& settings,
         for (const std::string& partition : partition_names(group)) {
             auto& made = groups_[group.name].emplace_back(
                 std::make_unique<Group>(*this, group, partition, settings.node.name));
+            made->configure(group, settings.drain);
             candidates.push_back(made.get());
             ElectionContext context{loop_,
                                     group,
@@ -300,7 +321,7 @@ void Leadership::publish_leaders(const std::string& group) {
 void Leadership::configure(const config::Settings& settings) {
     for (const config::LeadershipSettings& group : settings.leadership) {
         for (const auto& partition : groups_[group.name])
-            partition->set_hold(config::hold_of(group));
+            partition->configure(group, settings.drain);
     }
 }
 

@@ -50,7 +50,7 @@ class Leadership {
     // until close().
     Result<void> start(const config::Settings& settings,
                        const std::map<std::string, config::HostPort>& listeners, client::Client* quorum);
-    // A reload changes only `hold`.
+    // A reload changes only `hold` and drain.timeout.
     void configure(const config::Settings& settings);
     // Returns the group's state, or one for each of its partitions. Empty for a group that guards no route.
     std::vector<std::shared_ptr<LeaderState>> leader_states(const std::string& group) const;

@@ -33,7 +33,7 @@ class ForwardLayer::Hooks final : public CallHooks {
     Hooks(const Request& request, WorkerCluster& cluster)
         : state_(*request.route->leader_states[request.partition]),
           cluster_(cluster),
-          hold_until_(request.began + request.cluster().limits.hold),
+          hold_until_(request.began + state_.hold()),
           secured_(request.context.secured) {}
 
     // True if the cluster could serve other requests, but not this one.
