@@ -3,8 +3,14 @@
 // The wrapper sends a WrapperReport to POST /leader/GROUP/exec on the admin port: at a short interval, and at
 // once when the report changes. The sidecar responds at once with a WrapperOrder. Both are JSON. Each message
 // has the whole state, so it may be repeated or lost, and either process may restart.
+//
+//   {"wrapper":7,"token":0,"running":false,"leaving":false,"start_timeout_ms":60000,"stop_timeout_ms":10000}
+//   {"action":"run","token":1766019600123,"lease_left_ms":4700}
+//
+// Durations are rounded down to milliseconds. Unknown members are ignored, so that the versions may differ.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -18,6 +24,9 @@ namespace outrider::leadership {
 inline constexpr Duration kReportInterval = std::chrono::milliseconds(50);
 inline constexpr Duration kDefaultStartTimeout = std::chrono::seconds(60);
 inline constexpr Duration kDefaultStopTimeout = std::chrono::seconds(10);
+// No duration in a message is longer.
+inline constexpr Duration kExecDurationMax = std::chrono::hours(1);
+inline constexpr std::size_t kExecMessageBytesMax = 1024;
 
 struct WrapperReport {
     std::uint64_t wrapper = 0;  // random for each wrapper process, never 0
@@ -28,6 +37,8 @@ struct WrapperReport {
     bool leaving = false;  // the wrapper got SIGTERM, and starts no program any more
     Duration start_timeout = kDefaultStartTimeout;
     Duration stop_timeout = kDefaultStopTimeout;
+
+    bool operator==(const WrapperReport&) const = default;
 };
 
 struct WrapperOrder {
@@ -41,6 +52,8 @@ struct WrapperOrder {
     // For so long no other program starts, counted from before the report was sent. It extends only the lease
     // of a program that has the same `token`.
     Duration lease_left{};
+
+    bool operator==(const WrapperOrder&) const = default;
 };
 
 std::string encode(const WrapperReport& report);

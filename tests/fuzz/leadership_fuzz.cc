@@ -1,4 +1,5 @@
-// Any bytes as an election message from another sidecar.
+// Any bytes as an election message from another sidecar, and as a message between a wrapper and its
+// sidecar.
 //
 // The bytes are refused, or they are a message that survives encoding and decoding.
 #include <cstddef>
@@ -7,11 +8,17 @@
 #include <string_view>
 
 #include "base/check.h"
+#include "control/leadership/exec_protocol.h"
 #include "control/leadership/wire.h"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     using namespace outrider;
-    const auto message = leadership::decode({reinterpret_cast<const char*>(data), size});
+    const std::string_view bytes(reinterpret_cast<const char*>(data), size);
+    if (const auto report = leadership::decode_report(bytes))
+        require(leadership::decode_report(encode(*report)) == report, "a report comes back as it was");
+    if (const auto order = leadership::decode_order(bytes))
+        require(leadership::decode_order(encode(*order)) == order, "an order comes back as it was");
+    const auto message = leadership::decode(bytes);
     if (!message) return 0;
     const std::string once = leadership::encode(*message);
     require(once.size() <= leadership::kMessageBytesMax, "a message within its bounds fits into a datagram");
