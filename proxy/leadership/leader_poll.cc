@@ -19,10 +19,12 @@ class LeaderPoll::Group final : private Timer {
     // `clusters` are the clusters of the group's application.
     void configure(const config::LeadershipSettings& settings, std::set<std::string> clusters) {
         const bool on = settings.reads == config::Reads::kFollowers;
-        interval_ = settings.max_staleness / 4;
+        lease_ = settings.lease;
+        max_staleness_ = settings.max_staleness;
+        partitioned_ = settings.partitions != 0;
         clusters_ = std::move(clusters);
         leader_state_->reads.configure(on ? settings.max_staleness : Duration(0));
-        on ? owner_.loop_.schedule(*this, Duration(0)) : stop_polling();
+        owner_.loop_.schedule(*this, Duration(0));
     }
     // `listener` is the TLS mode of the guarded listener. The other members use the same mode, or soon will.
     void use_tls(tls::Mode listener, tls::Mode member) {
@@ -30,7 +32,7 @@ class LeaderPoll::Group final : private Timer {
         may_fall_back_ = listener == tls::Mode::kOptional;
     }
     void on_applied(const std::string& cluster, const std::string& applied) {
-        if (leader_state_->reads.by_followers() && clusters_.contains(cluster))
+        if (!partitioned_ && clusters_.contains(cluster))
             leader_state_->reads.on_applied(applied, leader_state_->group());
     }
     void on_endpoints(const EndpointSet& endpoints) {
@@ -38,7 +40,6 @@ class LeaderPoll::Group final : private Timer {
         if (endpoints->empty()) return;
         former_ = endpoints;
         fetch_ = FetchState::kUnknown;
-        if (!leader_state_->reads.by_followers()) return;
         stop_polling();
         owner_.loop_.schedule(*this, Duration(0));
     }
@@ -48,7 +49,7 @@ class LeaderPoll::Group final : private Timer {
         if (fetch_ == FetchState::kUnknown) {
             stop_polling();
             fetch_ = FetchState::kRequested;
-            owner_.loop_.schedule(*this, interval_);
+            owner_.loop_.schedule(*this, interval());
             poll_position(former_->front(), [this](bool, const std::optional<leadership::Position>& last) {
                 fetch_ = FetchState::kKnown;  // also if the poll failed
                 if (last) leader_state_->reads.on_former_leader(*last);
@@ -61,9 +62,16 @@ class LeaderPoll::Group final : private Timer {
     enum class FetchState : std::uint8_t { kUnknown, kRequested, kKnown };
     using PollCallback = std::function<void(bool leads, const std::optional<leadership::Position>& last)>;
 
+    // Positions must be fresher than the knowledge that the leader can be reached.
+    Duration interval() const {
+        const bool positions =
+            leader_state_->reads.by_followers() || leader_state_->reads.newest().token != 0;
+        return positions ? std::min(lease_ / 3, max_staleness_ / 4) : lease_ / 3;
+    }
     void on_timeout(Instant) override {
-        owner_.loop_.schedule(*this, interval_);
-        if (poll_.in_flight() || !leader_ || leader_->empty() || LeaseGuard(*leader_state_)) return;
+        owner_.loop_.schedule(*this, interval());
+        if (partitioned_ || poll_.in_flight() || !leader_ || leader_->empty() || LeaseGuard(*leader_state_))
+            return;
         poll_position(leader_->front(), [this, sent_at = uv::read_boot_clock()](
                                             bool leads, const std::optional<leadership::Position>& last) {
             if (leads && last) leader_state_->reads.on_leader(*last, sent_at);
@@ -73,7 +81,7 @@ class LeaderPoll::Group final : private Timer {
         http::FetchRequest request{.path = "/leader/" + leader_state_->group(),
                                    .authority = sidecar.id,
                                    .fields = "User-Agent: outrider-health\r\nConnection: close\r\n",
-                                   .timeout = 2 * interval_};  // leaves time for another poll
+                                   .timeout = lease_ / 2};  // leaves time for another poll
         if (const std::string& password = leader_state_->password(); !password.empty())
             request.fields += "Outrider-Member: " + password + "\r\n";
         const auto on_done = [this, sidecar, done](const http::FetchResult& result) {
@@ -93,7 +101,9 @@ class LeaderPoll::Group final : private Timer {
     LeaderPoll& owner_;
     const std::shared_ptr<LeaderState> leader_state_;
     std::set<std::string> clusters_;
-    Duration interval_{};
+    Duration lease_{};
+    Duration max_staleness_{};
+    bool partitioned_ = false;
     tls::Options tls_;
     bool may_fall_back_ = false;
     EndpointSet leader_;

@@ -1,8 +1,9 @@
-// Feeds the Reads of groups with reads = "followers" with the positions that health checks and the leader's
-// sidecar report. Runs on the main thread.
+// Feeds each group's Reads with the positions that health checks and the leader's sidecar report. Runs on the
+// main thread.
 //
-// Every max_staleness / 4, a follower polls the leader's sidecar for its last position. The request goes to
-// the guarded listener (proxy/request/members.cc), on a connection of its own.
+// A follower polls the leader's sidecar three times in a lease. Where applications report positions, it polls
+// at least four times in max_staleness. The request goes to the guarded listener (proxy/request/members.cc),
+// on a connection of its own.
 #pragma once
 
 #include <functional>

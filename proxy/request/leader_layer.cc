@@ -57,8 +57,7 @@ class LocalHooks final : public CallHooks {
     // The application may report its applied position and the last fencing token that it has seen. A token
     // above the current one makes the sidecar acquire the leadership again.
     std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint&) override {
-        if (state_.reads.by_followers()) {
-            const std::string_view applied = head.value_of(http::kAppliedField);
+        if (const std::string_view applied = head.value_of(http::kAppliedField); !applied.empty()) {
             state_.reads.on_applied(applied, state_.group());
             if (guard_ && !guard_.reported() && leadership::parse_position(applied)) guard_.on_reported();
         }
