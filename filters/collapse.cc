@@ -26,8 +26,7 @@ class Collapse final : public Filter {
         fields.reserve(c.request->all().size());
         for (const http::FieldRef& f : c.request->all()) {
             // A call in flight may have begun before the session's last write.
-            if (!c.route->leader_guard.empty() && iequals(c.request->name(f), http::kSessionField))
-                return Continue{};
+            if (iequals(c.request->name(f), http::kSessionField)) return Continue{};
             // The application does not see a dropped field, so no response depends on it.
             if (f.dropped) continue;
             const std::string_view name = c.request->name(f);

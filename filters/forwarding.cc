@@ -49,8 +49,7 @@ class Forwarding final : public Filter {
                     f.dropped = true;
                     break;
                 case http::FieldId::kOutrider:
-                    // The leader must see the session, so that this read is not collapsed into an older call.
-                    if (c.to_member && iequals(c.request->name(f), http::kSessionField)) break;
+                    if (is_session_for_next_hop(c, f)) break;
                     f.dropped |= !c.trusted() || is_guard_field(c, f) ||
                                  iequals(c.request->name(f), http::kCallerField) ||
                                  iequals(c.request->name(f), http::kClaimField);
@@ -147,6 +146,14 @@ class Forwarding final : public Filter {
             list.remove_prefix(comma + 1);
         }
         return times;
+    }
+
+    // Any client may send a session, and a guarded route further on needs it. So does the leader, or it could
+    // collapse this read into an older call. The quorum's field of the same name has no dot.
+    static bool is_session_for_next_hop(const Context& c, const http::FieldRef& f) {
+        if (!iequals(c.request->name(f), http::kSessionField)) return false;
+        return c.to_member ||
+               (c.route->leader_guard.empty() && c.request->value(f).find('.') != std::string_view::npos);
     }
 
     // Only a leader guard may set these fields on a guarded route.

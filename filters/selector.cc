@@ -97,7 +97,7 @@ std::optional<std::string_view> credentials(const Context& c) {
         const std::string_view name = c.request->name(f);
         if (f.dropped || !config::identifies_caller(name) || config::varies_per_request(name)) continue;
         // A retry may carry a newer session.
-        if (!c.route->leader_guard.empty() && iequals(name, http::kSessionField)) continue;
+        if (iequals(name, http::kSessionField)) continue;
         // A member that forwards the request drops these fields, and a retry may pass through a member.
         if (!c.route->leader_guard.empty() && !c.trusted() && http::is_forwarding_field(name)) continue;
         if (c.route->idempotency->key_in_field(name) || iequals(name, "Idempotency-Key")) continue;

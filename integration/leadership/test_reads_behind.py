@@ -9,7 +9,7 @@ import pytest
 
 from harness.coordination import OutriderCluster
 from harness.ledger_group import Group, Ledger, post
-from harness.sidecar import ask, wait_until
+from harness.sidecar import Sidecar, ask, cluster, route, wait_until
 from harness.wire import RawClient
 
 
@@ -59,6 +59,15 @@ def test_a_read_with_a_session_shares_no_call_from_before_its_write(group):
         wait_until(lambda: len(group.storage.slow) == 2, what="a call of its own")
         group.storage.go_on.set()
         assert (first.result().body, second.result().body) == (before, session)
+
+
+def test_a_session_passes_an_outrider_in_front(group):
+    leader = group.leader()
+    follower = next(sidecar for sidecar in group.sidecars if sidecar is not leader)
+    with Sidecar(route("front", cluster="group") + cluster("group", follower.port)) as front:
+        wait_until(lambda: front.get("/").status == 200)
+        session = post(front, b"").one("outrider-session")
+        assert front.get("/", fields=[("Outrider-Session", session.decode())]).body == session
 
 
 def test_after_a_crash_followers_do_not_believe_a_leader_that_is_behind(group):
