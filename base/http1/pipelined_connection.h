@@ -111,6 +111,7 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
 
         bool connected() const override { return true; }
         bool behind_another() const override { return connection.queue_.front().id != id; }
+        void send_before(Instant deadline) override { connection.send_before(deadline); }
         std::size_t request_room() const override { return kRead; }
         std::size_t queued() const override { return 0; }
         void pause_response() override { connection.pause(id); }

@@ -357,6 +357,11 @@ void TcpStream::commit(std::size_t size) {
     batch.text_used += size;
 }
 
+void TcpStream::send_before(Instant deadline) {
+    deadline_ = deadline_turn_ == loop_.turn() ? std::min(deadline_, deadline) : deadline;
+    deadline_turn_ = loop_.turn();
+}
+
 void TcpStream::send_batch(std::span<uv_buf_t> pieces, std::size_t bytes) {
     if (closing_ || bytes == 0 || write_error_ != 0) return;
     tls_ ? tls_->send(pieces) : send_to_socket(pieces, bytes);
@@ -367,6 +372,10 @@ void TcpStream::send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes) {
         for (const uv_buf_t& piece : pieces)
             fallback_->output.append(piece.base, piece.len);
         queued_ += bytes;
+        return loop_.notify_later(*this);
+    }
+    if (deadline_turn_ == loop_.turn() && deadline_ != Instant::max() && read_boot_clock() >= deadline_) {
+        write_error_ = UV_ETIMEDOUT;
         return loop_.notify_later(*this);
     }
     bytes_written_ += bytes;

@@ -99,6 +99,11 @@ class TcpStream {
     char* reserve(std::size_t size);
     void commit(std::size_t size);
 
+    // Output of this turn of the loop is not sent at or after `deadline` (CLOCK_BOOTTIME): the stream fails
+    // with a write error instead. The clock is read right before the system call, because the process may be
+    // paused at any moment. The earliest deadline of a turn counts.
+    void send_before(Instant deadline);
+
     // kLargeRead is only for a sink that accepts at least half of it at once, because the rest must be
     // queued.
     static constexpr std::size_t kRead = 64 * 1024;
@@ -193,6 +198,8 @@ class TcpStream {
     std::unique_ptr<Fallback> fallback_;  // while connecting to localhost
     std::size_t queued_ = 0;
     std::uint64_t bytes_written_ = 0;
+    Instant deadline_ = Instant::max();  // see send_before()
+    std::uint64_t deadline_turn_ = 0;
     int write_error_ = 0;
     bool open_ = false;
     bool dialled_ = false;

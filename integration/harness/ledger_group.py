@@ -2,8 +2,8 @@
 write."""
 import concurrent.futures
 import contextlib
+import itertools
 import pathlib
-import platform
 import signal
 import threading
 import time
@@ -15,6 +15,7 @@ from harness.upstream import ScriptedUpstream
 from harness.wire import ProtocolError, RawClient, Truncated
 
 LEASE = 2.0
+WORKERS = 2
 NAMES = ("ledger-0", "ledger-1", "ledger-2")
 SECRET = "a secret for tests, with more than 32 characters"
 
@@ -60,6 +61,7 @@ class Group:
     def __init__(self, lease=LEASE, hold="2s", prefix=(), kind=Ledger, **leadership):
         self.ledgers = [kind() for _ in NAMES]
         self.written, self.partitions = [], []
+        self.freezes = 0
         # Earlier groups may have used the same quorum, so each group has its own prefix.
         self.keys = f"{uuid.uuid4()}/"
         for ledger in self.ledgers:
@@ -68,7 +70,7 @@ class Group:
         members = {name: f"127.0.0.1:{free_port()}" for name in NAMES}
         self.sidecars = []
         for name, ledger in zip(NAMES, self.ledgers):
-            sidecar = Sidecar("", workers=2, prefix=prefix)
+            sidecar = Sidecar("", workers=WORKERS, prefix=prefix)
             sidecar.member, sidecar.peer_port = name, members[name].partition(":")[2]
             sidecar.ledger = ledger
             agreement = {"backend": "control"} if self.quorum else {"members": members}
@@ -113,47 +115,30 @@ class Group:
     def start(self, sidecar):
         self.starters.submit(sidecar.start).result()
 
+    def freeze(self, sidecar):
+        """Stops the sidecar at any moment."""
+        self.freezes += 1
+        freeze(sidecar)
+
     def check(self, acknowledged=()):
-        """Asserts that tokens never decrease across all ledgers, and that each acknowledged write ran
-        once."""
-        tokens = [token for token, _ in self.written]
-        assert tokens == sorted(tokens)
+        """Asserts that each acknowledged write ran once, and that tokens never decrease across all ledgers.
+
+        There is one exception, and it is why tokens exist. A worker that was frozen between its lease check and
+        its system call sends one write when it wakes. That write has the old token, and is never acknowledged.
+        """
+        highest = itertools.accumulate((token for token, _ in self.written), max)
+        late = [body for (token, body), known in zip(self.written, highest) if token < known]
+        assert len(late) <= self.freezes * WORKERS and not set(late) & set(acknowledged), late
         bodies = [body for _, body in self.written]
         assert len(bodies) == len(set(bodies)), "a write was executed twice"
         assert set(acknowledged) <= set(bodies)
 
 
-# epoll, poll and futex, by their numbers.
-WAITING_CALLS = {"x86_64": {"232", "281", "7", "202"},
-                 "aarch64": {"22", "73", "98"}}.get(platform.machine(), set())
-
-
 def freeze(sidecar):
-    """Sends SIGSTOP and waits for its effect. Returns the folders of the sidecar's threads."""
+    """Sends SIGSTOP and waits for its effect."""
     sidecar.signal(signal.SIGSTOP)
     threads = list(pathlib.Path(f"/proc/{sidecar.child.pid}/task").iterdir())
     wait_until(lambda: all(") T " in (thread / "stat").read_text() for thread in threads))
-    return threads
-
-
-def freeze_between_events(sidecar):
-    """Stops the sidecar while all its threads wait for events.
-
-    A thread that stops between its clock check and its write sends that write when it wakes. No process can
-    prevent this (docs/leadership.md), and `bench/failover --how stop` counts it. A stop anywhere else must
-    let no write through.
-    """
-    def frozen_while_waiting():
-        if all((thread / "syscall").read_text().split()[0] in WAITING_CALLS for thread in freeze(sidecar)):
-            return True
-        sidecar.signal(signal.SIGCONT)
-        return False
-
-    if WAITING_CALLS:
-        with contextlib.suppress(OSError):  # /proc may be unreadable
-            wait_until(frozen_while_waiting, 60, "a moment in which all threads wait", interval=0.002)
-            return
-    sidecar.signal(signal.SIGSTOP)
 
 
 def post(sidecar, body, **keys):

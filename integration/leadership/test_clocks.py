@@ -11,7 +11,7 @@ import pytest
 from harness import faulty_clock, free_port
 from harness.faulty_clock import FaultyClock
 from harness.keyed import StoreKind, assert_replay, fresh_key, keyed_body, post, sidecar_with
-from harness.ledger_group import Group, Writers, freeze_between_events
+from harness.ledger_group import Group, Writers
 from harness.quorum import Quorum, text
 from harness.quorum_torture import Node
 from harness.resilience import Turns, echo, endpoints, resets
@@ -161,7 +161,7 @@ def test_a_leader_whose_clock_runs_at_another_speed(tmp_path, error):
         for _ in range(3):
             while group.leader() is not wrong:
                 group.leader().admin("/leader/ledger/transfer", "POST")
-            freeze_between_events(wrong)
+            group.freeze(wrong)
             group.leader(besides=(wrong,))
             wrong.signal(signal.SIGCONT)
         count = len(writers.acknowledged())

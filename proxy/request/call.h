@@ -112,6 +112,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     bool too_late_after_pause() const;
     std::optional<Failure> forbidden() const;
     bool abort_if_revoked();
+    http::ClientStream& output(Attempt& attempt) const;
     bool acquire_permit();
     void release_permit();
     void arm_hedge();

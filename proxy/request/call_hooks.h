@@ -28,6 +28,8 @@ class CallHooks : public RefCounted {
     virtual std::optional<Failure> check_start(bool sent) const = 0;
     // Returns why the call must stop. A call asks before it writes body bytes, and before it accepts a head.
     virtual std::optional<Failure> check_continue(bool /*sent*/) const { return {}; }
+    // Returns the time on CLOCK_BOOTTIME from which no byte may leave.
+    virtual Instant send_deadline() const { return Instant::max(); }
     // Returns why the call must stop after this change. The worker asks for each call that has hooks.
     virtual std::optional<Failure> check_change(const LeaderChange& change, CallState call) const = 0;
 
@@ -37,7 +39,7 @@ class CallHooks : public RefCounted {
     // Returns when the call stops waiting for an endpoint. Without a value, the cluster's `hold` applies.
     virtual std::optional<Instant> hold_until() const = 0;
 
-    // Adds at most 128 bytes of fields to each attempt's head.
+    // Adds at most 328 bytes of fields to each attempt's head.
     virtual void write_fields(http::HeadWriter& out) const = 0;
     // Sees each final response head. A failure means that the endpoint executed nothing of this attempt.
     // After kMisdirected the call may try again (policy::next_step).

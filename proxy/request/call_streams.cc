@@ -12,7 +12,7 @@ namespace outrider::proxy {
 
 namespace {
 // Leaves room for the deadlines, TE, the name of the claim's field, and the fields of the hooks.
-constexpr std::size_t kOwnFieldsMax = 260;
+constexpr std::size_t kOwnFieldsMax = 460;
 
 constexpr const char* kNoGrpcStatus = "the response to a gRPC call has no grpc-status";
 
@@ -56,7 +56,7 @@ void Call::attempt_ready(Attempt& attempt) {
     attempt.sending();
     request_->sent = true;
     ++history_.delivered;
-    start_request(attempt.stream(), *attempt.endpoint(), request_->claim);
+    start_request(output(attempt), *attempt.endpoint(), request_->claim);
     RequestBody& body = request_->body;
     if (const std::string_view text = body.text(); !text.empty()) {
         attempt.stream().write_body({&text, 1}, false);
@@ -98,10 +98,16 @@ void Call::start_request(http::ClientStream& stream, const Endpoint& endpoint, s
                          });
 }
 
+// Output is batched, so the lease may end between the call's check and the system call.
+http::ClientStream& Call::output(Attempt& attempt) const {
+    if (hooks_) attempt.stream().send_before(hooks_->send_deadline());
+    return attempt.stream();
+}
+
 void Call::finish_request(Attempt& attempt) const {
     // A gRPC request has no trailers.
-    attempt.stream().finish(request_->context.grpc ? std::span<const http::Field>()
-                                                   : request_->body.trailers());
+    output(attempt).finish(request_->context.grpc ? std::span<const http::Field>()
+                                                  : request_->body.trailers());
     attempt.request_sent();
 }
 
@@ -110,9 +116,9 @@ void Call::on_request_body(std::span<const std::string_view> slices) {
     if (request_->body.dropped() || abort_if_revoked()) return;
     Attempt* const attempt = running();
     if (tunnel_) {
-        if (attempt != nullptr) attempt->stream().write_body(slices, true);
+        if (attempt != nullptr) output(*attempt).write_body(slices, true);
     } else if (attempt != nullptr && attempt->head_sent()) {
-        attempt->stream().write_body(slices, true);
+        output(*attempt).write_body(slices, true);
         request_->body.sent(slices);
     } else {
         request_->body.append(slices);

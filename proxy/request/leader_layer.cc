@@ -33,6 +33,7 @@ class LocalHooks final : public CallHooks {
     std::optional<Failure> check_continue(bool sent) const override {
         return fail_if(guard_.expired(), sent);
     }
+    Instant send_deadline() const override { return guard_.until(); }
     std::optional<Failure> check_change(const LeaderChange& change, CallState call) const override {
         // A guard that is not closed belongs to a newer term.
         if (change.partition != state_.group() || !guard_.closed()) return {};
