@@ -51,11 +51,10 @@ std::string leadership_differs(const config::Settings& now, const config::Settin
                           std::move(groups), std::move(guarded));
     };
     if (identity(now) == identity(next)) return {};
-    return "leadership: groups, members, secret, lease, guarded listeners, [control], node.name, "
-           "node.address and "
-           "node.state stay as they are while a sidecar runs. Stop all sidecars of the group, then start "
-           "them with "
-           "the new file";
+    return "leadership: groups, members, secret, lease, standby, guarded listeners, [control], node.name, "
+           "node.address and node.state stay as they are while a sidecar runs. Stop all sidecars of the "
+           "group, then start them with the new file. A list of secrets can also change by restarting one "
+           "sidecar at a time";
 }
 
 }  // namespace

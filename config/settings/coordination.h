@@ -83,6 +83,8 @@ enum class Standby : std::uint8_t {
 };
 inline constexpr Choice<Standby> kStandbys[] = {{"hot", Standby::kHot}, {"cold", Standby::kCold}};
 
+inline constexpr std::size_t kSecretsMax = 4;
+
 // [leadership.NAME]: a group of sidecars of which one lets requests through.
 struct LeadershipSettings {
     struct Member {
@@ -91,7 +93,7 @@ struct LeadershipSettings {
         friend bool operator==(const Member&, const Member&) = default;
     };
     std::string name;
-    std::vector<std::string> secrets;  // the first one is sent, and all are accepted
+    std::vector<std::string> secrets;  // members need one in common
     LeadershipBackend backend = LeadershipBackend::kMembers;
     std::vector<Member> members;  // sorted by name
     std::uint32_t partitions = 0;
@@ -113,13 +115,13 @@ inline void describe(FieldVisitor& v, LeadershipSettings& s) {
     Entries members;
     for (const LeadershipSettings::Member& member : s.members)
         members.emplace_back(member.name, to_string(member.address));
-    v.list("secret", s.secrets, parse_secret, {1, 4},
+    v.list("secret", s.secrets, parse_secret, {1, kSecretsMax},
            {.required = "secret = \"${LEDGER_SECRET}\"",
             .values = "32 to 256 characters",
             .secret = true,
             .or_string = true,
-            .doc = "Authenticates the members to each other: one secret, or a list. A member sends with the "
-                   "first and accepts all, so a [rolling update can change it](leadership.md#changes)."});
+            .doc = "Authenticates the members to each other: one secret, or a list. Two members need one "
+                   "secret in common, so a [rolling update can change it](leadership.md#changes)."});
     v.field(
         "standby", s.standby, kStandbys,
         {.doc = "With `hot` the application runs beside every member. With `cold` it runs only beside the "

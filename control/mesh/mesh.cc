@@ -19,7 +19,7 @@ Mesh::Mesh(uv::Loop& loop, Settings settings, OnPayload on_payload)
     : loop_(loop),
       port_(settings.members.at(settings.name).port),
       on_payload_(std::move(on_payload)),
-      sessions_(settings.name, settings.secret, new_id()) {
+      sessions_(settings.name, settings.secrets, new_id()) {
     for (const auto& [name, address] : settings.members) {
         if (name == settings.name) continue;
         members_[name].address = address;
@@ -57,7 +57,8 @@ void Mesh::on_timeout(Instant) {
 void Mesh::find(const std::string& name, Member& member) {
     if (const auto literal = uv::SocketAddress::to_listen(member.address.host, member.address.port)) {
         member.found = {*literal};
-        send_to(*literal, sessions_.ping());
+        for (const std::string& ping : sessions_.pings())
+            send_to(*literal, ping);
         return;
     }
     if (member.resolving) return;
@@ -82,9 +83,10 @@ void Mesh::on_found(const std::string& name, Member& member,
             member.found.push_back(*uv::SocketAddress::parse(ip, member.address.port));
         }
     }
-    const std::string ping = sessions_.ping();
-    for (const uv::SocketAddress& address : member.found)
-        send_to(address, ping);
+    for (const std::string& ping : sessions_.pings()) {
+        for (const uv::SocketAddress& address : member.found)
+            send_to(address, ping);
+    }
 }
 
 void Mesh::send(const std::string& to, std::string_view payload) {
@@ -110,7 +112,7 @@ void Mesh::send_to(const uv::SocketAddress& to, std::string_view datagram) {
 void Mesh::on_datagram(const uv::SocketAddress& from, std::string_view datagram) {
     const Sessions::Received received = sessions_.receive(datagram);
     if (!received.dropped.empty()) ++dropped_[received.dropped];
-    if (received.dropped == "not_decrypted") warn_secret_mismatch(from);
+    watch_for_secret_mismatch(from, received.dropped != "not_decrypted");
     for (const std::string& reply : received.replies)
         send_to(from, reply);
     if (received.from.empty()) return;
@@ -130,11 +132,15 @@ void Mesh::on_duplicate(std::string_view name, Member& member, const uv::SocketA
               from.text(), member.confirmed->text());
 }
 
-// Such datagrams can be spoofed from a member's address, so the warning is rate-limited.
-void Mesh::warn_secret_mismatch(const uv::SocketAddress& from) {
+// A member tries each of its secrets, so a few undecryptable datagrams are normal. They can also be spoofed
+// from a member's address, so the warning is rate-limited.
+void Mesh::watch_for_secret_mismatch(const uv::SocketAddress& from, bool decrypted) {
+    constexpr unsigned kUndecryptedMin = 4;
     for (auto& [name, member] : members_) {
         for (const uv::SocketAddress& address : member.found) {
-            if (address.text() != from.text() || loop_.now() < member.secret_warning_at) continue;
+            if (address.text() != from.text()) continue;
+            member.undecrypted = decrypted ? 0 : member.undecrypted + 1;
+            if (member.undecrypted < kUndecryptedMin || loop_.now() < member.secret_warning_at) continue;
             member.secret_warning_at = loop_.now() + kWarningInterval;
             saw_secret_mismatch_ = true;
             log_warning("cannot decrypt datagrams from member {} at {}: another secret, or another version?",

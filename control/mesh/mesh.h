@@ -36,7 +36,7 @@ class Mesh : private Timer {
     struct Settings {
         std::string name;                        // this member's name
         std::map<std::string, Address> members;  // includes this member
-        std::string secret;
+        std::vector<std::string> secrets;        // at least one
     };
     // `from` is the member's name, authenticated by the secret. `host` is the datagram's source address. The
     // callback may call close(), but must not destroy the Mesh.
@@ -64,6 +64,7 @@ class Mesh : private Timer {
         std::optional<uv::SocketAddress> confirmed;  // source of the last Ack
         bool resolving = false;
         bool warned_of_name = false;
+        unsigned undecrypted = 0;     // datagrams in a row
         Instant secret_warning_at{};  // rate-limits the warning
         Instant duplicate_until{};    // two processes share its name
         Instant duplicate_log_at{};
@@ -75,7 +76,7 @@ class Mesh : private Timer {
                   const uv::Resolution<uv::ResolvedAddresses>& result);
     void on_datagram(const uv::SocketAddress& from, std::string_view datagram);
     void on_duplicate(std::string_view name, Member& member, const uv::SocketAddress& from);
-    void warn_secret_mismatch(const uv::SocketAddress& from);
+    void watch_for_secret_mismatch(const uv::SocketAddress& from, bool decrypted);
     void send_to(const uv::SocketAddress& to, std::string_view datagram);
 
     uv::Loop& loop_;

@@ -7,57 +7,68 @@
 
 namespace outrider::mesh {
 
-std::string Sessions::seal_next(std::string_view receiver, Kind kind, std::string_view body) {
-    return seal(secret_, id_, ++counter_,
+std::string Sessions::seal_next(std::size_t secret, std::string_view receiver, Kind kind,
+                                std::string_view body) {
+    return seal(secrets_[secret], id_, ++counter_,
                 std::string(receiver) + static_cast<char>(kind) + std::string(body));
 }
 
-std::string Sessions::ping() {
-    return seal_next(kAnyReceiver, Kind::kPing, {});
+std::vector<std::string> Sessions::pings() {
+    std::vector<std::string> out;
+    for (std::size_t secret = 0; secret < secrets_.size(); ++secret)
+        out.push_back(ping(secret));
+    return out;
 }
 
-std::string Sessions::ack(const Opened& datagram) {
+std::string Sessions::ack(std::size_t secret, const Opened& datagram) {
     std::string body;
     append_number(body, datagram.counter);
-    return seal_next(datagram.sender, Kind::kAck, body + name_);
+    return seal_next(secret, datagram.sender, Kind::kAck, body + name_);
 }
 
 std::string Sessions::send(const std::string& to, std::string_view payload) {
     const auto found = sessions_.find(to);
     require(found != sessions_.end(), "a payload goes to another member");
     Session& session = found->second;
-    if (!session.id.empty()) return seal_next(session.id, Kind::kPayload, payload);
+    if (!session.id.empty()) return seal_next(session.secret, session.id, Kind::kPayload, payload);
     if (session.waiting.size() == kWaitingMax) {
         session.waiting.pop_front();
         ++replaced_;
     }
     session.waiting.emplace_back(payload);
-    return ping();
+    session.secret = (session.secret + 1) % secrets_.size();
+    return ping(session.secret);
 }
 
 Sessions::Received Sessions::receive(std::string_view datagram) {
-    const auto opened = open(secret_, datagram);
-    if (!opened) return {.dropped = "not_decrypted"};
-    if (opened->sender == id_) return {.dropped = "reflected"};
-    const auto known = std::find_if(sessions_.begin(), sessions_.end(),
-                                    [&](const auto& session) { return session.second.id == opened->sender; });
-    if (known != sessions_.end() && !known->second.window.take(opened->counter))
+    for (std::size_t secret = 0; secret < secrets_.size(); ++secret) {
+        if (const auto opened = open(secrets_[secret], datagram)) return on_opened(secret, *opened);
+    }
+    return {.dropped = "not_decrypted"};
+}
+
+Sessions::Received Sessions::on_opened(std::size_t secret, const Opened& datagram) {
+    if (datagram.sender == id_) return {.dropped = "reflected"};
+    const auto known = std::find_if(sessions_.begin(), sessions_.end(), [&](const auto& session) {
+        return session.second.id == datagram.sender;
+    });
+    if (known != sessions_.end() && !known->second.window.take(datagram.counter))
         return {.dropped = "repeated"};
 
-    const std::string_view content = opened->content;
+    const std::string_view content = datagram.content;
     if (content.size() <= kIdSize) return {.dropped = "malformed"};
     const std::string_view receiver = content.substr(0, kIdSize);
     const auto kind = static_cast<Kind>(content[kIdSize]);
     const std::string_view body = content.substr(kIdSize + 1);
-    if (kind == Kind::kPing && receiver == kAnyReceiver) return {.replies = {ack(*opened)}};
-    if (receiver != id_) return {.dropped = "other_receiver", .replies = {ack(*opened)}};
-    if (kind == Kind::kAck) return on_ack(*opened, body);
+    if (kind == Kind::kPing && receiver == kAnyReceiver) return {.replies = {ack(secret, datagram)}};
+    if (receiver != id_) return {.dropped = "other_receiver", .replies = {ack(secret, datagram)}};
+    if (kind == Kind::kAck) return on_ack(secret, datagram, body);
     if (kind != Kind::kPayload) return {.dropped = "malformed"};
-    if (known == sessions_.end()) return {.dropped = "unknown_sender", .replies = {ping()}};
+    if (known == sessions_.end()) return {.dropped = "unknown_sender", .replies = {ping(secret)}};
     return {.from = known->first, .payload = std::string(body)};
 }
 
-Sessions::Received Sessions::on_ack(const Opened& datagram, std::string_view body) {
+Sessions::Received Sessions::on_ack(std::size_t secret, const Opened& datagram, std::string_view body) {
     if (body.size() < 8) return {.dropped = "malformed"};
     const std::uint64_t acked_counter = read_number(body.substr(0, 8));
     if (acked_counter > counter_) return {.dropped = "malformed"};
@@ -69,6 +80,7 @@ Sessions::Received Sessions::on_ack(const Opened& datagram, std::string_view bod
         return {.dropped = datagram.sender == session.id ? "" : "outdated"};
     }
     session.acked = acked_counter;
+    session.secret = secret;
 
     Received out{.from = found->first, .acked = true};
     if (session.id == datagram.sender) return out;
@@ -76,9 +88,9 @@ Sessions::Received Sessions::on_ack(const Opened& datagram, std::string_view bod
     session.previous_id = std::exchange(session.id, datagram.sender);
     session.window = Window(datagram.counter);
     // The peer must learn this process's id before the payloads arrive.
-    out.replies.push_back(ack(datagram));
+    out.replies.push_back(ack(secret, datagram));
     for (const std::string& payload : std::exchange(session.waiting, {}))
-        out.replies.push_back(seal_next(session.id, Kind::kPayload, payload));
+        out.replies.push_back(seal_next(session.secret, session.id, Kind::kPayload, payload));
     return out;
 }
 

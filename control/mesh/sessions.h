@@ -11,6 +11,9 @@
 // datagram with an Ack, too. A member that learns a new id sends its own Ack, so both ends know each other. A
 // payload from an unknown process triggers a Ping.
 //
+// Two members need one secret in common. Pings try each secret. A reply uses the secret of its request, and a
+// payload uses that of the last Ack.
+//
 // Invariants:
 //   * A payload is accepted once, and only by the process that it was sealed for.
 //   * An Ack changes the id only if it acknowledges a newer datagram than the previous Ack. So a replayed Ack
@@ -37,16 +40,16 @@ class Sessions {
     static constexpr std::size_t kWaitingMax = 4;
 
     // `id` is kIdSize random bytes that no other process has or will have.
-    Sessions(std::string name, std::string secret, std::string id)
-        : name_(std::move(name)), secret_(std::move(secret)), id_(std::move(id)) {}
+    Sessions(std::string name, std::vector<std::string> secrets, std::string id)
+        : name_(std::move(name)), secrets_(std::move(secrets)), id_(std::move(id)) {}
     // The class is move-only, because a copy would reuse nonces.
     Sessions(Sessions&&) = default;
     Sessions& operator=(Sessions&&) = default;
 
     // Registers another member. Only registered members get a session.
     void add(const std::string& member) { sessions_[member]; }
-    // Returns a Ping that can go to any member.
-    std::string ping();
+    // Returns one Ping for each secret. They can go to any member.
+    std::vector<std::string> pings();
     // Returns the datagram to send now. While the id of `to` is unknown, that is a Ping, and the payload
     // waits for the Ack.
     std::string send(const std::string& to, std::string_view payload);
@@ -70,15 +73,19 @@ class Sessions {
         std::string previous_id;
         Window window;            // replay window of `id`
         std::uint64_t acked = 0;  // our newest acknowledged counter
+        std::size_t secret = 0;   // index in secrets_
         std::deque<std::string> waiting;
     };
 
-    std::string seal_next(std::string_view receiver, Kind kind, std::string_view body);
-    std::string ack(const Opened& datagram);
-    Received on_ack(const Opened& datagram, std::string_view body);
+    // `secret` is an index in secrets_.
+    std::string seal_next(std::size_t secret, std::string_view receiver, Kind kind, std::string_view body);
+    std::string ping(std::size_t secret) { return seal_next(secret, kAnyReceiver, Kind::kPing, {}); }
+    std::string ack(std::size_t secret, const Opened& datagram);
+    Received on_opened(std::size_t secret, const Opened& datagram);
+    Received on_ack(std::size_t secret, const Opened& datagram, std::string_view body);
 
     std::string name_;
-    std::string secret_;
+    std::vector<std::string> secrets_;
     std::string id_;
     std::uint64_t counter_ = 0;
     std::uint64_t replaced_ = 0;

@@ -67,7 +67,8 @@ class LeaderState {
         const std::string* const address = leader_.load(std::memory_order_acquire);
         return address != nullptr ? std::string_view(*address) : std::string_view();
     }
-    // Members authenticate each other with this value, in the field Outrider-Member.
+    // Members authenticate each other with this value, in the field Outrider-Member. It is a list with one
+    // element for each secret, and one common element is enough.
     const std::string& password() const { return password_; }
     // Returns how long a request waits for a leader.
     Duration hold() const { return hold_.load(std::memory_order_relaxed); }
@@ -137,6 +138,9 @@ class LeaseGuard {
     std::uint64_t token() const { return term_->token; }
     bool reported() const { return term_->reported.load(); }
     void on_reported() const { term_->reported.store(true); }
+    Instant until() const {
+        return term_ != nullptr ? term_->until.load(std::memory_order_relaxed) : Instant::max();
+    }
     // True once the lease has expired: nothing more may be sent to the application.
     bool expired() const { return term_ != nullptr && term_->expired(); }
     // True once a request that has sent nothing yet must not start.

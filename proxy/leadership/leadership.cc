@@ -26,8 +26,11 @@ constexpr Duration kLastResponsesGrace = std::chrono::seconds(1);
 // Members authenticate each other with this password. The secret cannot be computed from it.
 std::string password_of(const config::LeadershipSettings& settings) {
     std::string out;
-    for (const unsigned char byte : hmac_sha256(settings.secrets.front(), "outrider member " + settings.name))
-        out += fmt::format("{:02x}", byte);
+    for (const std::string& secret : settings.secrets) {
+        if (!out.empty()) out += ',';
+        for (const unsigned char byte : hmac_sha256(secret, "outrider member " + settings.name))
+            out += fmt::format("{:02x}", byte);
+    }
     return out;
 }
 

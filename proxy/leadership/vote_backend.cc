@@ -29,7 +29,7 @@ leadership::Settings election_settings(const ElectionContext& context) {
 mesh::Mesh::Settings mesh_settings(const ElectionContext& context) {
     mesh::Mesh::Settings out;
     out.name = context.node.name;
-    out.secret = context.group.secrets.front();
+    out.secrets = context.group.secrets;
     for (const auto& member : context.group.members)
         out.members[member.name] = {member.address.host, member.address.port};
     return out;

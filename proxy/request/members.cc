@@ -14,6 +14,29 @@
 
 namespace outrider::proxy {
 
+namespace {
+
+std::string_view take_element(std::string_view& list) {
+    const std::string_view element = list.substr(0, list.find(','));
+    list.remove_prefix(std::min(list.size(), element.size() + 1));
+    return element;
+}
+
+// Compares the elements in constant time.
+bool share_an_element(std::string_view said, std::string_view known) {
+    for (std::size_t i = 0; i < config::kSecretsMax && !said.empty(); ++i) {
+        const std::string_view one = take_element(said);
+        for (std::string_view rest = known; !rest.empty();) {
+            const std::string_view other = take_element(rest);
+            if (one.size() == other.size() && CRYPTO_memcmp(one.data(), other.data(), one.size()) == 0)
+                return true;
+        }
+    }
+    return false;
+}
+
+}  // namespace
+
 bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head) {
     if (listener.leader_states.empty()) return false;
     const http::FieldRef* const field = head.find(http::kMemberField);
@@ -21,9 +44,7 @@ bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head
     const std::string_view said = head.value(*field);
     return std::any_of(listener.leader_states.begin(), listener.leader_states.end(),
                        [&](const std::shared_ptr<LeaderState>& leader_state) {
-                           const std::string& password = leader_state->password();
-                           return said.size() == password.size() &&
-                                  CRYPTO_memcmp(said.data(), password.data(), said.size()) == 0;
+                           return share_an_element(said, leader_state->password());
                        });
 }
 

@@ -38,7 +38,7 @@ Sessions::Received receive(Sessions& to, const std::string& datagram) {
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     std::string_view input(reinterpret_cast<const char*>(data), size);
-    Sessions us("a", std::string(kSecret), id(1));
+    Sessions us("a", {std::string(kSecret)}, id(1));
     us.add("b");
     us.add("c");
     std::uint64_t counter = 0;
@@ -51,9 +51,9 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         receive(us, sender == 0 ? content : seal(kSecret, id(sender), ++counter, id(receiver) + content));
     }
 
-    Sessions started("b", std::string(kSecret), id(100));
+    Sessions started("b", {std::string(kSecret)}, id(100));
     started.add("a");
-    const auto ack = receive(us, started.ping());
+    const auto ack = receive(us, started.pings().front());
     const auto response = receive(started, ack.replies.at(0));
     receive(us, response.replies.at(0));
     require(receive(started, us.send("b", "found")).payload == "found",

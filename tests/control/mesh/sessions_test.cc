@@ -16,8 +16,8 @@ std::string id(char c) {
     return std::string(kIdSize, c);
 }
 
-Sessions process(const std::string& name, char id_byte, const std::string& secret = kSecret) {
-    Sessions sessions(name, secret, id(id_byte));
+Sessions process(const std::string& name, char id_byte, const std::vector<std::string>& secrets = {kSecret}) {
+    Sessions sessions(name, secrets, id(id_byte));
     sessions.add(name == "a" ? "b" : "a");
     return sessions;
 }
@@ -47,7 +47,7 @@ std::vector<std::string> deliver(const std::string& datagram, Sessions& to, Sess
 struct Pair {
     Sessions a = process("a", '1');
     Sessions b = process("b", '2');
-    Pair() { EXPECT_THAT(deliver(a.ping(), b, a), ElementsAre()); }
+    Pair() { EXPECT_THAT(deliver(a.pings().front(), b, a), ElementsAre()); }
 };
 
 TEST(MeshSessions, FirstPayloadsArriveInTheirOrderAfterAPing) {
@@ -68,7 +68,7 @@ TEST(MeshSessions, OnlyTheNewestPayloadsWaitForASilentMember) {
     for (int i = 0; i < 100; ++i)
         a.send("b", std::to_string(i));
     EXPECT_EQ(a.replaced(), 96);
-    EXPECT_THAT(deliver(a.ping(), b, a), ElementsAre("96", "97", "98", "99"));
+    EXPECT_THAT(deliver(a.pings().front(), b, a), ElementsAre("96", "97", "98", "99"));
 }
 
 TEST(MeshSessions, AMemberThatRespondsSlowlyIsLearntWhileFurtherPingsLeave) {
@@ -88,7 +88,7 @@ TEST(MeshSessions, ARepeatedPayloadIsDropped) {
     EXPECT_EQ(pair.b.receive(early).dropped, "repeated");
     EXPECT_EQ(pair.b.receive(late).dropped, "repeated");
     for (int i = 0; i < 5000; ++i)
-        pair.a.ping();
+        pair.a.pings();
     const std::string newest = pair.a.send("b", "newest");
     EXPECT_EQ(pair.b.receive(newest).payload, "newest");
     EXPECT_EQ(pair.b.receive(late).dropped, "repeated") << "also when the window is far behind it";
@@ -97,7 +97,7 @@ TEST(MeshSessions, ARepeatedPayloadIsDropped) {
 
 TEST(MeshSessions, AReflectedDatagramIsDroppedWithoutAReply) {
     Pair pair;
-    for (const std::string& own : {pair.a.ping(), pair.a.send("b", "x")}) {
+    for (const std::string& own : {pair.a.pings().front(), pair.a.send("b", "x")}) {
         const auto received = pair.a.receive(own);
         EXPECT_EQ(received.dropped, "reflected");
         EXPECT_THAT(received.replies, ElementsAre());
@@ -106,13 +106,33 @@ TEST(MeshSessions, AReflectedDatagramIsDroppedWithoutAReply) {
 
 TEST(MeshSessions, AnotherSecretDecryptsNothing) {
     Sessions a = process("a", '1');
-    Sessions b = process("b", '2', "another secret");
-    const auto received = b.receive(a.ping());
+    Sessions b = process("b", '2', {"another secret"});
+    const auto received = b.receive(a.pings().front());
     EXPECT_EQ(received.dropped, "not_decrypted");
     EXPECT_THAT(received.replies, ElementsAre());
 }
 
 // The peers of a member that restarted seal for the process before.
+TEST(MeshSessions, OneCommonSecretIsEnoughInAnyOrder) {
+    using Secrets = std::vector<std::string>;
+    for (const Secrets& both : {Secrets{"old", "new"}, Secrets{"new", "old"}}) {
+        Sessions a = process("a", '1', both);
+        char id_byte = '2';
+        for (const Secrets& step : {Secrets{"old"}, both, Secrets{"new"}}) {
+            Sessions b = process("b", id_byte++, step);
+            EXPECT_THAT(deliver(b.send("a", "from b"), a, b), ElementsAre("from b"));
+            EXPECT_THAT(deliver(a.send("b", "from a"), b, a), ElementsAre("from a"));
+        }
+    }
+}
+
+TEST(MeshSessions, PayloadsForAnUnknownMemberTryEachSecret) {
+    Sessions a = process("a", '1', {"old", "new"});
+    Sessions b = process("b", '2', {"old"});
+    EXPECT_THAT(deliver(a.send("b", "1"), b, a), ElementsAre());
+    EXPECT_THAT(deliver(a.send("b", "2"), b, a), ElementsAre("1", "2"));
+}
+
 TEST(MeshSessions, ARestartedMemberIsKnownAfterTheFirstDatagramForItsFormerProcess) {
     Pair pair;
     pair.b = process("b", '3');
@@ -131,7 +151,7 @@ TEST(MeshSessions, ARestartedMemberReachesItsPeersWithItsFirstPayload) {
 TEST(MeshSessions, ALostAckIsMadeGoodByTheNextPayload) {
     Sessions a = process("a", '1');
     Sessions b = process("b", '2');
-    const auto ack = b.receive(a.ping());
+    const auto ack = b.receive(a.pings().front());
     a.receive(ack.replies.at(0));  // the reply is lost
     EXPECT_THAT(deliver(a.send("b", "lost"), b, a), ElementsAre());
     EXPECT_THAT(deliver(a.send("b", "found"), b, a), ElementsAre("found"));
@@ -140,9 +160,9 @@ TEST(MeshSessions, ALostAckIsMadeGoodByTheNextPayload) {
 TEST(MeshSessions, RecordedDatagramsNeverBringBackAFormerProcess) {
     Sessions a = process("a", '1');
     Sessions b = process("b", '2');
-    std::vector<std::string> recorded{b.ping(), b.send("a", "x")};
+    std::vector<std::string> recorded{b.pings().front(), b.send("a", "x")};
     for (int i = 0; i < 3; ++i) {
-        const auto ack = b.receive(a.ping());
+        const auto ack = b.receive(a.pings().front());
         recorded.push_back(ack.replies.at(0));
         if (i == 1) continue;  // this one never arrived
         for (const std::string& reply : a.receive(ack.replies.at(0)).replies) {
@@ -153,7 +173,7 @@ TEST(MeshSessions, RecordedDatagramsNeverBringBackAFormerProcess) {
     recorded.push_back(b.send("a", "old"));
 
     b = process("b", '3');
-    deliver(b.ping(), a, b);
+    deliver(b.pings().front(), a, b);
     for (const std::string& old : recorded) {
         const auto received = a.receive(old);
         EXPECT_FALSE(received.acked);
@@ -185,7 +205,7 @@ TEST(MeshSessions, StrangeContentIsRefused) {
     EXPECT_EQ(dropped(id('1') + "\x02" + std::string(8, '\xff') + "b"), "malformed")
         << "acknowledges a counter that was never sent";
     EXPECT_EQ(dropped(id('\0') + "\x03" + "no receiver"), "other_receiver");
-    a.ping();
+    a.pings();
     EXPECT_EQ(dropped(id('1') + "\x02" + std::string(7, '\0') + "\x01" + "stranger"), "not_a_member");
 }
 

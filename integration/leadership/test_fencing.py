@@ -1,0 +1,68 @@
+"""The fencing statements of docs/leadership.md on a real PostgreSQL, and a secret that changes in a rolling
+update."""
+import concurrent.futures
+import contextlib
+import json
+import pathlib
+import re
+import signal
+
+import pytest
+
+from harness import postgres
+from harness.coordination import OutriderCluster
+from harness.ledger_group import SECRET, Group, Writers, post
+from harness.sidecar import wait_until
+
+PAGE = pathlib.Path(__file__).parents[2] / "docs" / "leadership.md"
+
+
+@pytest.mark.skipif(bool(postgres.MISSING), reason=postgres.MISSING)
+def test_one_leaders_transactions_run_in_parallel_and_an_older_leader_is_refused():
+    statements = re.search(r"```sql\n(.*?)```", PAGE.read_text(), re.S)[1]
+
+    def leads(connection, token):
+        return bool(postgres.query(connection, statements.replace("$1", str(token))))
+
+    with postgres.Postgres(schema=False) as server, contextlib.ExitStack() as stack:
+        server.sql("CREATE TABLE leader AS SELECT 7::bigint AS token")
+        pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor())
+        newer, first, second = (stack.enter_context(contextlib.closing(server.connect(autocommit=False)))
+                                for _ in range(3))
+
+        def blocked(connection, token):
+            result = pool.submit(leads, connection, token)
+            wait_until(lambda: server.sql("SELECT 1 FROM pg_locks WHERE NOT granted"), what="a lock wait")
+            return result
+
+        postgres.query(second, "SET LOCAL lock_timeout = '1s'")
+        assert leads(first, 7) and leads(second, 7)
+        takeover = blocked(newer, 8)
+        first.commit()
+        second.commit()
+        assert takeover.result(20)
+        late = blocked(first, 7)
+        newer.commit()
+        assert not late.result(20)
+        assert not leads(second, 7) and leads(newer, 8)
+
+
+@pytest.mark.parametrize("backend", ["members", "control"])
+def test_the_secret_changes_in_two_rolling_updates(backend, monkeypatch):
+    secrets = [json.dumps(value) for value in (SECRET, [SECRET[::-1], SECRET], SECRET[::-1])]
+    with contextlib.ExitStack() as stack:
+        if backend == "control":
+            monkeypatch.setattr(Group, "quorum", stack.enter_context(OutriderCluster(1)))
+        group = stack.enter_context(Group(hold="20s"))
+        with Writers(group, each=1) as writers:
+            for old, new in zip(secrets, secrets[1:]):
+                for sidecar in group.sidecars:
+                    sidecar.signal(signal.SIGTERM)
+                    assert sidecar.wait() == 0
+                    assert "cannot decrypt" not in sidecar.log() and "Outrider-Member" not in sidecar.log()
+                    assert old in sidecar.body
+                    sidecar.body = sidecar.body.replace(old, new)
+                    group.start(sidecar)
+                    assert [post(one, f"{new} {sidecar.member} {one.member}".encode(), timeout=30).status
+                            for one in group.sidecars] == [200] * 3
+        group.check(writers.acknowledged())
