@@ -20,6 +20,16 @@ void Candidacy::set_healthy(bool healthy, Instant now, HandOver kind) {
     if (!lead_) try_after(0ms, kTryWithin);
 }
 
+void Candidacy::set_eligible(bool eligible, Instant now) {
+    now_ = now;
+    if (eligible == eligible_) return;
+    eligible_ = eligible;
+    // Two rivals that hear each other's proposal must not both give up their rounds.
+    if (lead_ || (!eligible && leader(now))) return;
+    if (!eligible) abort_round();
+    try_after(0ms, kTryWithin);
+}
+
 void Candidacy::drain(Instant now) {
     now_ = now;
     draining_ = true;

@@ -51,6 +51,9 @@ class Candidacy {
     // Starts as false. A sidecar with an unhealthy application does not lead, and releases leadership if it
     // has it. An operator or a wrapper that withdraws a working application passes kPlanned.
     void set_healthy(bool healthy, Instant now, HandOver kind = HandOver::kUrgent);
+    // Starts as true. While it is false, this process begins no campaign, because another member should lead.
+    // It does not affect a leader, or state().
+    void set_eligible(bool eligible, Instant now);
     // Releases leadership for good, because the process is stopping.
     void drain(Instant now);
     // Releases leadership and does not campaign for a second. Returns false if this process does not lead.
@@ -96,6 +99,7 @@ class Candidacy {
     std::optional<Leader> lead_;
     bool renews_ = true;  // false: let the lease expire
     bool healthy_ = false, draining_ = false;
+    bool eligible_ = true;
     Instant aside_until_{};
 
   private:

@@ -68,7 +68,7 @@ class Election final : public Candidacy {
     const std::string& disagreement() const;
 
   private:
-    bool wants_rounds() const { return lead_ ? renews_ : healthy_ && !draining_; }
+    bool wants_rounds() const { return lead_ ? renews_ : healthy_ && !draining_ && eligible_; }
     void advance(Instant now, WallTime wall);
     // The acceptor's role.
     void vote(const Message& message);

@@ -106,7 +106,7 @@ void KeyElection::on_keys(std::uint64_t round, const Keys& keys, Instant now, Wa
     if (own && (lead_ || may_lead())) return win(keys.leader->token);
     follow(keys.leader, lease_ != 0 && keys.lease == lease_);
     if (lead_) return end_lead(false);
-    if (keys.leader || !may_lead()) {
+    if (keys.leader || !may_lead() || !eligible_) {
         drop_lease();
         // A change wakes this process earlier, unless the watch is silent.
         const bool aside = !keys.leader && aside_until_ > now;

@@ -107,6 +107,19 @@ TEST(Election, HasALeaderSoonAfterAllHaveListened) {
     }
 }
 
+TEST(Election, CampaignsOnlyWhileItIsEligible) {
+    Group group;
+    group.start_all();
+    for (const char* name : {"a", "b", "c"})
+        group[name].set_eligible(false, group.now);
+    EXPECT_EQ(group.await_leader(3 * kLease), "none");
+    group["b"].set_eligible(true, group.now);
+    EXPECT_EQ(group.await_leader(300ms), "b");
+    group["b"].set_eligible(false, group.now);
+    group.run(3 * kLease);
+    EXPECT_EQ(group["b"].state(), State::kLeading);
+}
+
 TEST(Election, RenewsUnderOneToken) {
     Group group;
     group.start_all();

@@ -92,6 +92,18 @@ class Group {
 
 using Names = std::vector<std::string>;
 
+TEST(KeyElection, CampaignsOnlyWhileItIsEligible) {
+    Group group;
+    for (const char* name : {"a", "b", "c"})
+        group[name].set_eligible(false, group.now);
+    EXPECT_EQ(group.await_leader(kLease + 1s), "none");
+    group["b"].set_eligible(true, group.now);
+    EXPECT_EQ(group.await_leader(300ms), "b");
+    group["b"].set_eligible(false, group.now);
+    group.run(3 * kLease);
+    EXPECT_EQ(group["b"].state(), State::kLeading);
+}
+
 TEST(KeyElection, ReadsTheKeysBeforeItTakesTheLead) {
     Group group;
     const std::string leader = group.await_leader(300ms);
