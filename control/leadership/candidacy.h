@@ -70,6 +70,8 @@ class Candidacy {
     State state() const;
     // Has a value exactly in kReleasing. A planned hand-over may become urgent, but never the reverse.
     std::optional<HandOver> hand_over() const { return hand_over_; }
+    // True if this process would campaign, at the latest after a short pause.
+    bool willing() const { return healthy_ && !draining_; }
     // If this process leads, even in kReleasing, returns its token and until when it may admit requests.
     std::optional<Leader> lead(Instant now) const;
 

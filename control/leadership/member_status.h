@@ -9,6 +9,7 @@
 #include <map>
 #include <optional>
 #include <string>
+#include <string_view>
 
 #include "control/leadership/position.h"
 
@@ -23,7 +24,7 @@ struct TransferRequest {
 };
 
 struct MemberStatus {
-    // True if this member would campaign: it is healthy, and neither drains nor stands aside.
+    // True if this member would campaign: it is healthy, has joined the election, and does not drain.
     bool may_lead = false;
 
     std::optional<TransferRequest> transfer;
@@ -39,5 +40,13 @@ struct MemberStatus {
 
 // The latest status of each other member that is known to run, by node name.
 using MemberStatuses = std::map<std::string, MemberStatus, std::less<>>;
+
+inline constexpr std::size_t kStatusBytesMax = 896;
+inline constexpr std::size_t kNodeNameBytesMax = 253;
+
+// Both backends use this encoding (control/proto/leadership.proto).
+std::string encode(const MemberStatus& status);
+// Returns nothing if the bytes are malformed or a field is out of bounds.
+std::optional<MemberStatus> decode_status(std::string_view bytes);
 
 }  // namespace outrider::leadership

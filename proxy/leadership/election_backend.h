@@ -40,7 +40,13 @@ class ElectionBackend {
     // a few round trips, and makes the other backends call `changed`. With a quorum each change is a write.
     virtual void set_status(const leadership::MemberStatus&) {}
     // Returns the other members' statuses. A member that has died disappears within about a lease.
-    virtual leadership::MemberStatuses statuses() const { return {}; }
+    // A partition has none; see partitions.h.
+    virtual const leadership::MemberStatuses& statuses() const {
+        static const leadership::MemberStatuses none;
+        return none;
+    }
+    // True once the members in statuses() will learn of this member's latest status before a release.
+    virtual bool status_delivered() const { return true; }
 
     // Only partitions use these two; see partitions.h.
     virtual void on_leader_event(const client::v3::Event&) {}

@@ -139,10 +139,12 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     // Carries out the candidacy's effects, and publishes changes to the workers. Call it after each input.
     void advance() {
         if (closed_) return;
-        backend_->carry_out();
         const Instant now = uv::read_boot_clock();
+        read_statuses(backend_->statuses(), now);
+        backend_->carry_out();
         update_leader_state(now);
         publish_leader(now);
+        backend_->set_status(own_status(now));
         if (const std::string problem_text = backend_->problem();
             !problem_text.empty() && problem_text != logged_problem_) {
             logged_problem_ = problem_text;
@@ -156,6 +158,15 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
 
   private:
     leadership::Candidacy& candidacy() const { return backend_->candidacy(); }
+
+    // Composes what this member tells the others.
+    leadership::MemberStatus own_status(Instant) const {
+        leadership::MemberStatus out;
+        out.may_lead = candidacy().willing() && backend_->waits_for().empty();
+        return out;
+    }
+    // Acts on what the other members tell this one.
+    void read_statuses(const leadership::MemberStatuses&, Instant) {}
 
     void on_timeout(Instant) override {
         const uv::Loop::Event event(owner_.loop_);

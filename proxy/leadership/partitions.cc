@@ -17,7 +17,6 @@ namespace v3 = client::v3;
 
 constexpr Duration kHandOverPoll = 20ms;  // while handovers are pending
 constexpr Duration kIdlePoll = 1s;        // otherwise
-constexpr std::string_view kMembers = "members/";
 
 }  // namespace
 
@@ -36,11 +35,13 @@ Partitions::~Partitions() {
 
 void Partitions::set_healthy(bool healthy) {
     healthy_ = healthy;
-    if (!healthy && lease_) {
-        lease_->release();
-        lease_.reset();
-    }
-    if (watch_) keep_registered();
+    if (roster_) roster_->set_status(own_status());
+}
+
+leadership::MemberStatus Partitions::own_status() const {
+    leadership::MemberStatus out;
+    out.may_lead = healthy_;
+    return out;
 }
 
 // Writes the partition count if it is absent, and otherwise reads it in the same transaction.
@@ -78,24 +79,18 @@ void Partitions::compare_count() {
 }
 
 void Partitions::watch() {
-    client::WatchOptions options;
-    options.cursor.range = {settings_.keys, client::prefix_end(settings_.keys)};
-    watch_.emplace(quorum_, std::move(options),
-                   [this](const client::WatchUpdate& update) { on_update(update); });
-    keep_registered();
+    roster_.emplace(quorum_,
+                    Roster::Settings{settings_.group, settings_.keys, settings_.self, settings_.lease},
+                    [this](const client::WatchUpdate& update) { on_update(update); });
+    roster_->set_status(own_status());
     quorum_.loop().schedule(*this, kIdlePoll);
 }
 
 void Partitions::on_update(const client::WatchUpdate& update) {
-    bool members = false;
     std::vector<bool> notified(candidates_.size());
     for (const v3::Event& event : update.events) {
         const std::string_view key = std::string_view(event.kv().key()).substr(settings_.keys.size());
-        if (key.starts_with(kMembers)) {
-            const std::string name(key.substr(kMembers.size()));
-            event.type() == v3::Event::PUT ? void(members_.insert(name)) : void(members_.erase(name));
-            members = true;
-        } else if (key.ends_with("/leader")) {
+        if (key.ends_with("/leader")) {
             std::size_t partition = 0;
             const auto [end, error] = std::from_chars(key.data(), key.data() + key.size(), partition);
             if (error != std::errc() || partition >= candidates_.size() ||
@@ -112,13 +107,19 @@ void Partitions::on_update(const client::WatchUpdate& update) {
             if (!notified[i]) candidates_[i]->on_leader_event(absent);
         }
     }
-    if (members) place();
+    place();
 }
 
 void Partitions::place() {
-    const std::vector<std::string> members(members_.begin(), members_.end());
-    const auto self = std::find(members.begin(), members.end(), settings_.self);
-    if (self == members.end()) return keep_registered();
+    std::vector<std::string> members;
+    for (const auto& [name, status] : roster_->statuses()) {
+        if (status.may_lead) members.push_back(name);
+    }
+    if (roster_->published() && roster_->published()->may_lead) members.push_back(settings_.self);
+    std::sort(members.begin(), members.end());
+    if (members == members_) return;
+    members_ = members;
+    if (!takes_part()) return;
     const auto placed = leadership::place_partitions(static_cast<std::uint32_t>(candidates_.size()), members);
     for (std::size_t i = 0; i < candidates_.size(); ++i) {
         own_[i] = members[placed[i]] == settings_.self;
@@ -127,37 +128,20 @@ void Partitions::place() {
     quorum_.loop().schedule(*this, kHandOverPoll);
 }
 
-// The key disappears with its lease, so each new lease writes the key again.
-void Partitions::keep_registered() {
-    if (!healthy_) return;
-    if (!lease_) {
-        const auto held = [this] { keep_registered(); };
-        const auto lost = [this](const std::string& reason) {
-            log_warning("{}: this sidecar is not registered any more: {}", settings_.group, reason);
-            lease_.reset();  // the next poll replaces it
-        };
-        lease_ = std::make_unique<client::Lease>(
-            quorum_, client::LeaseOptions{std::chrono::ceil<std::chrono::seconds>(settings_.lease).count()},
-            held, lost);
-        return;
-    }
-    if (!lease_->held() || members_.contains(settings_.self)) return;
-    v3::PutRequest put;
-    put.set_key(settings_.keys + std::string(kMembers) + settings_.self);
-    put.set_lease(lease_->id().value);
-    quorum_.call(put, {.timeout = settings_.lease, .repeatable = true}, [](const auto&) {});
+bool Partitions::takes_part() const {
+    return std::binary_search(members_.begin(), members_.end(), settings_.self);
 }
 
 void Partitions::on_timeout(Instant) {
     const uv::Loop::Event event(quorum_.loop());
-    if (!watch_) return compare_count();
-    keep_registered();
+    if (!roster_) return compare_count();
+    roster_->set_status(own_status());
     quorum_.loop().schedule(*this, hand_over_next() ? kHandOverPoll : kIdlePoll);
 }
 
 // Returns false if this member leads no partition that is placed on another member.
 bool Partitions::hand_over_next() {
-    if (!members_.contains(settings_.self)) return false;
+    if (!takes_part()) return false;
     if (std::any_of(candidates_.begin(), candidates_.end(),
                     [](const Candidate* candidate) { return candidate->handing_over(); }))
         return true;

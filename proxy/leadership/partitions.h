@@ -1,23 +1,20 @@
 // Spreads the partitions of a group over its members; each partition has its own leader. Runs on the main
 // thread.
 //
-// Members register in the quorum while they may lead, and all compute the same placement
+// Members say in their status (roster.h) whether they may lead, and all compute the same placement
 // (control/leadership/placement.h). A member campaigns at once for a free partition that is placed on it, and
 // for any other one after one lease. It hands over partitions that are placed elsewhere, one at a time.
 //
 // These keys are under PREFIXleadership/GROUP/, beside the keys of each partition:
 //   partitions      "64 by header:X-Account", from the first member; a sidecar that differs does not join
-//   members/NODE    attached to that member's lease
+//   candidates/NODE one status for all partitions of that member
 #pragma once
 
-#include <memory>
 #include <optional>
-#include <set>
 #include <string>
 #include <vector>
 
-#include "control/client/lease.h"
-#include "control/client/watch.h"
+#include "proxy/leadership/roster.h"
 
 namespace outrider::proxy {
 
@@ -52,7 +49,7 @@ class Partitions final : private Timer {
     Partitions(client::Client& quorum, Settings settings, std::vector<Candidate*> candidates);
     ~Partitions() override;
 
-    // Only a healthy member may lead, and only such a member is registered.
+    // Only a healthy member may lead, and partitions are placed only on such members.
     void set_healthy(bool healthy);
     // Says what this member waits for. Empty once it has joined.
     const std::string& waits_for() const { return waits_for_; }
@@ -62,7 +59,9 @@ class Partitions final : private Timer {
     void compare_count();
     void watch();
     void on_update(const client::WatchUpdate& update);
-    void keep_registered();
+    // Composes what this member tells the others.
+    leadership::MemberStatus own_status() const;
+    bool takes_part() const;
     void place();
     bool hand_over_next();
 
@@ -71,10 +70,9 @@ class Partitions final : private Timer {
     const std::vector<Candidate*> candidates_;
     std::string waits_for_;
     bool healthy_ = false;
-    std::optional<client::Watch> watch_;  // set once the count matches
-    std::unique_ptr<client::Lease> lease_;
-    std::set<std::string> members_;  // as registered
-    std::vector<bool> own_;          // partitions placed on this member
+    std::optional<Roster> roster_;      // set once the count matches
+    std::vector<std::string> members_;  // may lead; sorted
+    std::vector<bool> own_;             // partitions placed on this member
 };
 
 }  // namespace outrider::proxy

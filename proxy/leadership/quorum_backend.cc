@@ -12,9 +12,9 @@
 #include "base/log.h"
 #include "base/uv/acceptor.h"
 #include "config/syntax.h"
-#include "control/client/watch.h"
 #include "control/leadership/key_election.h"
 #include "proxy/leadership/election_backend.h"
+#include "proxy/leadership/roster.h"
 
 namespace outrider::proxy {
 namespace {
@@ -94,19 +94,18 @@ class QuorumBackend final : public ElectionBackend {
 
     Result<void> open() override {
         if (!watches_) return {};
-        client::WatchOptions options;
-        options.cursor.range = {keys_, client::prefix_end(keys_)};
-        options.cursor.first = client::WatchCursor::First::kNow;
-        watch_.emplace(quorum_, std::move(options), [this](const client::WatchUpdate& update) {
-            for (const v3::Event& event : update.events) {
-                if (event.kv().key() == keys_ + "leader") on_leader_event(event);
-            }
-        });
+        roster_.emplace(quorum_, Roster::Settings{group_, keys_, name_, lease_},
+                        [this](const client::WatchUpdate& update) {
+                            for (const v3::Event& event : update.events) {
+                                if (event.kv().key() == keys_ + "leader") on_leader_event(event);
+                            }
+                            changed_();
+                        });
         return {};
     }
     void close() override {
         closed_ = true;
-        watch_.reset();
+        roster_.reset();
     }
     leadership::Candidacy& candidacy() override { return election_; }
     void carry_out() override {
@@ -141,6 +140,14 @@ class QuorumBackend final : public ElectionBackend {
         if (election_.informed()) return {};
         return "waiting for the quorum of control.endpoints" + (failure_.empty() ? "" : ": " + failure_);
     }
+
+    void set_status(const leadership::MemberStatus& status) override {
+        if (roster_) roster_->set_status(status);
+    }
+    const leadership::MemberStatuses& statuses() const override {
+        return roster_ ? roster_->statuses() : ElectionBackend::statuses();
+    }
+    bool status_delivered() const override { return !roster_ || roster_->delivered(); }
 
     void on_leader_event(const v3::Event& event) override {
         std::optional<leadership::Leader> leader;
@@ -227,7 +234,7 @@ class QuorumBackend final : public ElectionBackend {
 
     void read(const leadership::Request& request) {
         v3::RangeRequest range;
-        range.set_key(keys_);
+        range.set_key(keys_ + "leader");  // skips the statuses
         range.set_range_end(client::prefix_end(keys_));
         quorum_.call(range, options(),
                      [this, round = request.round,
@@ -291,7 +298,7 @@ class QuorumBackend final : public ElectionBackend {
     const std::shared_ptr<unsigned> campaigns_;
     leadership::KeyElection election_;
     const std::function<void()> changed_;
-    std::optional<client::Watch> watch_;
+    std::optional<Roster> roster_;
     std::string failure_;
     // Says why the quorum refused the latest write. Cleared as soon as there is a leader.
     std::string refusal_;

@@ -5,6 +5,7 @@
 
 #include "base/uv/acceptor.h"
 #include "control/leadership/election.h"
+#include "control/leadership/status_exchange.h"
 #include "control/leadership/wire.h"
 #include "control/mesh/mesh.h"
 #include "proxy/leadership/election_backend.h"
@@ -35,7 +36,15 @@ mesh::Mesh::Settings mesh_settings(const ElectionContext& context) {
     return out;
 }
 
-class VoteBackend final : public ElectionBackend {
+std::vector<std::string> other_members(const ElectionContext& context) {
+    std::vector<std::string> out;
+    for (const auto& member : context.group.members) {
+        if (member.name != context.node.name) out.push_back(member.name);
+    }
+    return out;
+}
+
+class VoteBackend final : public ElectionBackend, private Timer {
   public:
     VoteBackend(ElectionContext context, TokenFiles& files, std::uint64_t known)
         : loop_(context.loop),
@@ -45,6 +54,7 @@ class VoteBackend final : public ElectionBackend {
           written_(known),
           election_(election_settings(context), uv::random_seed(), known, uv::random_seed(),
                     uv::read_boot_clock()),
+          exchange_(group_, other_members(context), context.group.lease, uv::random_seed()),
           mesh_(context.loop, mesh_settings(context),
                 [this](std::string_view from, std::string_view host, std::string_view payload) {
                     on_payload(from, host, payload);
@@ -56,10 +66,12 @@ class VoteBackend final : public ElectionBackend {
     Result<void> open() override { return mesh_.open(); }
     void close() override {
         closed_ = true;
+        loop_.cancel(*this);
         mesh_.close();
     }
     leadership::Candidacy& candidacy() override { return election_; }
     void carry_out() override {
+        send_statuses();
         for (leadership::Effects::Outgoing& out : election_.take_effects().send)
             send(std::move(out));
     }
@@ -78,8 +90,30 @@ class VoteBackend final : public ElectionBackend {
     }
     std::string problem() const override { return election_.disagreement(); }
 
+    void set_status(const leadership::MemberStatus& status) override {
+        exchange_.set_status(status, uv::read_boot_clock());
+        send_statuses();
+    }
+    const leadership::MemberStatuses& statuses() const override { return exchange_.statuses(); }
+    bool status_delivered() const override { return exchange_.delivered(); }
+
   private:
+    void send_statuses() {
+        const Instant now = uv::read_boot_clock();
+        for (const auto& [to, message] : exchange_.take_due(now))
+            mesh_.send(to, leadership::encode(message));
+        if (const Instant at = exchange_.wake_at(); at != Instant::max()) loop_.schedule(*this, at - now);
+    }
+    void on_timeout(Instant) override {
+        const uv::Loop::Event event(loop_);
+        send_statuses();
+        changed_();
+    }
     void on_payload(std::string_view from, std::string_view host, std::string_view payload) {
+        if (const auto status = leadership::decode_status_message(payload)) {
+            exchange_.on_message(from, *status, uv::read_boot_clock());
+            return changed_();
+        }
         const std::optional<leadership::Message> message = leadership::decode(payload);
         if (!message || message->from != from || closed_) return;
         hosts_[message->from] = host;
@@ -114,6 +148,7 @@ class VoteBackend final : public ElectionBackend {
     TokenFiles& files_;
     std::uint64_t written_;  // highest durable token
     leadership::Election election_;
+    leadership::StatusExchange exchange_;
     mesh::Mesh mesh_;
     const std::function<void()> changed_;
     std::map<std::string, std::string, std::less<>> hosts_;  // each member's last source address

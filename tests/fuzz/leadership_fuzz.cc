@@ -1,5 +1,5 @@
-// Any bytes as an election message from another sidecar, and as a message between a wrapper and its
-// sidecar.
+// Any bytes as an election message or a status from another sidecar, and as a message between a wrapper and
+// its sidecar.
 //
 // The bytes are refused, or they are a message that survives encoding and decoding.
 #include <cstddef>
@@ -9,6 +9,7 @@
 
 #include "base/check.h"
 #include "control/leadership/exec_protocol.h"
+#include "control/leadership/status_exchange.h"
 #include "control/leadership/wire.h"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
@@ -18,6 +19,10 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         require(leadership::decode_report(encode(*report)) == report, "a report comes back as it was");
     if (const auto order = leadership::decode_order(bytes))
         require(leadership::decode_order(encode(*order)) == order, "an order comes back as it was");
+    if (const auto status = leadership::decode_status(bytes))
+        require(leadership::decode_status(encode(*status)) == status, "a status comes back as it was");
+    if (const auto datagram = leadership::decode_status_message(bytes))
+        require(leadership::decode_status_message(encode(*datagram)).has_value(), "a datagram comes back");
     const auto message = leadership::decode(bytes);
     if (!message) return 0;
     const std::string once = leadership::encode(*message);

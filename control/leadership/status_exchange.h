@@ -1,0 +1,78 @@
+// Carries the members' statuses in datagrams, for backend = "members". Pure: the caller sends what take_due()
+// returns, after each input and at wake_at().
+//
+// Each datagram has the sender's whole status, and acknowledges the receiver's. A changed status is sent at
+// once, and again until it is acknowledged. An unchanged one is sent four times in a lease.
+//
+// Invariants:
+//   * a late datagram never replaces a newer status of the same process
+//   * statuses() has no member that was silent for a lease before the latest take_due()
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/time.h"
+#include "control/leadership/member_status.h"
+
+namespace outrider::leadership {
+
+struct StatusMessage {
+    std::string group;
+    std::uint64_t boot = 0;     // random for each process
+    std::uint64_t version = 0;  // counts its statuses from 1
+    MemberStatus status;
+    // These two name the receiver's latest status that the sender has.
+    std::uint64_t seen_boot = 0;
+    std::uint64_t seen_version = 0;
+    bool wants_reply = false;  // `version` is not acknowledged yet
+};
+
+std::string encode(const StatusMessage& message);
+// Returns nothing for malformed bytes, and for a message of the election.
+std::optional<StatusMessage> decode_status_message(std::string_view bytes);
+
+class StatusExchange {
+  public:
+    struct Outgoing {
+        std::string to;
+        StatusMessage message;
+    };
+
+    // `others` names all members but this one.
+    StatusExchange(std::string group, const std::vector<std::string>& others, Duration lease,
+                   std::uint64_t boot);
+
+    void set_status(const MemberStatus& status, Instant now);
+    // The transport must drop the datagrams of a process that another one has replaced, as the mesh does.
+    void on_message(std::string_view from, const StatusMessage& message, Instant now);
+    // Forgets silent members, and returns the datagrams to send.
+    std::vector<Outgoing> take_due(Instant now);
+    Instant wake_at() const;
+
+    const MemberStatuses& statuses() const { return statuses_; }
+    // True if each member in statuses() has acknowledged this member's latest status.
+    bool delivered() const;
+
+  private:
+    struct Peer {
+        std::uint64_t boot = 0, version = 0;  // of its latest status
+        std::uint64_t acknowledged = 0;       // a version of this process
+        std::optional<Instant> heard_at;      // empty: not in statuses_
+        Instant send_at{};
+    };
+
+    const std::string group_;
+    const Duration lease_;
+    const std::uint64_t boot_;
+    MemberStatus status_;
+    std::uint64_t version_ = 1;
+    std::map<std::string, Peer, std::less<>> peers_;
+    MemberStatuses statuses_;
+};
+
+}  // namespace outrider::leadership

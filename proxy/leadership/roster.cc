@@ -1,0 +1,101 @@
+#include "proxy/leadership/roster.h"
+
+#include <utility>
+
+#include "base/log.h"
+
+namespace outrider::proxy {
+namespace {
+
+constexpr Duration kRosterRetry = std::chrono::milliseconds(500);
+
+client::WatchOptions watch_all(const std::string& keys) {
+    client::WatchOptions out;
+    out.cursor.range = {keys, client::prefix_end(keys)};
+    return out;
+}
+
+}  // namespace
+
+Roster::Roster(client::Client& quorum, Settings settings, client::Watch::OnUpdate on_update)
+    : quorum_(quorum),
+      settings_(std::move(settings)),
+      prefix_(settings_.keys + "candidates/"),
+      watch_(quorum, watch_all(settings_.keys),
+             [this, on_update = std::move(on_update)](const client::WatchUpdate& update) {
+                 for (const client::v3::Event& event : update.events)
+                     on_event(event);
+                 write();
+                 on_update(update);
+             }) {
+    grant();
+}
+
+Roster::~Roster() {
+    if (writing_ != 0) quorum_.cancel(writing_);
+    quorum_.loop().cancel(*this);
+}
+
+void Roster::set_status(const leadership::MemberStatus& status) {
+    if (status == status_) return;
+    status_ = status;
+    dirty_ = true;
+    write();
+}
+
+void Roster::on_event(const client::v3::Event& event) {
+    if (!event.kv().key().starts_with(prefix_)) return;
+    const std::string name = event.kv().key().substr(prefix_.size());
+    const bool put = event.type() == client::v3::Event::PUT;
+    std::optional<leadership::MemberStatus> status;
+    if (put && name.size() <= leadership::kNodeNameBytesMax)
+        status = leadership::decode_status(event.kv().value());
+    if (name != settings_.self) {
+        status ? void(statuses_[name] = *status) : void(statuses_.erase(name));
+        return;
+    }
+    published_ = status;
+    // A write that timed out may take effect after a newer one. Another process of this name is left alone,
+    // or the two would overwrite each other without end.
+    const bool own = lease_ && event.kv().lease() == lease_->id().value;
+    if (!put || (own && event.kv().value() != leadership::encode(status_))) dirty_ = true;
+}
+
+// The key disappears with its lease, so each new lease writes the key again.
+void Roster::grant() {
+    const auto held = [this] {
+        dirty_ = true;
+        write();
+    };
+    const auto lost = [this](const std::string& reason) {
+        log_warning("{}: this sidecar is not registered any more: {}", settings_.group, reason);
+        lease_.reset();
+        quorum_.loop().schedule(*this, kRosterRetry);
+    };
+    lease_ = std::make_unique<client::Lease>(
+        quorum_, client::LeaseOptions{std::chrono::ceil<std::chrono::seconds>(settings_.lease).count()}, held,
+        lost);
+}
+
+// One write is in flight at a time, so that the latest status is written last.
+void Roster::write() {
+    if (!dirty_ || writing_ != 0 || scheduled() || !lease_ || !lease_->held()) return;
+    dirty_ = false;
+    client::v3::PutRequest put;
+    put.set_key(prefix_ + settings_.self);
+    put.set_value(leadership::encode(status_));
+    put.set_lease(lease_->id().value);
+    writing_ = quorum_.call(put, {.timeout = settings_.lease, .repeatable = true}, [this](const auto& reply) {
+        writing_ = 0;
+        if (reply.ok()) return write();
+        dirty_ = true;
+        quorum_.loop().schedule(*this, kRosterRetry);
+    });
+}
+
+void Roster::on_timeout(Instant) {
+    const uv::Loop::Event event(quorum_.loop());
+    lease_ ? write() : grant();
+}
+
+}  // namespace outrider::proxy
