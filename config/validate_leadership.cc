@@ -55,6 +55,37 @@ void check_group(const Settings& settings, const LeadershipSettings& group, Diag
                                      " ([node] name, by default the host name)");
 }
 
+bool has_colon(const std::string& ip) {
+    return ip.find(':') != std::string::npos;
+}
+
+bool names_every_address(const std::string& ip) {
+    return ip == "0.0.0.0" || ip == "::";
+}
+
+// Says why other members cannot forward to the guarded listener. Empty if they can, or if only DNS can tell.
+// A listener on [::] passes with an IPv4 address, because an inherited socket may accept both families.
+std::string why_unreachable(const NodeSettings& node, const LeadershipSettings& group,
+                            const ListenerSettings& listener) {
+    const std::string& host = listener.listen.host;
+    const bool node_is_known =
+        is_ip_literal(node.address) && !is_loopback(node.address) && !names_every_address(node.address);
+    const LeadershipSettings::Member* const self = find_named(group.members, node.name);
+    const std::string& own = self != nullptr ? self->address.host : node.address;
+    if (is_loopback(host) && is_ip_literal(own) && !is_loopback(own))
+        return "needs a listener that other members can reach, but listener " + in_quotes(listener.name) +
+               " is on loopback and this member is at " + in_quotes(own) + "; listen on that address";
+    if (!names_every_address(host)) return {};
+    if (group.backend == LeadershipBackend::kControl && !node_is_known)
+        return "needs the IP address of this machine in [node] address, for example \"${POD_IP}\": other "
+               "members forward their requests to it, and " +
+               in_quotes(node.address) + " does not lead to this sidecar";
+    if (host == "0.0.0.0" && has_colon(own) && (!node_is_known || has_colon(node.address)))
+        return "needs a listener that other members can reach, but listener " + in_quotes(listener.name) +
+               " accepts only IPv4 and this member is at " + in_quotes(own) + "; listen on [::]";
+    return {};
+}
+
 void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagnostics) {
     const RouteSettings& route = settings.routes[index];
     const std::string path = indexed("route", index);
@@ -91,7 +122,9 @@ void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagn
         error(path + ".leader_guard",
               "needs a TCP listener, since other members forward their requests to it");
     const LeadershipSettings* const group = find_named(settings.leadership, route.leader_guard);
-    if (group == nullptr || listener == nullptr || group->backend != LeadershipBackend::kControl) return;
+    if (group == nullptr || listener == nullptr) return;
+    if (const std::string why = why_unreachable(settings.node, *group, *listener); !why.empty())
+        error(path + ".leader_guard", why);
     if (group->partitions != 0 && (route.batch || route.collapse))
         error(path + ".leader_guard", "leads to partitions, so " +
                                           std::string(route.batch ? "batch" : "collapse") +
@@ -100,12 +133,6 @@ void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagn
         error(
             path + ".leader_guard",
             "leads to partitions, so reads = \"followers\" cannot be used: a position belongs to one leader");
-    const std::string& address = settings.node.address;
-    if (!is_ip_literal(address) || (is_local({address, 0}) && !is_local(listener->listen)))
-        error(path + ".leader_guard",
-              "needs the IP address of this machine in [node] address, for example \"${POD_IP}\": other "
-              "members forward their requests to it, and " +
-                  in_quotes(address) + " does not lead to this sidecar");
 }
 
 }  // namespace

@@ -26,7 +26,7 @@ enum class State : std::uint8_t { kAside, kFollowing, kLeading, kReleasing };
 
 struct Leader {
     std::string name;
-    std::string host;  // empty: the member's configured host
+    std::string host;  // see ElectionBackend::address_of()
     std::uint16_t port = 0;
     Token token = 0;
     Instant since{};

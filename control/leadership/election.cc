@@ -153,8 +153,9 @@ void Election::note_proposal(const Message& message) {
     const bool same =
         heard_.process == process_of(message) && heard_leader_.token == message.token && now_ < heard_.until;
     heard_ = {process_of(message), message.ballot, now_ + settings_.lease};
-    heard_leader_ = {message.from, {}, message.port, message.token, same ? heard_leader_.since : now_,
-                     heard_.until};
+    heard_leader_ = {
+        message.from, message.host, message.port, message.token, same ? heard_leader_.since : now_,
+        heard_.until};
     if (!lead_ && !round_) try_after(0ms, kTryWithin);
 }
 
@@ -219,6 +220,7 @@ void Election::propose() {
     round_ = Round{true, token, now_, round_->ends, 0, 0};
     Message message = make(Kind::kPropose, ballot_);
     message.token = token;
+    message.host = settings_.host;
     message.port = settings_.port;
     broadcast(message);
 }

@@ -19,6 +19,7 @@ struct Settings {
     std::string members_text;          // Message::members
     Duration lease{};
     std::uint16_t port = 0;
+    std::string host{};  // Message::host
 };
 
 struct Effects {

@@ -36,6 +36,8 @@ struct Message {
     // Promise, Accept and Refuse echo the `boot` of the requesting process.
     std::uint64_t asked = 0;
     Ballot promised = 0;  // Refuse: the highest ballot known
+    // Propose carries the IP address of the leader's guarded listener, which may be 0.0.0.0 or ::.
+    std::string host{};
 };
 
 }  // namespace outrider::leadership

@@ -11,7 +11,8 @@ bool in_bounds(const Message& message) {
     const auto named = [](const std::string& name) { return !name.empty() && name.size() <= kNameBytesMax; };
     return named(message.group) && named(message.from) && message.members.size() <= kMembersBytesMax &&
            message.lease >= 2s && message.lease <= 60s && message.token <= kTokenMax &&
-           message.ballot <= kBallotMax && message.promised <= kBallotMax;
+           message.ballot <= kBallotMax && message.promised <= kBallotMax &&
+           message.host.size() <= kHostBytesMax;
 }
 
 }  // namespace
@@ -26,6 +27,7 @@ std::string encode(const Message& message) {
     out.set_lease(static_cast<std::uint64_t>(message.lease.count()));
     out.set_ballot(message.ballot);
     out.set_token(message.token);
+    out.set_host(message.host);
     out.set_port(message.port);
     out.set_asked(message.asked);
     out.set_promised(message.promised);
@@ -47,6 +49,7 @@ std::optional<Message> decode(std::string_view bytes) {
     out.lease = Duration(static_cast<Duration::rep>(in.lease()));
     out.ballot = in.ballot();
     out.token = in.token();
+    out.host = in.host();
     out.port = static_cast<std::uint16_t>(in.port());
     out.asked = in.asked();
     out.promised = in.promised();

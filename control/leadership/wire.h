@@ -12,6 +12,7 @@ namespace outrider::leadership {
 inline constexpr std::size_t kMessageBytesMax = 1024;
 inline constexpr std::size_t kNameBytesMax = 64;      // group or member name
 inline constexpr std::size_t kMembersBytesMax = 768;  // bounds Message::members, and the configuration
+inline constexpr std::size_t kHostBytesMax = 45;      // the longest IPv6 address
 
 std::string encode(const Message& message);
 // Returns nothing if the bytes are malformed or a field is out of bounds.

@@ -12,12 +12,25 @@ constexpr Duration kResolveInterval = std::chrono::seconds(5);
 constexpr Duration kDuplicateTimeout = 2 * kResolveInterval;
 constexpr Duration kWarningInterval = std::chrono::minutes(1);
 constexpr std::size_t kAddressesMax = 8;  // per member
-static_assert(kIdSize + 1 + kPayloadMax <= kContentMax);
+constexpr unsigned kNoticesPerSecondMax = 100;
+static_assert(kIdSize + 1 + 8 + kPayloadMax <= kContentMax);
+
+// A name may resolve differently on other machines, so only an IP address says where the others send.
+std::string own_ip_of(const Mesh::Settings& settings) {
+    const auto own = uv::SocketAddress::parse(settings.members.at(settings.name).host, 0);
+    if (!own) return {};
+    for (const auto& [name, address] : settings.members) {
+        const auto other = uv::SocketAddress::parse(address.host, 0);
+        if (!other || other->storage.ss_family != own->storage.ss_family) return {};
+    }
+    return own->ip();
+}
 }  // namespace
 
 Mesh::Mesh(uv::Loop& loop, Settings settings, OnPayload on_payload)
     : loop_(loop),
       port_(settings.members.at(settings.name).port),
+      own_ip_(own_ip_of(settings)),
       on_payload_(std::move(on_payload)),
       sessions_(settings.name, settings.secrets, new_id()) {
     for (const auto& [name, address] : settings.members) {
@@ -32,9 +45,10 @@ Mesh::~Mesh() {
 }
 
 Result<void> Mesh::open() {
-    auto socket = uv::UdpSocket::open(
-        loop_, port_,
-        [this](const uv::SocketAddress& from, std::string_view datagram) { on_datagram(from, datagram); });
+    const auto receive = std::bind_front(&Mesh::on_datagram, this);
+    auto socket = uv::UdpSocket::open(loop_, port_, receive, own_ip_);
+    // Behind a NAT, the address belongs to another machine.
+    if (!socket && !own_ip_.empty()) socket = uv::UdpSocket::open(loop_, port_, receive);
     if (!socket) return Error{socket.error()};
     socket_ = std::move(*socket);
     resolver_ = std::make_unique<uv::Resolver>(loop_.raw());
@@ -105,6 +119,31 @@ void Mesh::send(const std::string& to, std::string_view payload) {
         send_to(address, datagram);
 }
 
+void Mesh::announce(std::string notice) {
+    require(notice.size() <= kPayloadMax, "a notice has at most kPayloadMax bytes");
+    sessions_.announce(std::move(notice));
+}
+
+std::vector<std::string> Mesh::addresses_of(std::string_view member) const {
+    std::vector<std::string> out;
+    if (const auto it = members_.find(member); it != members_.end()) {
+        for (const uv::SocketAddress& address : it->second.found)
+            out.push_back(address.ip());
+    }
+    return out;
+}
+
+// A Notice is larger than its Ping, which anybody can replay with a forged source.
+void Mesh::send_notice(const uv::SocketAddress& to, std::string_view datagram) {
+    if (loop_.now() - notices_since_ >= std::chrono::seconds(1)) {
+        notices_since_ = loop_.now();
+        notices_ = 0;
+    }
+    if (notices_ == kNoticesPerSecondMax) return;
+    ++notices_;
+    send_to(to, datagram);
+}
+
 void Mesh::send_to(const uv::SocketAddress& to, std::string_view datagram) {
     if (!socket_->send(to, datagram)) ++dropped_["not_sent"];
 }
@@ -115,6 +154,8 @@ void Mesh::on_datagram(const uv::SocketAddress& from, std::string_view datagram)
     watch_for_secret_mismatch(from, received.dropped != "not_decrypted");
     for (const std::string& reply : received.replies)
         send_to(from, reply);
+    if (received.notice_reply) send_notice(from, *received.notice_reply);
+    if (received.notice && on_notice_) return on_notice_(*received.notice);
     if (received.from.empty()) return;
     Member& member = members_.find(received.from)->second;
     if (received.previous_alive) on_duplicate(received.from, member, from);

@@ -45,10 +45,21 @@ class Mesh : private Timer {
 
     Mesh(uv::Loop& loop, Settings settings, OnPayload on_payload);
     ~Mesh() override;
-    // Listens on the port of `name`, on all addresses.
+    // Listens on the port of `name`. If all members have IP addresses of one family, the socket is bound to
+    // that of `name`, so datagrams leave from the address that the others know. Otherwise, or if this machine
+    // does not have that address, it listens on all addresses.
     Result<void> open();
     // `to` is another member. Does nothing before open() and after close().
     void send(const std::string& to, std::string_view payload);
+    // From now on, any process with the secret that meets this one gets `notice`, even if neither is the
+    // other's member. `notice` has at most kPayloadMax bytes.
+    void announce(std::string notice);
+    // Sets the receiver of other processes' notices. The rules of OnPayload apply.
+    void on_notice(std::function<void(std::string_view notice)> callback) {
+        on_notice_ = std::move(callback);
+    }
+    // Returns the IP addresses to which another member's host resolves.
+    std::vector<std::string> addresses_of(std::string_view member) const;
     // Stops receiving. The loop must run one more turn afterwards.
     void close();
 
@@ -77,11 +88,16 @@ class Mesh : private Timer {
     void on_datagram(const uv::SocketAddress& from, std::string_view datagram);
     void on_duplicate(std::string_view name, Member& member, const uv::SocketAddress& from);
     void watch_for_secret_mismatch(const uv::SocketAddress& from, bool decrypted);
+    void send_notice(const uv::SocketAddress& to, std::string_view datagram);
     void send_to(const uv::SocketAddress& to, std::string_view datagram);
 
     uv::Loop& loop_;
     const std::uint16_t port_;
+    const std::string own_ip_;  // empty: all addresses
     const OnPayload on_payload_;
+    std::function<void(std::string_view)> on_notice_;
+    Instant notices_since_{};
+    unsigned notices_ = 0;                                // sent since then
     std::map<std::string, Member, std::less<>> members_;  // the others
     Sessions sessions_;
     std::map<std::string_view, std::uint64_t> dropped_;

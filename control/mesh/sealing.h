@@ -19,7 +19,7 @@ inline constexpr std::size_t kContentMax = kDatagramMax - 1 - kIdSize - 8 - 16;
 
 // The content starts with the receiver's id (or kAnyReceiver) and a Kind. The distinct kinds let gossip and
 // leadership share a secret.
-enum class Kind : char { kPing = 1, kAck, kPayload, kGossip, kHello, kChunk, kLastChunk };
+enum class Kind : char { kPing = 1, kAck, kPayload, kGossip, kHello, kChunk, kLastChunk, kNotice };
 inline constexpr std::string_view kAnyReceiver{"\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0", kIdSize};
 
 // Draws kIdSize cryptographically random bytes.

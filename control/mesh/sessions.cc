@@ -60,7 +60,10 @@ Sessions::Received Sessions::on_opened(std::size_t secret, const Opened& datagra
     const std::string_view receiver = content.substr(0, kIdSize);
     const auto kind = static_cast<Kind>(content[kIdSize]);
     const std::string_view body = content.substr(kIdSize + 1);
-    if (kind == Kind::kPing && receiver == kAnyReceiver) return {.replies = {ack(secret, datagram)}};
+    if (kind == Kind::kPing && receiver == kAnyReceiver)
+        return {.replies = {ack(secret, datagram)}, .notice_reply = notice_for(secret, datagram)};
+    if (kind == Kind::kNotice)
+        return receiver == id_ ? on_notice(body) : Received{.dropped = "other_receiver"};
     if (receiver != id_) return {.dropped = "other_receiver", .replies = {ack(secret, datagram)}};
     if (kind == Kind::kAck) return on_ack(secret, datagram, body);
     if (kind != Kind::kPayload) return {.dropped = "malformed"};
@@ -68,12 +71,30 @@ Sessions::Received Sessions::on_opened(std::size_t secret, const Opened& datagra
     return {.from = known->first, .payload = std::string(body)};
 }
 
+std::optional<std::string> Sessions::notice_for(std::size_t secret, const Opened& datagram) {
+    if (notice_.empty()) return {};
+    std::string body;
+    append_number(body, datagram.counter);
+    return seal_next(secret, datagram.sender, Kind::kNotice, body + notice_);
+}
+
+// A replayed Notice must not pretend that its sender still runs.
+Sessions::Received Sessions::on_notice(std::string_view body) {
+    if (body.size() < 8) return {.dropped = "malformed"};
+    const std::uint64_t counter = read_number(body.substr(0, 8));
+    if (counter > counter_) return {.dropped = "malformed"};
+    if (counter <= noticed_) return {.dropped = "outdated"};
+    noticed_ = counter;
+    return {.notice = std::string(body.substr(8))};
+}
+
 Sessions::Received Sessions::on_ack(std::size_t secret, const Opened& datagram, std::string_view body) {
     if (body.size() < 8) return {.dropped = "malformed"};
     const std::uint64_t acked_counter = read_number(body.substr(0, 8));
     if (acked_counter > counter_) return {.dropped = "malformed"};
     const auto found = sessions_.find(body.substr(8));
-    if (found == sessions_.end()) return {.dropped = "not_a_member"};
+    if (found == sessions_.end())
+        return {.dropped = "not_a_member", .notice_reply = notice_for(secret, datagram)};
     Session& session = found->second;
     if (acked_counter <= session.acked) {
         // A member with two addresses acknowledges the same Ping twice. The faster address wins.

@@ -6,6 +6,9 @@
 //   * Ack{counter, name} names its receiver and the counter that it acknowledges. It announces its sender's
 //     id.
 //   * Payload names its receiver. It is accepted only from the process that sent the last Ack.
+//   * Notice{counter, text} responds to a Ping, or to the Ack of a non-member. It needs no session, so it
+//   also
+//     passes between processes that do not know each other's names. Nothing responds to a Notice.
 //
 // After a member restarts, its peers still seal for the previous process. The new process responds to such a
 // datagram with an Ack, too. A member that learns a new id sends its own Ack, so both ends know each other. A
@@ -48,6 +51,8 @@ class Sessions {
 
     // Registers another member. Only registered members get a session.
     void add(const std::string& member) { sessions_[member]; }
+    // Sets the text of this process's Notices. Until then it sends none.
+    void announce(std::string notice) { notice_ = std::move(notice); }
     // Returns one Ping for each secret. They can go to any member.
     std::vector<std::string> pings();
     // Returns the datagram to send now. While the id of `to` is unknown, that is a Ping, and the payload
@@ -55,12 +60,14 @@ class Sessions {
     std::string send(const std::string& to, std::string_view payload);
 
     struct Received {
-        std::string_view dropped{};            // the reason; empty: none
-        std::string_view from{};               // set for Ack and Payload
-        bool acked = false;                    // source address reaches `from`
-        bool previous_alive = false;           // a replaced process still runs
-        std::optional<std::string> payload{};  // sent by `from`
-        std::vector<std::string> replies{};    // for the source, in order
+        std::string_view dropped{};                 // the reason; empty: none
+        std::string_view from{};                    // set for Ack and Payload
+        bool acked = false;                         // source address reaches `from`
+        bool previous_alive = false;                // a replaced process still runs
+        std::optional<std::string> payload{};       // sent by `from`
+        std::vector<std::string> replies{};         // for the source, in order
+        std::optional<std::string> notice{};        // the sender's text
+        std::optional<std::string> notice_reply{};  // for the source; may be dropped
     };
     Received receive(std::string_view datagram);
 
@@ -81,6 +88,8 @@ class Sessions {
     std::string seal_next(std::size_t secret, std::string_view receiver, Kind kind, std::string_view body);
     std::string ping(std::size_t secret) { return seal_next(secret, kAnyReceiver, Kind::kPing, {}); }
     std::string ack(std::size_t secret, const Opened& datagram);
+    std::optional<std::string> notice_for(std::size_t secret, const Opened& datagram);
+    Received on_notice(std::string_view body);
     Received on_opened(std::size_t secret, const Opened& datagram);
     Received on_ack(std::size_t secret, const Opened& datagram, std::string_view body);
 
@@ -89,6 +98,8 @@ class Sessions {
     std::string id_;
     std::uint64_t counter_ = 0;
     std::uint64_t replaced_ = 0;
+    std::string notice_;
+    std::uint64_t noticed_ = 0;                             // our newest counter in a Notice
     std::map<std::string, Session, std::less<>> sessions_;  // by the member's name
 };
 

@@ -14,6 +14,7 @@
 #include "config/syntax.h"
 #include "control/leadership/key_election.h"
 #include "proxy/leadership/election_backend.h"
+#include "proxy/leadership/listener_address.h"
 #include "proxy/leadership/roster.h"
 
 namespace outrider::proxy {
@@ -33,7 +34,7 @@ constexpr unsigned kCampaignsMax = 8;
 leadership::KeyElection::Settings key_election_settings(const ElectionContext& context) {
     leadership::KeyElection::Settings out;
     out.self = context.node.name;
-    out.host = context.node.address;
+    out.host = published_host(context.listener.host, context.node.address);
     out.port = context.listener.port;
     out.lease = out.poll = context.group.lease;
     if (context.group.partitions != 0) {
@@ -83,7 +84,7 @@ class QuorumBackend final : public ElectionBackend {
         : loop_(context.loop),
           group_(context.partition),
           name_(context.node.name),
-          address_{context.node.address, context.listener.port},
+          address_{published_host(context.listener.host, context.node.address), context.listener.port},
           lease_(context.group.lease),
           watches_(context.group.partitions == 0),
           keys_(std::move(keys)),

@@ -9,6 +9,7 @@
 #include "control/leadership/wire.h"
 #include "control/mesh/mesh.h"
 #include "proxy/leadership/election_backend.h"
+#include "proxy/leadership/listener_address.h"
 
 namespace outrider::proxy {
 namespace {
@@ -23,7 +24,19 @@ leadership::Settings election_settings(const ElectionContext& context) {
             (out.members_text.empty() ? "" : " ") + member.name + "=" + config::to_string(member.address);
     }
     out.lease = context.group.lease;
+    out.host = advertised_host(context.listener.host, context.node.address);
     out.port = context.listener.port;
+    return out;
+}
+
+// Tells a process with other settings that this group is running. Such a process does not begin to vote.
+leadership::Message notice_of(const leadership::Settings& settings) {
+    leadership::Message out;
+    out.kind = leadership::Message::Kind::kRefuse;
+    out.group = settings.group;
+    out.from = settings.self;
+    out.members = settings.members_text;
+    out.lease = settings.lease;
     return out;
 }
 
@@ -52,6 +65,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
           self_(context.node.name),
           files_(files),
           written_(known),
+          notice_(notice_of(election_settings(context))),
           election_(election_settings(context), uv::random_seed(), known, uv::random_seed(),
                     uv::read_boot_clock()),
           exchange_(group_, other_members(context), context.group.lease, uv::random_seed()),
@@ -61,6 +75,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
                 }),
           changed_(std::move(context.changed)) {
         hosts_[self_] = context.listener.host;
+        mesh_.on_notice([this](std::string_view notice) { on_notice(notice); });
     }
 
     Result<void> open() override { return mesh_.open(); }
@@ -71,6 +86,10 @@ class VoteBackend final : public ElectionBackend, private Timer {
     }
     leadership::Candidacy& candidacy() override { return election_; }
     void carry_out() override {
+        if (!announced_ && election_.votes(uv::read_boot_clock())) {
+            announced_ = true;
+            mesh_.announce(leadership::encode(notice_));
+        }
         send_statuses();
         for (leadership::Effects::Outgoing& out : election_.take_effects().send)
             send(std::move(out));
@@ -78,7 +97,9 @@ class VoteBackend final : public ElectionBackend, private Timer {
     std::optional<config::HostPort> address_of(const leadership::Leader& leader) const override {
         const auto host = hosts_.find(leader.name);
         if (host == hosts_.end()) return std::nullopt;
-        return config::HostPort{host->second, leader.port};
+        if (leader.name == self_) return config::HostPort{host->second, leader.port};
+        return config::HostPort{forwarding_host(leader.host, host->second, mesh_.addresses_of(leader.name)),
+                                leader.port};
     }
     std::string waits_for() const override {
         if (hosts_.size() == 1 && mesh_.saw_secret_mismatch())
@@ -119,6 +140,10 @@ class VoteBackend final : public ElectionBackend, private Timer {
         hosts_[message->from] = host;
         deliver(*message);
     }
+    void on_notice(std::string_view bytes) {
+        const std::optional<leadership::Message> notice = leadership::decode(bytes);
+        if (notice && notice->kind == notice_.kind && notice->members != notice_.members) deliver(*notice);
+    }
     void deliver(const leadership::Message& message) {
         if (closed_) return;
         election_.on_message(message, uv::read_boot_clock(), loop_.wall());
@@ -147,11 +172,13 @@ class VoteBackend final : public ElectionBackend, private Timer {
     const std::string self_;
     TokenFiles& files_;
     std::uint64_t written_;  // highest durable token
+    const leadership::Message notice_;
     leadership::Election election_;
     leadership::StatusExchange exchange_;
     mesh::Mesh mesh_;
     const std::function<void()> changed_;
     std::map<std::string, std::string, std::less<>> hosts_;  // each member's last source address
+    bool announced_ = false;
     bool closed_ = false;
 };
 

@@ -81,6 +81,8 @@ TEST(ConfigLeadership, MistakesSayWhatToDo) {
              "[store.s]\nkind = \"memory\"\n",
          "use a store of kind \"redis\""},
         {but("listen = \"0.0.0.0:8080\"", "listen = \"unix:/run/in\""), "needs a TCP listener"},
+        {but("0.0.0.0:8080", "127.0.0.1:8080"), "is on loopback and this member is at '10.0.0.1'"},
+        {but("10.0.0.1:7946", "[fd00::1]:7946"), "accepts only IPv4 and this member is at 'fd00::1'"},
         {but("127.0.0.1:3000", "10.0.0.9:3000"), "others can write to it past the guard"},
         {but("leader_guard = \"ledger\"", ""), "guards no route"},
     };
@@ -105,12 +107,18 @@ TEST(ConfigLeadership, AGroupWithAQuorumNeedsNoMembersAndNoState) {
     EXPECT_EQ(*again.settings, *result.settings);
 
     EXPECT_THAT(lines_of(parse_text(file)), testing::Contains(HasSubstr("needs [control] with endpoints")));
-    for (const char* address : {"127.0.0.1", "ledger.shop"}) {
+    for (const char* address : {"127.0.0.1", "ledger.shop", "0.0.0.0"}) {
         std::string other = file;
         other.replace(other.find("10.0.0.7"), 8, address);
         EXPECT_THAT(lines_of(parse_text(other + std::string(kQuorum))),
                     testing::Contains(HasSubstr("needs the IP address of this machine in [node] address")));
     }
+    const auto with = [&](std::string_view text, std::string_view by) {
+        return lines_of(
+            parse_text(std::string(file).replace(file.find(text), text.size(), by) + std::string(kQuorum)));
+    };
+    EXPECT_THAT(with("0.0.0.0:8080", "127.0.0.1:8080"), testing::Contains(HasSubstr("is on loopback")));
+    EXPECT_THAT(with("10.0.0.7", "fd00::7"), testing::Contains(HasSubstr("accepts only IPv4")));
     EXPECT_THAT(lines_of(parse_text(but(kMembers, std::string(kMembers) + "\nbackend = \"control\"") +
                                     std::string(kQuorum))),
                 testing::Contains(HasSubstr("members: is not used with backend")));

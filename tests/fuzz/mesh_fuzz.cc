@@ -31,7 +31,7 @@ Sessions::Received receive(Sessions& to, const std::string& datagram) {
     for (const std::string& reply : received.replies)
         require(open(kSecret, reply).has_value(), "a reply is a datagram");
     const auto again = to.receive(datagram);
-    require(!again.payload && !again.acked, "a datagram is taken once");
+    require(!again.payload && !again.acked && !again.notice, "a datagram is taken once");
     return received;
 }
 }  // namespace
@@ -41,6 +41,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     Sessions us("a", {std::string(kSecret)}, id(1));
     us.add("b");
     us.add("c");
+    us.announce("a notice");
     std::uint64_t counter = 0;
     while (input.size() >= 2) {
         const unsigned sender = static_cast<unsigned char>(input[0]) & 7;

@@ -31,6 +31,12 @@ TEST(LeadershipWire, TheLargestMessageFitsAndComesBack) {
     EXPECT_EQ(back->promised, kBallotMax);
 }
 
+TEST(LeadershipWire, TheLongestHostFitsAndComesBack) {
+    Message message = largest();
+    message.host.assign(kHostBytesMax, 'h');
+    EXPECT_EQ(decode(encode(message)).value().host, message.host);
+}
+
 TEST(LeadershipWire, RefusesWhatIsOutOfBounds) {
     const auto refused = [](auto change) {
         Message message = largest();
@@ -48,6 +54,7 @@ TEST(LeadershipWire, RefusesWhatIsOutOfBounds) {
     EXPECT_TRUE(refused([](Message& m) { ++m.token; }));
     EXPECT_TRUE(refused([](Message& m) { ++m.ballot; }));
     EXPECT_TRUE(refused([](Message& m) { ++m.promised; }));
+    EXPECT_TRUE(refused([](Message& m) { m.host.assign(kHostBytesMax + 1, 'h'); }));
     EXPECT_FALSE(decode("no message"));
     EXPECT_FALSE(decode(encode(largest()) + std::string(kMessageBytesMax, '\0')));
 }

@@ -79,6 +79,29 @@ TEST(MeshSessions, AMemberThatRespondsSlowlyIsLearntWhileFurtherPingsLeave) {
     EXPECT_THAT(deliver(first, b, a), ElementsAre("one", "two"));
 }
 
+TEST(MeshSessions, ANoticeReachesAStrangerOnceAndGetsNoReply) {
+    Sessions running = process("a", '1');
+    Sessions stranger = process("x", '2');
+    EXPECT_FALSE(running.receive(stranger.pings().front()).notice_reply) << "nothing is announced yet";
+    running.announce("we run");
+    const std::string notice = running.receive(stranger.pings().front()).notice_reply.value();
+    stranger.announce("we run, too");
+    const auto received = stranger.receive(notice);
+    EXPECT_EQ(received.notice, "we run");
+    EXPECT_THAT(received.replies, ElementsAre());
+    EXPECT_FALSE(received.notice_reply);
+    EXPECT_FALSE(stranger.receive(notice).notice) << "a replay";
+    EXPECT_FALSE(process("x", '3').receive(notice).notice) << "a later process";
+}
+
+TEST(MeshSessions, AStrangerAtAMembersAddressGetsTheNotice) {
+    Sessions running = process("a", '1');
+    Sessions stranger("x", {kSecret}, id('2'));
+    running.announce("we run");
+    const std::string ack = stranger.receive(running.pings().front()).replies.at(0);
+    EXPECT_EQ(stranger.receive(running.receive(ack).notice_reply.value()).notice, "we run");
+}
+
 TEST(MeshSessions, ARepeatedPayloadIsDropped) {
     Pair pair;
     const std::string early = pair.a.send("b", "early");
