@@ -157,7 +157,7 @@ void add_clusters(std::vector<Line>& out, const Overview& overview) {
                                column(std::to_string(e["requests"].get<std::uint64_t>()), -10) +
                                column(std::to_string(e["failures"].get<std::uint64_t>()), -8) + state +
                                (e.contains("reason") ? ": " + e["reason"].get<std::string>() : ""),
-                           state == "healthy" ? kPlain : kRed});
+                           state == "healthy" || state == "cold" ? kPlain : kRed});
         }
     }
 }

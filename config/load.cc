@@ -98,7 +98,7 @@ Result<HostPort> load_admin_address(const std::string& path) {
         const bool in_other_table = d.key.find('.') != std::string::npos && !d.key.starts_with("admin.");
         if (d.severity == Diagnostic::Severity::kError && !in_other_table) return Error{to_string(d)};
     }
-    if (!root.has("listener"))
+    if (!root.has("listener") && !root.has("leadership"))
         return Error{path + " has no [[listener]], so it does not configure a sidecar"};
     return settings.admin.listen;
 }

@@ -36,7 +36,9 @@ class Checks {
         unique_names("route", settings_.routes);
         references();
         addresses();
-        if (settings_.listeners.empty() && !diagnostics_.located("listener")) {
+        // A sidecar may do nothing but elect a leader, for a scheduler or a queue's consumer.
+        if (settings_.listeners.empty() && settings_.leadership.empty() &&
+            !diagnostics_.located("listener")) {
             error("listener", "missing; a sidecar needs at least one [[listener]]");
         }
     }

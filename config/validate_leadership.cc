@@ -28,6 +28,13 @@ void check_group(const Settings& settings, const LeadershipSettings& group, Diag
     const auto error = [&](const std::string& key, const std::string& reason) {
         diagnostics.error(diagnostics.position_of(key), key, reason);
     };
+    if (group.standby == Standby::kCold && group.partitions != 0)
+        error(
+            path + ".standby",
+            "\"cold\" cannot be used with partitions: one program runs, and partitions have several leaders");
+    if (group.standby == Standby::kCold && group.reads != Reads::kLeader)
+        error(path + ".standby",
+              "\"cold\" cannot be used with reads = \"followers\": no program runs beside a follower");
     if (group.backend == LeadershipBackend::kControl) {
         if (!settings.control)
             error(path + ".backend",
@@ -135,6 +142,30 @@ void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagn
             "leads to partitions, so reads = \"followers\" cannot be used: a position belongs to one leader");
 }
 
+// Returns a cold group whose program is behind a cluster of `route`, but which does not guard that route.
+const LeadershipSettings* other_cold_group(const Settings& settings, const RouteSettings& route) {
+    for (const RouteSettings& other : settings.routes) {
+        if (other.leader_guard.empty() || other.leader_guard == route.leader_guard) continue;
+        const LeadershipSettings* const group = find_named(settings.leadership, other.leader_guard);
+        if (group == nullptr || group->standby != Standby::kCold) continue;
+        for (const WeightedCluster& choice : route.clusters) {
+            if (find_named(other.clusters, choice.name) != nullptr) return group;
+        }
+    }
+    return nullptr;
+}
+
+// Such a route fails at each member that does not lead the cold group.
+void check_cold_cluster(const Settings& settings, std::size_t index, Diagnostics& diagnostics) {
+    const LeadershipSettings* const group = other_cold_group(settings, settings.routes[index]);
+    if (group == nullptr) return;
+    const std::string key = indexed("route", index);
+    diagnostics.error(
+        diagnostics.position_of(key), key,
+        "uses the cluster of a cold standby, whose program runs only beside the leader; set leader_guard = " +
+            in_quotes(group->name));
+}
+
 }  // namespace
 
 void check_leadership(const Settings& settings, Diagnostics& diagnostics) {
@@ -142,6 +173,7 @@ void check_leadership(const Settings& settings, Diagnostics& diagnostics) {
         check_group(settings, group, diagnostics);
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
         if (!settings.routes[i].leader_guard.empty()) check_guard(settings, i, diagnostics);
+        check_cold_cluster(settings, i, diagnostics);
     }
 }
 
@@ -149,14 +181,6 @@ void warn_about_leadership(const Settings& settings, Diagnostics& diagnostics) {
     const auto warn = [&](const std::string& key, const std::string& reason) {
         diagnostics.warning(diagnostics.position_of(key), key, reason);
     };
-    for (const LeadershipSettings& group : settings.leadership) {
-        const bool used =
-            std::any_of(settings.routes.begin(), settings.routes.end(),
-                        [&](const RouteSettings& route) { return route.leader_guard == group.name; });
-        if (!used)
-            warn("leadership." + key_text(group.name),
-                 "guards no route; add leader_guard = " + in_quotes(group.name));
-    }
     std::set<std::string_view> guarded;  // clusters
     for (const RouteSettings& route : settings.routes) {
         for (const WeightedCluster& choice : route.clusters) {

@@ -250,6 +250,7 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
         const auto leader_states = leadership_->leader_states(group);
         return leader_states.empty() ? nullptr : leader_states.front();
     });
+    mark_cold_clusters();
     discovery_->configure(clusters_in_use(snapshot_->settings));
     auto endpoints = discovery_->endpoints();
     for (auto& [name, set] : endpoints)
@@ -272,6 +273,14 @@ Result<void> Server::open_gossip(const config::Settings& settings) {
 
 // ---- leadership -------------------------------------------------------------------------------------------
 
+namespace {
+bool is_cold(const config::Settings& settings, const std::string& group) {
+    return std::ranges::any_of(settings.leadership, [&](const config::LeadershipSettings& one) {
+        return one.name == group && one.standby == config::Standby::kCold;
+    });
+}
+}  // namespace
+
 Result<void> Server::open_leadership(const config::Settings& settings) {
     leadership_ = std::make_unique<Leadership>(
         loop_,
@@ -282,7 +291,8 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
                               for (auto& worker : workers_)
                                   worker->abort_guarded(group, which);
                           },
-                          [this](const std::string& group) { return leader_poll_.caught_up(group); }});
+                          [this](const std::string& group) { return leader_poll_.caught_up(group); },
+                          [this] { mark_cold_clusters(); }});
     std::map<std::string, config::HostPort> listeners;
     for (const config::RouteSettings& route : settings.routes) {
         if (route.leader_guard.empty()) continue;
@@ -300,13 +310,21 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
 void Server::check_leaders_health() {
     if (!snapshot_ || snapshot_->settings.leadership.empty()) return;
     std::map<std::string, bool> healthy;
+    std::map<std::string, bool> programs;  // of cold groups with routes
+    for (const config::LeadershipSettings& group : snapshot_->settings.leadership)
+        healthy[group.name] = true;
     for (const ListenerEntry& listener : snapshot_->listeners) {
         for (const RouteEntry& route : listener.routes) {
-            if (route.settings->leader_guard.empty()) continue;
-            bool& all = healthy.try_emplace(route.settings->leader_guard, true).first->second;
+            const std::string& group = route.settings->leader_guard;
+            if (group.empty()) continue;
             // No follower could reach a leader without a valid certificate.
             const tls::Mode mode = listener.settings->tls;
-            all &= mode == tls::Mode::kOff || mode == tls::Mode::kOptional || certificates_.valid();
+            healthy[group] &=
+                mode == tls::Mode::kOff || mode == tls::Mode::kOptional || certificates_.valid();
+            // A cold member may lead without a running application.
+            bool& all = (is_cold(snapshot_->settings, group) ? programs : healthy)
+                            .try_emplace(group, true)
+                            .first->second;
             for (const std::uint32_t cluster : route.clusters) {
                 const auto statuses = snapshot_->clusters[cluster].health->statuses();
                 all &= std::any_of(statuses.begin(), statuses.end(), [](const auto& v) { return v.usable; });
@@ -315,6 +333,22 @@ void Server::check_leaders_health() {
     }
     for (const auto& [group, is_healthy] : healthy)
         leadership_->set_healthy(group, is_healthy);
+    for (const auto& [group, is_healthy] : programs)
+        leadership_->set_program_healthy(group, is_healthy);
+}
+
+// While a cold member runs no program, whatever responds at its endpoints is another process.
+void Server::mark_cold_clusters() {
+    if (!snapshot_) return;
+    std::set<std::string> cold;
+    for (const config::RouteSettings& route : snapshot_->settings.routes) {
+        if (!is_cold(snapshot_->settings, route.leader_guard) ||
+            leadership_->wants_checks(route.leader_guard))
+            continue;
+        for (const config::WeightedCluster& cluster : route.clusters)
+            cold.insert(cluster.name);
+    }
+    health_->set_cold(std::move(cold));
 }
 
 // The allocator keeps the memory from a burst of connections, because its arenas return only the free space

@@ -117,6 +117,7 @@ class Server {
     void begin_accepting();
     void warn_of_unused_sockets() const;
     void check_leaders_health();
+    void mark_cold_clusters();
     bool stores_settled() const;
     void collect_budget(Samples& s) const;
     void collect_health(Samples& samples) const;

@@ -113,6 +113,8 @@ void Server::collect_health(Samples& s) const {
                 : 0,
             {{"cluster", cluster}});
         for (const EndpointStatus& status : statuses) {
+            // A 0 would fire the alerts of every cold follower.
+            if (status.cold) continue;
             s.gauge("endpoint_healthy", "1 while the endpoint is neither unhealthy nor ejected.",
                     status.usable ? 1 : 0, {{"cluster", cluster}, {"endpoint", status.id}});
         }

@@ -52,10 +52,12 @@ int list_leaders(const SidecarCommand& command) {
         std::printf("%s\n", response->dump().c_str());
         return 0;
     }
-    Table table({"GROUP", "LEADER", "TOKEN", "SINCE", "LEASE"});
+    Table table({"GROUP", "LEADER", "TOKEN", "SINCE", "LEASE", "THIS MEMBER"});
     for (const Json& group : response->at("groups")) {
+        std::string state = group.value("state", "");
+        if (group.contains("detail")) state += ": " + group.value("detail", "");
         if (!group.contains("leader")) {
-            table.add({group["group"], "-", "-", "-", "-"});
+            table.add({group["group"], "-", "-", "-", "-", state});
             continue;
         }
         const std::chrono::seconds since(group["since_seconds"].get<std::int64_t>());
@@ -63,7 +65,7 @@ int list_leaders(const SidecarCommand& command) {
         if (group.contains("lease_left_seconds"))
             std::snprintf(remaining, sizeof remaining, "%.1fs", group["lease_left_seconds"].get<double>());
         table.add({group["group"], group["leader"], std::to_string(group["token"].get<std::uint64_t>()),
-                   to_string(since), remaining});
+                   to_string(since), remaining, state});
     }
     std::fputs(table.text().c_str(), stdout);
     return 0;

@@ -18,8 +18,8 @@ using namespace std::chrono_literals;
 
 constexpr std::size_t kConnectionsMax = 256;  // for each port
 constexpr Duration kAdminIdleTimeout = 60s;
-constexpr Duration kStatusIdleTimeout = 5s;    // `status_listen` faces more peers
-constexpr std::uint64_t kBodyMax = 64 * 1024;  // read and discarded
+constexpr Duration kStatusIdleTimeout = 5s;  // `status_listen` faces more peers
+constexpr std::uint64_t kBodyMax = 64 * 1024;
 
 // A client of a Unix socket is local, too, and the file's permissions have admitted it.
 bool is_local(std::string_view ip) {
@@ -50,14 +50,17 @@ class Admin::AdminExchange final : public http::RequestHandler {
         if (client_.request_complete()) {
             dispatch();
         } else if (client_.request().content_length > kBodyMax) {
-            send(admin_problem(413, "admin requests take no body"));
+            send(admin_problem(413, "the body is too large for an admin request"));
         } else {
             client_.send_continue();
         }
     }
-    void on_request_body(std::span<const std::string_view>) override {
-        if (client_.request_bytes() > kBodyMax && !client_.response_started())
-            send(admin_problem(413, "admin requests take no body"));
+    void on_request_body(std::span<const std::string_view> pieces) override {
+        if (client_.response_started()) return;
+        if (client_.request_bytes() > kBodyMax)
+            return send(admin_problem(413, "the body is too large for an admin request"));
+        for (const std::string_view piece : pieces)
+            body_ += piece;
     }
     void on_request_end(std::span<const http::Field>) override {
         if (!client_.response_started()) dispatch();
@@ -99,15 +102,17 @@ class Admin::AdminExchange final : public http::RequestHandler {
                 "other name could be a web page's"));
             return;
         }
-        const bool may_change = is_local(client_.peer_ip()) && !has_field("Origin") && !has_field("Via");
+        const bool local = is_local(client_.peer_ip()) && !has_field("Origin") && !has_field("Via");
         const AdminRequest admin_request{std::string(client_.request().method_text()),
                                          std::string(client_.request().path()),
                                          std::string(client_.request().query()),
-                                         std::string(client_.request().value_of(http::FieldId::kAccept))};
-        admin_.handle(admin_request, status_only_, may_change,
-                      [this, alive = alive_](const AdminReply& reply) {
-                          if (*alive) send(reply);
-                      });
+                                         std::string(client_.request().value_of(http::FieldId::kAccept)),
+                                         {},
+                                         std::move(body_),
+                                         local};
+        admin_.handle(admin_request, status_only_, [this, alive = alive_](const AdminReply& reply) {
+            if (*alive) send(reply);
+        });
     }
 
     void send(const AdminReply& reply) {
@@ -130,6 +135,7 @@ class Admin::AdminExchange final : public http::RequestHandler {
     Admin& admin_;
     http::ServerStream& client_;
     const bool status_only_;
+    std::string body_;
     const std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
@@ -267,10 +273,13 @@ const std::vector<Admin::Route>& Admin::routes() {
         {"/routes", "GET", "routes in the order in which they match", &Admin::route_list, kHtml},
         {"/leader", "GET", "the groups of leadership: who leads, with which token, and for how long",
          &Admin::leaders, kHtml},
-        {"/leader/{group}", "GET", "200 if this sidecar leads the group, else 503", &Admin::leader,
+        {"/leader/{group}", "GET",
+         "200 if this sidecar leads the group, else 503; ?for=2s keeps the lead for so long", &Admin::leader,
          kHtml | kStatus},
         {"/leader/{group}/transfer", "POST", "hand the lead over to another member", &Admin::transfer_lead,
          kHtml},
+        {"/leader/{group}/exec", "POST", "`outrider exec` reports its program, and learns whether to run it",
+         &Admin::wrapper_report, kAsIs},
         {"/leader/{group}/{partition}", "GET", "200 if this sidecar leads the partition, else 503",
          &Admin::leader, kHtml | kStatus},
         {"/members", "GET", "the members of gossip, and the endpoints that operators have marked",
@@ -338,7 +347,7 @@ AdminReply Admin::help(const AdminRequest&) {
     return json_reply({{"paths", out}});
 }
 
-void Admin::handle(AdminRequest request, bool status_only, bool may_change, const Done& done) {
+void Admin::handle(AdminRequest request, bool status_only, const Done& done) {
     const auto& all = routes();
     const auto route = std::find_if(
         all.begin(), all.end(), [&](const Route& r) { return match_path(r.path, request.path).has_value(); });
@@ -355,7 +364,7 @@ void Admin::handle(AdminRequest request, bool status_only, bool may_change, cons
         reply.allow = wanted == "GET" ? "GET, HEAD" : "POST";
         return done(std::move(reply));
     }
-    if (wanted == "POST" && !may_change) {
+    if (wanted == "POST" && !request.local) {
         return done(admin_problem(
             403, "changes are taken from loopback only, and neither from web pages nor through a proxy"));
     }

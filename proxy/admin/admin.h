@@ -41,6 +41,9 @@ struct AdminRequest {
     std::string accept;
     // Holds the segments of the path that stand for the {names} of its row in Admin::routes().
     std::vector<std::string> parameters{};
+    std::string body{};
+    // True if the request came from loopback or the Unix socket, and neither from a web page nor a proxy.
+    bool local = false;
 };
 
 class Admin {
@@ -57,7 +60,7 @@ class Admin {
 
     // Responds through `done`, at once or later.
     using Done = std::function<void(AdminReply)>;
-    void handle(AdminRequest request, bool status_only, bool may_change, const Done& done);
+    void handle(AdminRequest request, bool status_only, const Done& done);
 
   private:
     class Port;
@@ -79,6 +82,7 @@ class Admin {
     AdminReply leaders(const AdminRequest& request);
     AdminReply leader(const AdminRequest& request);
     AdminReply transfer_lead(const AdminRequest& request);
+    AdminReply wrapper_report(const AdminRequest& request);
     AdminReply members(const AdminRequest& request);
     AdminReply avoid_endpoint(const AdminRequest& request);
     AdminReply allow_endpoint(const AdminRequest& request);

@@ -1,7 +1,9 @@
 // /leader shows which member leads each group of [leadership].
+#include <algorithm>
 #include <string>
 #include <vector>
 
+#include "base/http/message.h"
 #include "base/units.h"
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
@@ -13,12 +15,22 @@ namespace {
 
 Json group_json(const Leadership::View& group) {
     Json out{{"group", group.group}, {"leads", group.leads}, {"state", group.state}};
+    if (!group.detail.empty()) out["detail"] = group.detail;
     if (group.leader.empty()) return out;
     out["leader"] = group.leader;
     out["token"] = group.token;
     out["since_seconds"] = seconds_of(group.since);
     if (group.remaining) out["lease_left_seconds"] = seconds_of(*group.remaining);
     return out;
+}
+
+bool has_parameter(std::string_view query, std::string_view name) {
+    bool found = false;
+    http::for_each_parameter(query, [&](std::string_view each, std::optional<std::string_view>) {
+        found = each == name;
+        return !found;
+    });
+    return found;
 }
 
 // Finds the group that the path names. The name of a partition is "GROUP/PARTITION".
@@ -43,7 +55,39 @@ AdminReply Admin::leaders(const AdminRequest&) {
 AdminReply Admin::leader(const AdminRequest& request) {
     const auto group = find_group(server_.leadership(), request);
     if (!group) return admin_problem(404, group.error());
-    return json_reply(group_json(*group), group->leads ? 200 : 503);
+    Json out = group_json(*group);
+    // A hand-over may end the lease at any moment, so a job may rely only on a time that was granted.
+    out.erase("lease_left_seconds");
+    if (!has_parameter(request.query, "for")) return json_reply(out, group->admits ? 200 : 503);
+    if (!request.local)
+        return admin_problem(
+            403, "?for= is taken from loopback only, and neither from web pages nor through a proxy");
+    const Result<Duration> time = parse_duration(query_parameter(request.query, "for"));
+    // The lease is renewed when a third of it has passed, so half of it is always left.
+    const Duration time_max = group->lease / 2;
+    if (!time || *time <= Duration(0) || *time > time_max)
+        return admin_problem(
+            400, "?for= needs a duration above 0s and up to half the lease, " + to_string(time_max));
+    if (!server_.leadership().reserve(group->group, *time)) return json_reply(out, 503);
+    out["granted_seconds"] = seconds_of(*time);
+    return json_reply(out);
+}
+
+AdminReply Admin::wrapper_report(const AdminRequest& request) {
+    const std::string& name = request.parameters[0];
+    const auto& groups = server_.snapshot().settings.leadership;
+    if (std::ranges::count(groups, name, &config::LeadershipSettings::name) == 0)
+        return admin_problem(404, "this sidecar is in no group named " + name);
+    const std::optional<leadership::WrapperReport> report = leadership::decode_report(request.body);
+    if (!report) return admin_problem(400, "the body is not a report of `outrider exec`");
+    const auto order = server_.leadership().on_wrapper_report(name, *report);
+    if (!order)
+        return admin_problem(409, "the group " + name +
+                                      " is a hot standby; set standby = \"cold\" in [leadership." + name +
+                                      "] and restart its sidecars");
+    AdminReply reply;
+    reply.body = leadership::encode(*order);
+    return reply;
 }
 
 AdminReply Admin::transfer_lead(const AdminRequest& request) {

@@ -59,7 +59,7 @@ struct ElectionContext {
     const config::LeadershipSettings& group;
     std::string partition;  // "ledger", or "ledger/7"
     const config::NodeSettings& node;
-    config::HostPort listener;  // serves the guarded routes
+    config::HostPort listener;  // serves the guarded routes; port 0: none
     std::function<void()> changed;
 };
 std::unique_ptr<ElectionBackend> make_vote_backend(ElectionContext context, TokenFiles& files,

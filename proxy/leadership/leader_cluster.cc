@@ -51,8 +51,12 @@ config::ClusterSettings cluster_for(const config::LeadershipSettings& group,
 
 std::vector<config::ClusterSettings> leader_clusters(const config::Settings& settings) {
     std::vector<config::ClusterSettings> out;
-    for (const config::LeadershipSettings& group : settings.leadership)
-        out.push_back(cluster_for(group, settings));
+    for (const config::LeadershipSettings& group : settings.leadership) {
+        const auto guarded = [&](const config::RouteSettings& route) {
+            return route.leader_guard == group.name;
+        };
+        if (std::ranges::any_of(settings.routes, guarded)) out.push_back(cluster_for(group, settings));
+    }
     return out;
 }
 

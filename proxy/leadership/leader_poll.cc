@@ -125,7 +125,6 @@ void LeaderPoll::configure(
     const std::function<std::shared_ptr<LeaderState>(const std::string&)>& leader_state) {
     for (const config::LeadershipSettings& group : settings.leadership) {
         std::shared_ptr<LeaderState> state = leader_state(group.name);
-        if (!state) continue;  // it guards no route
         std::set<std::string> clusters;
         tls::Mode listener = tls::Mode::kOff;
         for (const config::RouteSettings& route : settings.routes) {
@@ -134,6 +133,7 @@ void LeaderPoll::configure(
             for (const config::WeightedCluster& choice : route.clusters)
                 clusters.insert(choice.name);
         }
+        if (clusters.empty()) continue;  // it guards no route
         std::unique_ptr<Group>& known = groups_[leader_cluster(group.name)];
         if (!known) known = std::make_unique<Group>(*this, std::move(state));
         known->use_tls(listener, config::member_tls(settings));

@@ -9,6 +9,7 @@
 #include "base/sha256.h"
 #include "config/syntax.h"
 #include "proxy/leadership/election_backend.h"
+#include "proxy/leadership/standby.h"
 
 namespace outrider::proxy {
 
@@ -18,8 +19,6 @@ namespace {
 constexpr Duration kDrainPoll = std::chrono::milliseconds(5);
 // A request that is still in flight this long after an abort cannot be aborted.
 constexpr Duration kAbortGrace = std::chrono::seconds(1);
-// A cold group assumes this start timeout until a wrapper has said its own.
-constexpr Duration kStartTimeoutGuess = std::chrono::seconds(60);
 constexpr Duration kCatchUpMax = std::chrono::seconds(1);
 constexpr Duration kLastResponsesGrace = std::chrono::seconds(1);
 
@@ -63,13 +62,14 @@ const char* name_of(leadership::State state) {
 class Leadership::Group final : public Partitions::Candidate, private Timer {
   public:
     Group(Leadership& owner, const config::LeadershipSettings& settings, const std::string& partition,
-          const std::string& self)
+          const std::string& self, bool routed)
         : owner_(owner),
           group_(settings.name),
           name_(partition),
           self_(self),
           leader_state_(std::make_shared<LeaderState>(partition, password_of(settings))) {
-        if (settings.standby == config::Standby::kCold) limits_.start_timeout = kStartTimeoutGuess;
+        if (settings.standby == config::Standby::kCold)
+            standby_.emplace(name_, settings.lease, routed, owner.hooks_.checks_changed);
     }
 
     const std::optional<config::HostPort>& leader_address() const { return leader_address_; }
@@ -89,7 +89,8 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
 
     const std::shared_ptr<LeaderState>& leader_state() const { return leader_state_; }
     void set_healthy(bool healthy) {
-        candidacy().set_healthy(healthy, uv::read_boot_clock());
+        healthy_ = healthy;
+        report_health(uv::read_boot_clock());
         if (!healthy && leads_)
             log_warning("{}: the application is not healthy, so this sidecar hands over the lead", name_);
         advance();
@@ -113,11 +114,24 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         limits_.drain_timeout = drain.timeout;
         leader_state_->set_hold(limits_.hold());
     }
-    // Takes the wrapper's --start-timeout and --stop-timeout.
-    void set_program_timeouts(Duration start, Duration stop) {
-        limits_.start_timeout = start;
-        limits_.stop_timeout = stop;
-        leader_state_->set_hold(limits_.hold());
+    bool wants_checks() const { return standby_ && standby_->program().wants_checks(); }
+    void set_program_healthy(bool healthy) {
+        if (standby_) standby_->program().on_health(healthy, uv::read_boot_clock());
+        advance();
+    }
+    std::optional<leadership::WrapperOrder> on_wrapper_report(const leadership::WrapperReport& report) {
+        if (!standby_) return std::nullopt;
+        const leadership::WrapperOrder order =
+            standby_->on_report(report, candidacy(), uv::read_boot_clock());
+        advance();
+        return order;
+    }
+    bool reserve(Duration time) {
+        const Instant now = uv::read_boot_clock();
+        const std::optional<leadership::Leader> lead = candidacy().lead(now);
+        if (!leads_ || !lead || lead->until < now + time) return false;
+        reserved_until_ = std::max(reserved_until_, now + time);
+        return true;
     }
     std::string waits_for() const { return backend_->waits_for(); }
     View view() const {
@@ -126,6 +140,17 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         out.group = name_;
         out.state = name_of(candidacy().state());
         out.leads = candidacy().lead(now).has_value();
+        out.lease = limits_.lease;
+        out.admits = out.leads && leads_;
+        if (standby_) {
+            const leadership::ColdStandby& program = standby_->program();
+            out.detail = program.describe();
+            out.lacks_wrapper = program.phase() == leadership::ColdStandby::Phase::kNoWrapper;
+            out.program_problem = program.problem();
+            if (!leads_ && candidacy().state() == leadership::State::kLeading) out.state = "starting";
+        } else if (handing_over() && now < reserved_until_) {
+            out.detail = "waiting for the time that was granted to a job";
+        }
         if (const std::optional<leadership::Leader> leader = candidacy().leader(now)) {
             out.leader = leader->name;
             out.token = leader->token;
@@ -139,6 +164,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     // Carries out the candidacy's effects, and publishes changes to the workers. Call it after each input.
     void advance() {
         if (closed_) return;
+        if (standby_) advance_standby(uv::read_boot_clock());
         const Instant now = uv::read_boot_clock();
         read_statuses(backend_->statuses(), now);
         backend_->carry_out();
@@ -151,6 +177,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
             log_error("{}: {}", name_, problem_text);
         }
         Duration wait = std::min(candidacy().wake_at(), abort_forwarded_at_) - now;
+        if (standby_) wait = std::min(wait, standby_->program().wake_at() - now);
         if (catching_up_ || candidacy().state() == leadership::State::kReleasing)
             wait = std::min(wait, kDrainPoll);
         owner_.loop_.schedule(*this, std::clamp(wait, Duration(0), Duration(std::chrono::seconds(1))));
@@ -168,14 +195,34 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     // Acts on what the other members tell this one.
     void read_statuses(const leadership::MemberStatuses&, Instant) {}
 
+    void advance_standby(Instant now) {
+        standby_->advance(candidacy(), now);
+        report_health(now);
+        limits_.start_timeout = standby_->program().start_timeout();
+        limits_.stop_timeout = standby_->program().stop_timeout();
+        leader_state_->set_hold(limits_.hold());
+    }
+    void report_health(Instant now) {
+        const bool fit = healthy_ && (!standby_ || standby_->program().may_lead());
+        const bool leaving = standby_ && standby_->program().leaving();
+        candidacy().set_healthy(fit && !leaving, now,
+                                fit ? leadership::HandOver::kPlanned : leadership::HandOver::kUrgent);
+    }
+    // Stops the program once the time of jobs is over. Returns true when nothing of this lead runs any more.
+    bool wind_down(Instant now) {
+        if (now < reserved_until_) return false;
+        if (standby_) standby_->program().stop_program();
+        return !standby_ || !standby_->program().program_may_run();
+    }
+
     void on_timeout(Instant) override {
         const uv::Loop::Event event(owner_.loop_);
         const Instant now = uv::read_boot_clock();
         if (candidacy().state() == leadership::State::kReleasing) {
             if (leader_state_->in_flight() == 0) {
-                candidacy().on_quiesced(now);
+                if (wind_down(now)) candidacy().on_quiesced(now);
             } else if (now >= stuck_at_) {  // no call to abort
-                candidacy().on_stuck(now);
+                if (wind_down(now)) candidacy().on_stuck(now);
             } else if (now >= abort_at_) {
                 abort_at_ = Instant::max();
                 owner_.hooks_.abort_requests(name_, AbortScope::kAdmitted);
@@ -201,6 +248,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         catching_up_ =
             lead && !had_lead_ && now - lead->since < kCatchUpMax && !owner_.hooks_.caught_up(name_);
         if (catching_up_) lead.reset();  // admit no request yet
+        if (standby_ && !had_lead_ && !standby_->program().serves()) lead.reset();
         const bool open = lead && candidacy().state() == leadership::State::kLeading;
         // A term that is handed over while its application catches up never admits a request.
         if (!open && !had_lead_) lead.reset();
@@ -261,8 +309,11 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     std::map<std::string, std::uint64_t> changes_;
     // At this time, requests that wait for a former leader are aborted.
     Instant abort_forwarded_at_ = Instant::max();
-    Instant abort_at_{};     // abort in-flight requests then
-    Instant stuck_at_{};     // stop renewing the lease then
+    Instant abort_at_{};              // abort in-flight requests then
+    Instant stuck_at_{};              // stop renewing the lease then
+    std::optional<Standby> standby_;  // only with standby = "cold"
+    Instant reserved_until_{};        // by jobs; see reserve()
+    bool healthy_ = false;
     bool leads_ = false;     // admits new requests
     bool had_lead_ = false;  // admitted requests may continue
     // True after winning the election, while the application lacks the former leader's last write.
@@ -284,21 +335,20 @@ Result<void> Leadership::start(const config::Settings& settings,
     }
     for (const config::LeadershipSettings& group : settings.leadership) {
         const auto listener = listeners.find(group.name);
-        // A group without a listener guards no route; validation has warned about it.
-        if (listener == listeners.end()) continue;
+        const bool routed = listener != listeners.end();
         const std::string keys = settings.control ? settings.control->prefix + "leadership/" : "";
         std::vector<Partitions::Candidate*> candidates;
         const auto campaigns = std::make_shared<unsigned>(0);
         for (const std::string& partition : partition_names(group)) {
             auto& made = groups_[group.name].emplace_back(
-                std::make_unique<Group>(*this, group, partition, settings.node.name));
+                std::make_unique<Group>(*this, group, partition, settings.node.name, routed));
             made->configure(group, settings.drain);
             candidates.push_back(made.get());
             ElectionContext context{loop_,
                                     group,
                                     partition,
                                     settings.node,
-                                    listener->second,
+                                    routed ? listener->second : config::HostPort{},
                                     [one = made.get()] { one->advance(); }};
             std::unique_ptr<ElectionBackend> backend;
             if (votes(group)) {
@@ -353,6 +403,27 @@ void Leadership::set_healthy(const std::string& group, bool healthy) {
         it->second->set_healthy(healthy && !draining_);
     for (const auto& partition : groups_[group])
         partition->set_healthy(healthy);
+}
+
+bool Leadership::wants_checks(const std::string& group) const {
+    return groups_.at(group).front()->wants_checks();
+}
+
+void Leadership::set_program_healthy(const std::string& group, bool healthy) {
+    groups_.at(group).front()->set_program_healthy(healthy);
+}
+
+std::optional<leadership::WrapperOrder> Leadership::on_wrapper_report(
+    const std::string& group, const leadership::WrapperReport& report) {
+    const auto it = groups_.find(group);
+    return it == groups_.end() ? std::nullopt : it->second.front()->on_wrapper_report(report);
+}
+
+bool Leadership::reserve(const std::string& partition, Duration time) {
+    for (Group* const one : all_groups()) {
+        if (one->leader_state()->group() == partition) return one->reserve(time);
+    }
+    return false;
 }
 
 void Leadership::drain(std::function<void()> done) {

@@ -15,6 +15,7 @@
 #include "base/uv/loop.h"
 #include "config/settings.h"
 #include "control/client/client.h"
+#include "control/leadership/exec_protocol.h"
 #include "proxy/leadership/leader_state.h"
 #include "proxy/leadership/partitions.h"
 #include "proxy/leadership/token_files.h"
@@ -31,6 +32,8 @@ class Leadership {
         std::function<void(const std::string& group, AbortScope which)> abort_requests;
         // Calls LeaderPoll::caught_up().
         std::function<bool(const std::string& group)> caught_up;
+        // Says that wants_checks() has changed for a group.
+        std::function<void()> checks_changed;
     };
     struct View {
         std::string group;  // or a partition
@@ -40,6 +43,12 @@ class Leadership {
         std::uint64_t token = 0;
         Duration since{};
         std::optional<Duration> remaining{};  // lease time left, if known
+        Duration lease{};                     // as configured
+        bool admits = false;                  // leads, and does not start or hand over
+        std::string detail{};                 // in a few words; may be empty
+        // These two are only for standby = "cold".
+        bool lacks_wrapper = false;
+        std::string program_problem{};
     };
 
     Leadership(uv::Loop& loop, Hooks hooks);
@@ -52,11 +61,19 @@ class Leadership {
                        const std::map<std::string, config::HostPort>& listeners, client::Client* quorum);
     // A reload changes only `hold` and drain.timeout.
     void configure(const config::Settings& settings);
-    // Returns the group's state, or one for each of its partitions. Empty for a group that guards no route.
+    // Returns the group's state, or one for each of its partitions.
     std::vector<std::shared_ptr<LeaderState>> leader_states(const std::string& group) const;
 
     // Reports whether the application behind the group's routes is healthy.
     void set_healthy(const std::string& group, bool healthy);
+    // For standby = "cold": says whether a program runs whose health matters, and takes that health.
+    bool wants_checks(const std::string& group) const;
+    void set_program_healthy(const std::string& group, bool healthy);
+    // Responds to `outrider exec`. Returns nothing unless the group has standby = "cold".
+    std::optional<leadership::WrapperOrder> on_wrapper_report(const std::string& group,
+                                                              const leadership::WrapperReport& report);
+    // Returns true if no other member will lead `partition` for `time`. No release happens before then.
+    bool reserve(const std::string& partition, Duration time);
     // Hands over every leadership, then calls `done`. This member keeps voting.
     void drain(std::function<void()> done);
     // `partition` names a group, or a partition such as "ledger/7". Returns false unless this process leads

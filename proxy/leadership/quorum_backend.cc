@@ -54,10 +54,11 @@ std::uint64_t token_of(std::string_view text) {
 }
 
 std::string leader_text(const leadership::Leader& leader) {
-    return Json{{"node", leader.name},
-                {"address", config::to_string(config::HostPort{leader.host, leader.port})},
-                {"token", std::to_string(leader.token)}}
-        .dump();
+    Json out{{"node", leader.name}};
+    // The leader of a group without a route has no address.
+    if (leader.port != 0) out["address"] = config::to_string(config::HostPort{leader.host, leader.port});
+    out["token"] = std::to_string(leader.token);
+    return out.dump();
 }
 
 // A value that outrider did not write still blocks the election: it counts as a leader without a name.
@@ -69,10 +70,13 @@ leadership::Leader leader_from(const std::string& text) {
         return there ? value[name].get<std::string>() : std::string();
     };
     const Result<config::HostPort> address = config::parse_host_port(field("address"));
-    if (!address) return out;
+    if (address) {
+        out.host = address->host;
+        out.port = address->port;
+    } else if (!field("address").empty() || token_of(field("token")) == 0) {
+        return out;
+    }
     out.name = field("node");
-    out.host = address->host;
-    out.port = address->port;
     out.token = token_of(field("token"));
     return out;
 }
@@ -115,11 +119,11 @@ class QuorumBackend final : public ElectionBackend {
             send(request);
     }
     std::optional<config::HostPort> address_of(const leadership::Leader& leader) const override {
-        if (leader.host.empty()) return std::nullopt;
+        if (leader.port == 0) return std::nullopt;
         return config::HostPort{leader.host, leader.port};
     }
     bool has_same_name(const leadership::Leader& leader) const override {
-        return leader.name == name_ && address_of(leader) != address_;
+        return leader.name == name_ && leader.port != 0 && address_of(leader) != address_;
     }
     std::string problem() const override {
         const Instant now = uv::read_boot_clock();
@@ -127,7 +131,7 @@ class QuorumBackend final : public ElectionBackend {
         if (!leader && !refusal_.empty())
             return fmt::format("the quorum refuses to write {}leader, so this sidecar cannot lead: {}", keys_,
                                refusal_);
-        if (leader && leader->host.empty())
+        if (leader && leader->name.empty())
             return "no sidecar wrote the quorum's key " + keys_ +
                    "leader: delete that key, or no member can lead";
         // A pod that restarts at a new address finds its former lease, which expires without help.

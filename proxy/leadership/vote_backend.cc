@@ -96,7 +96,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
     }
     std::optional<config::HostPort> address_of(const leadership::Leader& leader) const override {
         const auto host = hosts_.find(leader.name);
-        if (host == hosts_.end()) return std::nullopt;
+        if (host == hosts_.end() || leader.port == 0) return std::nullopt;
         if (leader.name == self_) return config::HostPort{host->second, leader.port};
         return config::HostPort{forwarding_host(leader.host, host->second, mesh_.addresses_of(leader.name)),
                                 leader.port};

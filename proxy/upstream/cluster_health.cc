@@ -30,7 +30,8 @@ void ClusterHealth::configure(const config::ClusterSettings& settings) {
     new_may_wait_ = checked_ && settings.limits.hold > Duration(0);
     if (was_checked && !checked_) {
         for (const auto& member : members_) {
-            member->clear(EndpointHealth::kNew | EndpointHealth::kUnhealthy | EndpointHealth::kRefused);
+            member->clear(EndpointHealth::kNew | EndpointHealth::kCold | EndpointHealth::kUnhealthy |
+                          EndpointHealth::kRefused);
         }
     }
     version_.fetch_add(1, std::memory_order_release);
@@ -79,8 +80,9 @@ void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::st
         if (failed && endpoint.unhealthy() && !endpoint.refused() && reason != endpoint.unhealthy_reason_)
             log_info("cluster {}: {} is still unhealthy: {}", name_, endpoint.id_, reason);
         if (failed) endpoint.unhealthy_reason_ = std::move(reason);
-        const bool was_new = (endpoint.bits_.load(std::memory_order_relaxed) & EndpointHealth::kNew) != 0;
-        endpoint.clear(EndpointHealth::kRefused | EndpointHealth::kNew);
+        constexpr int kUnchecked = EndpointHealth::kNew | EndpointHealth::kCold;
+        const bool was_new = (endpoint.bits_.load(std::memory_order_relaxed) & kUnchecked) != 0;
+        endpoint.clear(EndpointHealth::kRefused | kUnchecked);
         if (!was_new && endpoint.unhealthy() == !healthy) return;
         if (healthy) {
             log_info("cluster {}: {} is healthy", name_, endpoint.id_);
@@ -91,6 +93,18 @@ void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::st
             keep_one_usable(now);
         }
         endpoint.checked_since_ = wall;
+        version_.fetch_add(1, std::memory_order_release);
+    }
+    on_changed_(name_);
+}
+
+void ClusterHealth::mark_cold(EndpointHealth& endpoint) {
+    {
+        const std::lock_guard lock(mutex_);
+        endpoint.set(EndpointHealth::kCold);
+        endpoint.clear(EndpointHealth::kNew | EndpointHealth::kUnhealthy | EndpointHealth::kRefused);
+        // Idle connections could keep a stopping program from exiting.
+        endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
         version_.fetch_add(1, std::memory_order_release);
     }
     on_changed_(name_);
@@ -156,7 +170,7 @@ void ClusterHealth::mark_refused(EndpointHealth& endpoint, std::string_view reas
                                  WallTime wall) {
     {
         const std::lock_guard lock(mutex_);
-        if (endpoint.removed_ || endpoint.unhealthy()) return;
+        if (endpoint.removed_ || endpoint.unhealthy() || endpoint.cold()) return;
         endpoint.unhealthy_reason_ = reason;
         endpoint.checked_since_ = wall;
         log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, reason);
@@ -232,7 +246,11 @@ std::vector<EndpointStatus> ClusterHealth::statuses() const {
         status.ejections = outlier_.times_ejected(member->outlier_);
         status.usable = member->usable();
         status.since = member->checked_since_;
-        if (member->avoided()) {
+        status.cold = member->cold();
+        if (status.cold) {
+            status.state = "cold";
+            status.reason = "the program runs only while this member leads";
+        } else if (member->avoided()) {
             status.state = "avoided";
             status.reason = "marked by an operator; see /members";
         } else if (member->unhealthy()) {

@@ -5,7 +5,8 @@
 // worker. A successful request costs an atomic load; only state changes take the lock.
 //
 // Invariants:
-//   * an endpoint is usable when it is not new, unhealthy, ejected or avoided. A new endpoint has not passed
+//   * an endpoint is usable when it is not new, cold, unhealthy, ejected or avoided. A new endpoint has not
+//   passed
 //     a check yet. An unhealthy one failed a check or refused a request's connection; HealthChecker probes it
 //     until a check passes
 //   * no endpoint stays ejected, and none is ejected, while no other one is usable: a doubtful endpoint beats
@@ -36,6 +37,8 @@ class EndpointHealth {
     bool unhealthy() const { return (bits_.load(std::memory_order_relaxed) & kUnhealthy) != 0; }
     bool ejected() const { return (bits_.load(std::memory_order_relaxed) & kEjected) != 0; }
     bool avoided() const { return (bits_.load(std::memory_order_relaxed) & kAvoided) != 0; }
+    // True if a cold standby's program does not run, or has not passed a check since its start.
+    bool cold() const { return (bits_.load(std::memory_order_relaxed) & kCold) != 0; }
     // True if a request could not connect, and no check has completed since.
     bool refused() const { return (bits_.load(std::memory_order_relaxed) & kRefused) != 0; }
     // Grows when the endpoint begins to refuse connections. Older connections lead to a process that has
@@ -50,6 +53,7 @@ class EndpointHealth {
     static constexpr std::uint8_t kRefused = 4;  // beside kUnhealthy
     static constexpr std::uint8_t kNew = 8;      // no check has completed yet
     static constexpr std::uint8_t kAvoided = 16;
+    static constexpr std::uint8_t kCold = 32;
 
     void set(int bits) { bits_.fetch_or(static_cast<std::uint8_t>(bits), std::memory_order_relaxed); }
     void clear(int bits) { bits_.fetch_and(static_cast<std::uint8_t>(~bits), std::memory_order_relaxed); }
@@ -70,11 +74,12 @@ class EndpointHealth {
 
 struct EndpointStatus {
     std::string id;
-    const char* state = "healthy";  // or new, unhealthy, ejected, avoided
+    const char* state = "healthy";  // or new, cold, unhealthy, ejected, avoided
     std::string reason;             // empty when healthy
     WallTime since{};               // 0: since first seen
     std::uint64_t ejections = 0;
     bool usable = true;
+    bool cold = false;  // not usable, and that is no fault
 };
 
 class ClusterHealth {
@@ -86,6 +91,8 @@ class ClusterHealth {
     // Sets the current endpoints. Those that stay keep their state.
     std::vector<std::shared_ptr<EndpointHealth>> set_members(const std::vector<std::string>& ids);
     void record_check(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now, WallTime wall);
+    // Forgets the health of a process that has ended. The endpoint is cold until record_check().
+    void mark_cold(EndpointHealth& endpoint);
     // A check was refused, and the previous one was not.
     void record_refused_check(EndpointHealth& endpoint);
     // Takes the endpoints that operators have marked, oldest first. Call it again when endpoints or their

@@ -1,6 +1,7 @@
 #include "proxy/upstream/health_checker.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "base/log.h"
 #include "base/uv/acceptor.h"
@@ -13,6 +14,8 @@ constexpr int kProberResultIntervals = 3;  // lifetime of a prober's result
 // A prober that cannot reach an endpoint must not keep it unhealthy for all sidecars. So callers check it
 // after this many intervals.
 constexpr int kDoubtIntervals = 10;
+// All requests of a group wait for a cold standby's program, so its start is noticed within this time.
+constexpr Duration kStartProbeWaitMax = std::chrono::milliseconds(100);
 
 // Returns the check for an endpoint that refused a connection in a cluster without [cluster.health].
 config::HealthSettings tcp_check_settings() {
@@ -33,11 +36,12 @@ class HealthChecker::Check final : private Timer {
   public:
     Check(HealthChecker& checker, Cluster& cluster, const EndpointAddress& endpoint,
           std::shared_ptr<EndpointHealth> health);
-    bool known() const { return detector_.known(); }
+    bool known() const { return detector_.known() || health_->cold(); }
     void configure();
     // Notices that a request could not connect to the endpoint.
     void notice_refusal();
     void on_pause_changed();
+    void on_cold_changed();
     // A reload may change how an endpoint with the same id is reached.
     void set_endpoint(const EndpointAddress& endpoint) { endpoint_ = endpoint; }
     void on_prober_results(const std::map<std::uint64_t, bool>& results);
@@ -147,6 +151,11 @@ class HealthChecker::Cluster final : private Timer {
             check->on_pause_changed();
     }
 
+    void on_cold_changed() {
+        for (const auto& [id, check] : checks_)
+            check->on_cold_changed();
+    }
+
     bool settled() const {
         return std::all_of(checks_.begin(), checks_.end(), [](const auto& c) { return c.second->known(); });
     }
@@ -196,6 +205,7 @@ HealthChecker::Check::Check(HealthChecker& checker, Cluster& cluster, const Endp
     update_subject();
     out_since_ = checker_.loop_.now();
     next_probe_ = out_since_ + policy::first_probe_wait(cluster_.settings().interval, checker_.random_);
+    if (checker_.cold_.contains(cluster_.name())) cluster_.health()->mark_cold(*health_);
     arm();
 }
 
@@ -222,6 +232,14 @@ void HealthChecker::Check::on_pause_changed() {
     probe_.cancel();
     // A new process listens after the pause, so its first success decides.
     if (!detector_.healthy()) detector_.on_refused();
+    out_since_ = next_probe_ = checker_.loop_.now();
+    arm();
+}
+
+void HealthChecker::Check::on_cold_changed() {
+    probe_.cancel();
+    detector_ = policy::HealthDetector(detector_limits(cluster_.settings()));
+    cluster_.health()->mark_cold(*health_);
     out_since_ = next_probe_ = checker_.loop_.now();
     arm();
 }
@@ -254,13 +272,16 @@ void HealthChecker::Check::on_prober_results(const std::map<std::uint64_t, bool>
 // Returns the time until the next probe.
 Duration HealthChecker::Check::wait() const {
     const Duration interval = cluster_.settings().interval;
+    if (health_->cold())
+        return policy::return_wait(checker_.loop_.now() - out_since_, std::min(interval, kStartProbeWaitMax));
     if (detector_.healthy() || detector_.has_passed()) return policy::probe_wait(interval, checker_.random_);
     return policy::return_wait(checker_.loop_.now() - out_since_, interval);
 }
 
 // Arms the timer for the next probe. While a probe is in flight, its result does so.
 void HealthChecker::Check::arm() {
-    if (probe_.in_flight() || checker_.paused_.contains(cluster_.name())) {
+    if (probe_.in_flight() || checker_.paused_.contains(cluster_.name()) ||
+        checker_.cold_.contains(cluster_.name())) {
         checker_.loop_.cancel(*this);
     } else {
         checker_.loop_.schedule(*this, std::max(Duration(0), next_probe_ - checker_.loop_.now()));
@@ -302,6 +323,12 @@ void HealthChecker::Check::on_result(ProbeResult result, const std::string& reas
     if (result == ProbeResult::kUnknown) {
         arm();
         return;
+    }
+    // A program that is still starting is not unhealthy.
+    if (health_->cold() && !reason.empty()) {
+        if (reason != std::exchange(last_reason_, reason) && result != ProbeResult::kRefused)
+            log_info("cluster {}: {} is not healthy yet: {}", cluster_.name(), endpoint_.id, reason);
+        return arm();
     }
     last_reason_ = reason;
     const bool refused = result == ProbeResult::kRefused;
@@ -401,6 +428,13 @@ void HealthChecker::set_paused(const std::string& cluster, bool paused) {
         paused_.erase(cluster);
     }
     if (const auto it = clusters_.find(cluster); it != clusters_.end()) it->second->on_pause_changed();
+}
+
+void HealthChecker::set_cold(std::set<std::string> clusters) {
+    const std::set<std::string> before = std::exchange(cold_, std::move(clusters));
+    for (const auto& [name, cluster] : clusters_) {
+        if (before.contains(name) != cold_.contains(name)) cluster->on_cold_changed();
+    }
 }
 
 void HealthChecker::changed(const std::string& cluster) {

@@ -59,6 +59,9 @@ class HealthChecker {
     // A paused cluster is not checked, so its endpoints keep their health. Afterwards they are checked at
     // once.
     void set_paused(const std::string& cluster, bool paused);
+    // Takes all clusters whose program does not run (standby = "cold"). They are neither usable nor checked.
+    // A cluster that leaves the set is probed in quick succession, and its first success decides.
+    void set_cold(std::set<std::string> clusters);
 
     // --- for gossip
     struct Sharing {
@@ -88,6 +91,7 @@ class HealthChecker {
     Sharing sharing_;  // empty without gossip
     std::vector<std::string> marked_;
     std::set<std::string> paused_;
+    std::set<std::string> cold_;
     Random random_;
     std::unordered_map<std::string, std::unique_ptr<Cluster>> clusters_;
     std::shared_ptr<bool> alive_;

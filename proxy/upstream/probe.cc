@@ -174,7 +174,8 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
             target.tls.offer = tls::Offer::kBoth;  // gRPC servers may refuse HTTP/1.1
             request.connect_only = true;
             // A TLS handshake already shows that the application is behind the port.
-            if (endpoint.health->unhealthy() && endpoint.tls.mode == tls::Mode::kOff && !other_port)
+            if ((endpoint.health->unhealthy() || endpoint.health->cold()) &&
+                endpoint.tls.mode == tls::Mode::kOff && !other_port)
                 request.stay_open = policy::kProbeTime;
             break;
         case config::HealthKind::kHttp:

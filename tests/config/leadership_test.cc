@@ -84,7 +84,10 @@ TEST(ConfigLeadership, MistakesSayWhatToDo) {
         {but("0.0.0.0:8080", "127.0.0.1:8080"), "is on loopback and this member is at '10.0.0.1'"},
         {but("10.0.0.1:7946", "[fd00::1]:7946"), "accepts only IPv4 and this member is at 'fd00::1'"},
         {but("127.0.0.1:3000", "10.0.0.9:3000"), "others can write to it past the guard"},
-        {but("leader_guard = \"ledger\"", ""), "guards no route"},
+        {but("max_staleness", "standby = \"cold\"\nmax_staleness"), "no program runs beside a follower"},
+        {but("reads = \"followers\"", "standby = \"cold\"") +
+             "[[route]]\nlistener = \"in\"\ncluster = \"app\"\n",
+         "uses the cluster of a cold standby"},
     };
     for (const auto& row : rows)
         EXPECT_THAT(lines_of(parse_text(row.file)), testing::Contains(HasSubstr(row.said))) << row.file;
@@ -94,6 +97,20 @@ TEST(ConfigLeadership, MistakesSayWhatToDo) {
 constexpr std::string_view kMembers =
     "members = { a = \"10.0.0.1:7946\", b = \"10.0.0.2:7946\", c = \"c.ledger:7946\" }";
 constexpr std::string_view kQuorum = "[control]\nendpoints = [\"core-0:2379\"]\n";
+
+TEST(ConfigLeadership, AGroupNeedsNoRouteAndNoListener) {
+    const std::string_view votes = kRight.substr(0, kRight.find("[[listener]]"));
+    const std::string by_quorum = std::string(kQuorum) +
+                                  "[leadership.jobs]\nsecret = \"0123456789abcdef0123456789abcdef\"\nbackend "
+                                  "= \"control\"\nstandby = \"cold\"\n";
+    for (const std::string& file : {std::string(votes), by_quorum}) {
+        const LoadResult result = parse_text(file);
+        EXPECT_TRUE(result.settings);
+        EXPECT_THAT(lines_of(result), testing::IsEmpty());
+    }
+    EXPECT_THAT(lines_of(parse_text(by_quorum + "partitions = 4\npartition_by = \"path:1\"\n")),
+                testing::Contains(HasSubstr("cannot be used with partitions")));
+}
 
 TEST(ConfigLeadership, AGroupWithAQuorumNeedsNoMembersAndNoState) {
     std::string file = but(kMembers, "backend = \"control\"");

@@ -1,0 +1,179 @@
+#include "control/leadership/cold_standby.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/units.h"
+#include "control/leadership/candidacy.h"
+
+namespace outrider::leadership {
+namespace {
+
+// One failure is what a standby is for. More of them need an operator.
+constexpr unsigned kFailuresToReport = 2;
+// A member that never leads again cannot prove its program, so the report ends after this time.
+constexpr Duration kFailuresReportedFor = std::chrono::minutes(5);
+// SIGKILL follows the stop timeout, and ends any process that is not stuck in the kernel within this time.
+constexpr Duration kKillTakesAtMost = std::chrono::seconds(5);
+
+}  // namespace
+
+void ColdStandby::advance(const Lead& lead, Instant now) {
+    now_ = now;
+    lead_ = now < lead.until ? lead : Lead{};
+    if (!program_) return;
+    if (program_->token != lead_.token) stop_program();
+    if (now >= gone_at()) {
+        fail("its wrapper stopped reporting");
+        return end_program();
+    }
+    if (!program_->healthy_since) {
+        if (now >= program_->ordered_at + start_timeout_)
+            fail("it was not healthy within " + to_string(start_timeout_));
+    } else if (serves() && now >= *program_->healthy_since + kProvenAfter) {
+        failures_ = 0;
+    }
+}
+
+WrapperOrder ColdStandby::on_report(const WrapperReport& report, const Lead& lead, Instant now) {
+    advance(lead, now);
+    const bool own = program_ && program_->wrapper == report.wrapper;
+    const bool idle = !report.running && !report.leaving;
+    note(idle_, report.wrapper, idle);
+    note(stray_, report.wrapper, report.running && !own);
+    if (own) return on_own_report(report);
+    if (program_) return {};
+    start_timeout_ = report.start_timeout;
+    stop_timeout_ = report.stop_timeout;
+    if (!idle || lead_.token == 0 || lead_.releasing || !may_lead()) return {};
+    used_ = lead_.token;
+    program_ = Program{.wrapper = report.wrapper, .token = used_, .ordered_at = now};
+    return on_own_report(report);
+}
+
+WrapperOrder ColdStandby::on_own_report(const WrapperReport& report) {
+    Program& program = *program_;
+    program.reported_at = now_;
+    program.leaving |= report.leaving;
+    // A report without the token proves nothing: an order to run may still be on its way to the wrapper.
+    const bool has_order = report.token == program.token;
+    if (!report.running && (has_order || report.leaving)) {
+        // Renewals normally leave more than half of the lease. With much less, the wrapper killed the
+        // program.
+        const bool lease_ran_out = program.granted_until - now_ < lease_ / 3;
+        if (!report.leaving && !lease_ran_out) fail("it exited");
+        end_program();
+        return {};
+    }
+    if (has_order && !std::exchange(program.started, true) && !checked_) on_health(true, now_);
+    if (program.token != lead_.token || (program.stopping && !has_order)) return {};
+    program.granted_until = std::max(program.granted_until, lead_.until);
+    return {program.stopping ? WrapperOrder::Action::kStop : WrapperOrder::Action::kRun, program.token,
+            lead_.until - now_};
+}
+
+void ColdStandby::note(Sighting& sighting, std::uint64_t wrapper, bool seen) const {
+    if (seen) {
+        sighting = {wrapper, now_ + kConnectedFor};
+    } else if (sighting.wrapper == wrapper) {
+        sighting = {};
+    }
+}
+
+void ColdStandby::on_health(bool healthy, Instant now) {
+    now_ = now;
+    if (!wants_checks()) return;
+    if (!program_->healthy_since) {
+        if (healthy) program_->healthy_since = now;
+    } else if (!healthy) {
+        fail("it became unhealthy");
+    }
+}
+
+void ColdStandby::stop_program() {
+    if (program_ && !program_->stopping) program_->stopping = now_;
+}
+
+void ColdStandby::fail(std::string reason) {
+    if (program_->stopping) return;
+    failure_ = std::move(reason);
+    if (!std::exchange(program_->failed, true)) ++failures_;
+}
+
+void ColdStandby::end_program() {
+    if (program_->failed) {
+        aside_for_ = failures_ == 1 ? kAsideMin : std::min(2 * aside_for_, kAsideMax);
+        aside_until_ = now_ + aside_for_;
+    }
+    program_.reset();
+}
+
+// The other members also wait for the drift beyond a leader's own count. It lets a killed program end.
+Instant ColdStandby::gone_at() const {
+    return program_->granted_until + drift(lease_);
+}
+
+Instant ColdStandby::wake_at() const {
+    Instant at = Instant::max();
+    const auto consider = [&](Instant one) {
+        if (one > now_) at = std::min(at, one);
+    };
+    if (program_) {
+        consider(gone_at());
+        consider(program_->ordered_at + start_timeout_);
+    }
+    for (const Instant one : {idle_.until, stray_.until, aside_until_})
+        consider(one);
+    return at;
+}
+
+bool ColdStandby::may_lead() const {
+    if (program_) return !program_->failed && program_->token == lead_.token;
+    const bool spent = lead_.token != 0 && lead_.token == used_;
+    return !spent && phase() == Phase::kStandingBy;
+}
+
+ColdStandby::Phase ColdStandby::phase() const {
+    if (program_) {
+        if (program_->stopping) return Phase::kStopping;
+        if (program_->failed) return Phase::kFailed;
+        return program_->healthy_since ? Phase::kServing : Phase::kStarting;
+    }
+    if (now_ < stray_.until) return Phase::kStray;
+    if (now_ < aside_until_) return Phase::kAside;
+    return now_ < idle_.until ? Phase::kStandingBy : Phase::kNoWrapper;
+}
+
+std::string ColdStandby::describe() const {
+    if (program_ && now_ >= program_->reported_at + kConnectedFor)
+        return "the program's wrapper is silent; waiting for its lease to expire";
+    switch (phase()) {
+        case Phase::kNoWrapper:
+            return "no wrapper is connected";
+        case Phase::kStandingBy:
+            return "a wrapper stands by";
+        case Phase::kStarting:
+            return "the program is starting";
+        case Phase::kServing:
+            return "the program runs";
+        case Phase::kFailed:
+            return "the program failed: " + failure_;
+        case Phase::kStopping:
+            return program_->failed ? "stopping the program, because " + failure_ : "stopping the program";
+        case Phase::kAside:
+            return "standing aside for " + to_string(aside_for_) + " after the program failed: " + failure_;
+        case Phase::kStray:
+            return "waiting for the program of an earlier lead to end";
+    }
+    return {};
+}
+
+std::string ColdStandby::problem() const {
+    if (program_ && program_->stopping && now_ >= *program_->stopping + stop_timeout_ + kKillTakesAtMost)
+        return "the program does not end after SIGKILL, so no other member can start it";
+    if (failures_ < kFailuresToReport || (!program_ && now_ >= aside_until_ + kFailuresReportedFor))
+        return {};
+    return "the program failed " + std::to_string(failures_) + " times in a row; the last time " + failure_;
+}
+
+}  // namespace outrider::leadership
