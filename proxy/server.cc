@@ -33,8 +33,11 @@ client::ClientOptions quorum_options(const config::Settings& settings,
     for (const config::HostPort& endpoint : settings.control->endpoints)
         out.endpoints.push_back(config::to_string(endpoint));
     // A stalled node must not cost a leader its lease.
-    for (const config::LeadershipSettings& group : settings.leadership)
+    for (const config::LeadershipSettings& group : settings.leadership) {
         out.attempt_timeout = std::min(out.attempt_timeout, group.lease / 6);
+        // No member leads while the quorum is away, so its return must be noticed soon.
+        out.backoff.max = std::min(out.backoff.max, group.lease / 10);
+    }
     out.connect_timeout = std::min(out.connect_timeout, out.attempt_timeout);
     return out;
 }

@@ -1,4 +1,4 @@
-// Deliberate bugs that prove the simulators find them: sim_paxos up to 207, sim_leader_keys from 301 on. See
+// Deliberate bugs that prove the simulators find them: sim_paxos up to 299, sim_leader_keys from 301 on. See
 // control/raft/bugs.h.
 #pragma once
 
@@ -22,6 +22,16 @@ enum class Bug : int {
     kReusesEndedLease = 206,
     // Breaks rule 6: a Release also ends a newer lease.
     kLateReleaseEndsAll = 207,
+    // A round times out after 400 ms, whatever the lease.
+    kShortRounds = 220,
+    // A member ignores a new leader whose ballot is below one that it heard long ago.
+    kRemembersOldBallot = 221,
+    // A round sends each request only once.
+    kNoResend = 222,
+    // A member campaigns although it has just promised another member's ballot.
+    kNeverYields = 223,
+    // A member yields to each new ballot, even if no leader comes of them.
+    kAlwaysYields = 224,
 
     kKeysTrustWholeLease = 301,  // as 201
     // A lease counts from the arrival of the quorum's response.
@@ -34,6 +44,14 @@ enum class Bug : int {
     kRenewsWithoutRead = 305,
     // The transaction does not compare `token`.
     kTakesAnyToken = 306,
+    // A process does not revoke its former lease again when `leader` is still attached to it.
+    kRevokesOnce = 307,
+    // A write times out as soon as a renewal does.
+    kShortWrites = 308,
+    // A process begins to lead with a lease that slow writes have nearly used up.
+    kLeadsOnOldGrant = 309,
+    // A process that does not lead renews its lease for ever, although no response arrives.
+    kRenewsUnheard = 310,
 };
 
 }  // namespace outrider::leadership

@@ -76,8 +76,8 @@ class Candidacy {
     std::optional<Leader> lead(Instant now) const;
 
   protected:
-    // This jitter keeps processes that see the same lease end from campaigning together.
-    static constexpr Duration kTryWithin = std::chrono::milliseconds(200);
+    // This jitter spares most elections a second candidate. Progress does not depend on it.
+    static constexpr Duration kTryWithin = std::chrono::milliseconds(20);
 
     Candidacy(Token known, std::uint64_t seed, Instant now) : random_(seed), now_(now), seen_(known) {}
 

@@ -14,9 +14,11 @@ using namespace std::chrono_literals;
 using Kind = Message::Kind;
 
 constexpr Ballot kMemberSlots = 16;  // see Ballot
-constexpr Duration kHelloEvery = 500ms;
-constexpr Duration kRoundTimeout = 100ms;  // doubles after failures (slow networks)
-constexpr int kDoublings = 2;
+constexpr int kDoublings = 6;
+
+Duration resend_interval(Duration lease) {
+    return std::min<Duration>(lease / 20, 100ms);
+}
 
 // Returns the process that owns the message's lease.
 std::uint64_t process_of(const Message& message) {
@@ -52,6 +54,7 @@ void Election::on_message(const Message& message, Instant now, WallTime wall) {
     const auto& members = settings_.members;
     const auto from = std::find(members.begin(), members.end(), message.from);
     if (from == members.end()) return;
+    counter_ = std::max(counter_, message.ballot / kMemberSlots);
     switch (message.kind) {
         case Kind::kPropose:
             note_proposal(message);
@@ -80,12 +83,14 @@ void Election::advance(Instant now, WallTime wall) {
     if (!votes(now)) {
         if (now < hello_at_) return;
         broadcast(make(Kind::kHello, 0));
-        hello_at_ = now + kHelloEvery;
+        hello_at_ = now + 5 * resend_interval(settings_.lease);
         return;
     }
     disagreement_.clear();
     if (lead_ && now >= lead_->until) end_lead(false);
-    if (round_ && now >= round_->ends) abort_round();
+    if (round_ && (now >= round_->ends || (!round_->proposed && !wants_rounds()))) abort_round();
+    // An outbid round gets until its next resend to find a majority without that member.
+    if (round_ && now >= round_->resend_at) round_->outbid ? abort_round() : send_request();
     if (!round_ && now >= try_at_ && wants_rounds()) begin_round();
 }
 
@@ -93,7 +98,7 @@ Instant Election::wake_at() const {
     if (!votes(now_)) return std::min(hello_at_, votes_at_);
     Instant at = now_ + settings_.lease;
     if (round_) {
-        at = round_->ends;
+        at = std::min(round_->resend_at, round_->ends);
     } else if (wants_rounds()) {
         at = try_at_;
     }
@@ -126,16 +131,19 @@ void Election::vote(const Message& message) {
     const bool prepare = message.kind == Kind::kPrepare;
     const bool taken =
         now_ < vote_.until && vote_.process != process_of(message) && !bug(Bug::kReplacesRunningLease);
-    const bool late =
-        prepare ? message.ballot <= promised_ : message.ballot < promised_ || message.token < accepted_;
+    // A restarted process may use a ballot of its predecessor.
+    const bool reused = message.ballot == promised_ && promised_to_ != process_of(message);
+    const bool late = message.ballot < promised_ || (prepare ? reused : message.token < accepted_);
     if (taken || late) {
         Message refusal = make(Kind::kRefuse, message.ballot);
-        refusal.promised = promised_;
+        refusal.promised = promised_ + (reused ? 1 : 0);
         refusal.token = seen_;
         return reply(message, std::move(refusal));
     }
     promised_ = message.ballot;
+    promised_to_ = process_of(message);
     if (prepare) {
+        if (message.boot != boot_ && (!round_ || message.ballot > ballot_)) yield();
         Message promise = make(Kind::kPromise, message.ballot);
         promise.token = seen_;
         return reply(message, std::move(promise));
@@ -146,10 +154,23 @@ void Election::vote(const Message& message) {
     effects_.send.back().durable = message.token;
 }
 
+// Leaves the other candidate time for its round, which a higher ballot of this member would spoil.
+void Election::yield() {
+    if (lead_ || bug(Bug::kNeverYields) || (yields_until_ && !bug(Bug::kAlwaysYields))) return;
+    yields_until_ = now_ + settings_.lease / 2;
+    round_ ? abort_round() : try_after(0ms, kTryWithin);
+}
+
 // A majority has promised this sender its ballot, so it probably leads.
 void Election::note_proposal(const Message& message) {
     seen_ = std::max(seen_, message.token);
-    if (message.boot == boot_ || message.ballot <= heard_.ballot) return;
+    // Ballots start again when a majority restarts. That takes more than a lease.
+    const bool recent = now_ < heard_at_ + settings_.lease || bug(Bug::kRemembersOldBallot);
+    if (message.boot == boot_ || (message.ballot <= heard_.ballot && recent)) return;
+    if (process_of(message) == released_.process && message.ballot <= released_.ballot) return;
+    heard_at_ = now_;
+    yields_until_.reset();
+    failures_ = 0;
     const bool same =
         heard_.process == process_of(message) && heard_leader_.token == message.token && now_ < heard_.until;
     heard_ = {process_of(message), message.ballot, now_ + settings_.lease};
@@ -166,9 +187,13 @@ void Election::release(const Message& message) {
         lease.until = std::min(lease.until, now_);
         return true;
     };
+    // A leader may release in the middle of a renewal, after this member has yielded to its Prepare.
+    const bool yielded = yields_until_ && promised_to_ == process_of(message) && promised_ <= message.ballot;
+    if (yielded) yields_until_.reset();
     promised_ = std::max(promised_, message.ballot + 1);  // refuses this ballot's late Propose
+    released_ = {process_of(message), message.ballot, now_};
     end(vote_);
-    if (end(heard_) && !lead_ && !round_) try_after(0ms, kTryWithin);
+    if ((end(heard_) || yielded) && !lead_ && !round_) try_after(0ms, kTryWithin);
 }
 
 // The sender has different members or a different lease. A running process continues; a starting one waits
@@ -193,8 +218,25 @@ void Election::on_settings_mismatch(const Message& message) {
 void Election::begin_round() {
     ballot_ = ++counter_ * kMemberSlots + member_index_;
     round_.emplace();
-    round_->ends = now_ + kRoundTimeout * (1 << failures_);
-    broadcast(make(Kind::kPrepare, ballot_));
+    // A member forgets its promise in a restart, so a round must end before that member votes again.
+    round_->ends = now_ + (bug(Bug::kShortRounds) ? 400ms : settings_.lease - drift(settings_.lease));
+    yields_until_.reset();
+    send_request();
+}
+
+// Sends the round's Prepare or Propose to each member that has not agreed to it yet.
+void Election::send_request() {
+    Message message = make(round_->proposed ? Kind::kPropose : Kind::kPrepare, ballot_);
+    if (round_->proposed) {
+        message.token = round_->token;
+        message.host = settings_.host;
+        message.port = settings_.port;
+    }
+    const std::uint32_t agreed = round_->proposed ? round_->accepted : round_->promised;
+    for (std::size_t i = 0; i < settings_.members.size(); ++i) {
+        if ((agreed >> i & 1) == 0) effects_.send.push_back({settings_.members[i], message, std::nullopt});
+    }
+    round_->resend_at = bug(Bug::kNoResend) ? round_->ends : now_ + resend_interval(settings_.lease);
 }
 
 void Election::count(const Message& message, std::uint32_t member) {
@@ -202,27 +244,27 @@ void Election::count(const Message& message, std::uint32_t member) {
     seen_ = std::max(seen_, message.token);
     counter_ = std::max(counter_, message.promised / kMemberSlots);
     if (!round_ || message.ballot != ballot_) return;
-    const auto members = static_cast<int>(settings_.members.size());
-    const int majority = members / 2 + 1;
+    const int majority = static_cast<int>(settings_.members.size()) / 2 + 1;
+    const std::uint32_t bit = 1u << member;
     if (message.kind == Kind::kRefuse) {
-        round_->no |= 1u << member;
-        // A duplicated Prepare is refused after its promise, which still counts.
-        if (std::popcount(round_->no & ~round_->yes) > members - majority) abort_round();
-    } else if (message.kind == (round_->proposed ? Kind::kAccept : Kind::kPromise)) {
-        round_->yes |= 1u << member;
-        if (std::popcount(round_->yes) < majority) return;
-        round_->proposed ? win() : propose();
+        // A proposal does not need the members that have not promised. It may only be waiting for disks.
+        if (message.promised > ballot_ && (!round_->proposed || (round_->promised & bit) != 0))
+            round_->outbid = true;
+    } else if (message.kind == Kind::kAccept) {
+        round_->accepted |= bit;
+        if (std::popcount(round_->accepted) >= majority) win();
+    } else if (!round_->proposed) {
+        round_->promised |= bit;
+        if (std::popcount(round_->promised) >= majority) propose();
     }
 }
 
 void Election::propose() {
-    const Token token = lead_ ? lead_->token : next_token();
-    round_ = Round{true, token, now_, round_->ends, 0, 0};
-    Message message = make(Kind::kPropose, ballot_);
-    message.token = token;
-    message.host = settings_.host;
-    message.port = settings_.port;
-    broadcast(message);
+    round_->proposed = true;
+    round_->outbid = false;
+    round_->token = lead_ ? lead_->token : next_token();
+    round_->sent = now_;
+    send_request();
 }
 
 void Election::win() {
@@ -242,7 +284,9 @@ void Election::abort_round() {
     // Some members may have accepted. A Release saves them from waiting for the lease to end.
     if (round_->proposed && !lead_) broadcast(make(Kind::kRelease, ballot_));
     round_.reset();
-    try_after(10ms * (1 << failures_), 50ms * (1 << failures_));
+    if (lead_) return try_after(0ms, 0ms);
+    // Two candidates that do not hear each other cannot yield. A growing random delay parts them.
+    try_after(0ms, std::min(kTryWithin * (1 << failures_), settings_.lease / 2));
     failures_ = std::min(failures_ + 1, kDoublings);
 }
 
@@ -253,7 +297,8 @@ void Election::lead_ended(bool released) {
 
 // A process that does not lead first waits for the known lease to end.
 void Election::try_after(Duration delay_min, Duration delay_max) {
-    const Instant from = lead_ ? now_ : std::max({now_, votes_at_, aside_until_, heard_.until});
+    const Instant from =
+        lead_ ? now_ : std::max({now_, votes_at_, aside_until_, heard_.until, yields_until_.value_or(now_)});
     try_at_ = from + uniform(delay_min, delay_max, random_);
 }
 

@@ -1,6 +1,10 @@
 // Elects a leader in a group without a quorum. This sidecar votes, and leads when a majority has voted for
 // it. Pure.
 //
+// Timing follows the lease. A round may take nearly a whole lease, and resends its request to the members
+// that have not agreed yet. Of two candidates the lower ballot yields. So a connected majority elects a
+// leader if one disk write and three round trips take at most 60 % of the lease.
+//
 // The caller carries out Effects after each input, and calls on_time() at wake_at().
 #pragma once
 
@@ -46,9 +50,12 @@ struct Lease {
 struct Round {
     bool proposed = false;
     Token token = 0;
-    Instant sent{};  // the Propose
+    Instant sent{};  // the first Propose
+    Instant resend_at{};
     Instant ends{};
-    std::uint32_t yes = 0, no = 0;  // one bit per member index
+    std::uint32_t promised = 0, accepted = 0;  // one bit per member index
+    // A member whose vote this round needs has promised a higher ballot.
+    bool outbid = false;
 };
 
 class Election final : public Candidacy {
@@ -73,11 +80,13 @@ class Election final : public Candidacy {
     void advance(Instant now, WallTime wall);
     // The acceptor's role.
     void vote(const Message& message);
+    void yield();
     void note_proposal(const Message& message);
     void release(const Message& message);
     void on_settings_mismatch(const Message& message);
     // The proposer's role.
     void begin_round();
+    void send_request();
     void count(const Message& message, std::uint32_t member);
     void propose();
     void win();
@@ -97,12 +106,18 @@ class Election final : public Candidacy {
     Instant votes_at_{};
     Instant hello_at_{};
     std::string disagreement_;
-    Ballot promised_ = 0;  // a lower ballot is refused
-    Token accepted_ = 0;   // a lower token is refused
+    Ballot promised_ = 0;            // a lower ballot is refused
+    std::uint64_t promised_to_ = 0;  // the process
+    Token accepted_ = 0;             // a lower token is refused
     Lease vote_;
     // The latest Propose of another process, whether or not this member voted for it.
     Lease heard_;
     Leader heard_leader_;
+    Instant heard_at_{};
+    Lease released_;  // a Release may overtake its Propose
+    // This member has promised another candidate's ballot, and does not campaign until then. It yields only
+    // once between two proposals or rounds, because a candidate that receives nothing never stops preparing.
+    std::optional<Instant> yields_until_;
 
     Ballot ballot_ = 0;          // the latest of this process
     std::uint64_t counter_ = 0;  // highest ballot counter seen

@@ -10,7 +10,6 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr Duration kChangeWithin = 20ms;  // jitter: members see changes simultaneously
 constexpr int kFailuresMax = 4;
 
 }  // namespace
@@ -59,7 +58,7 @@ bool KeyElection::expects(std::uint64_t round, Instant now) {
 }
 
 void KeyElection::send_request(Kind kind) {
-    Request request{kind, round_, lease_, {}, 0};
+    Request request{kind, round_, lease_, {}, 0, timeout_of(kind)};
     switch (kind) {
         case Kind::kRead:
             step_ = Step::kReading;
@@ -71,6 +70,7 @@ void KeyElection::send_request(Kind kind) {
             break;
         case Kind::kTake:
             step_ = Step::kTaking;
+            taken_with_ = lease_;
             request.leader = {settings_.self, settings_.host, settings_.port, token_, {}, {}};
             request.token_revision = token_revision_;
             break;
@@ -80,12 +80,18 @@ void KeyElection::send_request(Kind kind) {
     requests_.push_back(std::move(request));
 }
 
+// A renewal that times out leaves time for a second one. Only writes wait for the quorum's disks.
+Duration KeyElection::timeout_of(Kind kind) const {
+    const bool writes = kind != Kind::kRead && kind != Kind::kRenew && !bug(Bug::kShortWrites);
+    return writes ? settings_.lease : settings_.lease / 3;
+}
+
 void KeyElection::on_leased(std::uint64_t round, bool held, Instant now) {
     if (!expects(round, now)) return;
     if (!held) {
         drop_lease();
         if (lead_) return end_lead(false);
-        return end_round(0ms, kChangeWithin);
+        return end_round(0ms, kTryWithin);
     }
     if (bug(Bug::kKeysCountFromResponse)) leased_ = now;
     if (lead_ && bug(Bug::kRenewsWithoutRead)) return win(lead_->token);
@@ -97,15 +103,21 @@ void KeyElection::on_keys(std::uint64_t round, const Keys& keys, Instant now, Wa
     wall_ = wall;
     informed_ = true;
     // A quorum may serve reads but refuse writes, so the backoff grows until a leader exists.
-    if (keys.leader) failures_ = 0;
+    const bool abandoned = keys.leader && keys.lease != lease_ && is_own(keys.lease);
+    if (keys.leader && !abandoned) failures_ = 0;
     seen_ = std::max(seen_, keys.token);
     if (keys.leader) seen_ = std::max(seen_, keys.leader->token);
     const bool own =
         keys.leader && lease_ != 0 &&
         (bug(Bug::kKeysLeaseOfName) ? keys.leader->name == settings_.self : keys.lease == lease_);
     if (own && (lead_ || may_lead())) return win(keys.leader->token);
-    follow(keys.leader, lease_ != 0 && keys.lease == lease_);
+    if (changed_ && !lead_) return end_round(0ms, 0ms);  // the watch knows better
+    follow(keys.leader, is_own(keys.lease));
     if (lead_) return end_lead(false);
+    if (abandoned) {
+        revoke(keys.lease);
+        return back_off();
+    }
     if (keys.leader || !may_lead() || !eligible_) {
         drop_lease();
         // A change wakes this process earlier, unless the watch is silent.
@@ -147,7 +159,10 @@ void KeyElection::take() {
 
 void KeyElection::on_taken(std::uint64_t round, bool written, Instant now) {
     if (!expects(round, now)) return;
-    written ? win(token_) : end_round(0ms, kChangeWithin);
+    if (!written) return end_round(0ms, kTryWithin);
+    // After slow writes a renewal is due. It comes first, or the lead could end right after it began.
+    if (now >= leased_ + settings_.lease / 3 && !bug(Bug::kLeadsOnOldGrant)) return end_round(0ms, 0ms);
+    win(token_);
 }
 
 void KeyElection::win(Token token) {
@@ -164,8 +179,16 @@ void KeyElection::win(Token token) {
 
 void KeyElection::on_failed(std::uint64_t round, Instant now) {
     if (!expects(round, now)) return;
-    if (step_ == Step::kGranting) drop_lease();
-    end_round(10ms * (1 << failures_), 50ms * (1 << failures_));
+    // The next round finds out whether a kTake took effect. If that round fails too, the lease must end:
+    // renewals without responses would keep `leader` for a process that never leads.
+    const bool keeps = step_ == Step::kTaking || (step_ != Step::kGranting && bug(Bug::kRenewsUnheard));
+    if (!lead_ && !keeps) drop_lease();
+    back_off();
+}
+
+void KeyElection::back_off() {
+    const Duration delay = std::min<Duration>(50ms * (1 << failures_), settings_.lease / 10);
+    end_round(delay / 5, delay);
     failures_ = std::min(failures_ + 1, kFailuresMax);
 }
 
@@ -188,30 +211,38 @@ void KeyElection::on_watch_event(const std::optional<Leader>& leader, LeaseId le
         if (!leader || lease != lease_) try_at_ = now;
         return;
     }
+    informed_ = true;
+    const bool own = leader && is_own(lease);
+    follow(leader, own);
     if (step_ != Step::kNone) {
         changed_ = true;  // this round's read may predate
         return;
     }
-    informed_ = true;
-    const bool own = leader && lease_ != 0 && lease == lease_;
-    follow(leader, own);
     if (leader && !own) {
+        drop_lease();
         try_after(settings_.poll, settings_.poll);
     } else {
         const Duration wait = own ? Duration(0) : std::min(takeover_delay_, settings_.poll);
-        try_after(wait, wait + kChangeWithin);
+        try_after(wait, wait + kTryWithin);
     }
 }
 
 void KeyElection::end_round(Duration delay_min, Duration delay_max) {
     step_ = Step::kNone;
-    changed_ ? try_after(0ms, kChangeWithin) : try_after(delay_min, delay_max);
+    changed_ ? try_after(0ms, kTryWithin) : try_after(delay_min, delay_max);
 }
 
 void KeyElection::drop_lease() {
-    if (lease_ == 0) return;
-    requests_.push_back({Kind::kRevoke, 0, lease_, {}, 0});
-    lease_ = 0;
+    if (lease_ != 0) revoke(std::exchange(lease_, 0));
+}
+
+void KeyElection::revoke(LeaseId lease) {
+    requests_.push_back({Kind::kRevoke, 0, lease, {}, 0, timeout_of(Kind::kRevoke)});
+}
+
+// True for the lease of this process, and for a former one that `leader` may still be attached to.
+bool KeyElection::is_own(LeaseId lease) const {
+    return lease != 0 && (lease == lease_ || (lease == taken_with_ && !bug(Bug::kRevokesOnce)));
 }
 
 // ---- Candidacy's hooks ----

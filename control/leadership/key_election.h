@@ -9,7 +9,9 @@
 // take effect later. If there is no leader, the round writes both keys in one transaction, provided that
 // `leader` is absent and `token` is unchanged.
 //
-// A lease that was released or has expired is never reused, whatever the response was.
+// A lease that was released or has expired is never reused, whatever the response was. If `leader` is still
+// attached to it, the process revokes it again, because a quorum that restarts gives its leases their time
+// back.
 #pragma once
 
 #include <optional>
@@ -43,6 +45,7 @@ struct Request {
     LeaseId lease = 0;
     Leader leader{};                  // kTake: what to write
     std::int64_t token_revision = 0;  // kTake: as read; 0: absent
+    Duration timeout{};               // then on_failed()
 };
 
 class KeyElection final : public Candidacy {
@@ -92,7 +95,11 @@ class KeyElection final : public Candidacy {
     void take();
     void win(Token token);
     void end_round(Duration delay_min, Duration delay_max);
+    void back_off();
     void drop_lease();
+    void revoke(LeaseId lease);
+    bool is_own(LeaseId lease) const;
+    Duration timeout_of(Kind kind) const;
 
     void abort_round() override;
     void lead_ended(bool released) override;
@@ -101,6 +108,7 @@ class KeyElection final : public Candidacy {
     const Settings settings_;
     std::vector<Request> requests_;
     LeaseId lease_ = 0;
+    LeaseId taken_with_ = 0;             // of the latest kTake
     std::optional<Leader> heard_;        // another process that leads
     std::optional<Instant> free_since_;  // no known leader since then
     Duration takeover_delay_{};

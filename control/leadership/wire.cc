@@ -10,7 +10,7 @@ using namespace std::chrono_literals;
 bool in_bounds(const Message& message) {
     const auto named = [](const std::string& name) { return !name.empty() && name.size() <= kNameBytesMax; };
     return named(message.group) && named(message.from) && message.members.size() <= kMembersBytesMax &&
-           message.lease >= 2s && message.lease <= 60s && message.token <= kTokenMax &&
+           message.lease >= 1s && message.lease <= 60s && message.token <= kTokenMax &&
            message.ballot <= kBallotMax && message.promised <= kBallotMax &&
            message.host.size() <= kHostBytesMax;
 }

@@ -25,7 +25,8 @@ using Json = nlohmann::ordered_json;
 using Kind = leadership::Request::Kind;
 namespace v3 = client::v3;
 
-constexpr Duration kRequestTimeoutMin = 500ms;
+// Both etcd, with its default timeouts, and outrider's quorum lengthen a shorter lease to this.
+constexpr Duration kQuorumLeaseMin = 2s;
 constexpr Duration kNever = 24h * 365;
 // Bounds the in-flight requests of campaigns. If all members campaigned for all free partitions at once,
 // renewals would time out behind those requests and free more partitions. The group would never recover.
@@ -135,7 +136,8 @@ class QuorumBackend final : public ElectionBackend {
             return "no sidecar wrote the quorum's key " + keys_ +
                    "leader: delete that key, or no member can lead";
         // A pod that restarts at a new address finds its former lease, which expires without help.
-        if (!leader || !has_same_name(*leader) || now - leader->since < 2 * lease_) return {};
+        if (!leader || !has_same_name(*leader) || now - leader->since < 2 * std::max(lease_, kQuorumLeaseMin))
+            return {};
         return fmt::format(
             "the process at {}:{} leads under the name {}, which this sidecar at {} has too: give each its "
             "own node.name",
@@ -190,14 +192,14 @@ class QuorumBackend final : public ElectionBackend {
             case Kind::kRevoke: {
                 v3::LeaseRevokeRequest revoke;
                 revoke.set_id(request.lease);
-                quorum_.call(revoke, options(), [](const auto&) {});
+                quorum_.call(revoke, options(request), [](const auto&) {});
             }
         }
     }
 
-    client::CallOptions options() const {
+    client::CallOptions options(const leadership::Request& request) const {
         client::CallOptions out;
-        out.timeout = std::max(lease_ / 3, kRequestTimeoutMin);
+        out.timeout = request.timeout;
         out.lane = client::Lane::kLeases;
         return out;
     }
@@ -210,7 +212,7 @@ class QuorumBackend final : public ElectionBackend {
     // `good` tells from the response whether the request took effect.
     template <typename Call, typename Good>
     void call(const leadership::Request& request, const Call& body, Good good) {
-        quorum_.call(body, options(),
+        quorum_.call(body, options(request),
                      [this, round = request.round, kind = request.kind, good,
                       counted = count_campaign()](const auto& reply) {
                          *campaigns_ -= counted;
@@ -241,7 +243,7 @@ class QuorumBackend final : public ElectionBackend {
         v3::RangeRequest range;
         range.set_key(keys_ + "leader");  // skips the statuses
         range.set_range_end(client::prefix_end(keys_));
-        quorum_.call(range, options(),
+        quorum_.call(range, options(request),
                      [this, round = request.round,
                       counted = count_campaign()](const client::Reply<v3::RangeResponse>& reply) {
                          *campaigns_ -= counted;

@@ -3,6 +3,7 @@
 #include <map>
 #include <utility>
 
+#include "base/log.h"
 #include "base/uv/acceptor.h"
 #include "control/leadership/election.h"
 #include "control/leadership/status_exchange.h"
@@ -63,6 +64,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
         : loop_(context.loop),
           group_(context.group.name),
           self_(context.node.name),
+          write_time_max_(context.group.lease * 6 / 10),
           files_(files),
           written_(known),
           notice_(notice_of(election_settings(context))),
@@ -150,28 +152,39 @@ class VoteBackend final : public ElectionBackend, private Timer {
         changed_();
     }
     void send(leadership::Effects::Outgoing out) {
-        if (out.durable && *out.durable > written_) {
-            const std::uint64_t token = *out.durable;
-            out.durable.reset();
-            files_.write(group_, token, [this, token, out = std::move(out)](bool written) mutable {
-                if (!written || closed_) return;
-                written_ = std::max(written_, token);
-                send(std::move(out));
-            });
-            return;
-        }
+        if (out.durable && *out.durable > written_) return write_token(std::move(out));
         if (out.to == self_) {  // avoids re-entering the election
             loop_.post([this, message = std::move(out.message)] { deliver(message); });
         } else {
             mesh_.send(out.to, leadership::encode(out.message));
         }
     }
+    // One write runs at a time, and only the latest Accept waits. Resent proposals would otherwise queue up
+    // writes at a slow disk.
+    void write_token(leadership::Effects::Outgoing accept) {
+        const std::uint64_t token = *accept.durable;
+        if (std::exchange(unwritten_, std::move(accept))) return;
+        files_.write(group_, token, [this, token, began = uv::read_boot_clock()](bool written) {
+            leadership::Effects::Outgoing latest = *std::exchange(unwritten_, std::nullopt);
+            if (!written || closed_) return;
+            if (const Duration took = uv::read_boot_clock() - began; took > write_time_max_) {
+                log_warning(
+                    "{}: writing a vote to node.state took {} ms, which may prevent an election: raise "
+                    "`lease`, or use a faster disk",
+                    group_, millis_of(took));
+            }
+            written_ = token;
+            send(std::move(latest));
+        });
+    }
 
     uv::Loop& loop_;
     const std::string group_;
     const std::string self_;
+    const Duration write_time_max_;  // see election.h
     TokenFiles& files_;
-    std::uint64_t written_;  // highest durable token
+    std::uint64_t written_;                                   // highest durable token
+    std::optional<leadership::Effects::Outgoing> unwritten_;  // set during a write
     const leadership::Message notice_;
     leadership::Election election_;
     leadership::StatusExchange exchange_;

@@ -2,10 +2,18 @@
 // the two programs that stand on this class: sim_paxos and sim_leader_keys.
 //
 // Processes restart, stand still, drain, transfer, and have applications that are not well. Clocks differ by
-// 5 % in speed and 30 s in time.
+// 5 % in speed and 30 s in time. Leases start at 1 s. A disk write and three round trips take up to 60 % of
+// the lease.
 //
-// In every seed: no two gates are open at one time, and each leader's token is higher than all before. When
-// the harm is over there is a leader within `lease` + 1 s, and it stays.
+// Safety, in every seed: no two gates are open at one time, and each leader's token is higher than all
+// before.
+//
+// Progress, when the harm is over:
+//   * While a majority is connected, all its members know one leader within a bounded time, and that leader
+//     stays. The other members are down, or only send, or only receive.
+//   * The same holds once all members are back, and after an outage of the network or the quorum.
+//   * A release, and the end of a dead leader's lease, are each followed by a leader within a few round
+//   trips.
 #pragma once
 
 #include <algorithm>
@@ -38,12 +46,13 @@ class Candidates {
             push({now_ + 1s, kNoMember, [this] { harm(); }});
             run_until(now_ + between(10s, 60s));
         }
-        heal();
-        run_until(now_ + lease_ + 1s);
-        const Token token = leading();
-        if (token == 0) fail("a calm group has no leader after its lease + 1 s");
-        run_until(now_ + lease_);
-        if (leading() != token) fail("a calm group changed its leader");
+        harming_ = false;
+        if (!calm_) check_majority();
+        heal(std::vector(members_.size(), Link::kSound));
+        await_leader("a calm group", recovery_max());
+        expect_same_leader("a calm group");
+        check_outage();
+        check_change_of_leader();
         summary_.ended = now_;
         return summary_;
     }
@@ -51,6 +60,9 @@ class Candidates {
   protected:
     static constexpr double kSlowest = 0.976, kFastest = 1.0248;
     static constexpr std::size_t kNoMember = SIZE_MAX;
+
+    // Says how a member is connected once the harm is over.
+    enum class Link : std::uint8_t { kSound, kDown, kOnlySends, kOnlyReceives };
 
     struct Event {
         Instant at;
@@ -73,17 +85,23 @@ class Candidates {
         Instant open_until{};  // its gate
         Token token = 0;       // of its latest lead
         bool quiet_comes = false;
+        Link link = Link::kSound;
+        Duration delay{};  // one way, at most
+        Duration disk{};   // one write, at most
     };
 
     Candidates(std::uint64_t seed, bool calm, bool trace) : random_(seed), calm_(calm), trace_(trace) {
-        lease_ = between(2s, 5s);
+        lease_ = one_in(2) ? 1s * static_cast<int>(1 + random_.below(5)) : between(1s, 5s);
         members_.resize(one_in(4) ? 5 : 3);
-        delay_ = between(1ms, one_in(4) ? 40ms : 5ms);
+        delay_ = between(1ms, one_in(4) ? lease_ / 10 : one_in(4) ? 40ms : 5ms);
+        disk_ = between(0s, one_in(3) ? lease_ * 6 / 10 - delay_ * 6 : 2ms);
         lost_ = random_.below(3) * 8;
         forgetful_ = one_in(2) ? random_.below(members_.size()) : members_.size();
         for (Member& member : members_) {
             member.speed = some_speed();
             member.clock = between(0s, 1h);
+            member.delay = one_in(3) ? 1ms : delay_;
+            member.disk = one_in(4) ? 0s : disk_;
             if (forgetful_ == members_.size()) member.wall = between(0s, 30s);
         }
     }
@@ -95,11 +113,20 @@ class Candidates {
     virtual void carry(std::size_t who, Duration late) = 0;
     virtual void harm_network(std::size_t who, std::size_t other, std::uint64_t what) = 0;  // what: 1 to 9
     virtual void heal_network() = 0;
+    // Bounds the time from a leader's last renewal until the others may take its place.
+    virtual Duration expiry_max() const = 0;
+    // Bounds the time from a vacancy until all members know the next leader, if no message is lost.
+    virtual Duration election_max() const = 0;
+    // Stops what the processes depend on for that long. Returns how much longer than an election it may then
+    // take to have a leader.
+    virtual Duration interrupt(Duration time) = 0;
 
     // ---- for both ----
 
     bool one_in(std::uint64_t n) { return random_.below(n) == 0; }
     Duration between(Duration low, Duration high) { return uniform(low, high, random_); }
+    bool sends(std::size_t who) const { return members_[who].link != Link::kOnlyReceives; }
+    bool receives(std::size_t who) const { return members_[who].link != Link::kOnlySends; }
     double some_speed() {
         return one_in(2) ? (one_in(2) ? kSlowest : kFastest)
                          : kSlowest + random_.unit() * (kFastest - kSlowest);
@@ -154,8 +181,9 @@ class Candidates {
     Random random_;
     Duration lease_{};
     std::vector<Member> members_;
-    Duration delay_{};
-    std::uint64_t lost_ = 0;  // of a hundred messages
+    Duration delay_{}, disk_{};  // the highest of all members
+    bool lose_next_ = false;     // sim_paxos loses one message
+    std::uint64_t lost_ = 0;     // of a hundred messages
     // sim_paxos: this member loses its state at each restart. The number of members: no token is ever
     // forgotten, and only then are clocks wrong, since both together let tokens fall.
     std::size_t forgetful_ = 0;
@@ -206,7 +234,7 @@ class Candidates {
     void quiet(std::size_t who) {
         Member& member = members_[who];
         member.quiet_comes = false;
-        const bool stuck = one_in(8);
+        const bool stuck = harming_ && one_in(8);
         note(who, stuck ? "is stuck" : "is quiet");
         stuck ? member.process->on_stuck(local(member)) : member.process->on_quiesced(local(member));
         settle(who);
@@ -253,14 +281,14 @@ class Candidates {
         members_[who].open_until = {};
         ++summary_.crashes;
         push({now_ + down, kNoMember, [this, who] {
-                  if (!members_[who].process) start(who);
+                  if (!members_[who].process && members_[who].link != Link::kDown) start(who);
               }});
     }
 
     void harm() {
         if (!harming_) return;
         push({now_ + between(10ms, one_in(3) ? lease_ : 1s), kNoMember, [this] { harm(); }});
-        const std::size_t who = one_in(2) ? random_.below(members_.size()) : leader_or_any();
+        const std::size_t who = leader_or_any_if(one_in(2));
         const std::size_t other = random_.below(members_.size());
         Member& member = members_[who];
         const Duration some_time = between(0s, one_in(2) ? lease_ * 2 : 500ms);
@@ -302,34 +330,116 @@ class Candidates {
         settle(who);
     }
 
+    std::size_t leader_or_any_if(bool leader) {
+        return leader ? leader_or_any() : random_.below(members_.size());
+    }
     std::size_t leader_or_any() {
         for (std::size_t i = 0; i < members_.size(); ++i)
             if (members_[i].open_until > now_) return i;
         return random_.below(members_.size());
     }
 
-    // Nothing goes wrong from now on, and no old message is in flight.
-    void heal() {
-        harming_ = false;
+    // ---- progress ----
+
+    // From now on only these links fail, and no old message is in flight.
+    void heal(const std::vector<Link>& links) {
         std::erase_if(events_, [](const Event& event) { return event.message; });
         std::make_heap(events_.begin(), events_.end());
         heal_network();
+        for (std::size_t i = 0; i < members_.size(); ++i)
+            members_[i].link = links[i];
         for (std::size_t i = 0; i < members_.size(); ++i) {
             Member& member = members_[i];
+            note(i, "is calm, with link %d", static_cast<int>(member.link));
+            if (member.link == Link::kDown) {
+                stop(i, 0s);
+                continue;
+            }
             const bool runs = member.process && member.stopped_until <= now_;
             const auto state = runs ? member.process->state() : leadership::State::kAside;
-            note(i, "is calm");
             if (state == leadership::State::kAside || state == leadership::State::kReleasing) start(i);
             member.process->set_healthy(true, local(member));
             settle(i);
         }
     }
 
-    // Returns the leader's token, or 0 if there is no leader.
-    Token leading() const {
+    // Leaves a majority connected. Some of its members may be unhealthy, so the others have to win.
+    void check_majority() {
+        std::vector<Link> links(members_.size(), Link::kSound);
+        for (std::size_t i = 0; i < members_.size() / 2; ++i)
+            links[leader_or_any_if(one_in(2))] = static_cast<Link>(random_.below(4));
+        heal(links);
+        bool candidate = false;
+        for (std::size_t i = 0; i < members_.size(); ++i) {
+            if (links[i] != Link::kSound || !std::exchange(candidate, true) || !one_in(3)) continue;
+            if (members_[i].open_until > now_) continue;
+            note(i, "is not well");
+            members_[i].process->set_healthy(false, local(members_[i]));
+            settle(i);
+        }
+        // A leader outside the majority may still renew once, or a member there may win once.
+        const bool all = std::count(links.begin(), links.end(), Link::kSound) == std::ssize(links);
+        await_leader("a connected majority", recovery_max() + (all ? 0s : lease_));
+        expect_same_leader("a connected majority");
+    }
+
+    void check_outage() {
+        const Duration time = between(lease_, 2 * lease_) + lease_;
+        const Duration recovery = interrupt(time);
+        await_leader("after an outage, the group", time + recovery + election_max());
+        run_until(now_ + lease_);
+    }
+
+    void check_change_of_leader() {
+        if (summary_.violation) return;
+        const std::size_t first = leader_or_any();
+        note(first, "transfers, and is quiet");
+        members_[first].process->transfer(local(members_[first]));
+        members_[first].process->on_quiesced(local(members_[first]));
+        settle(first);
+        await_leader("after a release, the group", election_max());
+        run_until(now_ + between(1s, 1s + lease_));
+        if (summary_.violation) return;
+        const std::size_t second = leader_or_any();
+        members_[second].link = Link::kDown;
+        stop(second, 0s);
+        const Instant bound = now_ + expiry_max() + election_max();
+        while (!summary_.violation && now_ < bound && agreed_token() == 0)
+            run_until(now_ + 10ms);
+        await_leader("after its leader's death, the group", 0s);
+    }
+
+    // A round that began during the harm may have to time out first.
+    Duration recovery_max() const { return expiry_max() + 2 * election_max() + 400ms; }
+
+    void await_leader(const std::string& who, Duration bound) {
+        run_until(now_ + bound);
+        if (agreed_token() == 0) fail(who + " does not know one leader in time");
+    }
+
+    // One lost message in each lease must not cost the lead.
+    void expect_same_leader(const std::string& who) {
+        const Token token = agreed_token();
+        for (int i = 0; i < 2; ++i) {
+            lose_next_ = true;
+            run_until(now_ + lease_);
+        }
+        lose_next_ = false;
+        run_until(now_ + lease_ / 2);
+        if (agreed_token() != token) fail(who + " changed its leader");
+    }
+
+    // Returns the token of the leader that is connected, and that all connected members know. Otherwise 0.
+    Token agreed_token() const {
+        Token token = 0;
         for (const Member& member : members_)
-            if (member.open_until > now_) return member.token;
-        return 0;
+            if (member.link == Link::kSound && member.open_until > now_) token = member.token;
+        for (const Member& member : members_) {
+            if (member.link != Link::kSound || token == 0) continue;
+            const auto known = member.process->leader(local(member));
+            if (!known || known->token != token) return 0;
+        }
+        return token;
     }
 
     const bool calm_, trace_;

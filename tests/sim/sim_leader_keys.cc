@@ -6,6 +6,7 @@
 // never come.
 //
 // The quorum may be away as a whole, and then gives leases their time back or not. It may end a lease late.
+// It rounds a lease up to whole seconds, and to at least two. Its writes wait for its disk.
 // It may confirm the renewal of a lease that is gone, as etcd before 3.5.23.
 //
 // An operator may delete `leader`, or restore a backup without `token`. Then two gates may be open for up to
@@ -49,12 +50,12 @@ class Claimants final : public Candidates<KeyElection> {
         const Teller tell = [this, who, waits, life = members_[who].life](const Reply& reply) {
             if (std::exchange(*waits, false) && life == members_[who].life) give(who, reply);
         };
-        send(who, kNoMember, late, [=, this] { serve(who, request, tell); });
+        send(who, kNoMember, late, [=, this] { arrive(who, request, tell); });
         if (request.kind == Request::Kind::kRevoke) return;
         const auto fails = [tell, round = request.round] {
             tell([round](KeyElection& to, Instant now, WallTime) { to.on_failed(round, now); });
         };
-        const Duration timeout = lease_ / 3;
+        const Duration timeout = request.timeout;
         push({now_ + (harming_ && one_in(20) ? between(0s, timeout) : timeout), who, fails});
     }
 
@@ -66,17 +67,26 @@ class Claimants final : public Candidates<KeyElection> {
 
     // Between a process and the quorum, which is kNoMember.
     void send(std::size_t process, std::size_t to, Duration late, std::function<void()> arrives) {
+        if (!(to == kNoMember ? sends(process) : receives(process))) return;
         if (harming_ && (cut_.count({process, to}) != 0 || random_.below(100) < lost_)) return;
         if (harming_ && one_in(20)) late += between(0s, one_in(4) ? lease_ * 2 : 400ms);
-        push({now_ + late + between(delay_ / 2, delay_), to, std::move(arrives), true,
+        const Duration delay = members_[process].delay;
+        push({now_ + late + between(delay / 2, delay), to, std::move(arrives), true,
               to == kNoMember ? 0 : members_[to].life});
     }
 
     // ---- the quorum ----
 
+    void arrive(std::size_t who, const Request& request, const Teller& tell) {
+        if (request.kind == Request::Kind::kRead || request.kind == Request::Kind::kRenew)
+            return serve(who, request, tell);
+        push({now_ + between(disk_ / 2, disk_), kNoMember, [=, this] { serve(who, request, tell); }, true});
+    }
+
     void serve(std::size_t who, const Request& request, const Teller& tell) {
         if (now_ < away_until_) {
-            if (one_in(2)) push({away_until_, kNoMember, [=, this] { serve(who, request, tell); }, true});
+            if (harming_ && one_in(2))
+                push({away_until_, kNoMember, [=, this] { serve(who, request, tell); }, true});
             return;
         }
         ++summary_.messages;
@@ -99,7 +109,7 @@ class Claimants final : public Candidates<KeyElection> {
             case Request::Kind::kRenew:
             case Request::Kind::kGrant:
                 if (held || request.kind == Request::Kind::kGrant) {
-                    end_at(lease, some_end(harming_ && one_in(4) ? lease_ : kEndsWithin));
+                    end_at(lease, some_end(harming_ && one_in(4) ? lease_ : ends_within_));
                 } else {
                     yes = confirms_gone_ && one_in(2);
                 }
@@ -125,9 +135,11 @@ class Claimants final : public Candidates<KeyElection> {
         return {};
     }
 
-    // Of a lease that begins now: by the quorum's clock at the earliest after its time.
+    Duration ttl() const { return std::max(std::chrono::ceil<std::chrono::seconds>(lease_), 2s); }
+
+    // Returns when a lease ends that begins now.
     Instant some_end(Duration late) {
-        return now_ + duration_of_nanos(nanos_of(lease_) / speed_) + between(0s, late);
+        return now_ + duration_of_nanos(nanos_of(ttl()) / speed_) + between(0s, late);
     }
 
     void end_at(LeaseId lease, Instant end) {
@@ -186,13 +198,24 @@ class Claimants final : public Candidates<KeyElection> {
         cut_.clear();
         away_until_ = now_;
         for (const auto& [lease, end] : std::map(leases_))
-            end_at(lease, std::min(end, some_end(kEndsWithin)));
+            end_at(lease, std::min(end, some_end(ends_within_)));
     }
 
-    static constexpr Duration kEndsWithin = 500ms;  // a lease whose time is over
+    Duration expiry_max() const override { return ttl() * 103 / 100 + ends_within_; }
+    // The writes are a revocation, a grant and a transaction.
+    Duration election_max() const override { return 100ms + 16 * delay_ + 3 * disk_; }
+    // The quorum restarts, and gives each lease its time back. A read may have to time out and back off.
+    Duration interrupt(Duration time) override {
+        note(kNoMember, "is away");
+        away_until_ = now_ + time;
+        push({away_until_, kNoMember, [this, time] { come_back(time); }});
+        return lease_ / 2;
+    }
 
     const double speed_;
     const bool confirms_gone_;
+    // A lease whose time is over ends within this time. etcd looks for such leases twice a second.
+    const Duration ends_within_ = one_in(2) ? 500ms : 0ms;
     leadership::Keys keys_;
     std::map<LeaseId, Instant> leases_;  // when they end
     std::int64_t revision_ = 0;

@@ -2,7 +2,7 @@
 // the arguments.
 //
 // Messages are lost, doubled and late, also by more than a lease. Links are cut in one direction, and one
-// member may lose its state at each restart.
+// member may lose its state at each restart. An Accept waits for the disk, and a restart loses that write.
 #include "control/leadership/election.h"
 #include "tests/sim/candidates.h"
 
@@ -11,11 +11,12 @@ namespace {
 
 using leadership::Election;
 using leadership::Message;
+using Outgoing = leadership::Effects::Outgoing;
 
 class Voters final : public Candidates<Election> {
   public:
     Voters(std::uint64_t seed, bool calm, bool trace)
-        : Candidates(seed, calm, trace), states_(members_.size()) {
+        : Candidates(seed, calm, trace), states_(members_.size()), disks_(members_.size()) {
         settings_.group = "g";
         settings_.lease = lease_;
         for (std::size_t i = 0; i < members_.size(); ++i)
@@ -26,6 +27,7 @@ class Voters final : public Candidates<Election> {
   private:
     std::unique_ptr<Election> make(std::size_t who) override {
         if (who == forgetful_) states_[who] = 0;
+        disks_[who] = {};
         leadership::Settings settings = settings_;
         settings.self = name(who);
         return std::make_unique<Election>(settings, random_.next(), states_[who], random_.next(),
@@ -33,18 +35,32 @@ class Voters final : public Candidates<Election> {
     }
 
     void carry(std::size_t who, Duration late) override {
-        for (auto& out : members_[who].process->take_effects().send) {
-            if (out.durable) states_[who] = std::max(states_[who], *out.durable);
-            send(who, static_cast<std::size_t>(out.to[0] - 'a'), out.message, late);
-        }
+        for (auto& out : members_[who].process->take_effects().send)
+            persist_and_send(who, out, late);
+    }
+
+    // As in the sidecar, one write runs at a time, and only the latest Accept waits for it.
+    void persist_and_send(std::size_t who, const Outgoing& out, Duration late) {
+        if (!out.durable || *out.durable <= states_[who])
+            return send(who, static_cast<std::size_t>(out.to[0] - 'a'), out.message, late);
+        if (std::exchange(disks_[who], out)) return;
+        const auto written = [this, who, late, token = *out.durable] {
+            states_[who] = token;
+            persist_and_send(who, *std::exchange(disks_[who], std::nullopt), harming_ ? late : 0s);
+        };
+        const Duration disk = members_[who].disk;
+        push({now_ + between(disk / 2, disk), who, written, false, members_[who].life});
     }
 
     void send(std::size_t from, std::size_t to, const Message& message, Duration late) {
         if (from == to) return deliver(to, message, between(0s, 1ms));
+        if (now_ < silent_until_) return;
+        if (!sends(from) || !receives(to) || std::exchange(lose_next_, false)) return;
         if (harming_ && (cut_[from][to] || random_.below(100) < lost_)) return;
         if (harming_ && one_in(50)) deliver(to, message, between(0s, one_in(2) ? lease_ * 2 : 100ms));
         if (harming_ && one_in(20)) late += between(0s, 400ms);
-        deliver(to, message, late + between(delay_ / 2, delay_));
+        const Duration delay = std::max(members_[from].delay, members_[to].delay);
+        deliver(to, message, late + between(delay / 2, delay));
     }
 
     void deliver(std::size_t to, const Message& message, Duration after) {
@@ -62,6 +78,14 @@ class Voters final : public Candidates<Election> {
         what <= 6 ? void(cut_[who][other] = true) : heal_network();
     }
     void heal_network() override { cut_.assign(members_.size(), std::vector<bool>(members_.size())); }
+    Duration expiry_max() const override { return lease_ * 108 / 100; }
+    // Two candidates may meet, and then the second one writes after the first.
+    Duration election_max() const override { return 150ms + 12 * delay_ + 2 * disk_; }
+    // A round may time out just after the outage, and another one may be yielding to it.
+    Duration interrupt(Duration time) override {
+        silent_until_ = now_ + time;
+        return lease_ / 2 + 100ms + election_max();
+    }
 
     static const char* name_of(Message::Kind kind) {
         static constexpr const char* kNames[] = {"Prepare", "Promise", "Propose", "Accept",
@@ -70,8 +94,10 @@ class Voters final : public Candidates<Election> {
     }
 
     leadership::Settings settings_;
+    Instant silent_until_{};
     std::vector<Token> states_;
-    std::vector<std::vector<bool>> cut_;  // from, to
+    std::vector<std::optional<Outgoing>> disks_;  // waits for a write
+    std::vector<std::vector<bool>> cut_;          // from, to
 };
 
 Summary simulate_votes(std::uint64_t seed, bool calm, bool trace) {

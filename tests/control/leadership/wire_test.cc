@@ -49,7 +49,7 @@ TEST(LeadershipWire, RefusesWhatIsOutOfBounds) {
     EXPECT_TRUE(refused([](Message& m) { m.from += 'f'; }));
     EXPECT_TRUE(refused([](Message& m) { m.members += 'm'; }));
     EXPECT_TRUE(refused([](Message& m) { m.lease += 1ns; }));
-    EXPECT_TRUE(refused([](Message& m) { m.lease = 2s - 1ns; }));
+    EXPECT_TRUE(refused([](Message& m) { m.lease = 1s - 1ns; }));
     EXPECT_TRUE(refused([](Message& m) { m.lease = -1s; }));
     EXPECT_TRUE(refused([](Message& m) { ++m.token; }));
     EXPECT_TRUE(refused([](Message& m) { ++m.ballot; }));
