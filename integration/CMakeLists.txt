@@ -16,7 +16,7 @@ endif()
 
 set(load clients_view control_history control_sessions demo everything failover fence_slow gossip http2_bounds
          keys_under_faults leadership leadership_control leadership_faults leadership_partitions patroni pipeline
-         quorum_view reads reload_storm rollouts slow stripe)
+         quorum_view reads reload_storm rollouts slow standby stripe)
 
 # Memory pools are off under AddressSanitizer, and resident memory means nothing there. So these run in both presets.
 set(both budget clients everything framing_roundtrip http2 http2_bounds ledger reload_storm)

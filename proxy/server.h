@@ -74,6 +74,7 @@ class Server {
     const Pauses& pauses() const { return *pauses_; }
     Stores& stores() { return *stores_; }
     Leadership& leadership() { return *leadership_; }
+    const Leadership& leadership() const { return *leadership_; }
     Gossip* gossip() { return gossip_.get(); }  // null without [gossip]
     const std::string& config_path() const { return config_path_; }
     Instant started_at() const { return started_at_; }

@@ -14,7 +14,7 @@ constexpr unsigned kFailuresToReport = 2;
 // A member that never leads again cannot prove its program, so the report ends after this time.
 constexpr Duration kFailuresReportedFor = std::chrono::minutes(5);
 // SIGKILL follows the stop timeout, and ends any process that is not stuck in the kernel within this time.
-constexpr Duration kKillTakesAtMost = std::chrono::seconds(5);
+constexpr Duration kKillWaitMax = std::chrono::seconds(5);
 
 }  // namespace
 
@@ -66,7 +66,9 @@ WrapperOrder ColdStandby::on_own_report(const WrapperReport& report) {
         return {};
     }
     if (has_order && !std::exchange(program.started, true) && !checked_) on_health(true, now_);
-    if (program.token != lead_.token || (program.stopping && !has_order)) return {};
+    if (program.token != lead_.token) return {};
+    // The wrapper confirms that it will never start this program, or else its lease runs out.
+    if (program.stopping && !has_order) return {WrapperOrder::Action::kStop, program.token, {}};
     program.granted_until = std::max(program.granted_until, lead_.until);
     return {program.stopping ? WrapperOrder::Action::kStop : WrapperOrder::Action::kRun, program.token,
             lead_.until - now_};
@@ -153,7 +155,7 @@ std::string ColdStandby::describe() const {
         case Phase::kStandingBy:
             return "a wrapper stands by";
         case Phase::kStarting:
-            return "the program is starting";
+            return "waiting for the program to become healthy";
         case Phase::kServing:
             return "the program runs";
         case Phase::kFailed:
@@ -169,7 +171,7 @@ std::string ColdStandby::describe() const {
 }
 
 std::string ColdStandby::problem() const {
-    if (program_ && program_->stopping && now_ >= *program_->stopping + stop_timeout_ + kKillTakesAtMost)
+    if (program_ && program_->stopping && now_ >= *program_->stopping + stop_timeout_ + kKillWaitMax)
         return "the program does not end after SIGKILL, so no other member can start it";
     if (failures_ < kFailuresToReport || (!program_ && now_ >= aside_until_ + kFailuresReportedFor))
         return {};

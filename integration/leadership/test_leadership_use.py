@@ -32,8 +32,9 @@ def test_each_member_lists_the_leader(group):
     for sidecar in group.sidecars:
         heading, row = wait_until(lambda at=sidecar: "ledger-" in (out := ctl(at, "list").stdout)
                                   and out).splitlines()
-        assert heading.split() == ["GROUP", "LEADER", "TOKEN", "SINCE", "LEASE"]
-        assert re.fullmatch(rf"ledger  {leader.member}  \d{{13}}  \d+s +\d\.\ds", row), row
+        assert heading.split() == ["GROUP", "LEADER", "TOKEN", "SINCE", "LEASE", "THIS", "MEMBER"]
+        state = "leading" if sidecar is leader else "following"
+        assert re.fullmatch(rf"ledger  {leader.member}  \d{{13}}  \d+s +\d\.\ds +{state}", row), row
 
 
 def test_the_leader_hands_over(group):

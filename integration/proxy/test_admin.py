@@ -21,6 +21,7 @@ WITH_NAMES = ["/idempotency/{store}", "/idempotency/{store}/{key}", "/idempotenc
               "/idempotency/{store}/{key}/forget",  # test_store_rules.py
               "/members/avoid", "/members/allow",  # test_gossip.py
               "/rollout",  # test_rollouts.py
+              "/leader/{group}/exec",  # test_standby.py
               "/leader/{group}", "/leader/{group}/transfer",
               "/leader/{group}/{partition}"]  # test_leadership.py
 POSTS = ["/reload", "/reload?dry_run", "/drain", "/logging?level=info", "/health/fail", "/health/ok",

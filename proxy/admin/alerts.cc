@@ -74,14 +74,7 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
             endpoints.since = status.since;
         }
     }
-    if (statuses.empty() && name.ends_with(kLeaderSuffix)) {
-        endpoints.failing = true;
-        endpoints.what = "This sidecar knows no leader (" + name + ")";
-        endpoints.action =
-            "Run `outrider ctl leadership list` at each member. A member leads only while its application is "
-            "healthy and it reaches a majority: look at the UDP ports and the secret. Until then requests on "
-            "guarded routes wait and get 503.";
-    } else if (usable == 0) {
+    if (usable == 0) {
         endpoints.failing = true;
         endpoints.what = "Cluster " + name + ": no endpoint is usable";
         endpoints.action = statuses.empty()
@@ -93,7 +86,10 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
                          count_of(statuses.size(), "endpoint") + " out";
         endpoints.action = "Look at the application on them. The others take their requests meanwhile.";
     }
-    if (usable != statuses.size() || statuses.empty()) out.push_back(std::move(endpoints));
+    // check_groups() reports a missing leader, and a cold standby's program.
+    const bool expected = statuses.empty() ? name.ends_with(kLeaderSuffix)
+                                           : std::ranges::any_of(statuses, &EndpointStatus::cold);
+    if (!expected && (usable != statuses.size() || statuses.empty())) out.push_back(std::move(endpoints));
     if (!discovery.empty()) {
         out.push_back({"discovery " + name,
                        false,
@@ -126,6 +122,44 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
              {},
              {},
              kGrace});
+    }
+}
+
+Alert no_leader_alert(const std::string& group, const Leadership::View& view) {
+    Alert alert{
+        "no leader " + group, true, "This sidecar knows no leader of " + group,
+        "Run `outrider ctl leadership list` at each member. A member leads only while its application is "
+        "healthy and it reaches a majority: look at the UDP ports and the secret. Until then requests on "
+        "guarded routes wait and get 503."};
+    // Each orderly change has a moment without a leader.
+    alert.grace = kGrace;
+    if (!view.detail.empty()) alert.details.push_back("This member: " + view.detail);
+    if (view.lacks_wrapper) {
+        alert.what += ", and no wrapper is connected";
+        alert.action = "Start the program with `outrider exec --group " + group +
+                       " -- PROGRAM` beside each member, and compare its --admin with admin.listen.";
+    }
+    return alert;
+}
+
+void check_groups(std::vector<Alert>& out, const Server& server) {
+    const std::vector<Leadership::View> views = server.leadership().view();
+    for (const config::LeadershipSettings& group : server.snapshot().settings.leadership) {
+        const auto belongs = [&](const Leadership::View& view) {
+            return view.group.substr(0, view.group.find('/')) == group.name;
+        };
+        const Leadership::View& first = *std::ranges::find_if(views, belongs);
+        if (std::ranges::none_of(views,
+                                 [&](const auto& view) { return belongs(view) && !view.leader.empty(); }))
+            out.push_back(no_leader_alert(group.name, first));
+        if (first.program_problem.empty()) continue;
+        out.push_back(
+            {"program " + group.name,
+             false,
+             "Group " + group.name + ": " + first.program_problem,
+             "Read the output of `outrider exec` beside this member. If the program runs well, look at "
+             "the cluster's health check and at --start-timeout.",
+             {"This member: " + first.detail}});
     }
 }
 
@@ -264,6 +298,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
         check_route(out, route, minute);
     for (const ClusterEntry& cluster : server.snapshot().clusters)
         check_cluster(out, server, cluster);
+    check_groups(out, server);
     for (const ListenerEntry& listener : server.snapshot().listeners) {
         check_listener(out, listener, now);
         for (const RouteEntry& route : listener.routes)

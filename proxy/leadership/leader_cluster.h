@@ -20,8 +20,8 @@ inline std::string leader_cluster(std::string_view group) {
     return std::string(group).append(kLeaderSuffix);
 }
 
-// Returns one cluster for each group. Its max_pending is the largest among the clusters of the group's
-// routes.
+// Returns one cluster for each group that guards a route. Its max_pending is the largest among the clusters
+// of the group's routes.
 std::vector<config::ClusterSettings> leader_clusters(const config::Settings& settings);
 
 }  // namespace outrider::proxy

@@ -1,0 +1,206 @@
+"""The sidecar's side of a cold standby, against scripted wrappers; groups without a route; and `?for=`.
+
+test_exec_group.py runs the same with `outrider exec` and real programs.
+"""
+import concurrent.futures
+import contextlib
+import itertools
+import json
+import signal
+import threading
+import time
+
+import pytest
+
+from harness.coordination import KINDS
+from harness.ledger_group import LEASE, Group, post
+from harness.sidecar import run, wait_until
+from harness.wire import ProtocolError, Truncated
+
+WRAPPER_IDS = itertools.count(1)
+
+
+class ScriptedWrapper:
+    """Reports a program that starts at once, and that ends when the test sets `running` to False."""
+
+    def __init__(self, sidecar, start_timeout=60):
+        self.sidecar, self.order = sidecar, {}
+        self.state = {"wrapper": next(WRAPPER_IDS), "token": 0, "running": False, "leaving": False,
+                      "start_timeout_ms": start_timeout * 1000, "stop_timeout_ms": 1000}
+        self.lease_end = 0
+        self.ended = threading.Event()
+        self.thread = threading.Thread(target=self.report, daemon=True)
+        self.thread.start()
+
+    def report(self):
+        while not self.ended.wait(0.05):
+            with contextlib.suppress(OSError, ProtocolError, Truncated):
+                asked = time.monotonic()
+                response = self.sidecar.admin("/leader/ledger/exec", "POST", body=json.dumps(self.state).encode())
+                order = json.loads(response.body)
+                self.lease_end = max(self.lease_end, asked + order["lease_left_ms"] / 1000)
+                if order["action"] == "run" and order["token"] != self.state["token"]:
+                    self.state.update(token=order["token"], running=True)
+                self.order = order
+
+    def wait_for_stop(self):
+        wait_until(lambda: self.order["action"] == "stop", what="the order to stop")
+
+    def vanish(self):
+        self.ended.set()
+        self.thread.join()
+
+
+class ColdLedgers(Group):
+    """The ledgers always listen. A check that is due only once an hour must not slow a start."""
+
+    def __init__(self, routed=True, standby="cold"):
+        super().__init__(hold="30s", standby=standby)
+        self.wrappers = []
+        for sidecar in self.sidecars:
+            sidecar.body = sidecar.body.replace('"200ms"', '"1h"', 1).replace('"200ms"', '"5s"')
+            sidecar.body = sidecar.body.replace('"healthy_after" = 1', '"healthy_after" = 5')
+            if not routed:
+                sidecar.listeners, sidecar.body = "", sidecar.body.partition("[[route]]")[0]
+
+    def __exit__(self, *failure):
+        for wrapper in self.wrappers:
+            wrapper.vanish()
+        super().__exit__(*failure)
+
+    def wrap(self, sidecar, **keys):
+        self.wrappers.append(ScriptedWrapper(sidecar, **keys))
+        return self.wrappers[-1]
+
+    def start_program(self, sidecar, **keys):
+        wrapper = self.wrap(sidecar, **keys)
+        wait_until(lambda: wrapper.state["running"], 15, "the order to run")
+        return wrapper
+
+
+@pytest.fixture(params=["members", "control"])
+def backend(request):
+    with contextlib.ExitStack() as stack:
+        if request.param == "control":
+            stack.callback(setattr, Group, "quorum", None)
+            Group.quorum = stack.enter_context(KINDS["outrider"]())
+        yield
+
+
+def view(sidecar):
+    return sidecar.json("/leader/ledger")
+
+
+def alerts(sidecar):
+    return [alert["what"] for alert in sidecar.json("/overview")["alerts"]]
+
+
+def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
+    with ColdLedgers() as group, concurrent.futures.ThreadPoolExecutor() as pool:
+        first, second, third = group.sidecars
+        wait_until(lambda: any("no wrapper is connected" in alert for alert in alerts(first)))
+        listed = run("ctl", "leadership", "list", "--admin", f"127.0.0.1:{first.admin_port}").stdout
+        assert "aside: no wrapper is connected" in listed
+
+        first.ledger.healthy = False
+        old = group.start_program(first)
+        writes = [pool.submit(post, sidecar, sidecar.member.encode()) for sidecar in group.sidecars]
+        wait_until(lambda: "is not healthy yet" in first.log())
+        assert (view(first)["state"], view(first)["detail"]) == ("starting", "waiting for the program to become healthy")
+        assert first.admin("/leader/ledger").status == 503 and not group.written
+        first.ledger.healthy = True
+        assert [write.result().status for write in writes] == [200] * 3
+        assert {token for token, _ in group.written} == {old.state["token"]}
+
+        new = group.wrap(second)
+        for follower in second, third:
+            assert follower.admin("/ready").status == 200 and not follower.ledger.heads
+            assert not alerts(follower)
+            assert b'outrider_endpoint_healthy{cluster="app"' not in follower.admin("/metrics").body
+
+        # A pod gets SIGTERM in both containers at once.
+        old.state["leaving"] = True
+        first.signal(signal.SIGTERM)
+        old.wait_for_stop()
+        held = pool.submit(post, third, b"during the stop")
+        time.sleep(LEASE * 1.25)  # what is tested: the lease is renewed meanwhile
+        assert first.alive() and old.lease_end > time.monotonic() and not new.state["running"]
+        old.state["running"] = False
+        assert held.result().status == 200
+        assert second.ledger.writes == [(new.state["token"], b"during the stop")]
+        assert first.wait() == 0
+        assert not any("unhealthy" in sidecar.log(None) for sidecar in group.sidecars)
+        first.stop()
+
+
+def test_a_failing_program_makes_its_member_stand_aside_and_raises_an_alert():
+    with ColdLedgers() as group:
+        member = group.sidecars[0]
+        member.ledger.healthy = False
+        wrapper = group.start_program(member, start_timeout=1)
+        wrapper.wait_for_stop()
+        wrapper.state["running"] = False
+        wait_until(lambda: "aside for 1s after the program failed: it was not healthy within 1s" in member.log())
+
+        member.ledger.healthy = True
+        group.leader()
+        member.ledger.stop()
+        with member.client() as client:
+            client.send(b"POST /append HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n")
+            wait_until(lambda: "stopping the program, because it became unhealthy" in member.log())
+            wrapper.state.update(running=False, leaving=True)
+            wait_until(lambda: "aside for 2s" in member.log())
+            assert any("the program failed 2 times in a row" in alert for alert in alerts(member))
+            group.start_program(group.sidecars[1])
+            assert client.response(b"POST").status == 200
+
+
+@pytest.mark.usefixtures("backend")
+def test_without_a_route_no_program_starts_before_the_lease_of_a_vanished_wrapper_has_expired():
+    with ColdLedgers(routed=False) as group:
+        member = group.sidecars[0]
+        old = group.start_program(member)
+        assert group.leader() is member
+        for sidecar in group.sidecars:
+            wait_until(lambda: view(sidecar).get("leader") == member.member and not alerts(sidecar))
+            assert "warn" not in sidecar.log(None).lower() and "error" not in sidecar.log(None).lower()
+        others = [group.wrap(sidecar) for sidecar in group.sidecars]
+        old.vanish()
+        (new,) = wait_until(lambda: [one for one in others if one.state["running"]], 15)
+        assert time.monotonic() > old.lease_end and new.state["token"] > old.state["token"]
+
+        # A restarted sidecar does not know the program, so it stops it.
+        for other in set(others) - {new}:
+            other.vanish()
+        new.sidecar.kill()
+        group.start(new.sidecar)
+        new.wait_for_stop()
+        wait_until(lambda: "of an earlier lead" in view(new.sidecar)["detail"])
+        new.state["running"] = False
+        assert group.leader() is new.sidecar
+
+
+@pytest.mark.usefixtures("backend")
+def test_the_time_that_a_job_was_granted_delays_a_drain():
+    with ColdLedgers(routed=False, standby="hot") as group:
+        old = group.leader()
+        assert "lease_left_seconds" not in view(old)
+        follower = next(sidecar for sidecar in group.sidecars if sidecar is not old)
+        assert follower.admin("/leader/ledger?for=1s").status == 503
+        for time_text in "1001ms", "0s", "", "soon", "-1s":
+            assert old.admin(f"/leader/ledger?for={time_text}").status == 400
+        for field in ("Via", "1.1 proxy"), ("Origin", "http://example.com"):
+            assert old.admin("/leader/ledger?for=1s", fields=[field]).status == 403
+            assert old.admin("/leader/ledger/exec", "POST", fields=[field]).status == 403
+        assert old.admin("/leader/ledger/exec", "POST", body=b"{").status == 400
+
+        def granted():
+            asked = time.monotonic()
+            return old.json("/leader/ledger?for=1s").get("granted_seconds") == 1 and asked
+        asked = wait_until(granted)
+        assert old.admin("/drain", "POST").status < 300
+        assert [old.admin(f"/leader/ledger{query}").status for query in ("", "?for=1s")] == [503, 503]
+        group.leader(besides=(old,))
+        assert time.monotonic() - asked > 1
+        old.wait()
+        old.stop()
