@@ -434,6 +434,7 @@ std::string Server::not_ready_reason() const {
 
 void Server::set_health_override(bool failing) {
     health_failing_ = failing;
+    leadership_->set_failed(failing);
     if (rollouts_) rollouts_->refresh();
 }
 

@@ -20,6 +20,8 @@ struct SidecarCommand {
     CtlOptionsPtr options;
     AdminTarget target;
     std::string group;
+    std::string to;
+    bool force = false;
     std::string endpoint;
     std::string avoid_for = "1h";
 };
@@ -72,10 +74,12 @@ int list_leaders(const SidecarCommand& command) {
 }
 
 int transfer_lead(const SidecarCommand& command) {
-    const auto response = call_sidecar(command, "POST", "/leader/" + command.group + "/transfer");
+    const std::string query = "?wait&to=" + command.to + (command.force ? "&force" : "");
+    const auto response = call_sidecar(command, "POST", "/leader/" + command.group + "/transfer" + query);
     if (!response) return 1;
-    std::printf("%s", command.options->json ? (response->dump() + "\n").c_str()
-                                            : "this sidecar hands the lead over; `list` shows who leads\n");
+    const std::string sentence = response->value("leader", "another member") + " leads " + command.group +
+                                 ", with token " + response->value("token", Json()).dump();
+    std::puts((command.options->json ? response->dump() : sentence).c_str());
     return 0;
 }
 
@@ -174,9 +178,19 @@ void add_ctl_leadership(CLI::App& ctl, const CtlOptionsPtr& options) {
         *command->options->code = list_leaders(*command);
     });
     auto* transfer =
-        leadership->add_subcommand("transfer", "The sidecar that leads hands over to another one");
+        leadership->add_subcommand("transfer", "Move the lead to another member, and wait for the result");
     transfer->fallthrough()->add_option("group", command->group, "The group's name")->required();
-    transfer->callback([command] { *command->options->code = transfer_lead(*command); });
+    transfer->add_option("--to", command->to, "The member that shall lead (default: any other)")
+        ->check([](const std::string& text) {
+            const auto name = config::parse_node_name(text);
+            return name ? std::string() : name.error();
+        });
+    transfer->add_flag("--force", command->force, "Go on even if the next leader lacks acknowledged writes");
+    transfer->callback([command, &ctl] {
+        // A hand-over waits for requests in flight, and its sidecar bounds that wait.
+        if (ctl.count("--timeout") == 0) command->options->timeout = "10m";
+        *command->options->code = transfer_lead(*command);
+    });
 }
 
 }  // namespace outrider::cli

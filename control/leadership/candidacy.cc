@@ -44,6 +44,20 @@ bool Candidacy::transfer(Instant now, HandOver kind) {
     return true;
 }
 
+bool Candidacy::cancel_transfer() {
+    if (!transferring_ || hand_over_ != HandOver::kPlanned || !willing() || !renews_) return false;
+    hand_over_.reset();
+    transferring_ = false;
+    return true;
+}
+
+void Candidacy::invite(Instant now) {
+    now_ = now;
+    if (lead_ || now >= aside_until_) return;
+    aside_until_ = now;
+    try_after(0ms, kTryWithin);
+}
+
 void Candidacy::outdated(Token token, Instant now) {
     now_ = now;
     seen_ = std::max(seen_, std::min(token, kReportedTokenMax));

@@ -58,6 +58,10 @@ class Candidacy {
     void drain(Instant now);
     // Releases leadership and does not campaign for a second. Returns false if this process does not lead.
     bool transfer(Instant now, HandOver kind = HandOver::kPlanned);
+    // Lets the term go on. Returns false if the hand-over has another reason than a planned transfer.
+    bool cancel_transfer();
+    // Ends the pause after a transfer, because the lead is transferred back to this process.
+    void invite(Instant now);
     // Reports a token that the application knows. A leader with a lower token releases, and the next token is
     // higher.
     void outdated(Token token, Instant now);

@@ -7,13 +7,31 @@ namespace {
 
 using StatusProto = control::leadership::Status;
 
+void write_transfer(const TransferRequest& in, StatusProto::Transfer& out) {
+    out.set_leader(in.leader);
+    out.set_to(in.to);
+    out.set_force(in.force);
+    out.set_id(in.id);
+}
+
+TransferRequest read_transfer(const StatusProto::Transfer& in) {
+    return {in.leader(), in.to(), in.force(), in.id()};
+}
+
+bool transfer_in_bounds(const StatusProto::Transfer& in) {
+    return in.leader() <= kTokenMax && in.to().size() <= kNodeNameBytesMax;
+}
+
 StatusProto to_proto(const MemberStatus& in) {
     StatusProto out;
     out.set_may_lead(in.may_lead);
-    if (in.transfer) {
-        out.mutable_transfer()->set_leader(in.transfer->leader);
-        out.mutable_transfer()->set_to(in.transfer->to);
-        out.mutable_transfer()->set_force(in.transfer->force);
+    out.set_leads(in.leads);
+    out.set_confirms(in.confirms);
+    if (in.transfer) write_transfer(*in.transfer, *out.mutable_transfer());
+    if (in.reply) {
+        write_transfer(in.reply->request, *out.mutable_reply()->mutable_request());
+        out.mutable_reply()->set_stage(static_cast<std::uint32_t>(in.reply->stage));
+        out.mutable_reply()->set_refusal(in.reply->refusal);
     }
 
     if (in.position) {
@@ -28,7 +46,12 @@ StatusProto to_proto(const MemberStatus& in) {
 MemberStatus from_proto(const StatusProto& in) {
     MemberStatus out;
     out.may_lead = in.may_lead();
-    if (in.has_transfer()) out.transfer = {in.transfer().leader(), in.transfer().to(), in.transfer().force()};
+    out.leads = in.leads();
+    out.confirms = in.confirms();
+    if (in.has_transfer()) out.transfer = read_transfer(in.transfer());
+    if (in.has_reply())
+        out.reply = {read_transfer(in.reply().request()),
+                     static_cast<TransferReply::Stage>(in.reply().stage()), in.reply().refusal()};
 
     if (in.has_position()) out.position = {in.position().token(), in.position().number()};
 
@@ -37,7 +60,9 @@ MemberStatus from_proto(const StatusProto& in) {
 }
 
 bool in_bounds(const StatusProto& in) {
-    if (in.transfer().leader() > kTokenMax || in.transfer().to().size() > kNodeNameBytesMax) return false;
+    if (!transfer_in_bounds(in.transfer()) || !transfer_in_bounds(in.reply().request())) return false;
+    if (in.reply().stage() > static_cast<std::uint32_t>(TransferReply::Stage::kRefused)) return false;
+    if (in.leads() > kTokenMax || in.reply().refusal().size() > kRefusalBytesMax) return false;
 
     if (in.position().token() > kTokenMax) return false;
 

@@ -17,17 +17,33 @@ namespace outrider::leadership {
 
 // Asks the leader to hand over.
 struct TransferRequest {
-    Token leader = 0;    // applies only to the leader with this token; 0: there was none
-    std::string to;      // a member's name; empty: any member
-    bool force = false;  // `to` leads even if it lacks acknowledged writes
+    Token leader = 0;      // applies only to the leader with this token; 0: there was none
+    std::string to;        // a member's name; empty: any member
+    bool force = false;    // `to` leads even if it lacks acknowledged writes
+    std::uint64_t id = 0;  // random
     friend bool operator==(const TransferRequest&, const TransferRequest&) = default;
 };
 
+// Holds the leader's reply to a TransferRequest; see transfers.h.
+struct TransferReply {
+    enum class Stage : std::uint8_t { kOffered, kAccepted, kRefused };
+    TransferRequest request{};
+    Stage stage = Stage::kOffered;
+    std::string refusal{};
+    friend bool operator==(const TransferReply&, const TransferReply&) = default;
+};
+inline constexpr std::size_t kRefusalBytesMax = 240;
+
 struct MemberStatus {
-    // True if this member would campaign: it is healthy, has joined the election, and does not drain.
+    // True if this member would campaign: it is healthy, has joined the election, does not drain,
+    // and is not failed by an operator.
     bool may_lead = false;
 
+    Token leads = 0;  // its token, while it leads
+
     std::optional<TransferRequest> transfer;
+    std::optional<TransferReply> reply;
+    std::uint64_t confirms = 0;  // the id of an offered transfer
 
     // The position that this member's application last reported.
     std::optional<Position> position;

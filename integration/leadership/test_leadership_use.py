@@ -40,9 +40,6 @@ def test_each_member_lists_the_leader(group):
 def test_the_leader_hands_over(group):
     old = group.leader()
     other = next(sidecar for sidecar in group.sidecars if sidecar is not old)
-    refused = ctl(other, "transfer", "ledger")
-    assert (refused.returncode,
-            refused.stderr) == (1, f"outrider ctl: this sidecar does not lead ledger; ask {old.member}\n")
     assert ctl(old, "transfer", "ledger").returncode == 0
     group.leader(besides=(old,))
     unknown = ctl(other, "transfer", "other")

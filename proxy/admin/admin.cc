@@ -276,8 +276,10 @@ const std::vector<Admin::Route>& Admin::routes() {
         {"/leader/{group}", "GET",
          "200 if this sidecar leads the group, else 503; ?for=2s keeps the lead for so long", &Admin::leader,
          kHtml | kStatus},
-        {"/leader/{group}/transfer", "POST", "hand the lead over to another member", &Admin::transfer_lead,
-         kHtml},
+        {"/leader/{group}/transfer", "POST",
+         "hand the lead over; ?to=MEMBER names the successor, ?force accepts lost writes, ?wait awaits the "
+         "result",
+         &Admin::transfer_lead, kHtml},
         {"/leader/{group}/exec", "POST", "`outrider exec` reports its program, and learns whether to run it",
          &Admin::wrapper_report, kAsIs},
         {"/leader/{group}/{partition}", "GET", "200 if this sidecar leads the partition, else 503",
@@ -312,7 +314,8 @@ const std::vector<Admin::Route>& Admin::routes() {
         {"/pause/{id}/release", "POST", "resume as soon as the application responds", &Admin::release_pause,
          kAsIs},
         {"/logging", "POST", "?level=debug changes the log level", &Admin::logging, kAsIs},
-        {"/health/fail", "POST", "make /ready return 503", &Admin::fail_health, kAsIs},
+        {"/health/fail", "POST", "make /ready return 503, and hand over each lead", &Admin::fail_health,
+         kAsIs},
         {"/health/ok", "POST", "undo /health/fail", &Admin::restore_health, kAsIs},
         {"/shutdown", "POST", "end at once", &Admin::shutdown, kAsIs},
     };

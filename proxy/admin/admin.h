@@ -81,7 +81,6 @@ class Admin {
     AdminReply server_info(const AdminRequest& request);
     AdminReply leaders(const AdminRequest& request);
     AdminReply leader(const AdminRequest& request);
-    AdminReply transfer_lead(const AdminRequest& request);
     AdminReply wrapper_report(const AdminRequest& request);
     AdminReply members(const AdminRequest& request);
     AdminReply avoid_endpoint(const AdminRequest& request);
@@ -94,7 +93,7 @@ class Admin {
     AdminReply fail_health(const AdminRequest& request);
     AdminReply restore_health(const AdminRequest& request);
     AdminReply shutdown(const AdminRequest& request);
-    // These handlers may wait for a worker or a store.
+    // These handlers may wait for a worker, a store or another member.
     void overview(const AdminRequest& request, const Done& done);
     void clusters(const AdminRequest& request, const Done& done);
     void stores(const AdminRequest& request, const Done& done);
@@ -102,6 +101,7 @@ class Admin {
     void show_key(const AdminRequest& request, const Done& done);
     void resolve_key(const AdminRequest& request, const Done& done);
     void forget_key(const AdminRequest& request, const Done& done);
+    void transfer_lead(const AdminRequest& request, const Done& done);
     void reload(const AdminRequest& request, const Done& done);
 
     Server& server_;

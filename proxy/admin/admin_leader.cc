@@ -5,6 +5,7 @@
 
 #include "base/http/message.h"
 #include "base/units.h"
+#include "config/syntax.h"
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
 #include "proxy/server.h"
@@ -43,12 +44,33 @@ Result<Leadership::View> find_group(const Leadership& leadership, const AdminReq
     return Error{"this sidecar is in no group named " + name};
 }
 
+// A mistyped value must not force a transfer.
+Result<bool> query_switch(const AdminRequest& request, const std::string& name) {
+    const std::string value = query_parameter(request.query, name);
+    if (value == "1" || value == "true") return true;
+    if (value.empty() || value == "0" || value == "false") return false;
+    return Error{"?" + name + " takes true or false"};
+}
+
+Result<leadership::TransferCommand> transfer_command(const AdminRequest& request) {
+    const std::string to = query_parameter(request.query, "to");
+    if (const auto name = config::parse_node_name(to); !to.empty() && !name)
+        return Error{"?to: " + name.error()};
+    const Result<bool> force = query_switch(request, "force"), waits = query_switch(request, "wait");
+    if (!force) return Error{force.error()};
+    if (!waits) return Error{waits.error()};
+    return leadership::TransferCommand{to, *force, *waits};
+}
+
 }  // namespace
 
 AdminReply Admin::leaders(const AdminRequest&) {
     Json all = Json::array();
-    for (const Leadership::View& group : server_.leadership().view())
+    for (const Leadership::View& group : server_.leadership().view()) {
         all.push_back(group_json(group));
+        for (const auto& [name, may_lead] : server_.leadership().members(group.group))
+            all.back()["members"].push_back({{"name", name}, {"may_lead", may_lead}});
+    }
     return json_reply({{"groups", all}});
 }
 
@@ -90,14 +112,20 @@ AdminReply Admin::wrapper_report(const AdminRequest& request) {
     return reply;
 }
 
-AdminReply Admin::transfer_lead(const AdminRequest& request) {
+void Admin::transfer_lead(const AdminRequest& request, const Done& done) {
     const auto group = find_group(server_.leadership(), request);
-    if (!group) return admin_problem(404, group.error());
-    const std::string& name = group->group;
-    if (server_.leadership().transfer(name)) return json_reply({{"transfer", true}});
-    return admin_problem(409, group->leader.empty()
-                                  ? "no member leads " + name
-                                  : "this sidecar does not lead " + name + "; ask " + group->leader);
+    if (!group) return done(admin_problem(404, group.error()));
+    const auto command = transfer_command(request);
+    if (!command) return done(admin_problem(400, command.error()));
+    server_.leadership().transfer(group->group, *command, [done](const leadership::TransferResult& result) {
+        if (!result.failure.empty()) return done(admin_problem(409, result.failure));
+        Json out{{"transfer", true}};
+        if (!result.leader.empty()) {
+            out["leader"] = result.leader;
+            out["token"] = result.token;
+        }
+        done(json_reply(out));
+    });
 }
 
 }  // namespace outrider::proxy

@@ -36,6 +36,7 @@ class ElectionBackend {
     // Describes a problem of the group for the log. Empty if there is none.
     virtual std::string problem() const { return {}; }
 
+    virtual bool has_statuses() const { return false; }
     // Tells the other members this member's status. Does nothing if it is unchanged. A change arrives within
     // a few round trips, and makes the other backends call `changed`. With a quorum each change is a write.
     virtual void set_status(const leadership::MemberStatus&) {}

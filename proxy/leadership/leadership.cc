@@ -7,6 +7,7 @@
 
 #include "base/log.h"
 #include "base/sha256.h"
+#include "base/uv/acceptor.h"
 #include "config/syntax.h"
 #include "proxy/leadership/election_backend.h"
 #include "proxy/leadership/standby.h"
@@ -67,7 +68,8 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
           group_(settings.name),
           name_(partition),
           self_(self),
-          leader_state_(std::make_shared<LeaderState>(partition, password_of(settings))) {
+          leader_state_(std::make_shared<LeaderState>(partition, password_of(settings))),
+          transfers_(self, settings.lease, uv::random_seed()) {
         if (settings.standby == config::Standby::kCold)
             standby_.emplace(name_, settings.lease, routed, owner.hooks_.checks_changed);
     }
@@ -103,6 +105,22 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         const bool led = candidacy().transfer(uv::read_boot_clock());
         advance();
         return led;
+    }
+    void request_transfer(const leadership::TransferCommand& command, TransferDone done) {
+        const Instant now = uv::read_boot_clock();
+        if (const auto result = transfers_.request(command, transfer_input(now), now)) return done(*result);
+        transfer_done_ = std::move(done);
+        advance();
+    }
+    void set_failed(bool failed) {
+        transfers_.set_failed(failed);
+        advance();
+    }
+    std::map<std::string, bool> members() const {
+        std::map<std::string, bool> out{{self_, willing() && !transfers_.failed()}};
+        for (const auto& [name, status] : backend_->statuses())
+            out[name] = status.may_lead;
+        return out;
     }
     void on_leader_event(const client::v3::Event& event) override { backend_->on_leader_event(event); }
     void set_takeover_delay(Duration delay) override { backend_->set_takeover_delay(delay); }
@@ -177,6 +195,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
             log_error("{}: {}", name_, problem_text);
         }
         Duration wait = std::min(candidacy().wake_at(), abort_forwarded_at_) - now;
+        wait = std::min(wait, transfers_.wake_at() - now);
         if (standby_) wait = std::min(wait, standby_->program().wake_at() - now);
         if (catching_up_ || candidacy().state() == leadership::State::kReleasing)
             wait = std::min(wait, kDrainPoll);
@@ -189,11 +208,50 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     // Composes what this member tells the others.
     leadership::MemberStatus own_status(Instant) const {
         leadership::MemberStatus out;
-        out.may_lead = candidacy().willing() && backend_->waits_for().empty();
+        out.may_lead = willing();
+        transfers_.describe(out);
         return out;
     }
     // Acts on what the other members tell this one.
-    void read_statuses(const leadership::MemberStatuses&, Instant) {}
+    void read_statuses(const leadership::MemberStatuses&, Instant now) {
+        advance_transfers(now);
+        candidacy().set_eligible(transfers_.stands(), now);
+    }
+
+    bool willing() const { return candidacy().willing() && backend_->waits_for().empty(); }
+    leadership::Transfers::Input transfer_input(Instant now) const {
+        const leadership::Leader leader = candidacy().leader(now).value_or(leadership::Leader{});
+        return {.others = backend_->statuses(),
+                .has_statuses = backend_->has_statuses(),
+                .delivered = backend_->status_delivered(),
+                .willing = willing(),
+                .leader = leader.name,
+                .token = leader.token,
+                .leads = candidacy().lead(now).has_value(),
+                .hands_over = handing_over()};
+    }
+    void advance_transfers(Instant now) {
+        const leadership::Transfers::Decision decision = transfers_.step(transfer_input(now), now);
+        if (decision.hands_over) candidacy().transfer(now);
+        if (decision.campaigns) candidacy().invite(now);
+        if (!decision.warning.empty()) log_warning("{}: {}", name_, decision.warning);
+        // The callback responds to a client, whose next request may arrive at once.
+        if (decision.result)
+            owner_.loop_.post(
+                [done = std::exchange(transfer_done_, nullptr), result = *decision.result] { done(result); });
+    }
+    // Lets the term go on, and tells the operator why. Returns false if the hand-over has another reason,
+    // too.
+    bool refuse_transfer(const std::string& reason, Instant now) {
+        if (!candidacy().cancel_transfer()) return false;
+        log_warning("{}: the transfer is refused: {}", name_, reason);
+        transfers_.refuse(reason, now);
+        return true;
+    }
+    // Begins a hand-over in which the other members leave the lead to `member`.
+    void hand_over_to(const std::string& member, leadership::HandOver kind, Instant now) {
+        if (candidacy().transfer(now, kind)) transfers_.name_successor(member, candidacy().lead(now)->token);
+    }
 
     void advance_standby(Instant now) {
         standby_->advance(candidacy(), now);
@@ -220,7 +278,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         const Instant now = uv::read_boot_clock();
         if (candidacy().state() == leadership::State::kReleasing) {
             if (leader_state_->in_flight() == 0) {
-                if (wind_down(now)) candidacy().on_quiesced(now);
+                if (transfers_.may_release(now) && wind_down(now)) candidacy().on_quiesced(now);
             } else if (now >= stuck_at_) {  // no call to abort
                 if (wind_down(now)) candidacy().on_stuck(now);
             } else if (now >= abort_at_) {
@@ -303,6 +361,8 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     const std::string self_;
     leadership::HandOverLimits limits_;
     const std::shared_ptr<LeaderState> leader_state_;
+    leadership::Transfers transfers_;
+    TransferDone transfer_done_;                // set while a command waits
     std::unique_ptr<ElectionBackend> backend_;  // set by open()
     std::optional<config::HostPort> leader_address_;
     std::string logged_problem_;
@@ -444,11 +504,23 @@ void Leadership::check_drained() {
     if (!leads) loop_.post(std::exchange(drained_, nullptr));
 }
 
-bool Leadership::transfer(const std::string& partition) {
-    for (Group* const one : all_groups()) {
-        if (one->leader_state()->group() == partition) return one->transfer();
+void Leadership::transfer(const std::string& group, const leadership::TransferCommand& command,
+                          TransferDone done) {
+    groups_.at(group).front()->request_transfer(command, std::move(done));
+}
+
+void Leadership::set_failed(bool failed) {
+    for (auto& [name, partitions] : partitions_)
+        partitions->set_failed(failed);
+    for (auto& [name, group] : groups_) {
+        if (!partitions_.contains(name) && !group.empty()) group.front()->set_failed(failed);
     }
-    return false;
+}
+
+std::map<std::string, bool> Leadership::members(const std::string& group) const {
+    const auto it = groups_.find(group);
+    return it != groups_.end() && !it->second.empty() ? it->second.front()->members()
+                                                      : std::map<std::string, bool>();
 }
 
 std::string Leadership::waits_for() const {

@@ -16,6 +16,7 @@
 #include "config/settings.h"
 #include "control/client/client.h"
 #include "control/leadership/exec_protocol.h"
+#include "control/leadership/transfers.h"
 #include "proxy/leadership/leader_state.h"
 #include "proxy/leadership/partitions.h"
 #include "proxy/leadership/token_files.h"
@@ -76,9 +77,14 @@ class Leadership {
     bool reserve(const std::string& partition, Duration time);
     // Hands over every leadership, then calls `done`. This member keeps voting.
     void drain(std::function<void()> done);
-    // `partition` names a group, or a partition such as "ledger/7". Returns false unless this process leads
-    // it.
-    bool transfer(const std::string& partition);
+    // Asks the leader of a group without partitions to hand over. Calls `done` once, perhaps at once, unless
+    // close() comes first.
+    using TransferDone = std::function<void(const leadership::TransferResult&)>;
+    void transfer(const std::string& group, const leadership::TransferCommand& command, TransferDone done);
+    // Reports /health/fail and /health/ok. A failed member leads only as the last resort.
+    void set_failed(bool failed);
+    // Says for each running member whether it may lead. Includes this member.
+    std::map<std::string, bool> members(const std::string& group) const;
     // Says in a few words what this member waits for. Empty once it has joined the elections of all groups.
     std::string waits_for() const;
     std::vector<View> view() const;

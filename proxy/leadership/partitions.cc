@@ -38,9 +38,14 @@ void Partitions::set_healthy(bool healthy) {
     if (roster_) roster_->set_status(own_status());
 }
 
+void Partitions::set_failed(bool failed) {
+    failed_ = failed;
+    if (roster_) roster_->set_status(own_status());
+}
+
 leadership::MemberStatus Partitions::own_status() const {
     leadership::MemberStatus out;
-    out.may_lead = healthy_;
+    out.may_lead = healthy_ && !failed_;
     return out;
 }
 
@@ -119,11 +124,14 @@ void Partitions::place() {
     std::sort(members.begin(), members.end());
     if (members == members_) return;
     members_ = members;
-    if (!takes_part()) return;
-    const auto placed = leadership::place_partitions(static_cast<std::uint32_t>(candidates_.size()), members);
+    std::vector<std::uint32_t> placed;
+    if (takes_part())
+        placed = leadership::place_partitions(static_cast<std::uint32_t>(candidates_.size()), members);
+    // A failed member comes after all others.
+    const Duration delay = takes_part() || members.empty() ? settings_.lease : 2 * settings_.lease;
     for (std::size_t i = 0; i < candidates_.size(); ++i) {
-        own_[i] = members[placed[i]] == settings_.self;
-        candidates_[i]->set_takeover_delay(own_[i] ? Duration(0) : settings_.lease);
+        own_[i] = !placed.empty() && members[placed[i]] == settings_.self;
+        candidates_[i]->set_takeover_delay(own_[i] ? Duration(0) : delay);
     }
     quorum_.loop().schedule(*this, kHandOverPoll);
 }
@@ -141,7 +149,7 @@ void Partitions::on_timeout(Instant) {
 
 // Returns false if this member leads no partition that is placed on another member.
 bool Partitions::hand_over_next() {
-    if (!takes_part()) return false;
+    if (members_.empty() || (!takes_part() && !failed_)) return false;
     if (std::any_of(candidates_.begin(), candidates_.end(),
                     [](const Candidate* candidate) { return candidate->handing_over(); }))
         return true;

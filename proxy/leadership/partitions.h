@@ -51,6 +51,8 @@ class Partitions final : private Timer {
 
     // Only a healthy member may lead, and partitions are placed only on such members.
     void set_healthy(bool healthy);
+    // A failed member hands its partitions over if another member may lead, and takes a vacant one last.
+    void set_failed(bool failed);
     // Says what this member waits for. Empty once it has joined.
     const std::string& waits_for() const { return waits_for_; }
 
@@ -70,6 +72,7 @@ class Partitions final : private Timer {
     const std::vector<Candidate*> candidates_;
     std::string waits_for_;
     bool healthy_ = false;
+    bool failed_ = false;
     std::optional<Roster> roster_;      // set once the count matches
     std::vector<std::string> members_;  // may lead; sorted
     std::vector<bool> own_;             // partitions placed on this member

@@ -148,6 +148,7 @@ class QuorumBackend final : public ElectionBackend {
         return "waiting for the quorum of control.endpoints" + (failure_.empty() ? "" : ": " + failure_);
     }
 
+    bool has_statuses() const override { return roster_.has_value(); }
     void set_status(const leadership::MemberStatus& status) override {
         if (roster_) roster_->set_status(status);
     }

@@ -113,6 +113,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
     }
     std::string problem() const override { return election_.disagreement(); }
 
+    bool has_statuses() const override { return true; }
     void set_status(const leadership::MemberStatus& status) override {
         exchange_.set_status(status, uv::read_boot_clock());
         send_statuses();
@@ -123,8 +124,11 @@ class VoteBackend final : public ElectionBackend, private Timer {
   private:
     void send_statuses() {
         const Instant now = uv::read_boot_clock();
-        for (const auto& [to, message] : exchange_.take_due(now))
-            mesh_.send(to, leadership::encode(message));
+        for (const auto& [to, message] : exchange_.take_due(now)) {
+            // Parts of a status echo what other members sent, so its size is not for this process to promise.
+            if (const std::string bytes = leadership::encode(message); bytes.size() <= mesh::kPayloadMax)
+                mesh_.send(to, bytes);
+        }
         if (const Instant at = exchange_.wake_at(); at != Instant::max()) loop_.schedule(*this, at - now);
     }
     void on_timeout(Instant) override {

@@ -1,0 +1,111 @@
+"""An operator says who leads: `transfer` at any member, and /health/fail. The members vote here;
+test_transfer_control.py runs the same tests with a quorum."""
+import json
+import signal
+
+import pytest
+
+from harness.ledger_group import Group, Writers, post
+from harness.sidecar import wait_until
+from test_leadership_use import ctl
+
+
+def may_lead(sidecar):
+    """Returns the names of the members that may lead, as this sidecar knows them."""
+    return {member["name"] for member in sidecar.json("/leader")["groups"][0]["members"] if member["may_lead"]}
+
+
+def settle(group):
+    """Waits until all members know each other and the leader. Returns the leader, and then the others."""
+    names = {sidecar.member for sidecar in group.sidecars}
+
+    def settled():
+        leader = group.leader()
+        return all(may_lead(sidecar) == names and sidecar.admin("/leader/ledger").body.count(leader.member.encode())
+                   for sidecar in group.sidecars) and leader
+    leader = wait_until(settled, 20, "a whole group")
+    return leader, *(sidecar for sidecar in group.sidecars if sidecar is not leader)
+
+
+def term(sidecar):
+    view = sidecar.json("/leader/ledger")
+    return view["state"], view["token"], sidecar.log().count("hands over the lead")
+
+
+@pytest.fixture(scope="module")
+def group():
+    with Group(lease=3, hold="10s") as one:
+        yield one
+
+
+def test_the_named_member_wins_whoever_is_asked(group):
+    with Writers(group, pause=0.02) as writers:
+        # The last two go back to a member that has just handed over.
+        for asked in 0, 1, 2, 0, 0:
+            members = settle(group)
+            target = members[1]
+            result = ctl(members[asked], "transfer", "ledger", "--to", target.member)
+            assert result.returncode == 0, result.stderr
+            token = target.json("/leader/ledger")["token"]
+            assert result.stdout == f"{target.member} leads ledger, with token {token}\n"
+    assert not writers.refused()
+    group.check(writers.acknowledged())
+
+
+def test_a_follower_asks_for_any_other_leader(group):
+    old, asked, _ = settle(group)
+    assert asked.json("/leader/ledger/transfer", "POST")["transfer"]
+    group.leader(besides=(old,))
+
+
+def test_a_transfer_that_cannot_succeed_pauses_nothing(group):
+    leader, asked, other = settle(group)
+    before = term(leader)
+
+    def refusal(*words):
+        result = ctl(asked, "transfer", "ledger", *words)
+        assert result.returncode == 1, result.stdout
+        return result.stderr
+
+    same = ctl(asked, "transfer", "ledger", "--to", leader.member, "--json")
+    assert (same.returncode, json.loads(same.stdout)["token"]) == (0, before[1])
+    assert "no member named stranger" in refusal("--to", "stranger")
+    for query in "to=a%20b", "force=maybe":
+        assert asked.admin(f"/leader/ledger/transfer?{query}", "POST").status == 400
+
+    asked.ledger.healthy = other.ledger.healthy = False
+    wait_until(lambda: may_lead(leader) == {leader.member})
+    assert f"{other.member} may not lead" in refusal("--to", other.member, "--force")
+    assert "no other member may lead" in refusal()
+    asked.ledger.healthy = other.ledger.healthy = True
+    settle(group)
+
+    group.freeze(other)
+    try:
+        assert other.member in refusal("--to", other.member)
+        wait_until(lambda: other.member not in may_lead(leader), 15, "the end of a silent member's status")
+    finally:
+        other.signal(signal.SIGCONT)
+    settle(group)
+    assert term(leader) == before
+
+
+def test_a_failed_member_leads_only_if_all_are_failed(group):
+    old, second, third = settle(group)
+    with Writers(group, pause=0.02) as writers:
+        second.admin("/health/fail", "POST")
+        wait_until(lambda: second.member not in may_lead(old))
+        old.admin("/health/fail", "POST")
+        assert group.leader(besides=(old,)) is third
+        wait_until(lambda: third.ledger.writes and third.json("/leader/ledger")["state"] == "leading")
+        before = term(third)
+        third.admin("/health/fail", "POST")
+        wait_until(lambda: not may_lead(old))
+        assert post(old, b"all are failed").status == 200
+        assert term(third) == before
+        second.admin("/health/ok", "POST")
+        assert group.leader(besides=(third,)) is second
+    for sidecar in old, third:
+        sidecar.admin("/health/ok", "POST")
+    assert not writers.refused()
+    group.check(writers.acknowledged())

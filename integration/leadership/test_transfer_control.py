@@ -1,0 +1,52 @@
+"""The tests of test_transfer.py with Debian's etcd-server and with outrider's quorum, and what only a quorum
+has: the keys of the statuses, and partitions."""
+import time
+
+import pytest
+
+from harness.coordination import key
+from harness.ledger_group import Group, Writers
+from harness.sidecar import wait_until
+from test_leadership_control import quorum  # noqa: F401 a fixture
+from test_leadership_partitions import led_by, shares
+from test_transfer import (  # noqa: F401 pytest runs them with the quorum above
+    settle,
+    test_a_failed_member_leads_only_if_all_are_failed,
+    test_a_transfer_that_cannot_succeed_pauses_nothing,
+    test_the_named_member_wins_whoever_is_asked,
+)
+
+
+@pytest.fixture(scope="module")
+def group(quorum):  # noqa: F811 pylint: disable=unused-argument
+    with Group(lease=3, hold="10s") as one:
+        yield one
+
+
+def test_a_deleted_status_is_written_again_and_an_idle_one_is_not(quorum, group):  # noqa: F811
+    leader = settle(group)[0]
+    status = key(f"{group.keys}leadership/ledger/candidates/{leader.member}")
+    assert quorum.ok("/v3/kv/deleterange", status)["deleted"] == "1"
+
+    def quiet():
+        before = quorum.ok("/v3/kv/range", status)
+        time.sleep(1.2)  # what is tested: a renewal writes nothing
+        return "kvs" in before and before["header"]["revision"] == quorum.ok("/v3/kv/range", status)["header"]["revision"]
+    wait_until(quiet, 15, "a status, and no further write")
+
+
+def test_a_failed_member_hands_over_its_partitions_unless_all_are_failed():
+    with Group(partitions=6, partition_by="header:X-Account", hold="10s") as parted:
+        first, second, third = parted.sidecars
+        wait_until(lambda: shares(parted.sidecars) == [2, 2, 2], 20, "even shares")
+        with Writers(parted, pause=0.02) as writers:
+            first.admin("/health/fail", "POST")
+            second.admin("/health/fail", "POST")
+            wait_until(lambda: len(led_by(third)) == 6, 20, "all partitions at one member")
+            third.admin("/health/fail", "POST")
+            count = len(writers.responses)
+            wait_until(lambda: len(writers.responses) > count + 50)
+            assert len(led_by(third)) == 6
+            first.admin("/health/ok", "POST")
+            wait_until(lambda: len(led_by(first)) == 6, 20, "all partitions at the member that is back")
+        assert not writers.refused()
