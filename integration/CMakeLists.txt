@@ -16,7 +16,7 @@ endif()
 
 set(load clients_view control_history control_sessions demo everything failover fence_slow gossip http2_bounds
          keys_under_faults leadership leadership_control leadership_faults leadership_partitions patroni pipeline
-         quorum_view reads reload_storm rollouts slow standby stripe)
+         quorum_view reads reload_storm rollouts rounds_slow slow standby stripe)
 
 # Memory pools are off under AddressSanitizer, and resident memory means nothing there. So these run in both presets.
 set(both budget clients everything framing_roundtrip http2 http2_bounds ledger reload_storm)
@@ -37,6 +37,8 @@ set(release
     differential_long git npm recipes recipes_long webhook_recipes
     # These wait for a minute or more.
     grpc_go grpc_slow http2_timeouts keys_late_slow keys_slow leadership_faults slow uploads_slow
+    # These preload a slow disk, or measure times.
+    rounds rounds_slow
     # This one waits for leases, and restarts gunicorn under load.
     pause_slow)
 
@@ -44,6 +46,8 @@ set(threads admin collapse everything idempotency_stores pause reload_storm sign
 set(nightly
     # These wait for long timers.
     grpc_go grpc_slow http2_timeouts keys_late_slow keys_slow leadership_faults pause_slow slow uploads_slow
+    # This one measures a hundred fail-overs.
+    rounds_slow
     # These need heavy programs.
     differential_long image npm page patroni recipes_long systemd valkey webhook_recipes
     # Servers freeze, crash and fail over.

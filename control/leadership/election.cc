@@ -283,8 +283,9 @@ void Election::abort_round() {
     if (!round_) return;
     // Some members may have accepted. A Release saves them from waiting for the lease to end.
     if (round_->proposed && !lead_) broadcast(make(Kind::kRelease, ballot_));
+    const bool outbid = round_->outbid;
     round_.reset();
-    if (lead_) return try_after(0ms, 0ms);
+    if (lead_ || !outbid) return try_after(0ms, lead_ ? 0ms : kTryWithin);
     // Two candidates that do not hear each other cannot yield. A growing random delay parts them.
     try_after(0ms, std::min(kTryWithin * (1 << failures_), settings_.lease / 2));
     failures_ = std::min(failures_ + 1, kDoublings);

@@ -10,7 +10,8 @@
 //
 // Progress, when the harm is over:
 //   * While a majority is connected, all its members know one leader within a bounded time, and that leader
-//     stays. The other members are down, or only send, or only receive.
+//     stays. The other members are down, or only send, or only receive, or are cut from one member. That
+//     member does not know them when they lead.
 //   * The same holds once all members are back, and after an outage of the network or the quorum.
 //   * A release, and the end of a dead leader's lease, are each followed by a leader within a few round
 //   trips.
@@ -62,7 +63,7 @@ class Candidates {
     static constexpr std::size_t kNoMember = SIZE_MAX;
 
     // Says how a member is connected once the harm is over.
-    enum class Link : std::uint8_t { kSound, kDown, kOnlySends, kOnlyReceives };
+    enum class Link : std::uint8_t { kSound, kDown, kOnlySends, kOnlyReceives, kPartial };
 
     struct Event {
         Instant at;
@@ -86,8 +87,9 @@ class Candidates {
         Token token = 0;       // of its latest lead
         bool quiet_comes = false;
         Link link = Link::kSound;
-        Duration delay{};  // one way, at most
-        Duration disk{};   // one write, at most
+        std::size_t cut_from = 0;  // with kPartial
+        Duration delay{};          // one way, at most
+        Duration disk{};           // one write, at most
     };
 
     Candidates(std::uint64_t seed, bool calm, bool trace) : random_(seed), calm_(calm), trace_(trace) {
@@ -127,6 +129,12 @@ class Candidates {
     Duration between(Duration low, Duration high) { return uniform(low, high, random_); }
     bool sends(std::size_t who) const { return members_[who].link != Link::kOnlyReceives; }
     bool receives(std::size_t who) const { return members_[who].link != Link::kOnlySends; }
+    bool cut(std::size_t who, std::size_t other) const {
+        const auto one_way = [this](std::size_t a, std::size_t b) {
+            return a != b && members_[a].link == Link::kPartial && members_[a].cut_from == b;
+        };
+        return one_way(who, other) || one_way(other, who);
+    }
     double some_speed() {
         return one_in(2) ? (one_in(2) ? kSlowest : kFastest)
                          : kSlowest + random_.unit() * (kFastest - kSlowest);
@@ -367,7 +375,9 @@ class Candidates {
     void check_majority() {
         std::vector<Link> links(members_.size(), Link::kSound);
         for (std::size_t i = 0; i < members_.size() / 2; ++i)
-            links[leader_or_any_if(one_in(2))] = static_cast<Link>(random_.below(4));
+            links[leader_or_any_if(one_in(2))] = static_cast<Link>(random_.below(5));
+        for (Member& member : members_)
+            member.cut_from = random_.below(members_.size());
         heal(links);
         bool candidate = false;
         for (std::size_t i = 0; i < members_.size(); ++i) {
@@ -429,17 +439,18 @@ class Candidates {
         if (agreed_token() != token) fail(who + " changed its leader");
     }
 
-    // Returns the token of the leader that is connected, and that all connected members know. Otherwise 0.
+    // Returns the token of a connected leader that all members know which are connected to it. Otherwise 0.
     Token agreed_token() const {
-        Token token = 0;
-        for (const Member& member : members_)
-            if (member.link == Link::kSound && member.open_until > now_) token = member.token;
-        for (const Member& member : members_) {
-            if (member.link != Link::kSound || token == 0) continue;
-            const auto known = member.process->leader(local(member));
-            if (!known || known->token != token) return 0;
+        for (std::size_t leader = 0; leader < members_.size(); ++leader) {
+            if (members_[leader].open_until <= now_ || !sends(leader) || !receives(leader)) continue;
+            for (std::size_t i = 0; i < members_.size(); ++i) {
+                if (members_[i].link != Link::kSound || cut(i, leader)) continue;
+                const auto known = members_[i].process->leader(local(members_[i]));
+                if (!known || known->token != members_[leader].token) return 0;
+            }
+            return members_[leader].token;
         }
-        return token;
+        return 0;
     }
 
     const bool calm_, trace_;

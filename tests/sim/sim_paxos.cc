@@ -54,7 +54,7 @@ class Voters final : public Candidates<Election> {
 
     void send(std::size_t from, std::size_t to, const Message& message, Duration late) {
         if (from == to) return deliver(to, message, between(0s, 1ms));
-        if (now_ < silent_until_) return;
+        if (now_ < silent_until_ || cut(from, to)) return;
         if (!sends(from) || !receives(to) || std::exchange(lose_next_, false)) return;
         if (harming_ && (cut_[from][to] || random_.below(100) < lost_)) return;
         if (harming_ && one_in(50)) deliver(to, message, between(0s, one_in(2) ? lease_ * 2 : 100ms));
@@ -81,10 +81,10 @@ class Voters final : public Candidates<Election> {
     Duration expiry_max() const override { return lease_ * 108 / 100; }
     // Two candidates may meet, and then the second one writes after the first.
     Duration election_max() const override { return 150ms + 12 * delay_ + 2 * disk_; }
-    // A round may time out just after the outage, and another one may be yielding to it.
+    // The next resend finds the other members, and its round may time out just then.
     Duration interrupt(Duration time) override {
         silent_until_ = now_ + time;
-        return lease_ / 2 + 100ms + election_max();
+        return 100ms + election_max();
     }
 
     static const char* name_of(Message::Kind kind) {

@@ -240,6 +240,37 @@ TEST(Election, WakesOnlyWhenSomethingIsDue) {
     EXPECT_EQ(group[leader].state(), State::kFollowing);
 }
 
+Message from_b(Message::Kind kind, Ballot ballot, std::uint64_t boot = 2) {
+    Message out;
+    out.kind = kind;
+    out.group = "ledger";
+    out.from = "b";
+    out.boot = boot;
+    out.members = settings_of("b").members_text;
+    out.lease = kLease;
+    out.ballot = ballot;
+    return out;
+}
+
+TEST(Election, PromisesABallotAgainOnlyToTheSameProcess) {
+    Election member(settings_of("a"), 1, 0, 1, Instant{});
+    const auto respond = [&](std::uint64_t boot) {
+        member.on_message(from_b(Message::Kind::kPrepare, 17, boot), Instant{} + kListens, {});
+        return member.take_effects().send.at(0).message.kind;
+    };
+    EXPECT_EQ(respond(2), Message::Kind::kPromise);
+    EXPECT_EQ(respond(2), Message::Kind::kPromise);
+    EXPECT_EQ(respond(3), Message::Kind::kRefuse);
+}
+
+TEST(Election, AProposeThatItsReleaseOvertookNamesNoLeader) {
+    Election member(settings_of("a"), 1, 0, 1, Instant{});
+    const Instant now = Instant{} + kListens;
+    member.on_message(from_b(Message::Kind::kRelease, 17), now, {});
+    member.on_message(from_b(Message::Kind::kPropose, 17), now, {});
+    EXPECT_FALSE(member.leader(now));
+}
+
 TEST(Election, EachAcceptWaitsForItsToken) {
     Election member(settings_of("a"), 1, 7, 1, Instant{});
     Message propose{

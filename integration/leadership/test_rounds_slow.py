@@ -1,0 +1,66 @@
+"""Measures how long writes pause after kill -9 of the leader's sidecar, and after an outage of the quorum.
+
+OUTRIDER_KILLS sets the number of kills, 100 by default. `pytest -s` shows the figures.
+"""
+import concurrent.futures
+import math
+import os
+import random
+import statistics
+import time
+
+import pytest
+
+from harness.coordination import KINDS
+from harness.ledger_group import Group, post
+from harness.sidecar import wait_until
+from test_rounds import backend, token
+
+KILLS = int(os.environ.get("OUTRIDER_KILLS", "100"))
+
+
+def first_write(sidecar, number):
+    """Returns when this sidecar acknowledged a write. A failed write is followed by a new one."""
+    attempts = (f"{sidecar.member} {number} {attempt}".encode() for attempt in range(10_000))
+    wait_until(lambda: post(sidecar, next(attempts)).status == 200, 30, "a write")
+    return time.monotonic()
+
+
+def kill_leader(group, number):
+    """Returns the seconds from the kill until both other sidecars have acknowledged a write."""
+    old = group.leader()
+    wait_until(lambda: all(token(sidecar) == token(old) for sidecar in group.sidecars))
+    time.sleep(random.uniform(0, 1 / 3))  # any moment between two renewals
+    old = group.leader()
+    killed = time.monotonic()
+    old.kill()
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        took = max(pool.map(lambda one: first_write(one, number), set(group.sidecars) - {old})) - killed
+    group.start(old)
+    wait_until(lambda: old.admin("/ready").status == 200, what="the restarted member's vote")
+    return took
+
+
+def test_with_a_lease_of_one_second_writes_resume_within_1300_ms():
+    with Group(lease=1, hold="3s") as group:
+        took = sorted(kill_leader(group, number) for number in range(KILLS))
+        group.check()
+    p99 = took[math.ceil(0.99 * KILLS) - 1]
+    print(f"\n{KILLS} kills: writes resumed after a median of {statistics.median(took):.3f} s, "
+          f"p99 {p99:.3f} s, max {took[-1]:.3f} s")
+    assert p99 <= 1.3
+
+
+@pytest.mark.parametrize("name", sorted(KINDS))
+def test_a_quorum_that_is_back_does_not_wait_for_the_former_lease(name):
+    """The restarted quorum gives that lease its 8 s again, so its owner has to revoke it."""
+    with backend(name) as quorum, Group(lease=8, hold="20s") as group:
+        old = group.leader()
+        quorum.kill(0)
+        wait_until(lambda: old.admin("/leader/ledger").status == 503, 15, "the end of the lease")
+        time.sleep(9)  # the first revocation times out
+        quorum.restart(0)
+        back = time.monotonic()
+        took = max(first_write(sidecar, 0) for sidecar in group.sidecars) - back
+        print(f"\n{name}: writes resumed {took:.3f} s after the quorum was back")
+        assert took < 3
