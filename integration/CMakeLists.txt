@@ -23,7 +23,7 @@ set(both budget clients everything framing_roundtrip http2 http2_bounds ledger r
 
 set(release
     # A sanitizer's runtime would be in the way: it opens files, and reads the clock first.
-    clocks descriptors silence
+    clocks descriptors silence token_clocks
     # Other suites and the unit tests run the same code under sanitizers, and these would take minutes.
     children cli clients_view control control_disks control_history control_members coordination ctl demo failover
     overview page patroni quorum_view store_rules

@@ -22,6 +22,20 @@ enum class Bug : int {
     kReusesEndedLease = 206,
     // Breaks rule 6: a Release also ends a newer lease.
     kLateReleaseEndsAll = 207,
+    // A token follows the candidate's own wall clock.
+    kOwnWallClock = 208,
+    // The wall time is one that a majority of the replies has reached, not of all members.
+    kMajorityOfReplies = 209,
+    // Any majority of replies counts as proof that the clocks agree.
+    kClocksAlwaysAgree = 210,
+    // A member's clock is assumed to have been read when the Prepare was sent.
+    kClockReadAtPrepare = 211,
+    // A member's clock is assumed to have been read when its reply arrived.
+    kClockReadAtReply = 212,
+    // Clocks that agree later end the doubt about a token that was too low.
+    kAgreementEndsDoubt = 213,
+    // Each round waits again for more clocks.
+    kEachRoundWaits = 214,
     // A round times out after 400 ms, whatever the lease.
     kShortRounds = 220,
     // A member ignores a new leader whose ballot is below one that it heard long ago.

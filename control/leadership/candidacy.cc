@@ -60,7 +60,7 @@ void Candidacy::invite(Instant now) {
 
 void Candidacy::outdated(Token token, Instant now) {
     now_ = now;
-    seen_ = std::max(seen_, std::min(token, kReportedTokenMax));
+    tokens_.observe(std::min(token, kReportedTokenMax));
     if (lead_ && token > lead_->token) step_down(HandOver::kUrgent);
 }
 
@@ -101,11 +101,6 @@ void Candidacy::end_lead(bool released) {
     renews_ = true;
     lead_ended(released);
     try_after(0ms, kTryWithin);
-}
-
-Token Candidacy::next_token() const {
-    const auto millis = static_cast<Token>(std::max<std::int64_t>(wall_.unix_micros / 1000, 0));
-    return std::max(millis, seen_ + 1);
 }
 
 }  // namespace outrider::leadership

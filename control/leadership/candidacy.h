@@ -8,7 +8,8 @@
 //
 // Invariants, with clocks that differ in speed by at most 5 %:
 //   * at most one process of a group has lead() with `until` in the future
-//   * a process that begins to lead has a higher token than all before it
+//   * a process that begins to lead has a higher token than all before it, unless state was lost
+//     (see hybrid_clock.h)
 #pragma once
 
 #include <cstdint>
@@ -18,6 +19,7 @@
 #include "base/random.h"
 #include "base/time.h"
 #include "control/leadership/hand_over.h"
+#include "control/leadership/hybrid_clock.h"
 #include "control/leadership/message.h"
 
 namespace outrider::leadership {
@@ -83,7 +85,7 @@ class Candidacy {
     // This jitter spares most elections a second candidate. Progress does not depend on it.
     static constexpr Duration kTryWithin = std::chrono::milliseconds(20);
 
-    Candidacy(Token known, std::uint64_t seed, Instant now) : random_(seed), now_(now), seen_(known) {}
+    Candidacy(Token known, std::uint64_t seed, Instant now) : random_(seed), now_(now), tokens_(known) {}
 
     // Abandons the round in progress, if any.
     virtual void abort_round() = 0;
@@ -95,13 +97,10 @@ class Candidacy {
 
     bool may_lead() const { return healthy_ && !draining_ && now_ >= aside_until_; }
     void end_lead(bool released);
-    // Returns a token above all that this process has seen.
-    Token next_token() const;
 
     Random random_;
     Instant now_{};  // of the latest input
-    WallTime wall_{};
-    Token seen_ = 0;  // highest token seen
+    HybridClock tokens_;
     std::optional<Leader> lead_;
     bool renews_ = true;  // false: let the lease expire
     bool healthy_ = false, draining_ = false;

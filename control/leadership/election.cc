@@ -36,7 +36,8 @@ Election::Election(Settings settings, std::uint64_t boot, Token known, std::uint
       settings_(std::move(settings)),
       boot_(boot),
       hello_at_(now),
-      accepted_(known) {
+      accepted_(known),
+      clocks_(settings_.members, settings_.lease) {
     const auto& members = settings_.members;
     const auto self = std::find(members.begin(), members.end(), settings_.self);
     require(self != members.end() && members.size() < kMemberSlots,
@@ -66,9 +67,8 @@ void Election::on_message(const Message& message, Instant now, WallTime wall) {
         case Kind::kPromise:
         case Kind::kAccept:
         case Kind::kRefuse:
-            return count(message, static_cast<std::uint32_t>(from - members.begin()));
         case Kind::kHello:
-            return;
+            return count(message, static_cast<std::uint32_t>(from - members.begin()));
     }
 }
 
@@ -79,7 +79,7 @@ void Election::on_time(Instant now, WallTime wall) {
 // Handles everything that was due by `now`.
 void Election::advance(Instant now, WallTime wall) {
     now_ = now;
-    wall_ = wall;
+    wall_ = token_at(wall);
     if (!votes(now)) {
         if (now < hello_at_) return;
         broadcast(make(Kind::kHello, 0));
@@ -89,6 +89,7 @@ void Election::advance(Instant now, WallTime wall) {
     disagreement_.clear();
     if (lead_ && now >= lead_->until) end_lead(false);
     if (round_ && (now >= round_->ends || (!round_->proposed && !wants_rounds()))) abort_round();
+    if (round_ && round_->waits_until) propose_if_ready();
     // An outbid round gets until its next resend to find a majority without that member.
     if (round_ && now >= round_->resend_at) round_->outbid ? abort_round() : send_request();
     if (!round_ && now >= try_at_ && wants_rounds()) begin_round();
@@ -98,7 +99,7 @@ Instant Election::wake_at() const {
     if (!votes(now_)) return std::min(hello_at_, votes_at_);
     Instant at = now_ + settings_.lease;
     if (round_) {
-        at = std::min(round_->resend_at, round_->ends);
+        at = std::min({round_->resend_at, round_->ends, round_->waits_until.value_or(round_->ends)});
     } else if (wants_rounds()) {
         at = try_at_;
     }
@@ -127,8 +128,12 @@ const std::string& Election::disagreement() const {
 // ---- the member: one vote ----
 
 void Election::vote(const Message& message) {
-    if (!votes(now_)) return;
     const bool prepare = message.kind == Kind::kPrepare;
+    if (!votes(now_)) {
+        // New pods start one after the other. This member's time may outvote a wrong clock among the first.
+        if (prepare) reply(message, make(Kind::kHello, message.ballot));
+        return;
+    }
     const bool taken =
         now_ < vote_.until && vote_.process != process_of(message) && !bug(Bug::kReplacesRunningLease);
     // A restarted process may use a ballot of its predecessor.
@@ -137,7 +142,7 @@ void Election::vote(const Message& message) {
     if (taken || late) {
         Message refusal = make(Kind::kRefuse, message.ballot);
         refusal.promised = promised_ + (reused ? 1 : 0);
-        refusal.token = seen_;
+        refusal.token = tokens_.highest();
         return reply(message, std::move(refusal));
     }
     promised_ = message.ballot;
@@ -145,7 +150,7 @@ void Election::vote(const Message& message) {
     if (prepare) {
         if (message.boot != boot_ && (!round_ || message.ballot > ballot_)) yield();
         Message promise = make(Kind::kPromise, message.ballot);
-        promise.token = seen_;
+        promise.token = tokens_.highest();
         return reply(message, std::move(promise));
     }
     accepted_ = message.token;
@@ -163,7 +168,7 @@ void Election::yield() {
 
 // A majority has promised this sender its ballot, so it probably leads.
 void Election::note_proposal(const Message& message) {
-    seen_ = std::max(seen_, message.token);
+    tokens_.observe(message.token);
     // Ballots start again when a majority restarts. That takes more than a lease.
     const bool recent = now_ < heard_at_ + settings_.lease || bug(Bug::kRemembersOldBallot);
     if (message.boot == boot_ || (message.ballot <= heard_.ballot && recent)) return;
@@ -218,6 +223,7 @@ void Election::on_settings_mismatch(const Message& message) {
 void Election::begin_round() {
     ballot_ = ++counter_ * kMemberSlots + member_index_;
     round_.emplace();
+    clocks_.begin_round();
     // A member forgets its promise in a restart, so a round must end before that member votes again.
     round_->ends = now_ + (bug(Bug::kShortRounds) ? 400ms : settings_.lease - drift(settings_.lease));
     yields_until_.reset();
@@ -232,7 +238,9 @@ void Election::send_request() {
         message.host = settings_.host;
         message.port = settings_.port;
     }
-    const std::uint32_t agreed = round_->proposed ? round_->accepted : round_->promised;
+    // A round that waits for clocks asks all members again, because a quicker reply proves more.
+    const std::uint32_t agreed =
+        round_->proposed || round_->waits_until ? round_->accepted : round_->promised;
     for (std::size_t i = 0; i < settings_.members.size(); ++i) {
         if ((agreed >> i & 1) == 0) effects_.send.push_back({settings_.members[i], message, std::nullopt});
     }
@@ -241,9 +249,11 @@ void Election::send_request() {
 
 void Election::count(const Message& message, std::uint32_t member) {
     if (message.asked != boot_ && !bug(Bug::kLeaseOfName)) return;
-    seen_ = std::max(seen_, message.token);
+    tokens_.observe(message.token);
     counter_ = std::max(counter_, message.promised / kMemberSlots);
-    if (!round_ || message.ballot != ballot_) return;
+    if (message.ballot != ballot_) return;
+    clocks_.on_reply(member, message.wall, message.asked_at, now_);
+    if (!round_) return;
     const int majority = static_cast<int>(settings_.members.size()) / 2 + 1;
     const std::uint32_t bit = 1u << member;
     if (message.kind == Kind::kRefuse) {
@@ -253,16 +263,24 @@ void Election::count(const Message& message, std::uint32_t member) {
     } else if (message.kind == Kind::kAccept) {
         round_->accepted |= bit;
         if (std::popcount(round_->accepted) >= majority) win();
-    } else if (!round_->proposed) {
+    } else if (message.kind == Kind::kPromise && !round_->proposed) {
         round_->promised |= bit;
-        if (std::popcount(round_->promised) >= majority) propose();
     }
+    if (round_ && !round_->proposed && std::popcount(round_->promised) >= majority) propose_if_ready();
 }
 
-void Election::propose() {
+// A majority has promised. A renewal keeps its token, so it needs no clocks.
+void Election::propose_if_ready() {
+    if (lead_) {
+        round_->token = lead_->token;
+    } else {
+        round_->waits_until = clocks_.wait_until(now_);
+        if (round_->waits_until) return;
+        round_->token = tokens_.next(bug(Bug::kOwnWallClock) ? wall_ : clocks_.time(now_));
+        clocks_.on_proposed(round_->token, wall_, now_);
+    }
     round_->proposed = true;
     round_->outbid = false;
-    round_->token = lead_ ? lead_->token : next_token();
     round_->sent = now_;
     send_request();
 }
@@ -314,11 +332,14 @@ Message Election::make(Kind kind, Ballot ballot) const {
     out.members = settings_.members_text;
     out.lease = settings_.lease;
     out.ballot = ballot;
+    out.asked_at = now_;
     return out;
 }
 
 void Election::reply(const Message& request, Message message) {
     message.asked = request.boot;
+    message.asked_at = request.asked_at;
+    message.wall = wall_;
     effects_.send.push_back({request.from, std::move(message), std::nullopt});
 }
 

@@ -10,6 +10,7 @@
 
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "control/leadership/candidacy.h"
@@ -53,6 +54,8 @@ struct Round {
     Instant sent{};  // the first Propose
     Instant resend_at{};
     Instant ends{};
+    // A majority has promised, but more clocks may reply until then.
+    std::optional<Instant> waits_until{};
     std::uint32_t promised = 0, accepted = 0;  // one bit per member index
     // A member whose vote this round needs has promised a higher ballot.
     bool outbid = false;
@@ -74,6 +77,8 @@ class Election final : public Candidacy {
     bool votes(Instant now) const;
     // Describes how another member's settings differ, for the log. Empty if no mismatch was seen recently.
     const std::string& disagreement() const;
+    // While this process leads with a token that may be too low, says how the members' clocks differed.
+    std::string_view token_doubt() const { return lead_ ? clocks_.doubt() : std::string_view(); }
 
   private:
     bool wants_rounds() const { return lead_ ? renews_ : healthy_ && !draining_ && eligible_; }
@@ -88,7 +93,7 @@ class Election final : public Candidacy {
     void begin_round();
     void send_request();
     void count(const Message& message, std::uint32_t member);
-    void propose();
+    void propose_if_ready();
     void win();
     void abort_round() override;
     void lead_ended(bool released) override;
@@ -102,6 +107,7 @@ class Election final : public Candidacy {
     const std::uint64_t boot_;
     std::uint32_t member_index_ = 0;  // in `members`
     Effects effects_;
+    Token wall_ = 0;  // of the latest input
 
     Instant votes_at_{};
     Instant hello_at_{};
@@ -124,6 +130,7 @@ class Election final : public Candidacy {
     int failures_ = 0;           // since the last success
     Instant try_at_{};           // the next round
     std::optional<Round> round_;
+    MajorityClock clocks_;
 };
 
 }  // namespace outrider::leadership

@@ -23,9 +23,8 @@ KeyElection::KeyElection(Settings settings, std::uint64_t seed, Instant now)
     if (takeover_delay_ != 0s) try_after(0s, settings_.poll);
 }
 
-void KeyElection::on_time(Instant now, WallTime wall) {
+void KeyElection::on_time(Instant now, WallTime) {
     now_ = now;
-    wall_ = wall;
     if (lead_ && now >= lead_->until) end_lead(false);
     if (step_ != Step::kNone || now < try_at_ || !renews_) return;
     ++round_;
@@ -100,13 +99,12 @@ void KeyElection::on_leased(std::uint64_t round, bool held, Instant now) {
 
 void KeyElection::on_keys(std::uint64_t round, const Keys& keys, Instant now, WallTime wall) {
     if (!expects(round, now)) return;
-    wall_ = wall;
     informed_ = true;
     // A quorum may serve reads but refuse writes, so the backoff grows until a leader exists.
     const bool abandoned = keys.leader && keys.lease != lease_ && is_own(keys.lease);
     if (keys.leader && !abandoned) failures_ = 0;
-    seen_ = std::max(seen_, keys.token);
-    if (keys.leader) seen_ = std::max(seen_, keys.leader->token);
+    tokens_.observe(keys.token);
+    if (keys.leader) tokens_.observe(keys.leader->token);
     const bool own =
         keys.leader && lease_ != 0 &&
         (bug(Bug::kKeysLeaseOfName) ? keys.leader->name == settings_.self : keys.lease == lease_);
@@ -130,7 +128,7 @@ void KeyElection::on_keys(std::uint64_t round, const Keys& keys, Instant now, Wa
         const Duration wait = std::min(at - now, settings_.poll);
         return end_round(wait, wait);
     }
-    token_ = next_token();
+    token_ = tokens_.next(token_at(wall));
     token_revision_ = keys.token_revision;
     take();
 }
@@ -206,6 +204,8 @@ void KeyElection::set_takeover_delay(Duration takeover_delay, Instant now) {
 
 void KeyElection::on_watch_event(const std::optional<Leader>& leader, LeaseId lease, Instant now) {
     now_ = now;
+    // The quorum may lose its data before the next read.
+    if (leader) tokens_.observe(leader->token);
     if (lead_) {
         // The event may be old, or a person has deleted the key. A renewal finds out.
         if (!leader || lease != lease_) try_at_ = now;

@@ -38,6 +38,10 @@ struct Message {
     Ballot promised = 0;  // Refuse: the highest ballot known
     // Propose carries the IP address of the leader's guarded listener, which may be 0.0.0.0 or ::.
     std::string host{};
+    // A reply carries its sender's wall clock, in milliseconds since 1970.
+    Token wall = 0;
+    // A request carries its sender's monotonic clock, and a reply echoes that value.
+    Instant asked_at{};
 };
 
 }  // namespace outrider::leadership

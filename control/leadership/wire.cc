@@ -12,7 +12,8 @@ bool in_bounds(const Message& message) {
     return named(message.group) && named(message.from) && message.members.size() <= kMembersBytesMax &&
            message.lease >= 1s && message.lease <= 60s && message.token <= kTokenMax &&
            message.ballot <= kBallotMax && message.promised <= kBallotMax &&
-           message.host.size() <= kHostBytesMax;
+           message.host.size() <= kHostBytesMax && message.wall <= kReportedTokenMax &&
+           message.asked_at >= Instant{};
 }
 
 }  // namespace
@@ -31,6 +32,8 @@ std::string encode(const Message& message) {
     out.set_port(message.port);
     out.set_asked(message.asked);
     out.set_promised(message.promised);
+    out.set_wall(message.wall);
+    out.set_asked_at(static_cast<std::uint64_t>(message.asked_at.time_since_epoch().count()));
     return out.SerializeAsString();
 }
 
@@ -53,6 +56,8 @@ std::optional<Message> decode(std::string_view bytes) {
     out.port = static_cast<std::uint16_t>(in.port());
     out.asked = in.asked();
     out.promised = in.promised();
+    out.wall = in.wall();
+    out.asked_at = Instant(Duration(static_cast<Duration::rep>(in.asked_at())));
     return in_bounds(out) ? std::optional(std::move(out)) : std::nullopt;
 }
 

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "proxy/admin/key_search.h"
+#include "proxy/leadership/election_backend.h"
 #include "proxy/leadership/leader_cluster.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/server.h"
@@ -200,6 +201,16 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
     }
 }
 
+void check_token(std::vector<Alert>& out, const Leadership::View& group) {
+    if (group.token_doubt.empty()) return;
+    out.push_back({"clocks " + group.group,
+                   false,
+                   "Group " + group.group + ": the members' clocks did not agree, so token " +
+                       std::to_string(group.token) + " may be too low",
+                   std::string(kTokenDoubtAdvice),
+                   {group.token_doubt}});
+}
+
 void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     if (!rollouts.failure().empty()) {
         out.push_back({"quorum",
@@ -304,6 +315,8 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
         for (const RouteEntry& route : listener.routes)
             check_keys(out, route, now);
     }
+    for (const Leadership::View& group : server.leadership().view())
+        check_token(out, group);
     for (const StoreReport& store : stores)
         check_store(out, store);
     if (const std::string& problem = server.certificates().problem(); !problem.empty()) {

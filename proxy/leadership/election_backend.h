@@ -6,6 +6,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 
 #include "base/result.h"
 #include "base/uv/loop.h"
@@ -16,6 +17,11 @@
 #include "proxy/leadership/token_files.h"
 
 namespace outrider::proxy {
+
+inline constexpr std::string_view kTokenDoubtAdvice =
+    "Correct the wrong clock, and start the members that did not reply. If the members lost their state, the "
+    "storage may refuse writes: then run `outrider ctl leadership transfer` (docs/leadership.md, "
+    "\"Clocks\").";
 
 class ElectionBackend {
   public:
@@ -35,6 +41,8 @@ class ElectionBackend {
     virtual std::string waits_for() const = 0;
     // Describes a problem of the group for the log. Empty if there is none.
     virtual std::string problem() const { return {}; }
+    // While this sidecar leads with a token that may be too low, says how the members' clocks differed.
+    virtual std::string token_doubt() const { return {}; }
 
     virtual bool has_statuses() const { return false; }
     // Tells the other members this member's status. Does nothing if it is unchanged. A change arrives within

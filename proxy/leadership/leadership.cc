@@ -156,6 +156,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         const Instant now = uv::read_boot_clock();
         View out;
         out.group = name_;
+        out.token_doubt = backend_->token_doubt();
         out.state = name_of(candidacy().state());
         out.leads = candidacy().lead(now).has_value();
         out.lease = limits_.lease;

@@ -50,6 +50,7 @@ class Leadership {
         // These two are only for standby = "cold".
         bool lacks_wrapper = false;
         std::string program_problem{};
+        std::string token_doubt{};  // see ElectionBackend
     };
 
     Leadership(uv::Loop& loop, Hooks hooks);

@@ -112,6 +112,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
                    : "listening to the other members for one lease before it votes";
     }
     std::string problem() const override { return election_.disagreement(); }
+    std::string token_doubt() const override { return std::string(election_.token_doubt()); }
 
     bool has_statuses() const override { return true; }
     void set_status(const leadership::MemberStatus& status) override {
@@ -152,8 +153,17 @@ class VoteBackend final : public ElectionBackend, private Timer {
     }
     void deliver(const leadership::Message& message) {
         if (closed_) return;
-        election_.on_message(message, uv::read_boot_clock(), loop_.wall());
+        // The loop's cached wall time may be older than the message.
+        election_.on_message(message, uv::read_boot_clock(), uv::read_wall_clock());
+        log_token_doubt();
         changed_();
+    }
+    void log_token_doubt() {
+        const std::string_view doubt = election_.token_doubt();
+        if (!doubt.empty() && !doubt_logged_) {
+            log_warning("{}: the new token may be too low: {}. {}", group_, doubt, kTokenDoubtAdvice);
+        }
+        doubt_logged_ = !doubt.empty();
     }
     void send(leadership::Effects::Outgoing out) {
         if (out.durable && *out.durable > written_) return write_token(std::move(out));
@@ -196,6 +206,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
     const std::function<void()> changed_;
     std::map<std::string, std::string, std::less<>> hosts_;  // each member's last source address
     bool announced_ = false;
+    bool doubt_logged_ = false;
     bool closed_ = false;
 };
 

@@ -98,13 +98,13 @@ class Candidates {
         delay_ = between(1ms, one_in(4) ? lease_ / 10 : one_in(4) ? 40ms : 5ms);
         disk_ = between(0s, one_in(3) ? lease_ * 6 / 10 - delay_ * 6 : 2ms);
         lost_ = random_.below(3) * 8;
-        forgetful_ = one_in(2) ? random_.below(members_.size()) : members_.size();
+        forgets_ = one_in(2);
         for (Member& member : members_) {
             member.speed = some_speed();
             member.clock = between(0s, 1h);
             member.delay = one_in(3) ? 1ms : delay_;
             member.disk = one_in(4) ? 0s : disk_;
-            if (forgetful_ == members_.size()) member.wall = between(0s, 30s);
+            if (!forgets_) member.wall = between(0s, 30s);
         }
     }
 
@@ -123,8 +123,14 @@ class Candidates {
     // take to have a leader.
     virtual Duration interrupt(Duration time) = 0;
 
+    // True if the member leads with a token that may be too low, after a loss of state.
+    virtual bool token_may_fall(std::size_t) const { return false; }
+
     // ---- for both ----
 
+    void fail(const std::string& what) {
+        if (!summary_.violation) summary_.violation = what;
+    }
     bool one_in(std::uint64_t n) { return random_.below(n) == 0; }
     Duration between(Duration low, Duration high) { return uniform(low, high, random_); }
     bool sends(std::size_t who) const { return members_[who].link != Link::kOnlyReceives; }
@@ -192,9 +198,9 @@ class Candidates {
     Duration delay_{}, disk_{};  // the highest of all members
     bool lose_next_ = false;     // sim_paxos loses one message
     std::uint64_t lost_ = 0;     // of a hundred messages
-    // sim_paxos: this member loses its state at each restart. The number of members: no token is ever
-    // forgotten, and only then are clocks wrong, since both together let tokens fall.
-    std::size_t forgetful_ = 0;
+    // If true, the members or the quorum lose tokens, and most clocks are right. Otherwise all clocks are
+    // wrong, and applications invent tokens.
+    bool forgets_ = false;
     // Leads up to this one are not checked before that time: an operator took their key away.
     Token excused_ = 0;
     Instant excused_until_{};
@@ -203,10 +209,6 @@ class Candidates {
     Summary summary_;
 
   private:
-    void fail(const std::string& what) {
-        if (!summary_.violation) summary_.violation = what;
-    }
-
     void run_until(Instant end) {
         while (!summary_.violation && !events_.empty() && events_.front().at <= end) {
             std::pop_heap(events_.begin(), events_.end());
@@ -260,9 +262,10 @@ class Candidates {
         if (member.open_until <= now_ || lead->token != member.token) {
             note(who, "leads with token %llu", number(lead->token));
             ++summary_.leaders;
-            if (lead->token <= highest_)
+            if (lead->token <= highest_ && !token_may_fall(who))
                 fail("token " + std::to_string(lead->token) + " came after " + std::to_string(highest_));
-            highest_ = member.token = lead->token;
+            member.token = lead->token;
+            highest_ = std::max(highest_, member.token);
         }
         member.open_until = global(member, lead->until);
         for (std::size_t other = 0; other < members_.size(); ++other) {
@@ -327,7 +330,7 @@ class Candidates {
         } else if (what == 16) {
             note(who, "drains");
             member.process->drain(now);
-        } else if (what == 17 && forgetful_ == members_.size()) {
+        } else if (what == 17 && !forgets_) {
             note(who, "is outdated");
             member.process->outdated(highest_ + random_.below(10), now);
         } else {

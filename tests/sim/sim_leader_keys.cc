@@ -184,7 +184,7 @@ class Claimants final : public Candidates<KeyElection> {
             away_until_ = now_ + time;
             push({away_until_, kNoMember, [this, back = one_in(2) ? time : 0s] { come_back(back); }, true});
         } else if (what == 6 && keys_.leader) {
-            const bool restores = forgetful_ != members_.size();
+            const bool restores = forgets_;
             note(kNoMember, restores ? "is restored from a backup" : "loses `leader`");
             excused_ = keys_.leader->token;
             excused_until_ = now_ + lease_;

@@ -1,10 +1,14 @@
 // The election by votes (control/leadership/election.h): see candidates.h for the promises, and runner.h for
 // the arguments.
 //
-// Messages are lost, doubled and late, also by more than a lease. Links are cut in one direction, and one
-// member may lose its state at each restart. An Accept waits for the disk, and a restart loses that write.
+// Messages are lost, doubled and late, also by more than a lease. Links are cut in one direction. An Accept
+// waits for the disk, and a restart loses that write.
+//
+// In half of the seeds restarts lose the state, also of all members at once, under the clocks of
+// wall_clocks.h. A token may then fall only if its leader doubts it.
 #include "control/leadership/election.h"
 #include "tests/sim/candidates.h"
+#include "tests/sim/wall_clocks.h"
 
 namespace outrider::sim {
 namespace {
@@ -16,17 +20,47 @@ using Outgoing = leadership::Effects::Outgoing;
 class Voters final : public Candidates<Election> {
   public:
     Voters(std::uint64_t seed, bool calm, bool trace)
-        : Candidates(seed, calm, trace), states_(members_.size()), disks_(members_.size()) {
+        : Candidates(seed, calm, trace),
+          states_(members_.size()),
+          disks_(members_.size()),
+          clocks_(random_.next(), members_.size(), lease_) {
         settings_.group = "g";
         settings_.lease = lease_;
         for (std::size_t i = 0; i < members_.size(); ++i)
             settings_.members.push_back(name(i));
         heal_network();
+        for (std::size_t i = 0; forgets_ && i < members_.size(); ++i)
+            set_clock(i);
     }
 
   private:
+    void set_clock(std::size_t who) {
+        if (!harming_) return;
+        members_[who].wall = clocks_.draw(who);
+        push({now_ + between(0s, lease_ * 4), kNoMember, [this, who] { set_clock(who); }});
+    }
+
+    bool token_may_fall(std::size_t who) const override {
+        return forgets_ && !members_[who].process->token_doubt().empty();
+    }
+
+    void check_token(std::size_t who, const std::vector<Outgoing>& sent) {
+        for (const Outgoing& out : sent) {
+            if (out.message.kind != Message::Kind::kPropose) continue;
+            if (const auto wrong = clocks_.on_proposed(who, out.message.token, now_)) fail(*wrong);
+        }
+        if (harming_ || !clocks_agree()) agreed_since_ = now_;
+        const auto lead = members_[who].process->lead(local(members_[who]));
+        if (!lead) return;
+        if (!token_may_fall(who)) {
+            if (const auto wrong = clocks_.on_certain(who, now_)) fail(*wrong);
+        } else if (global(members_[who], lead->since) > agreed_since_ + 2 * lease_) {
+            fail("a leader doubts its token, although the clocks agree");
+        }
+    }
+
     std::unique_ptr<Election> make(std::size_t who) override {
-        if (who == forgetful_) states_[who] = 0;
+        if (forgets_ && !one_in(4)) states_[who] = 0;
         disks_[who] = {};
         leadership::Settings settings = settings_;
         settings.self = name(who);
@@ -35,7 +69,9 @@ class Voters final : public Candidates<Election> {
     }
 
     void carry(std::size_t who, Duration late) override {
-        for (auto& out : members_[who].process->take_effects().send)
+        const std::vector<Outgoing> sent = members_[who].process->take_effects().send;
+        if (forgets_) check_token(who, sent);
+        for (const Outgoing& out : sent)
             persist_and_send(who, out, late);
     }
 
@@ -80,7 +116,17 @@ class Voters final : public Candidates<Election> {
     void heal_network() override { cut_.assign(members_.size(), std::vector<bool>(members_.size())); }
     Duration expiry_max() const override { return lease_ * 108 / 100; }
     // Two candidates may meet, and then the second one writes after the first.
-    Duration election_max() const override { return 150ms + 12 * delay_ + 2 * disk_; }
+    Duration election_max() const override {
+        return 150ms + 12 * delay_ + 2 * disk_ + (clocks_agree() ? 0s : lease_ * 26 / 100);
+    }
+    // True if a majority with right clocks is connected by quick links. No election may then wait out its
+    // quarter of the lease, or doubt its token.
+    bool clocks_agree() const {
+        std::size_t right = 0;
+        for (std::size_t i = 0; i < members_.size(); ++i)
+            if (members_[i].link == Link::kSound && clocks_.is_right(i)) ++right;
+        return forgets_ && right > members_.size() / 2 && 2 * delay_ + 10ms < lease_ / 9;
+    }
     // The next resend finds the other members, and its round may time out just then.
     Duration interrupt(Duration time) override {
         silent_until_ = now_ + time;
@@ -97,7 +143,9 @@ class Voters final : public Candidates<Election> {
     Instant silent_until_{};
     std::vector<Token> states_;
     std::vector<std::optional<Outgoing>> disks_;  // waits for a write
-    std::vector<std::vector<bool>> cut_;          // from, to
+    WallClocks clocks_;
+    Instant agreed_since_{};
+    std::vector<std::vector<bool>> cut_;  // from, to
 };
 
 Summary simulate_votes(std::uint64_t seed, bool calm, bool trace) {

@@ -46,7 +46,7 @@ class Group {
             now = std::max(now, next);
             if (now >= end) return;
             for (auto& [name, member] : members_)
-                if (member.wake_at() <= now) member.on_time(now, wall());
+                if (member.wake_at() <= now) member.on_time(now, wall(name));
         }
     }
     // Waits up to `timeout` for a leader, and returns its name.
@@ -59,9 +59,10 @@ class Group {
     }
 
     Instant now{100s};
+    std::map<std::string, Duration> ahead;  // each wall clock
 
   private:
-    WallTime wall() const { return {now.time_since_epoch().count() / 1000}; }
+    WallTime wall(const std::string& name) { return {(now.time_since_epoch() + ahead[name]) / 1us}; }
     void carry() {
         std::deque<Effects::Outgoing> in_flight;
         const auto take = [&](Election& from) {
@@ -75,7 +76,7 @@ class Group {
             if (out.durable) states_[out.message.from] = *out.durable;
             const auto to = members_.find(out.to);
             if (to == members_.end()) continue;
-            to->second.on_message(out.message, now, wall());
+            to->second.on_message(out.message, now, wall(out.to));
             take(to->second);
         }
     }
@@ -204,6 +205,52 @@ TEST(Election, TheNextTokenIsAboveTheApplications) {
     const std::string next = group.await_leader(300ms);
     ASSERT_NE(next, "none");
     EXPECT_GT(group[next].lead(group.now)->token, known);
+}
+
+Instant time_of(Token token) {
+    return Instant(std::chrono::milliseconds(static_cast<std::int64_t>(token)));
+}
+
+// Only "a" may lead, and it begins to campaign when this returns.
+void campaign_with(Group& group, std::initializer_list<const char*> members) {
+    for (const char* name : members)
+        group.start(name);
+    group.run(kListens + 1ms);
+    group["a"].set_healthy(true, group.now);
+}
+
+TEST(Election, TwoClocksThatAgreeDoNotWaitForTheThird) {
+    Group group;
+    group.ahead["b"] = kLease / 4;
+    campaign_with(group, {"a", "b"});
+    ASSERT_EQ(group.await_leader(30ms), "a");
+    EXPECT_EQ(group["a"].token_doubt(), "");
+}
+
+TEST(Election, TwoClocksThatDifferWaitForAQuarterOfTheLeaseButRenewalsDoNot) {
+    Group group;
+    group.ahead["a"] = 1h;
+    campaign_with(group, {"a", "b"});
+    EXPECT_EQ(group.await_leader(kLease / 4 - 2ms), "none");
+    ASSERT_EQ(group.await_leader(30ms), "a");
+    EXPECT_LE(time_of(group["a"].lead(group.now)->token), group.now);
+    group.run(kLease / 3 + 1ms);
+    EXPECT_GT(group["a"].lead(group.now)->until, group.now + kLease * 9 / 10);
+    EXPECT_NE(group["a"].token_doubt().find("b -3600.000 s"), std::string::npos);
+    group["a"].drain(group.now);
+    group["a"].on_quiesced(group.now);
+    EXPECT_EQ(group["a"].token_doubt(), "");
+}
+
+TEST(Election, AMemberThatDoesNotVoteYetOutvotesASlowClock) {
+    Group group;
+    group.ahead["a"] = -90s;
+    campaign_with(group, {"a", "b"});
+    ASSERT_EQ(group.await_leader(kLease / 8), "none");
+    group.start("c");
+    ASSERT_EQ(group.await_leader(110ms), "a");
+    EXPECT_GT(time_of(group["a"].lead(group.now)->token), group.now - 10ms);
+    EXPECT_EQ(group["a"].token_doubt(), "");
 }
 
 TEST(Election, AStartingMemberWithOtherMembersDoesNotVoteWhileTheOthersRun) {

@@ -201,5 +201,17 @@ TEST(KeyElection, BacksOffWhileTheQuorumServesReadsAndRefusesWrites) {
     EXPECT_NE(group.await_leader(1s), "none");
 }
 
+TEST(KeyElection, ATokenFromAWatchEventSurvivesTheQuorumsData) {
+    const Instant now{100s};
+    KeyElection member({"a", "host-a", 8080, kLease, {}, kLease}, 1, now);
+    member.set_healthy(true, now);
+    member.on_watch_event(Leader{"b", "host-b", 8080, 77, {}, {}}, 5, now);
+    member.on_time(now + kLease, {});
+    const std::uint64_t round = member.take_requests().at(0).round;
+    member.on_keys(round, {}, now + kLease, {});
+    member.on_leased(round, true, now + kLease);
+    EXPECT_EQ(member.take_requests().back().leader.token, 78u);
+}
+
 }  // namespace
 }  // namespace outrider::leadership::key_election_test

@@ -18,7 +18,10 @@ Message largest() {
             kTokenMax,
             65535,
             ~0ull,
-            kBallotMax};
+            kBallotMax,
+            {},
+            kReportedTokenMax,
+            Instant::max()};
 }
 
 TEST(LeadershipWire, TheLargestMessageFitsAndComesBack) {
@@ -29,10 +32,13 @@ TEST(LeadershipWire, TheLargestMessageFitsAndComesBack) {
     EXPECT_EQ(encode(*back), bytes);
     EXPECT_EQ(back->lease, 60s);
     EXPECT_EQ(back->promised, kBallotMax);
+    EXPECT_EQ(back->wall, kReportedTokenMax);
+    EXPECT_EQ(back->asked_at, Instant::max());
 }
 
 TEST(LeadershipWire, TheLongestHostFitsAndComesBack) {
     Message message = largest();
+    message.wall = 0;  // only replies have one
     message.host.assign(kHostBytesMax, 'h');
     EXPECT_EQ(decode(encode(message)).value().host, message.host);
 }
@@ -55,6 +61,8 @@ TEST(LeadershipWire, RefusesWhatIsOutOfBounds) {
     EXPECT_TRUE(refused([](Message& m) { ++m.ballot; }));
     EXPECT_TRUE(refused([](Message& m) { ++m.promised; }));
     EXPECT_TRUE(refused([](Message& m) { m.host.assign(kHostBytesMax + 1, 'h'); }));
+    EXPECT_TRUE(refused([](Message& m) { ++m.wall; }));
+    EXPECT_TRUE(refused([](Message& m) { m.asked_at = Instant(-1ns); }));
     EXPECT_FALSE(decode("no message"));
     EXPECT_FALSE(decode(encode(largest()) + std::string(kMessageBytesMax, '\0')));
 }

@@ -1,0 +1,93 @@
+// Makes fencing tokens rise, even when every member has lost its state. Pure.
+//
+// A token is a hybrid clock (Kulkarni et al., "Logical Physical Clocks", 2014): the wall time in
+// milliseconds, or one more than the highest token seen. While state survives, the second part makes tokens
+// rise, whatever the clocks say. After a loss of state only the wall time is left. With L as the lease, and
+// a majority of clocks within L/8 of true time:
+//
+//   1. The wall time is one that a majority has reached. Each majority has a right clock, so no token is
+//      more than L/8 ahead of true time.
+//   2. If a majority is provably within 3L/8 of that time, the token is at most L/2 behind true time.
+//   3. A member that has forgotten a token promises nothing for 1.05 L after its start. This is a clock-bound
+//      wait: it exceeds L/8 + L/2, so the new token is higher. The rest covers drift and rounding.
+//
+// An election in which 2 cannot be proved goes on, and leaves a doubt. Step 1 does not cover a token that an
+// application has invented, or that was made while most clocks were fast.
+#pragma once
+
+#include <algorithm>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/time.h"
+#include "control/leadership/message.h"
+
+namespace outrider::leadership {
+
+// Returns the milliseconds since 1970, from 0 to kReportedTokenMax.
+Token token_at(WallTime wall);
+
+class HybridClock {
+  public:
+    explicit HybridClock(Token known) : highest_(known) {}
+
+    void observe(Token token) { highest_ = std::max(highest_, token); }
+    Token highest() const { return highest_; }
+    // Returns a token above all that were observed. `wall` is in milliseconds since 1970.
+    Token next(Token wall) const { return std::max(wall, highest_ + 1); }
+
+  private:
+    Token highest_;
+};
+
+// Finds the wall time that a majority of the members has reached, from their replies in one round.
+//
+// A member read its clock after the Prepare was sent, and before its reply arrived. So each reply bounds that
+// clock from both sides, and the bounds advance with this process's monotonic clock. Wall times are
+// milliseconds since 1970.
+class MajorityClock {
+  public:
+    MajorityClock(std::vector<std::string> members, Duration lease);
+
+    // Forgets all replies. They must not be used for longer than a lease, because clocks drift.
+    void begin_round();
+    // Takes a reply to a Prepare that was sent at `asked`, even after the round has ended. Each member's
+    // quickest reply counts.
+    void on_reply(std::size_t member, Token wall, Instant asked, Instant now);
+
+    // Returns the highest time that a majority has provably reached, or 0 while too few have replied.
+    Token time(Instant now) const;
+    // True if a majority is provably within 3L/8 of time().
+    bool agreed() const;
+    // Returns until when a candidate waits for more replies, or nothing if it goes on. A wait lasts L/4 and
+    // outlives its round. Otherwise two candidates would forever outbid each other's waiting rounds.
+    std::optional<Instant> wait_until(Instant now);
+
+    // Call it when a new token is proposed. `wall` is this process's clock, with which doubt() compares.
+    void on_proposed(Token token, Token wall, Instant now);
+    // Says why the latest proposed token may be too low. It becomes empty when the replies to a later round
+    // prove that the token was high enough.
+    const std::string& doubt() const { return doubt_; }
+
+  private:
+    // Bounds a member's wall clock minus this process's monotonic clock, in milliseconds.
+    struct Offset {
+        std::int64_t min = 0, max = 0;
+    };
+
+    std::optional<std::int64_t> majority_offset() const;
+    bool majority_within(std::int64_t min, std::int64_t max) const;
+    std::string describe(std::int64_t own_offset) const;
+
+    const std::vector<std::string> members_;
+    const Duration lease_;
+    const std::int64_t tolerance_millis_;
+    std::vector<std::optional<Offset>> offsets_;  // by member index
+    std::optional<Instant> wait_began_;
+    std::int64_t token_offset_ = 0;  // of the latest proposed token
+    std::string doubt_;
+};
+
+}  // namespace outrider::leadership

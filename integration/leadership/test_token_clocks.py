@@ -1,0 +1,119 @@
+"""Fencing tokens under wrong wall clocks and after a loss of state (control/leadership/hybrid_clock.h)."""
+import re
+import shutil
+import time
+
+from harness import faulty_clock
+from harness.coordination import OutriderCluster
+from harness.faulty_clock import FaultyClock
+from harness.ledger_group import Group, post
+from harness.sidecar import Sidecar, wait_until
+
+HOUR = 3600
+
+
+def group_with_clock(seconds, quorum=None):
+    """Returns a group whose first member's wall clock is this far ahead. Only that member is healthy."""
+    group = type("ClockGroup", (Group,), {"quorum": quorum})()
+    wrong = group.sidecars[0]
+    wrong.clock = FaultyClock(wrong.directory)
+    wrong.clock.set_wall(seconds)
+    variables = {"LD_PRELOAD": faulty_clock.library(), **wrong.clock.environment()}
+    wrong.prefix = ["env", *(f"{name}={value}" for name, value in variables.items())]
+    for ledger in group.ledgers[1:]:
+        ledger.healthy = False
+    return group
+
+
+def token_of_write(group, sidecar):
+    wait_until(lambda: post(sidecar, str(time.monotonic()).encode()).status == 200, 30, "a write")
+    return group.written[-1][0]
+
+
+def replace_pods(group, started):
+    """Kills all sidecars and deletes their state. Starts only those in `started` again."""
+    for sidecar in group.sidecars:
+        sidecar.kill()
+        shutil.rmtree(sidecar.directory / "state", ignore_errors=True)
+    list(group.starters.map(Sidecar.start, started))
+
+
+def alerts(sidecar):
+    return [alert for alert in sidecar.json("/overview")["alerts"] if "clocks" in alert["what"]]
+
+
+def test_tokens_rise_after_a_fast_clock_has_led_and_all_state_is_lost():
+    with group_with_clock(HOUR) as group:
+        fast = group.sidecars[0]
+        first = token_of_write(group, fast)
+        assert first < (time.time() + 60) * 1000
+        wait_until(lambda: not alerts(fast))
+        fast.clock.set_wall(0)
+        replace_pods(group, group.sidecars)
+        assert token_of_write(group, fast) > first
+
+
+def test_tokens_rise_when_a_slow_clock_leads_after_all_state_is_lost():
+    with group_with_clock(0) as group:
+        slow = group.sidecars[0]
+        first = token_of_write(group, slow)
+        slow.clock.set_wall(-HOUR)
+        replace_pods(group, group.sidecars)
+        assert token_of_write(group, slow) > first
+
+
+def test_two_clocks_that_differ_elect_a_leader_and_raise_an_alert_until_the_third_proves_the_token():
+    with group_with_clock(HOUR) as group:
+        fast, second, third = group.sidecars
+        first = token_of_write(group, fast)
+        replace_pods(group, [fast, second])
+        assert first < token_of_write(group, fast) < (time.time() + 60) * 1000
+        (alert,) = wait_until(lambda: alerts(fast))
+        (detail,) = alert["details"]
+        assert abs(float(re.search(r"ledger-1 (\S+) s", detail)[1]) + HOUR) < 60
+        assert "ledger-2 did not reply" in detail
+        assert detail in fast.log(10_000)
+        group.start(third)
+        wait_until(lambda: not alerts(fast))
+
+
+def test_the_alert_about_a_token_that_fell_stays_until_the_next_election():
+    with group_with_clock(0) as group:
+        slow, second, third = group.sidecars
+        first = token_of_write(group, slow)
+        slow.clock.set_wall(-HOUR)
+        replace_pods(group, [slow, second])
+        fallen = token_of_write(group, slow)
+        assert fallen < first
+        slow.clock.set_wall(0)
+        second.ledger.healthy = True
+        group.start(third)
+        # A starved machine may end the lease, and the next election then raises the token.
+        assert alerts(slow) or token_of_write(group, slow) > first
+        slow.admin("/leader/ledger/transfer", "POST")
+        wait_until(lambda: token_of_write(group, second) > first)
+        wait_until(lambda: not alerts(slow))
+
+
+def test_with_a_quorum_tokens_fall_only_if_the_quorum_and_the_sidecars_both_forget_a_fast_clock():
+    """This is the limit that docs/leadership.md states."""
+    with OutriderCluster(1) as quorum, group_with_clock(HOUR, quorum) as group:
+        fast, second, _ = group.sidecars
+
+        def lose_quorum():
+            quorum.kill(0)
+            shutil.rmtree(quorum.members[0].directory / "data")
+            quorum.restart(0)
+
+        first = token_of_write(group, fast)
+        assert first > (time.time() + HOUR - 60) * 1000
+        assert token_of_write(group, second) >= first
+        fast.kill()
+        lose_quorum()
+        second.ledger.healthy = True
+        assert token_of_write(group, second) > first
+
+        replace_pods(group, [])
+        lose_quorum()
+        group.start(second)
+        assert token_of_write(group, second) < first

@@ -1,0 +1,74 @@
+// Wall clocks for sim_paxos, and what control/leadership/hybrid_clock.h promises with them.
+//
+// Most clocks are right: within an eighth of the lease of true time, and often at that limit. The others show
+// anything. All of them jump.
+#pragma once
+
+#include <map>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/random.h"
+#include "control/leadership/candidacy.h"
+
+namespace outrider::sim {
+
+class WallClocks {
+  public:
+    WallClocks(std::uint64_t seed, std::size_t members, Duration lease)
+        : random_(seed), lease_(lease), wrong_(members) {
+        for (std::size_t i = 0; i < (members - 1) / 2; ++i)
+            if (random_.below(3) != 0) wrong_[random_.below(members)] = true;
+    }
+
+    bool is_right(std::size_t who) const { return !wrong_[who]; }
+
+    // Returns a new setting for the member's clock: its time minus the simulator's.
+    Duration draw(std::size_t who) {
+        Duration limit = lease_ / 8;
+        if (wrong_[who])
+            limit = random_.below(3) == 0 ? std::chrono::hours(1) : uniform(limit, lease_ * 2, random_);
+        const Duration error = random_.below(2) == 0 ? limit : uniform(Duration{}, limit, random_);
+        return kEpoch + (random_.below(2) == 0 ? error : -error);
+    }
+
+    // Checks each token that a member proposes. Failed rounds must not drive tokens ahead of the time.
+    std::optional<std::string> on_proposed(std::size_t who, leadership::Token token, Instant now) {
+        if (proposals_[who].token != token) proposals_[who] = {token, now};
+        const Duration ahead = time_of(token) - now;
+        if (ahead <= lease_ / 8 + leadership::drift(lease_)) return std::nullopt;
+        return describe(token, ahead, "ahead of");
+    }
+
+    // Checks a leader that has no doubt. Its clock has drifted since the election.
+    std::optional<std::string> on_certain(std::size_t who, Instant now) {
+        const Proposal& proposal = proposals_[who];
+        const Duration behind = proposal.at - time_of(proposal.token);
+        if (behind <= lease_ / 2 + leadership::drift(lease_ + (now - proposal.at))) return std::nullopt;
+        return describe(proposal.token, behind, "behind");
+    }
+
+  private:
+    static constexpr Duration kEpoch = std::chrono::hours(24);
+
+    struct Proposal {
+        leadership::Token token = 0;
+        Instant at{};
+    };
+
+    static Instant time_of(leadership::Token token) {
+        return Instant(std::chrono::milliseconds(static_cast<std::int64_t>(token)) - kEpoch);
+    }
+    static std::string describe(leadership::Token token, Duration by, const std::string& where) {
+        return "token " + std::to_string(token) + " was " + std::to_string(millis_of(by)) + " ms " + where +
+               " true time";
+    }
+
+    Random random_;
+    const Duration lease_;
+    std::vector<bool> wrong_;
+    std::map<std::size_t, Proposal> proposals_;  // each member's latest
+};
+
+}  // namespace outrider::sim
