@@ -286,16 +286,16 @@ bool is_cold(const config::Settings& settings, const std::string& group) {
 
 Result<void> Server::open_leadership(const config::Settings& settings) {
     leadership_ = std::make_unique<Leadership>(
-        loop_,
-        Leadership::Hooks{[this](const std::string& group, const std::vector<config::HostPort>& leaders) {
-                              discovery_->set_leaders(leader_cluster(group), leaders);
-                          },
-                          [this](const std::string& group, AbortScope which) {
-                              for (auto& worker : workers_)
-                                  worker->abort_guarded(group, which);
-                          },
-                          [this](const std::string& group) { return leader_poll_.caught_up(group); },
-                          [this] { mark_cold_clusters(); }});
+        loop_, Leadership::Hooks{
+                   [this](const std::string& group, const std::vector<config::HostPort>& leaders) {
+                       discovery_->set_leaders(leader_cluster(group), leaders);
+                   },
+                   [this](const std::string& group, AbortScope which) {
+                       for (auto& worker : workers_)
+                           worker->abort_guarded(group, which);
+                   },
+                   [this](const std::string& group) { return leader_poll_.caught_up(group); },
+                   [this] { mark_cold_clusters(); }, std::bind_front(&LeaderPoll::probe, &leader_poll_)});
     std::map<std::string, config::HostPort> listeners;
     for (const config::RouteSettings& route : settings.routes) {
         if (route.leader_guard.empty()) continue;
@@ -429,6 +429,9 @@ std::string Server::not_ready_reason() const {
     if (std::string why = leadership_->waits_for(); !settled_ && !why.empty()) return why;
     // A cluster that a reload adds must not make the whole sidecar unready.
     settled_ = true;
+    for (const ReachWatch::Finding& finding : leadership_->reach_findings()) {
+        if (finding.unready) return finding.what + ". " + finding.action;
+    }
     return {};
 }
 

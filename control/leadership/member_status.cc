@@ -1,5 +1,8 @@
 #include "control/leadership/member_status.h"
 
+#include <algorithm>
+
+#include "control/leadership/wire.h"
 #include "control/proto/leadership.pb.h"
 
 namespace outrider::leadership {
@@ -22,6 +25,36 @@ bool transfer_in_bounds(const StatusProto::Transfer& in) {
     return in.leader() <= kTokenMax && in.to().size() <= kNodeNameBytesMax;
 }
 
+StatusProto::Reach to_proto(const ReachStatus& in) {
+    StatusProto::Reach out;
+    out.set_host(in.host);
+    out.set_port(in.port);
+    out.set_leader(in.leader);
+    out.mutable_unreachable()->Add(in.unreachable.hashes.begin(), in.unreachable.hashes.end());
+    out.mutable_reporters()->Add(in.reporters.hashes.begin(), in.reporters.hashes.end());
+    out.mutable_reached()->Add(in.reached.hashes.begin(), in.reached.hashes.end());
+    out.set_aside(in.aside);
+    return out;
+}
+
+ReachStatus from_proto(const StatusProto::Reach& in) {
+    ReachStatus out;
+    out.host = in.host();
+    out.port = static_cast<std::uint16_t>(in.port());
+    out.leader = in.leader();
+    out.unreachable.hashes.assign(in.unreachable().begin(), in.unreachable().end());
+    out.reporters.hashes.assign(in.reporters().begin(), in.reporters().end());
+    out.reached.hashes.assign(in.reached().begin(), in.reached().end());
+    out.aside = in.aside();
+    return out;
+}
+
+bool in_bounds(const StatusProto::Reach& in) {
+    const int most = std::max({in.unreachable_size(), in.reporters_size(), in.reached_size()});
+    return in.host().size() <= kHostBytesMax && in.port() <= 65535 && in.leader().size() <= kNameBytesMax &&
+           most <= int{MemberSet::kSizeMax};
+}
+
 StatusProto to_proto(const MemberStatus& in) {
     StatusProto out;
     out.set_may_lead(in.may_lead);
@@ -39,7 +72,7 @@ StatusProto to_proto(const MemberStatus& in) {
         out.mutable_position()->set_number(in.position->number);
     }
 
-    out.set_unreachable_leader(in.unreachable_leader);
+    if (in.reach != ReachStatus{}) *out.mutable_reach() = to_proto(in.reach);
     return out;
 }
 
@@ -55,7 +88,7 @@ MemberStatus from_proto(const StatusProto& in) {
 
     if (in.has_position()) out.position = {in.position().token(), in.position().number()};
 
-    out.unreachable_leader = in.unreachable_leader();
+    out.reach = from_proto(in.reach());
     return out;
 }
 
@@ -66,7 +99,7 @@ bool in_bounds(const StatusProto& in) {
 
     if (in.position().token() > kTokenMax) return false;
 
-    return in.unreachable_leader() <= kTokenMax;
+    return in_bounds(in.reach());
 }
 
 }  // namespace

@@ -12,6 +12,7 @@
 #include <string_view>
 
 #include "control/leadership/position.h"
+#include "control/leadership/reach_status.h"
 
 namespace outrider::leadership {
 
@@ -48,8 +49,7 @@ struct MemberStatus {
     // The position that this member's application last reported.
     std::optional<Position> position;
 
-    // The token of a leader whose guarded listener this member cannot reach. 0: none.
-    Token unreachable_leader = 0;
+    ReachStatus reach{};
 
     friend bool operator==(const MemberStatus&, const MemberStatus&) = default;
 };

@@ -317,6 +317,8 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
     }
     for (const Leadership::View& group : server.leadership().view())
         check_token(out, group);
+    for (const ReachWatch::Finding& finding : server.leadership().reach_findings())
+        out.push_back({"reach " + finding.group, true, "Group " + finding.what, finding.action + "."});
     for (const StoreReport& store : stores)
         check_store(out, store);
     if (const std::string& problem = server.certificates().problem(); !problem.empty()) {

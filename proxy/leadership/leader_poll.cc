@@ -7,6 +7,7 @@
 #include "base/http/field_names.h"
 #include "base/http2/fetch.h"
 #include "config/tls_modes.h"
+#include "control/leadership/reachability.h"
 #include "proxy/leadership/leader_cluster.h"
 
 namespace outrider::proxy {
@@ -58,6 +59,22 @@ class LeaderPoll::Group final : private Timer {
         return fetch_ == FetchState::kKnown && leader_state_->reads.caught_up();
     }
 
+    void send(const uv::SocketAddress& sidecar, http::Fetch& slot, const Done& done, bool plain = false) {
+        http::FetchRequest request{.path = "/leader/" + leader_state_->group(),
+                                   .authority = sidecar.text(),
+                                   .fields = "User-Agent: outrider-health\r\nConnection: close\r\n",
+                                   .timeout = leadership::probe_timeout(lease_)};
+        if (const std::string& password = leader_state_->password(); !password.empty())
+            request.fields += "Outrider-Member: " + password + "\r\n";
+        const auto on_done = [this, sidecar, &slot, done, plain](const http::FetchResult& result) {
+            if (!plain && result.failure && result.failure->connection.is_tls_error() && may_fall_back_)
+                return send(sidecar, slot, done, true);
+            done(result);
+        };
+        slot = http::fetch(owner_.loop_, {sidecar, plain ? tls::Options{} : tls_}, std::move(request),
+                           {.on_done = on_done});
+    }
+
   private:
     enum class FetchState : std::uint8_t { kUnknown, kRequested, kKnown };
     using PollCallback = std::function<void(bool leads, const std::optional<leadership::Position>& last)>;
@@ -74,24 +91,15 @@ class LeaderPoll::Group final : private Timer {
             return;
         poll_position(leader_->front(), [this, sent_at = uv::read_boot_clock()](
                                             bool leads, const std::optional<leadership::Position>& last) {
+            if (leads) leader_state_->on_leader_responded();
             if (leads && last) leader_state_->reads.on_leader(*last, sent_at);
         });
     }
-    void poll_position(const EndpointAddress& sidecar, const PollCallback& done, bool plain = false) {
-        http::FetchRequest request{.path = "/leader/" + leader_state_->group(),
-                                   .authority = sidecar.id,
-                                   .fields = "User-Agent: outrider-health\r\nConnection: close\r\n",
-                                   .timeout = lease_ / 2};  // leaves time for another poll
-        if (const std::string& password = leader_state_->password(); !password.empty())
-            request.fields += "Outrider-Member: " + password + "\r\n";
-        const auto on_done = [this, sidecar, done](const http::FetchResult& result) {
-            if (result.failure && result.failure->connection.is_tls_error() && may_fall_back_)
-                return poll_position(sidecar, done, true);
+    void poll_position(const EndpointAddress& sidecar, const PollCallback& done) {
+        send(sidecar.address, poll_, [done](const http::FetchResult& result) {
             done(!result.failure && result.head.status < 300,
                  leadership::parse_position(result.head.value_of(http::kAppliedField)));
-        };
-        poll_ = http::fetch(owner_.loop_, {sidecar.address, plain ? tls::Options{} : tls_},
-                            std::move(request), {.on_done = on_done});
+        });
     }
     void stop_polling() {
         owner_.loop_.cancel(*this);
@@ -149,6 +157,11 @@ void LeaderPoll::on_applied(const std::string& cluster, const std::string& appli
 bool LeaderPoll::caught_up(const std::string& group) {
     const auto it = groups_.find(leader_cluster(group));
     return it == groups_.end() || it->second->caught_up();
+}
+
+void LeaderPoll::probe(const std::string& group, const uv::SocketAddress& sidecar, http::Fetch& slot,
+                       const Done& done) {
+    groups_.at(leader_cluster(group))->send(sidecar, slot, done);
 }
 
 void LeaderPoll::on_endpoints(const std::string& cluster, const EndpointSet& endpoints) {

@@ -11,6 +11,7 @@
 #include <memory>
 #include <string>
 
+#include "base/http2/fetch.h"
 #include "base/uv/loop.h"
 #include "config/settings.h"
 #include "proxy/leadership/leader_state.h"
@@ -20,6 +21,8 @@ namespace outrider::proxy {
 
 class LeaderPoll {
   public:
+    using Done = std::function<void(const http::FetchResult&)>;
+
     LeaderPoll(uv::Loop& loop, std::shared_ptr<const tls::Identity> identity);
     ~LeaderPoll();
 
@@ -33,6 +36,10 @@ class LeaderPoll {
     // Tells a newly elected leader whether its application has the former leader's last write. The first call
     // requests that position from the former leader's sidecar.
     bool caught_up(const std::string& group);
+    // Polls any member's guarded listener once; see ReachWatch. `slot` owns the request, and must cancel it
+    // when this object closes.
+    void probe(const std::string& group, const uv::SocketAddress& sidecar, http::Fetch& slot,
+               const Done& done);
     // Cancels all polls in flight. The loop must run one more iteration afterwards.
     void close();
 

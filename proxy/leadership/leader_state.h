@@ -79,11 +79,19 @@ class LeaderState {
         }
     }
 
+    // Records that the leader's sidecar has responded, so it can be reached. Most calls only read.
+    void on_leader_responded() {
+        if (!responded_.load(std::memory_order_relaxed)) responded_.store(true, std::memory_order_relaxed);
+    }
+
     Reads reads;              // any thread
     LogThrottle refusal_log;  // any thread
 
     // --- main thread
+    // True if the present leader has responded since the last call.
+    bool take_leader_responded() { return responded_.exchange(false, std::memory_order_relaxed); }
     void set_leader(std::string address) {
+        responded_.store(false, std::memory_order_relaxed);
         leader_.store(&*addresses_.insert(std::move(address)).first, std::memory_order_release);
     }
     void set_hold(Duration hold) { hold_.store(hold, std::memory_order_relaxed); }
@@ -106,6 +114,7 @@ class LeaderState {
     const std::string password_;
     std::atomic<LeaderTerm*> term_{nullptr};
     std::atomic<std::uint64_t> known_{0};
+    std::atomic<bool> responded_{false};
     std::atomic<Duration> hold_{};
     // Keeps every term since the start, because a request may still hold an old one.
     std::deque<LeaderTerm> terms_;

@@ -122,6 +122,21 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
             out[name] = status.may_lead;
         return out;
     }
+    ElectionBackend& backend() const { return *backend_; }
+    void set_reach(const leadership::ReachStatus& reach) {
+        reach_ = reach;
+        advance();
+    }
+    void step_down_for(const std::string& successor) {
+        const Instant now = uv::read_boot_clock();
+        // The placement chooses a partition's successor.
+        if (backend_->has_statuses()) {
+            hand_over_to(successor, leadership::HandOver::kUrgent, now);
+        } else {
+            candidacy().transfer(now, leadership::HandOver::kUrgent);
+        }
+        advance();
+    }
     void on_leader_event(const client::v3::Event& event) override { backend_->on_leader_event(event); }
     void set_takeover_delay(Duration delay) override { backend_->set_takeover_delay(delay); }
     bool leads() const override { return leads_; }
@@ -211,6 +226,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         leadership::MemberStatus out;
         out.may_lead = willing();
         transfers_.describe(out);
+        out.reach = reach_;
         return out;
     }
     // Acts on what the other members tell this one.
@@ -366,6 +382,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     TransferDone transfer_done_;                // set while a command waits
     std::unique_ptr<ElectionBackend> backend_;  // set by open()
     std::optional<config::HostPort> leader_address_;
+    leadership::ReachStatus reach_;
     std::string logged_problem_;
     std::map<std::string, std::uint64_t> changes_;
     // At this time, requests that wait for a former leader are aborted.
@@ -422,6 +439,7 @@ Result<void> Leadership::start(const config::Settings& settings,
             if (auto opened = made->open(std::move(backend)); !opened)
                 return Error{"leadership." + group.name + ": " + opened.error()};
         }
+        if (routed) watch_reach(group, settings.node, listener->second);
         if (group.partitions == 0) continue;
         partitions_[group.name] = std::make_unique<Partitions>(
             *quorum,
@@ -431,6 +449,39 @@ Result<void> Leadership::start(const config::Settings& settings,
             std::move(candidates));
     }
     return {};
+}
+
+void Leadership::watch_reach(const config::LeadershipSettings& group, const config::NodeSettings& node,
+                             const config::HostPort& listener) {
+    const std::vector<std::unique_ptr<Group>>& partitions = groups_[group.name];
+    std::vector<ReachWatch::Election> elections;
+    for (const auto& partition : partitions)
+        elections.push_back({&partition->backend(), partition->leader_state().get()});
+    ReachWatch::Hooks hooks;
+    hooks.probe = hooks_.probe_member;
+    hooks.step_down = [&partitions](const std::string& successor) {
+        for (const auto& partition : partitions)
+            partition->step_down_for(successor);
+    };
+    if (group.partitions == 0) {
+        hooks.statuses = std::bind_front(&ElectionBackend::statuses, elections.front().backend);
+        hooks.publish = std::bind_front(&Group::set_reach, partitions.front().get());
+    } else {
+        hooks.statuses = [this, name = group.name]() -> auto& { return partitions_.at(name)->statuses(); };
+        hooks.publish = [this, name = group.name](const auto& reach) {
+            partitions_.at(name)->set_reach(reach);
+        };
+    }
+    reach_watches_.push_back(
+        std::make_unique<ReachWatch>(loop_, group, node, listener, std::move(elections), std::move(hooks)));
+}
+
+std::vector<ReachWatch::Finding> Leadership::reach_findings() const {
+    std::vector<ReachWatch::Finding> out;
+    for (const auto& watch : reach_watches_) {
+        if (watch->finding()) out.push_back(*watch->finding());
+    }
+    return out;
 }
 
 void Leadership::publish_leaders(const std::string& group) {
@@ -561,6 +612,7 @@ std::vector<Leadership::Group*> Leadership::all_groups() const {
 }
 
 void Leadership::close() {
+    reach_watches_.clear();
     partitions_.clear();
     for (Group* const partition : all_groups())
         partition->close();

@@ -19,6 +19,7 @@
 #include "control/leadership/transfers.h"
 #include "proxy/leadership/leader_state.h"
 #include "proxy/leadership/partitions.h"
+#include "proxy/leadership/reach_watch.h"
 #include "proxy/leadership/token_files.h"
 
 namespace outrider::proxy {
@@ -35,6 +36,8 @@ class Leadership {
         std::function<bool(const std::string& group)> caught_up;
         // Says that wants_checks() has changed for a group.
         std::function<void()> checks_changed;
+        // Calls LeaderPoll::probe().
+        ReachWatch::Probe probe_member;
     };
     struct View {
         std::string group;  // or a partition
@@ -88,6 +91,8 @@ class Leadership {
     std::map<std::string, bool> members(const std::string& group) const;
     // Says in a few words what this member waits for. Empty once it has joined the elections of all groups.
     std::string waits_for() const;
+    // Lists the groups in which this member and another one cannot reach each other.
+    std::vector<ReachWatch::Finding> reach_findings() const;
     std::vector<View> view() const;
     struct Change {
         std::string group;
@@ -100,6 +105,8 @@ class Leadership {
 
   private:
     class Group;
+    void watch_reach(const config::LeadershipSettings& group, const config::NodeSettings& node,
+                     const config::HostPort& listener);
     void check_drained();
     void publish_leaders(const std::string& group);
     std::vector<Group*> all_groups() const;  // one for each election
@@ -109,6 +116,7 @@ class Leadership {
     TokenFiles files_;
     std::map<std::string, std::vector<std::unique_ptr<Group>>> groups_;  // one for each partition
     std::map<std::string, std::unique_ptr<Partitions>> partitions_;      // only for partitioned groups
+    std::vector<std::unique_ptr<ReachWatch>> reach_watches_;             // for groups with a route
     std::function<void()> drained_;
     bool draining_ = false;
 };

@@ -43,9 +43,20 @@ void Partitions::set_failed(bool failed) {
     if (roster_) roster_->set_status(own_status());
 }
 
+void Partitions::set_reach(const leadership::ReachStatus& reach) {
+    reach_ = reach;
+    if (roster_) roster_->set_status(own_status());
+}
+
+const leadership::MemberStatuses& Partitions::statuses() const {
+    static const leadership::MemberStatuses none;
+    return roster_ ? roster_->statuses() : none;
+}
+
 leadership::MemberStatus Partitions::own_status() const {
     leadership::MemberStatus out;
-    out.may_lead = healthy_ && !failed_;
+    out.reach = reach_;
+    out.may_lead = healthy_ && !failed_ && !reach_.aside;
     return out;
 }
 
@@ -149,7 +160,7 @@ void Partitions::on_timeout(Instant) {
 
 // Returns false if this member leads no partition that is placed on another member.
 bool Partitions::hand_over_next() {
-    if (members_.empty() || (!takes_part() && !failed_)) return false;
+    if (members_.empty() || (!takes_part() && !failed_ && !reach_.aside)) return false;
     if (std::any_of(candidates_.begin(), candidates_.end(),
                     [](const Candidate* candidate) { return candidate->handing_over(); }))
         return true;

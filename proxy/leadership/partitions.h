@@ -53,6 +53,9 @@ class Partitions final : private Timer {
     void set_healthy(bool healthy);
     // A failed member hands its partitions over if another member may lead, and takes a vacant one last.
     void set_failed(bool failed);
+    // A member that is aside takes no partitions. The caller hands over those that it leads.
+    void set_reach(const leadership::ReachStatus& reach);
+    const leadership::MemberStatuses& statuses() const;
     // Says what this member waits for. Empty once it has joined.
     const std::string& waits_for() const { return waits_for_; }
 
@@ -73,6 +76,7 @@ class Partitions final : private Timer {
     std::string waits_for_;
     bool healthy_ = false;
     bool failed_ = false;
+    leadership::ReachStatus reach_;
     std::optional<Roster> roster_;      // set once the count matches
     std::vector<std::string> members_;  // may lead; sorted
     std::vector<bool> own_;             // partitions placed on this member

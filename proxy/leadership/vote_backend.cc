@@ -139,6 +139,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
     }
     void on_payload(std::string_view from, std::string_view host, std::string_view payload) {
         if (const auto status = leadership::decode_status_message(payload)) {
+            hosts_[std::string(from)] = host;
             exchange_.on_message(from, *status, uv::read_boot_clock());
             return changed_();
         }

@@ -56,6 +56,7 @@ class ForwardLayer::Hooks final : public CallHooks {
 
     // The other sidecar responds with 421 if it does not lead, or if it has another secret.
     std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint& from) override {
+        if (head.status != 421 && leads(from)) state_.on_leader_responded();
         if (head.status != 421 || head.find(http::kMemberField) == nullptr) return {};
         if (head.value_of(http::kMemberField) != "refused") return Failure::kMisdirected;
         if (state_.refusal_log.allows(cluster_.loop().now())) {

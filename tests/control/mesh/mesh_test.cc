@@ -37,7 +37,7 @@ class MeshTest : public ::testing::Test {
         meshes_[name] = std::make_unique<Mesh>(
             run_.loop(), Mesh::Settings{name, members_, secret},
             [this, name](std::string_view from, std::string_view host, std::string_view payload) {
-                EXPECT_EQ(host, "127.0.0.1");
+                EXPECT_EQ(host, source_);
                 got_.insert(std::string(from) + ">" + name + " " + std::string(payload));
             });
         const auto opened = meshes_[name]->open();
@@ -48,6 +48,7 @@ class MeshTest : public ::testing::Test {
     }
 
     LoopRun run_;
+    std::string source_ = "127.0.0.1";  // of all payloads
     std::map<std::string, Mesh::Address> members_;
     std::map<std::string, std::unique_ptr<Mesh>> meshes_;
     std::multiset<std::string> got_;
@@ -76,6 +77,16 @@ TEST_F(MeshTest, APayloadWaitsForAMemberThatStartsLater) {
     run_.settle();
     start("b");
     EXPECT_TRUE(arrives("a>b early"));
+}
+
+TEST_F(MeshTest, DatagramsLeaveFromTheMembersOwnAddress) {
+    members_["a"].host = source_ = "127.0.0.2";
+    members_["b"].host = "127.0.0.3";
+    members_["c"].host = "127.0.0.4";
+    start("a");
+    start("b");
+    meshes_["a"]->send("b", "hello");
+    EXPECT_TRUE(arrives("a>b hello"));
 }
 
 TEST_F(MeshTest, ARestartedMemberIsReachedAgain) {

@@ -1,0 +1,157 @@
+"""Members that cannot reach each other, listeners on other addresses, and processes with other `members`."""
+import contextlib
+import http.client
+import subprocess
+import time
+
+import pytest
+
+from harness import free_port
+from harness.coordination import OutriderCluster
+from harness.ledger_group import Group, post
+from harness.sidecar import Sidecar, namespace_or_skip, wait_until
+
+LEASE = 1.5
+
+
+def rule(*words):
+    return subprocess.run(["ip", "rule", *map(str, words)], capture_output=True, text=True, check=False)
+
+
+@contextlib.contextmanager
+def blocked(*selectors):
+    """Drops the packets that match any of the selectors of `ip rule`, in the namespace of this thread."""
+    for selector in selectors:
+        assert rule("add", "pref", 1, *selector.split(), "prohibit").returncode == 0
+    try:
+        yield
+    finally:
+        for _ in selectors:
+            rule("del", "pref", 1)
+
+
+def listener_of(sidecar):
+    return f"ipproto tcp dport {sidecar.port}"
+
+
+@pytest.fixture
+def network():
+    """Runs the test in a network namespace in which blocked() works."""
+    namespace = namespace_or_skip(pytest)
+    with contextlib.closing(namespace), namespace.entered():
+        # Rules must come before the table of local addresses.
+        if (added := rule("add", "pref", 100, "lookup", "local")).returncode != 0:
+            pytest.skip(f"this kernel has no routing rules: {added.stderr}")
+        assert rule("del", "pref", 0).returncode == 0
+        yield
+
+
+@contextlib.contextmanager
+def backend(name):
+    with OutriderCluster(size=1) if name == "control" else contextlib.nullcontext() as Group.quorum:
+        try:
+            yield
+        finally:
+            Group.quorum = None
+
+
+def unready_because(sidecar, text):
+    response = sidecar.admin("/ready")
+    return response.status == 503 and text in response.body.decode()
+
+
+def alerts(sidecar):
+    return " ".join(alert["what"] for alert in sidecar.json("/overview")["alerts"])
+
+
+@pytest.mark.parametrize("name", ["members", "control"])
+def test_an_unreachable_leader_steps_down_only_for_a_member_that_is_reached(network, name):
+    with backend(name), Group(lease=LEASE, hold="10s") as group:
+        old = group.leader()
+        bad, good = (sidecar for sidecar in group.sidecars if sidecar is not old)
+        address = f"127.0.0.1:{old.port}"
+        with blocked(listener_of(old), listener_of(bad)):
+            with blocked(listener_of(good)):
+                for follower in (bad, good):
+                    wait_until(lambda: unready_because(follower, f"{old.member} at {address}"), 20)
+                wait_until(lambda: f"reach this sidecar's guarded listener at {address}" in alerts(old))
+                time.sleep(LEASE)
+                assert old.ready() and "stepping down" not in old.log()
+                assert "Check firewalls" in good.log()
+            assert group.leader(besides=(old,)) is good
+            assert post(good, b"after").status == 200
+            wait_until(lambda: all(sidecar.ready() for sidecar in group.sidecars), 20)
+        assert all(post(sidecar, sidecar.member.encode()).status == 200 for sidecar in group.sidecars)
+
+
+def led_by(sidecar):
+    return sum(view["leads"] for view in sidecar.json("/leader")["groups"])
+
+
+def test_an_unreachable_member_takes_no_partitions_until_it_is_reached(network):
+    with backend("control"), Group(lease=LEASE, hold="10s", partitions=6, partition_by="header:X-A") as group:
+        wait_until(lambda: all(led_by(sidecar) == 2 for sidecar in group.sidecars), 20, "even shares")
+        cut, *others = group.sidecars
+        with blocked(listener_of(cut)):
+            wait_until(lambda: sum(map(led_by, others)) == 6, 20, "the others to lead all partitions")
+            time.sleep(2 * LEASE)
+            assert led_by(cut) == 0
+            for key in range(20):
+                assert post(others[0], b"%d" % key, fields=[("X-A", str(key))]).status == 200
+            wait_until(lambda: all(sidecar.ready() for sidecar in group.sidecars), 20)
+        wait_until(lambda: led_by(cut) == 2, 20, "its share")
+
+
+def test_a_member_that_does_not_hear_the_leader_is_unready_but_no_leader_is_no_reason(network):
+    with Group(lease=LEASE) as group:
+        leader = group.leader()
+        deaf, other = (sidecar for sidecar in group.sidecars if sidecar is not leader)
+        with blocked(f"ipproto udp sport {leader.peer_port} dport {deaf.peer_port}"):
+            wait_until(lambda: unready_because(deaf, f"{leader.member} leads, but"), 20)
+            assert other.ready() and leader.ready()
+        wait_until(deaf.ready, 20)
+        assert post(deaf, b"again").status == 200
+        leader.kill()
+        other.kill()
+        end = time.monotonic() + 3 * LEASE
+        while time.monotonic() < end:
+            assert deaf.ready()
+            time.sleep(0.05)
+
+
+@pytest.mark.parametrize("name", ["members", "control"])
+def test_followers_forward_to_the_address_on_which_the_leader_listens(name):
+    with backend(name):
+        group = Group(lease=LEASE, hold="10s")
+        for number, sidecar in enumerate(group.sidecars):
+            sidecar.inbound = {"host": f"127.0.0.{number + 2}"}
+        with group:
+            for sidecar in group.sidecars:
+                client = http.client.HTTPConnection(sidecar.inbound["host"], sidecar.port, timeout=20)
+                with contextlib.closing(client):
+                    client.request("POST", "/append", sidecar.member)
+                    assert client.getresponse().status == 200
+
+
+def test_processes_with_new_names_form_no_second_group():
+    with Group(lease=LEASE) as group, contextlib.ExitStack() as stack:
+        kept, *replaced = group.sidecars
+        body = kept.body
+        for old in replaced:
+            body = body.replace(old.member, "new-" + old.member)
+            body = body.replace(f':{old.peer_port}"', f':{free_port()}"')
+        new = []
+        for old in replaced:
+            sidecar = Sidecar("")
+            sidecar.body = (body.replace(f'name = "{kept.member}"', f'name = "new-{old.member}"')
+                            .replace(str(kept.directory), str(sidecar.directory)))
+            sidecar.ready = lambda sidecar=sidecar: "another member has" in sidecar.log()
+            new.append(stack.enter_context(sidecar))
+        time.sleep(2 * LEASE)
+        for sidecar in new:
+            assert unready_because(sidecar, f"{replaced[0].member}=127.0.0.1:{replaced[0].peer_port}")
+            assert sidecar.admin("/leader/ledger").status == 503
+        assert post(kept, b"the first group goes on").status == 200
+        for sidecar in group.sidecars:
+            sidecar.kill()
+        wait_until(lambda: any(sidecar.admin("/leader/ledger").status == 200 for sidecar in new), 20)

@@ -1,0 +1,151 @@
+#include "proxy/leadership/reach_watch.h"
+
+#include <utility>
+
+#include <fmt/format.h>
+
+#include "base/http/field_names.h"
+#include "base/log.h"
+#include "config/syntax.h"
+#include "proxy/leadership/listener_address.h"
+
+namespace outrider::proxy {
+namespace {
+
+using leadership::Reachability;
+
+Reachability::Outcome outcome_of_probe(const http::FetchResult& result) {
+    if (result.failure) return Reachability::Outcome::kFailed;
+    if (result.head.status == 200) return Reachability::Outcome::kLeads;
+    // A leader responds with 503 while its program starts, and while it hands over.
+    if (result.head.status == 503) return Reachability::Outcome::kReached;
+    return result.head.value_of(http::kMemberField) == "refused" ? Reachability::Outcome::kRefused
+                                                                 : Reachability::Outcome::kFailed;
+}
+
+}  // namespace
+
+ReachWatch::ReachWatch(uv::Loop& loop, const config::LeadershipSettings& group,
+                       const config::NodeSettings& node, const config::HostPort& listener,
+                       std::vector<Election> elections, Hooks hooks)
+    : loop_(loop),
+      group_(group.name),
+      self_(node.name),
+      votes_(group.backend == config::LeadershipBackend::kMembers),
+      listener_{(votes_ ? advertised_host : published_host)(listener.host, node.address), listener.port},
+      elections_(std::move(elections)),
+      hooks_(std::move(hooks)),
+      reachability_({self_, group.lease, votes_, group.partitions != 0}) {
+    loop_.schedule(*this, Duration(0));
+}
+
+ReachWatch::~ReachWatch() {
+    loop_.cancel(*this);
+}
+
+void ReachWatch::on_timeout(Instant) {
+    const uv::Loop::Event event(loop_);
+    loop_.schedule(*this, reachability_.step_interval());
+    const Instant now = uv::read_boot_clock();
+    Addresses leaders;
+    const Reachability::Effects effects = reachability_.step(look(leaders, now), hooks_.statuses(), now);
+    std::erase_if(peers_, [&](const auto& peer) {
+        return !peer.second.probe.in_flight() && !leaders.contains(peer.first) &&
+               !hooks_.statuses().contains(peer.first);
+    });
+    for (const std::string& member : effects.probe)
+        probe(member, address_of(member, leaders));
+    log_change(describe());
+    if (effects.step_down_for) {
+        log_warning(
+            "{}: no member reaches this sidecar's guarded listener at {}, but {} is reached: stepping down",
+            group_, config::to_string(listener_), *effects.step_down_for);
+        hooks_.step_down(*effects.step_down_for);
+    }
+    leadership::ReachStatus status = reachability_.status();
+    status.host = listener_.host;
+    status.port = listener_.port;
+    if (status == published_) return;
+    published_ = std::move(status);
+    hooks_.publish(published_);
+}
+
+Reachability::Elections ReachWatch::look(Addresses& leaders, Instant now) {
+    Reachability::Elections out;
+    for (const Election& election : elections_) {
+        const leadership::Candidacy& candidacy = election.backend->candidacy();
+        const bool responded = election.state->take_leader_responded();
+        out.leads |= candidacy.lead(now).has_value();
+        const std::optional<leadership::Leader> leader = candidacy.leader(now);
+        if (!leader || leader->name == self_) continue;
+        const std::optional<config::HostPort> address = election.backend->address_of(*leader);
+        if (!address) continue;
+        if (leaders.emplace(leader->name, *address).second) out.leaders.push_back(leader->name);
+        if (responded) reachability_.on_response(leader->name, now);
+    }
+    return out;
+}
+
+std::optional<config::HostPort> ReachWatch::address_of(const std::string& member,
+                                                       const Addresses& leaders) const {
+    if (const auto leader = leaders.find(member); leader != leaders.end()) return leader->second;
+    const leadership::ReachStatus& status = hooks_.statuses().at(member).reach;
+    return elections_.front().backend->address_of({member, status.host, status.port});
+}
+
+void ReachWatch::probe(const std::string& member, const std::optional<config::HostPort>& address) {
+    Peer& peer = peers_[member];
+    peer.address = address ? config::to_string(*address) : "an unknown address";
+    const auto sidecar = uv::SocketAddress::parse(address ? address->host : "", address ? address->port : 0);
+    if (!sidecar || sidecar->is_unix()) {
+        peer.failure = "that is no IP address";
+        return reachability_.on_probe(member, Reachability::Outcome::kFailed, uv::read_boot_clock());
+    }
+    hooks_.probe(group_, *sidecar, peer.probe, [this, member, &peer](const http::FetchResult& result) {
+        peer.failure = result.failure ? result.failure->reason : fmt::format("status {}", result.head.status);
+        reachability_.on_probe(member, outcome_of_probe(result), uv::read_boot_clock());
+    });
+}
+
+std::optional<ReachWatch::Finding> ReachWatch::describe() {
+    const std::string check_listener =
+        "Check firewalls and network policies for that TCP port, the listener's `listen` and `tls`, and "
+        "[node] address";
+    if (const std::optional<Reachability::Problem>& problem = reachability_.problem()) {
+        if (problem->kind == Reachability::Problem::Kind::kUnheard) {
+            return Finding{group_,
+                           fmt::format("{}: {} leads, but this sidecar does not hear of it in the election",
+                                       group_, problem->leader),
+                           votes_ ? "Check that UDP passes both ways between the two addresses in `members`"
+                                  : "Check the network between this sidecar and control.endpoints",
+                           problem->unready};
+        }
+        const Peer& peer = peers_[problem->leader];
+        const bool refused = problem->kind == Reachability::Problem::Kind::kRefused;
+        return Finding{
+            group_,
+            fmt::format("{}: this sidecar cannot reach the leader {} at {} ({})", group_, problem->leader,
+                        peer.address, peer.failure),
+            refused ? "Give each service its own group name, and all members of a group the same secret"
+                    : check_listener,
+            problem->unready};
+    }
+    const std::vector<std::string>& reporters = reachability_.reporters();
+    if (reporters.empty() && !reachability_.status().aside) return {};
+    std::string who = reporters.empty() ? "the other members" : reporters.front();
+    if (reporters.size() > 1) who += fmt::format(" and {} more", reporters.size() - 1);
+    return Finding{group_,
+                   fmt::format("{}: {} cannot reach this sidecar's guarded listener at {}", group_, who,
+                               config::to_string(listener_)),
+                   check_listener};
+}
+
+void ReachWatch::log_change(std::optional<Finding> finding) {
+    const bool had_one = std::exchange(finding_, std::move(finding)).has_value();
+    if (had_one && !finding_)
+        log_info("{}: this sidecar no longer knows of a leader that cannot be reached", group_);
+    if (!finding_ || (!log_.allows(loop_.now()) && had_one)) return;
+    log_warning("{}. {}", finding_->what, finding_->action);
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,80 @@
+// Runs leadership::Reachability for one group that has a route: sends its probes, and words its findings.
+// Runs on the main thread.
+#pragma once
+
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/http2/fetch.h"
+#include "control/leadership/reachability.h"
+#include "proxy/leadership/election_backend.h"
+#include "proxy/leadership/leader_state.h"
+
+namespace outrider::proxy {
+
+class ReachWatch final : private Timer {
+  public:
+    // Represents the group, or one of its partitions. Both objects outlive the ReachWatch.
+    struct Election {
+        ElectionBackend* backend = nullptr;
+        LeaderState* state = nullptr;
+    };
+    // Polls the guarded listener at `sidecar`. `slot` owns the request.
+    using Probe = std::function<void(const std::string& group, const uv::SocketAddress& sidecar,
+                                     http::Fetch& slot, std::function<void(const http::FetchResult&)> done)>;
+    struct Hooks {
+        Probe probe;
+        std::function<const leadership::MemberStatuses&()> statuses;
+        std::function<void(const leadership::ReachStatus&)> publish;
+        // Hands over urgently all that this member leads.
+        std::function<void(const std::string& successor)> step_down;
+    };
+    struct Finding {
+        std::string group;
+        std::string what;  // begins with the group's name
+        std::string action;
+        bool unready = false;
+    };
+
+    // `listener` is where this process serves the group's routes.
+    ReachWatch(uv::Loop& loop, const config::LeadershipSettings& group, const config::NodeSettings& node,
+               const config::HostPort& listener, std::vector<Election> elections, Hooks hooks);
+    // The loop must run one more iteration afterwards.
+    ~ReachWatch() override;
+
+    // Empty while this member reaches the leaders, and no member reports it.
+    const std::optional<Finding>& finding() const { return finding_; }
+
+  private:
+    struct Peer {
+        http::Fetch probe;
+        std::string address;  // of the latest probe
+        std::string failure;  // of the latest probe
+    };
+    using Addresses = std::map<std::string, config::HostPort>;  // by member
+
+    void on_timeout(Instant) override;
+    leadership::Reachability::Elections look(Addresses& leaders, Instant now);
+    std::optional<config::HostPort> address_of(const std::string& member, const Addresses& leaders) const;
+    void probe(const std::string& member, const std::optional<config::HostPort>& address);
+    std::optional<Finding> describe();
+    void log_change(std::optional<Finding> finding);
+
+    uv::Loop& loop_;
+    const std::string group_;
+    const std::string self_;
+    const bool votes_;
+    const config::HostPort listener_;  // as told to the others
+    const std::vector<Election> elections_;
+    const Hooks hooks_;
+    leadership::Reachability reachability_;
+    leadership::ReachStatus published_;
+    std::map<std::string, Peer> peers_;
+    std::optional<Finding> finding_;
+    LogThrottle log_;
+};
+
+}  // namespace outrider::proxy
