@@ -44,13 +44,16 @@ Result<config::HostPort> admin_address(const AdminTarget& target) {
     return config::load_admin_address(target.config_path);
 }
 
+config::HostPort reachable_address(config::HostPort address) {
+    if (address.host == "0.0.0.0") address.host = "127.0.0.1";
+    if (address.host == "::") address.host = "::1";
+    return address;
+}
+
 Result<HttpResponse> admin_call(const config::HostPort& address, const std::string& method,
                                 const std::string& path, Duration timeout) {
-    config::HostPort to = address;
-    // A sidecar that listens on every address is reached on loopback.
-    if (to.host == "0.0.0.0") to.host = "127.0.0.1";
-    if (to.host == "::") to.host = "::1";
-    return http_call(to, {.method = method, .path = path, .timeout = timeout, .body_bytes_max = kBodyMax},
+    return http_call(reachable_address(address),
+                     {.method = method, .path = path, .timeout = timeout, .body_bytes_max = kBodyMax},
                      {.server = "outrider"});
 }
 

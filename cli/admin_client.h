@@ -18,6 +18,8 @@ namespace outrider::cli {
 // Adds --admin and --config.
 void add_admin_options(CLI::App& command, AdminTarget& target);
 Result<config::HostPort> admin_address(const AdminTarget& target);
+// A sidecar that listens on every address is reached on loopback.
+config::HostPort reachable_address(config::HostPort address);
 Result<HttpResponse> admin_call(const config::HostPort& address, const std::string& method,
                                 const std::string& path, Duration timeout);
 

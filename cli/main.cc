@@ -12,9 +12,11 @@
 #include "cli/ctl/ctl.h"
 #include "cli/demo/demo.h"
 #include "cli/demo/ledger/ledger_command.h"
+#include "cli/exec/exec.h"
 #include "cli/inject/inject.h"
 #include "cli/keys.h"
 #include "config/syntax.h"
+#include "control/leadership/exec_protocol.h"
 
 #ifndef OUTRIDER_VERSION
 #define OUTRIDER_VERSION "0.0.0"
@@ -31,7 +33,15 @@ std::string check_duration(const std::string& text) {
     return parsed ? std::string() : parsed.error();
 }
 
-std::string check_cluster_name(const std::string& text) {
+std::string check_exec_timeout(const std::string& text) {
+    const auto parsed = outrider::parse_duration(text);
+    if (!parsed) return parsed.error();
+    const bool fits =
+        *parsed >= std::chrono::milliseconds(1) && *parsed <= outrider::leadership::kExecDurationMax;
+    return fits ? "" : "must be between 1ms and 1h";
+}
+
+std::string check_name(const std::string& text) {
     const auto parsed = outrider::config::parse_name(text);
     return parsed ? std::string() : parsed.error();
 }
@@ -182,7 +192,7 @@ int main(int argc, char** argv) {
     pause
         ->add_option("--cluster", clusters, "Pause this cluster; repeatable (default: those on this machine)")
         ->allow_extra_args(false)
-        ->check(check_cluster_name);
+        ->check(check_name);
     pause->add_option("--timeout", wait_timeout, "Resume after this long at the latest (default 60s)")
         ->check(check_duration);
     pause->add_option("command", command, "What to run; it must return only when the old application is gone")
@@ -190,6 +200,27 @@ int main(int argc, char** argv) {
     pause->callback([&] {
         command = trailing_command(*pause, arguments);
         code = cli::pause_and_run(target, clusters, *outrider::parse_duration(wait_timeout), command);
+    });
+
+    cli::ExecOptions exec_options;
+    std::string start_timeout = outrider::to_string(outrider::leadership::kDefaultStartTimeout);
+    std::string stop_timeout = outrider::to_string(outrider::leadership::kDefaultStopTimeout);
+    auto* exec = app.add_subcommand(
+        "exec", "Run a program only while the sidecar leads: exec --group NAME -- CMD ARG…");
+    exec->add_option("--group", exec_options.group, "The NAME of a [leadership.NAME] with standby = \"cold\"")
+        ->required()
+        ->check(check_name);
+    cli::add_admin_options(*exec, exec_options.admin);
+    exec->add_option("--start-timeout", start_timeout, "The program must be healthy this soon (default 60s)")
+        ->check(check_exec_timeout);
+    exec->add_option("--stop-timeout", stop_timeout, "The time between SIGTERM and SIGKILL (default 10s)")
+        ->check(check_exec_timeout);
+    exec->add_option("command", command, "What to run; it must stay in the foreground")->required();
+    exec->callback([&] {
+        exec_options.command = trailing_command(*exec, arguments);
+        exec_options.start_timeout = *outrider::parse_duration(start_timeout);
+        exec_options.stop_timeout = *outrider::parse_duration(stop_timeout);
+        code = cli::exec_while_leading(exec_options);
     });
 
     bool once = false;

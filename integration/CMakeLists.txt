@@ -15,6 +15,7 @@ endif()
 #   nightly     CI leaves it out
 
 set(load clients_view control_history control_sessions demo everything failover fence_slow gossip http2_bounds
+         exec_programs
          keys_under_faults leadership leadership_control leadership_faults leadership_partitions patroni pipeline
          quorum_view reads reload_storm rollouts rounds_slow slow standby stripe)
 
@@ -35,6 +36,8 @@ set(release
     systemd
     # These test real servers and clients; the suite `differential` runs the same code under a sanitizer.
     differential_long git npm recipes recipes_long webhook_recipes
+    # This suite restarts json-server and Node-RED a hundred times.
+    exec_programs
     # These wait for a minute or more.
     grpc_go grpc_slow http2_timeouts keys_late_slow keys_slow leadership_faults slow uploads_slow
     # These preload a slow disk, or measure times.
@@ -50,6 +53,8 @@ set(nightly
     rounds_slow
     # These need heavy programs.
     differential_long image npm page patroni recipes_long systemd valkey webhook_recipes
+    # Single-instance programs fail over.
+    exec_programs
     # Servers freeze, crash and fail over.
     fence_slow keys_under_faults postgres_store_slow redis_failover)
 
@@ -123,6 +128,8 @@ foreach(suite IN ITEMS idempotency idempotency_wire keys_credentials keys_not_ex
 endforeach()
 add_suite(sanitized.store_rules store_rules "sanitized;nightly")
 add_dependencies(threaded outrider)
+
+set_tests_properties(integration.exec_programs PROPERTIES TIMEOUT 1800)
 
 # These need both cores: beside other suites they would starve a quorum.
 set_tests_properties(integration.reload_storm integration.slow PROPERTIES RUN_SERIAL TRUE)

@@ -44,7 +44,8 @@ LAYERS: Dict[str, Sequence[str]] = {
     "control/node": (*BASE,
                      "base/wal", "config", "control/api", "control/proto", "control/raft", "control/store"),
     "cli": (*BASE, "base/wal", "config", "control/client", "control/node", "control/proto",
-            "filters", "filters/policy", "proxy", "cli/demo/ledger", "cli/inject", "control/rollout"),
+            "filters", "filters/policy", "proxy", "cli/demo/ledger", "cli/inject", "control/rollout",
+            "control/leadership"),
     "cli/inject": ("base",),
     # The demo's application and the bench's peers are programs of their own beside the proxy.
     "cli/demo/ledger": BASE, "bench": BASE, "tests": ALL, "integration": ALL,

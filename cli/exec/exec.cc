@@ -1,0 +1,276 @@
+#include "cli/exec/exec.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <csignal>
+#include <cstdlib>
+#include <filesystem>
+#include <memory>
+#include <random>
+#include <sstream>
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <nlohmann/json.hpp>
+#include <sys/prctl.h>
+#include <sys/signalfd.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "base/log.h"
+#include "base/uv/poll.h"
+#include "cli/admin_client.h"
+#include "cli/exec/descendants.h"
+#include "cli/exec/program.h"
+#include "config/syntax.h"
+#include "control/leadership/wrapper.h"
+
+namespace outrider::cli {
+
+namespace {
+using leadership::Wrapper;
+
+constexpr std::size_t kExecLineMax = 1000;
+
+// Drops the line if stderr is blocked, because the wrapper must go on reporting.
+void say(const std::string& text) {
+    write_lines_if_ready(STDERR_FILENO, "outrider exec: " + text.substr(0, kExecLineMax) + "\n");
+}
+
+// Returns 0, or the exit code of a shell that cannot run `name`. A standby must not find that out only when
+// it has to take over.
+int check_program(const std::string& name) {
+    std::vector<std::filesystem::path> candidates;
+    if (name.find('/') != std::string::npos) {
+        candidates.emplace_back(name);
+    } else {
+        const char* const path = std::getenv("PATH");
+        std::istringstream directories(std::string(path != nullptr ? path : "/bin:/usr/bin") + ":");
+        for (std::string directory; std::getline(directories, directory, ':');)
+            candidates.push_back(std::filesystem::path(directory) / name);
+    }
+    bool exists = false;
+    for (const std::filesystem::path& candidate : candidates) {
+        std::error_code error;
+        if (!std::filesystem::is_regular_file(candidate, error)) continue;
+        if (::access(candidate.c_str(), X_OK) == 0) return 0;
+        exists = true;
+    }
+    const bool is_script = name.find(' ') != std::string::npos;
+    failed("cannot start " + name + ": " +
+           (exists      ? "the file is not executable"
+            : is_script ? "no such program; a shell command needs a shell: -- sh -c '...'"
+                        : "no such program; check its name and PATH"));
+    return exists ? 126 : 127;
+}
+
+// Returns a descriptor that delivers the signals. They are blocked, so they also reach a wrapper with pid 1.
+int take_signals() {
+    std::signal(SIGPIPE, SIG_IGN);
+    // With an inherited SIG_IGN, the kernel would discard the exit status of each child.
+    std::signal(SIGCHLD, SIG_DFL);
+    std::signal(SIGTERM, SIG_DFL);
+    sigset_t signals;
+    sigemptyset(&signals);
+    for (const int number : {SIGCHLD, SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2, SIGWINCH}) {
+        struct sigaction action{};
+        ::sigaction(number, nullptr, &action);
+        if (action.sa_handler != SIG_IGN) sigaddset(&signals, number);  // as under nohup
+    }
+    ::sigprocmask(SIG_BLOCK, &signals, nullptr);
+    return ::signalfd(-1, &signals, SFD_NONBLOCK | SFD_CLOEXEC);
+}
+
+// Otherwise one of the wrapper's own descriptors would get the number of a closed standard stream.
+void open_standard_streams() {
+    for (const int fd : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO}) {
+        if (::fcntl(fd, F_GETFD) < 0) ::open("/dev/null", O_RDWR);
+    }
+}
+
+std::uint64_t draw_wrapper_id() {
+    std::random_device device;
+    return std::uniform_int_distribution<std::uint64_t>(1)(device);
+}
+
+std::string refusal_text(const http::FetchResult& result) {
+    const auto json = nlohmann::json::parse(result.body, nullptr, false);
+    const auto detail = json.find("detail");
+    if (detail != json.end() && detail->is_string()) return detail->get<std::string>();
+    return fmt::format("its response has status {} and is not an order; check --admin", result.head.status);
+}
+
+const char* stop_text(Wrapper::StopReason reason) {
+    if (reason == Wrapper::StopReason::kOrdered) return "the sidecar's lead is ending";
+    if (reason == Wrapper::StopReason::kLeaseEnds) return "its lease was not renewed in time";
+    return "its first process has exited and left others behind; a program must stay in the foreground";
+}
+
+// Connects a Wrapper to the sidecar, the signals and the program.
+class WrapperShell final : uv::Poll::Handler, Timer {
+  public:
+    WrapperShell(uv::Loop& loop, const ExecOptions& options, const config::HostPort& admin, int signals)
+        : loop_(loop),
+          options_(options),
+          admin_(admin),
+          host_(std::make_shared<http::NamedHost>(loop, admin.host, admin.port)),
+          signals_(signals),
+          core_(draw_wrapper_id(), options.start_timeout, options.stop_timeout) {}
+
+    int run() {
+        const auto poll = uv::Poll::open(loop_, signals_, *this);
+        if (!poll) return failed("cannot receive signals: " + poll.error());
+        (*poll)->watch(true, false);
+        step();
+        loop_.run();
+        return exit_code_;
+    }
+
+  private:
+    const std::string& name() const { return options_.command.front(); }
+
+    void on_timeout(Instant) override { step(); }
+    void on_writable() override {}
+    void on_readable() override {
+        signalfd_siginfo info{};
+        while (::read(signals_, &info, sizeof info) > 0)
+            on_signal(static_cast<int>(info.ssi_signo), info.ssi_code == SI_KERNEL);
+        step();
+    }
+
+    void on_signal(int number, bool from_terminal) {
+        const bool hung_up = number == SIGHUP && had_terminal_ && ::isatty(STDIN_FILENO) == 0;
+        if (number == SIGINT && from_terminal && core_.leaving()) {
+            core_.leave_at_once(uv::read_boot_clock());
+        } else if (number == SIGTERM || number == SIGINT || hung_up) {
+            if (program_ && !core_.leaving())
+                say("handing over; " + name() + " stops when its requests have finished" +
+                    (from_terminal && !hung_up ? " (press Ctrl-C again to kill it)" : ""));
+            core_.leave();
+        } else if (number != SIGCHLD && program_) {
+            program_->forward(number);
+        }
+    }
+
+    void step() {
+        reap();
+        const Wrapper::Effects effects = core_.step(uv::read_boot_clock());
+        if (program_) program_->set_kill_at(core_.kill_at());
+        if (effects.terminate) {
+            program_->terminate();
+            say("stopping " + name() + ", because " + stop_text(*effects.terminate));
+        }
+        if (effects.kill) program_->kill();
+        if (effects.report) send(*effects.report);
+        if (effects.exit) {
+            report_.cancel();
+            loop_.stop();
+        } else {
+            loop_.schedule(*this, std::max(core_.wake_at() - uv::read_boot_clock(), Duration(0)));
+        }
+    }
+
+    // With pid 1 the wrapper also reaps processes that it did not start.
+    void reap() {
+        for (pid_t pid = 0; (pid = ::waitpid(-1, nullptr, WNOHANG | __WALL)) > 0;) {
+            if (program_) program_->on_reaped(pid);
+        }
+        if (!program_) return;
+        if (program_->check_gone()) {
+            say(name() + " " + program_->end_text());
+            if (core_.leaving() && program_->exit_code() != 128 + SIGTERM) exit_code_ = program_->exit_code();
+            program_.reset();
+            core_.on_gone();
+        } else if (program_->exited()) {
+            core_.on_exited();
+        }
+    }
+
+    void send(const leadership::WrapperReport& report) {
+        http::FetchRequest request{
+            .method = "POST",
+            .path = "/leader/" + options_.group + "/exec",
+            .authority = config::is_unix_socket(admin_.host) ? "localhost" : config::to_string(admin_),
+            .fields = "Content-Type: application/json\r\nUser-Agent: outrider-cli\r\nConnection: close\r\n",
+            .body = encode(report),
+            .timeout = Wrapper::kReportTimeout};
+        report_ =
+            http::fetch(loop_, {host_}, std::move(request), {.on_done = [this](http::FetchResult& result) {
+                            on_response(result);
+                            step();
+                        }});
+    }
+
+    void on_response(const http::FetchResult& result) {
+        const bool ok = !result.failure && result.head.status == 200;
+        if (const auto order = ok ? leadership::decode_order(result.body) : std::nullopt) {
+            accepted_ = true;
+            note("connected to the sidecar; " + name() + " runs while this member leads " + options_.group);
+            if (core_.on_order(*order, uv::read_boot_clock())) start(order->token);
+            return;
+        }
+        core_.on_no_order();
+        const std::string sidecar = "the sidecar at " + config::to_string(admin_);
+        if (result.failure) {
+            host_->rotate();
+            note("waiting for " + sidecar + " (" + result.failure->reason +
+                 "); check that it runs, and --admin");
+            return;
+        }
+        note(sidecar + " refuses this wrapper: " + refusal_text(result));
+        // A mistake at the start is fatal. Later a sidecar may restart with a wrong file, and then with a
+        // right one.
+        if (!accepted_ && result.head.status < 500) {
+            exit_code_ = 1;
+            core_.leave();
+        }
+    }
+
+    void start(leadership::Token token) {
+        say(fmt::format("starting {} with fencing token {}", name(), token));
+        if (auto started = Program::start(options_.command, token, core_.kill_at())) {
+            program_ = std::move(*started);
+        } else {
+            say(name() + " could not start: " + started.error());
+            core_.on_gone();
+        }
+    }
+
+    // Says how the connection to the sidecar is, if that has changed.
+    void note(std::string text) {
+        if (text != noted_) say(text);
+        noted_ = std::move(text);
+    }
+
+    uv::Loop& loop_;
+    const ExecOptions& options_;
+    const config::HostPort admin_;
+    const std::shared_ptr<http::NamedHost> host_;
+    const int signals_;
+    const bool had_terminal_ = ::isatty(STDIN_FILENO) != 0;
+    Wrapper core_;
+    std::unique_ptr<Program> program_;
+    http::Fetch report_;
+    bool accepted_ = false;
+    std::string noted_;
+    int exit_code_ = 0;
+};
+
+}  // namespace
+
+int exec_while_leading(const ExecOptions& options) {
+    open_standard_streams();
+    const int signals = take_signals();
+    if (signals < 0) return failed("cannot receive signals: " + uv::error_text(-errno));
+    const auto admin = admin_address(options.admin);
+    if (!admin) return failed(admin.error());
+    if (const int code = check_program(options.command.front()); code != 0) return code;
+    if (!can_list_descendants())
+        return failed("cannot watch the program's processes: mount /proc for this PID namespace");
+    if (::prctl(PR_SET_CHILD_SUBREAPER, 1) != 0)
+        return failed("cannot watch the program's processes: " + uv::error_text(-errno));
+    uv::Loop loop;
+    return WrapperShell(loop, options, reachable_address(*admin), signals).run();
+}
+
+}  // namespace outrider::cli

@@ -1,0 +1,24 @@
+// `outrider exec` runs a program only while its sidecar leads. control/leadership/wrapper.h has the rules.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "base/time.h"
+#include "cli/commands.h"
+
+namespace outrider::cli {
+
+struct ExecOptions {
+    AdminTarget admin;
+    std::string group;
+    Duration start_timeout{};
+    Duration stop_timeout{};
+    std::vector<std::string> command;
+};
+
+// Returns after SIGTERM or SIGINT: 0, or the exit code of a program that did not stop cleanly. Returns 1 if
+// the sidecar refuses the wrapper, and 126 or 127 if the program is not executable or is missing.
+int exec_while_leading(const ExecOptions& options);
+
+}  // namespace outrider::cli

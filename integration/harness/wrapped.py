@@ -1,0 +1,138 @@
+"""`outrider exec` for tests: one wrapper, and a group of three cold standbys."""
+import contextlib
+import pathlib
+import shutil
+import signal
+import tempfile
+import time
+import uuid
+
+from harness import Process, free_port, toml_table
+from harness.sidecar import PROGRAM, Sidecar, cluster, route, wait_until
+from harness.wire import ProtocolError, Truncated
+
+SECRET = "a secret for tests, with more than 32 characters"
+
+
+def is_alive(pid):
+    try:
+        return pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in "ZX"
+    except OSError:
+        return False
+
+
+class Restartable(Process):
+    def terminate(self):
+        """Like `stop`, but the directory stays."""
+        self.signal(signal.SIGTERM)
+        assert self.wait(60) == 0, self.log()
+        self.kill()
+
+
+class Wrapper(Restartable):
+    """One `outrider exec` process. Its directory is the program's working directory."""
+
+    name = "wrapper"
+
+    def __init__(self, admin, program, *options, prefix=()):
+        super().__init__()
+        self.prefix, self.outrider = list(prefix), PROGRAM
+        self.arguments = ["exec", "--group", "app", "--admin", admin, *options, "--", *map(str, program)]
+
+    def command(self):
+        return [*self.prefix, self.outrider, *self.arguments]
+
+    def start(self):
+        self.log_before = len(self.log(None))
+        return super().start()
+
+    def ready(self):
+        return "outrider exec: " in self.log(None)[self.log_before:]
+
+    def words(self, file):
+        """Returns the words that the program has written to this file."""
+        path = self.directory / file
+        return path.read_text().split() if path.exists() else []
+
+    def wait_for_log(self, text):
+        wait_until(lambda: text in self.log(None), what=f"'{text}' in the wrapper's log")
+
+
+class Member(Sidecar, Restartable):
+    def ready(self):
+        """The members start one after another, and a member is not ready alone."""
+        with contextlib.suppress(OSError, ProtocolError, Truncated):
+            return self.admin("/leader").status == 200
+
+
+class ColdGroup:
+    """Three sidecars, each with its `wrapper`. The programs share the directory `shared`.
+
+    `program(port, shared)` returns a command. With `health` = None the group has no route. A `quorum` of
+    coordination.py may keep the leases.
+
+    Each program's processes hold a file lock. A program that starts while the lock is held fails the test.
+    """
+    LOCKED = 'exec 9>>"$0/lock"; flock -n 9 || echo "$OUTRIDER_FENCING_TOKEN" >>"$0/overlaps"; ' \
+             'echo "$OUTRIDER_FENCING_TOKEN" >>"$0/tokens"; "$@"; exit'
+
+    def __init__(self, program, health="/healthz", quorum=None, lease="2s", options=()):
+        self.shared = pathlib.Path(tempfile.mkdtemp(prefix="shared-"))
+        addresses = {f"app-{number}": f"127.0.0.1:{free_port()}" for number in range(3)}
+        agreement = {"backend": "control"} if quorum else {"members": addresses}
+        control = quorum and toml_table("[control]", {"endpoints": quorum.endpoints.split(","),
+                                                      "prefix": f"{uuid.uuid4()}/"})
+        self.members = []
+        for name in addresses:
+            member, port = Member("", drain={"timeout": "30s"}), free_port()
+            member.body = (toml_table("[node]", {"name": name, "state": str(member.directory / "state")})
+                           + (control or "")
+                           + toml_table("[leadership.app]",
+                                        {"secret": SECRET, "lease": lease, "standby": "cold", **agreement}))
+            if health:
+                member.body += (route(cluster="app", leader_guard="app")
+                                + cluster("app", port, health={"path": health}))
+            else:
+                member.listeners = ""
+            member.wrapper = Wrapper(f"127.0.0.1:{member.admin_port}",
+                                     ["sh", "-c", self.LOCKED, self.shared, *program(port, self.shared)], *options)
+            self.members.append(member)
+
+    def __enter__(self):
+        with contextlib.ExitStack() as stack:
+            for member in self.members:
+                stack.callback(member.start().kill)
+                stack.callback(member.wrapper.start().kill)
+            stack.pop_all()
+        return self
+
+    def __exit__(self, *failure):
+        with contextlib.ExitStack() as stack:
+            for process in [*self.members, *(member.wrapper for member in self.members)]:
+                if failure[1]:
+                    failure[1].add_note(f"--- {process.directory}\n{process.log(2000)}")
+                if process.alive():
+                    stack.callback(process.__exit__, *failure)
+        overlaps, tokens = self.numbers("overlaps"), self.numbers("tokens")
+        shutil.rmtree(self.shared, ignore_errors=True)
+        assert not overlaps, f"these tokens' programs started while another was alive: {overlaps}"
+        assert tokens == sorted(set(tokens))
+
+    def numbers(self, file):
+        path = self.shared / file
+        return [int(word) for word in path.read_text().split()] if path.exists() else []
+
+    def leader(self, besides=(), timeout=30):
+        """Waits until a member's program serves, and returns that member."""
+        def leading():
+            for member in self.members:
+                with contextlib.suppress(OSError, ProtocolError, Truncated):
+                    if member not in besides and member.admin("/leader/app").status == 200:
+                        return member
+        return wait_until(leading, timeout, "a leader", interval=0.05)
+
+    def transfer(self, leader):
+        """Asks again while no other member may lead, as after a restart."""
+        def accepted():
+            return leader.admin("/leader/app/transfer", "POST").status == 200 or time.sleep(0.2)
+        wait_until(accepted, 30, "a transfer")

@@ -1,0 +1,359 @@
+"""`outrider exec` and its program's processes. The test plays the sidecar; test_exec_group.py has real ones."""
+import contextlib
+import json
+import os
+import pathlib
+import pty
+import select
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+import time
+
+import pytest
+
+from harness import free_port
+from harness.sidecar import PROGRAM, run, wait_until
+from harness.upstream import ScriptedUpstream
+from harness.wrapped import Wrapper, is_alive
+
+# A shell, its child, and a daemon whose name looks like the rest of a line in /proc/PID/stat.
+FAMILY = f"""
+ln -sf {shutil.which("sleep")} ') S 1 1 1'
+(setsid sh -c 'echo $$ >daemon; exec "./) S 1 1 1" 600' &)
+echo $PPID >supervisor; echo $$ >first
+sh -c 'echo $$ >child; exec sleep 600'
+exit 9
+"""
+STUBBORN_FAMILY = "trap '' TERM" + FAMILY
+
+
+class FakeSidecar(ScriptedUpstream):
+    """Gives the same order until the test changes it. Like a real sidecar, it stops a wrapper that leaves."""
+
+    def __init__(self):
+        self.action, self.token, self.lease = "run", 7, 20.0
+        self.requests_finish = True
+        self.refusal = None
+        self.awake = threading.Event()
+        self.awake.set()
+        self.reports = []
+        self.lease_ends = 0
+        super().__init__(self.serve)
+        self.admin = f"127.0.0.1:{self.port}"
+
+    def serve(self, exchange):
+        report = json.loads(exchange.read_body())
+        self.reports.append(report)
+        self.awake.wait(30)
+        if self.refusal:
+            return exchange.reply(409, body=json.dumps({"detail": self.refusal}).encode())
+        self.lease_ends = time.monotonic() + self.lease
+        action = "stop" if report["leaving"] and self.requests_finish else self.action
+        order = {"action": action, "token": self.token, "lease_left_ms": int(self.lease * 1000)}
+        exchange.reply(body=json.dumps(order).encode())
+
+    def wait_for(self, **values):
+        wait_until(lambda: self.reports and values.items() <= self.reports[-1].items(), what=f"a report of {values}")
+
+    def wait_for_more_reports(self):
+        count = len(self.reports)
+        wait_until(lambda: len(self.reports) >= count + 4)
+
+
+@pytest.fixture
+def sidecar():
+    with FakeSidecar() as one:
+        yield one
+        one.awake.set()
+
+
+def shell(sidecar, script, *options, **keys):
+    return Wrapper(sidecar.admin, ["sh", "-c", script], *options, **keys)
+
+
+def pid_of(wrapper, name):
+    return int(wait_until(lambda: wrapper.words(name), what=f"the pid of {name}")[0])
+
+
+def family_of(wrapper):
+    return [pid_of(wrapper, name) for name in ("first", "child", "daemon")]
+
+
+def child_of(parent):
+    for status in pathlib.Path("/proc").glob("[0-9]*/status"):
+        with contextlib.suppress(OSError):
+            if b"\nPPid:\t%d\n" % parent in status.read_bytes():
+                return int(status.parent.name)
+
+
+def wait_until_gone(pids):
+    wait_until(lambda: not any(map(is_alive, pids)), what="the end of the program's processes")
+
+
+@contextlib.contextmanager
+def ending(wrapper):
+    """For a wrapper that the test ends."""
+    try:
+        yield wrapper.start()
+    finally:
+        wrapper.kill()
+        shutil.rmtree(wrapper.directory)
+
+
+def test_one_program_starts_for_each_token_and_its_exit_does_not_end_the_wrapper(sidecar):
+    sidecar.action, sidecar.token = "stop", 0
+    with shell(sidecar, "echo $OUTRIDER_FENCING_TOKEN >>tokens; exit 3", "--start-timeout", "5s") as wrapper:
+        sidecar.wait_for(token=0, running=False, start_timeout_ms=5000, stop_timeout_ms=10000)
+        sidecar.action = "run"
+        for sidecar.token in (7, 9):
+            sidecar.wait_for(token=sidecar.token, running=False)
+            sidecar.wait_for_more_reports()
+        assert wrapper.words("tokens") == ["7", "9"]
+        assert "sh ended with exit code 3" in wrapper.log()
+
+
+def test_sigterm_reaches_every_descendant(sidecar):
+    with shell(sidecar, FAMILY, "--stop-timeout", "1h") as wrapper:
+        family = family_of(wrapper)
+        os.kill(family[1], signal.SIGSTOP)
+        sidecar.action = "stop"
+        sidecar.wait_for(token=7, running=False)
+        assert not any(map(is_alive, family))
+
+
+def test_sigkill_follows_the_stop_timeout(sidecar):
+    with ending(shell(sidecar, STUBBORN_FAMILY, "--stop-timeout", "500ms")) as wrapper:
+        family, began = family_of(wrapper), time.monotonic()
+        wrapper.signal(signal.SIGTERM)
+        assert wrapper.wait() == 137
+        assert time.monotonic() - began >= 0.5 and not any(map(is_alive, family))
+
+
+def test_a_program_that_daemonises_runs_until_its_daemon_is_stopped(sidecar):
+    script = "trap '' TERM; setsid sleep 600 & echo $! >daemon"
+    with shell(sidecar, script, "--stop-timeout", "1h") as wrapper:
+        wrapper.wait_for_log("must stay in the foreground")
+        sidecar.wait_for_more_reports()
+        assert sidecar.reports[-1]["running"]
+        os.kill(pid_of(wrapper, "daemon"), signal.SIGKILL)
+        sidecar.wait_for(running=False)
+
+
+@pytest.mark.parametrize("fault", ["sidecar hangs", "sidecar refuses", "wrapper is stopped",
+                                   "supervisor is stopped"])
+def test_the_program_is_dead_before_its_lease_ends(sidecar, fault):
+    sidecar.lease = 3
+    with shell(sidecar, STUBBORN_FAMILY) as wrapper:
+        family = family_of(wrapper)
+        if fault == "wrapper is stopped":
+            os.killpg(wrapper.child.pid, signal.SIGSTOP)
+        elif fault == "sidecar refuses":
+            sidecar.refusal = "no such group"
+        else:
+            sidecar.awake.clear()
+        if fault == "supervisor is stopped":
+            wrapper.wait_for_log("its lease was not renewed")
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid_of(wrapper, "supervisor"), signal.SIGSTOP)
+        # The clock is read first, so a test that is slow to look does not fail.
+        wait_until(lambda: time.monotonic() > sidecar.lease_ends or not any(map(is_alive, family)))
+        assert not any(map(is_alive, family))
+        wrapper.signal(signal.SIGCONT)
+        sidecar.awake.set()
+        sidecar.wait_for(token=7, running=False)
+
+
+def test_a_short_stall_costs_nothing(sidecar):
+    with shell(sidecar, FAMILY) as wrapper:
+        family = family_of(wrapper)
+        sidecar.awake.clear()
+        wrapper.wait_for_log("waiting for the sidecar")
+        sidecar.awake.set()
+        sidecar.wait_for_more_reports()
+        assert all(map(is_alive, family))
+
+
+def test_an_order_that_waited_for_a_stopped_wrapper_starts_nothing(sidecar):
+    sidecar.lease = 0.3
+    sidecar.awake.clear()
+    with shell(sidecar, "echo started >started") as wrapper:
+        wrapper.signal(signal.SIGSTOP)
+        sidecar.awake.set()
+        wait_until(lambda: 0 < sidecar.lease_ends < time.monotonic())
+        sidecar.action, sidecar.token = "stop", 0
+        wrapper.signal(signal.SIGCONT)
+        sidecar.wait_for_more_reports()
+        assert "starting" not in wrapper.log()
+
+
+@pytest.mark.parametrize("kill", [os.kill, os.killpg])
+def test_a_killed_wrapper_takes_all_descendants_with_it_without_root(sidecar, kill):
+    unprivileged = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "--pdeathsig=KILL"]
+    wrapper = shell(sidecar, STUBBORN_FAMILY, prefix=unprivileged if os.geteuid() == 0 else ())
+    wrapper.directory.chmod(0o777)
+    # That user may be unable to enter the folder of the clone.
+    with open(PROGRAM, "rb") as program:
+        wrapper.outrider, wrapper.pass_fds = f"/proc/self/fd/{program.fileno()}", [program.fileno()]
+        with ending(wrapper):
+            family = [*family_of(wrapper), pid_of(wrapper, "supervisor")]
+            kill(wrapper.child.pid, signal.SIGKILL)
+            wrapper.wait()
+            wait_until_gone(family)
+
+
+def test_a_killed_supervisor_ends_the_program_but_not_a_child_that_the_wrapper_inherited(sidecar):
+    with shell(sidecar, STUBBORN_FAMILY, "--stop-timeout", "1ms",
+               prefix=["sh", "-c", 'setsid sleep 60 & echo $! >inherited; sleep 0.2; exec "$@"', "-"]) as wrapper:
+        family = family_of(wrapper)
+        os.kill(pid_of(wrapper, "supervisor"), signal.SIGKILL)
+        sidecar.wait_for(token=7, running=False)
+        assert not any(map(is_alive, family)) and "its supervisor process died" in wrapper.log()
+        assert is_alive(pid_of(wrapper, "inherited"))
+        os.kill(pid_of(wrapper, "inherited"), signal.SIGKILL)
+
+
+def test_the_kernel_kills_the_process_group_when_wrapper_and_supervisor_die_together(sidecar):
+    with ending(shell(sidecar, STUBBORN_FAMILY)) as wrapper:
+        *group, daemon = family_of(wrapper)
+        wrapper.signal(signal.SIGSTOP)
+        os.kill(pid_of(wrapper, "supervisor"), signal.SIGKILL)
+        wrapper.kill()
+        wait_until_gone(group)
+        os.kill(daemon, signal.SIGKILL)  # docs/exec.md names this gap
+
+
+@pytest.mark.parametrize("at_sigterm, code", [("exit 0", 0), ("exit 143", 0), ("exit 5", 5)])
+def test_sigterm_waits_for_the_hand_over_and_the_sidecar_is_told(sidecar, at_sigterm, code):
+    sidecar.requests_finish = False
+    with ending(shell(sidecar, f"trap '{at_sigterm}' TERM; sleep 600 & echo $$ >first; wait")) as wrapper:
+        first = pid_of(wrapper, "first")
+        wrapper.signal(signal.SIGTERM)
+        sidecar.wait_for(leaving=True)
+        wrapper.signal(signal.SIGTERM)
+        sidecar.wait_for_more_reports()
+        assert is_alive(first)
+        sidecar.requests_finish = True
+        assert wrapper.wait() == code
+        assert {"token": 7, "running": False, "leaving": True}.items() <= sidecar.reports[-1].items()
+
+
+def test_other_signals_go_to_the_first_process_only(sidecar):
+    names = ["HUP", "USR1", "USR2", "QUIT", "WINCH"]
+    traps = "".join(f"trap 'echo {name} >>signals' {name}; " for name in names)
+    with shell(sidecar, traps + "sleep 600 & echo $! >child; while :; do wait; done",
+               prefix=["env", "--default-signal"]) as wrapper:
+        child = pid_of(wrapper, "child")
+        for count, name in enumerate(names, 1):
+            wrapper.signal(signal.Signals["SIG" + name])
+            wait_until(lambda: wrapper.words("signals") == names[:count], what=name)
+        assert is_alive(child)
+
+
+def test_the_program_inherits_no_signal_state_and_no_descriptor_of_the_wrapper(sidecar):
+    with Wrapper(sidecar.admin, ["sh", "-c", "echo $$ >first; exec sleep 600"],
+                 prefix=["env", "--ignore-signal=HUP,CHLD,TERM", "--block-signal=ALRM"]) as wrapper:
+        process = pathlib.Path(f"/proc/{pid_of(wrapper, 'first')}")
+        wait_until(lambda: (process / "comm").read_text() == "sleep\n")
+        wait_until(lambda: sorted(os.listdir(process / "fd")) == ["0", "1", "2"], what="three descriptors")
+        status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
+        # The C library keeps two real-time signals for itself.
+        assert int(status["SigBlk"], 16) == 0 and int(status["SigIgn"], 16) & 0x7fffffff == 0
+
+
+def test_a_blocked_stderr_does_not_delay_the_wrapper(sidecar):
+    command = [PROGRAM, "exec", "--group", "app", "--admin", sidecar.admin, "--", "sh", "-c", "yes >&2"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE) as wrapper:
+        sidecar.wait_for(running=True)
+        sidecar.wait_for_more_reports()
+        wrapper.terminate()
+        assert wrapper.wait(10) == 0
+
+
+def test_with_pid_1_it_reaps_every_child_and_handles_sigterm(sidecar):
+    unshare = ["unshare", "--user", "--map-root-user", "--pid", "--mount-proc", "--kill-child"]
+    if subprocess.run([*unshare, "true"]).returncode != 0:
+        pytest.skip("no PID namespace can be made")
+    with ending(shell(sidecar, FAMILY, prefix=unshare)) as wrapper:
+        family_of(wrapper)
+        init = child_of(wrapper.child.pid)
+        enter = ["nsenter", "--target", str(init), "--user", "--pid", "--mount", "--preserve-credentials"]
+        stranger = int(subprocess.check_output([*enter, "sh", "-c", "sleep 0.1 & echo $!"]))
+        wait_until(lambda: not os.path.exists(f"/proc/{init}/root/proc/{stranger}"), what="the zombie's end")
+        os.kill(init, signal.SIGTERM)
+        assert wrapper.wait() == 0
+    foreign = subprocess.run(["unshare", "--user", "--pid", "--fork", PROGRAM, "exec", "--group", "app", "true"],
+                             capture_output=True, text=True, env={**os.environ, "ASAN_OPTIONS": "detect_leaks=0"})
+    assert foreign.returncode == 1 and "mount /proc" in foreign.stderr
+
+
+class Terminal:
+    """A wrapper in the foreground of a terminal. Its program echoes lines in upper case."""
+    ECHO = "import sys, time\nfor line in sys.stdin: print(line.upper(), sys.stdin.isatty())\ntime.sleep(600)"
+
+    def __init__(self, sidecar):
+        self.master, slave = pty.openpty()
+        self.text = b""
+        self.wrapper = subprocess.Popen(
+            ["setsid", "--ctty", "setpriv", "--pdeathsig=KILL", "env", "--default-signal", PROGRAM, "exec", "--group",
+             "app", "--admin", sidecar.admin, "--", sys.executable, "-c", self.ECHO],
+            stdin=slave, stdout=slave, stderr=slave)
+        os.close(slave)
+        self.type(b"hello\n", b"HELLO\r\n True")
+
+    def type(self, keys, expected):
+        os.write(self.master, keys)
+        while expected not in self.text:
+            assert select.select([self.master], [], [], 10)[0], self.text
+            self.text += os.read(self.master, 4096)
+
+
+def test_ctrl_c_begins_a_hand_over_and_a_second_one_kills(sidecar):
+    sidecar.requests_finish = False
+    terminal = Terminal(sidecar)
+    terminal.type(b"\x03", b"press Ctrl-C again")
+    terminal.type(b"still runs\n", b"STILL RUNS")
+    terminal.type(b"\x03", b"was killed")
+    assert terminal.wrapper.wait(10) == 137
+    os.close(terminal.master)
+
+
+def test_a_terminal_that_closes_ends_the_wrapper(sidecar):
+    sidecar.requests_finish = False
+    terminal = Terminal(sidecar)
+    os.close(terminal.master)
+    sidecar.wait_for(leaving=True)
+    sidecar.requests_finish = True
+    terminal.wrapper.wait(10)
+
+
+def test_without_a_sidecar_it_says_so_once_and_waits():
+    with Wrapper(f"127.0.0.1:{free_port()}", ["true"]) as wrapper:
+        time.sleep(0.3)  # several reports fail
+        assert wrapper.log().count("waiting for the sidecar at 127.0.0.1:") == 1 and wrapper.alive()
+
+
+def test_a_program_that_cannot_start_when_its_turn_comes_is_reported_as_gone(sidecar, tmp_path):
+    script = tmp_path / "script"
+    script.write_text("#!/no/such/interpreter\n")
+    script.chmod(0o755)
+    with Wrapper(sidecar.admin, [script]) as wrapper:
+        sidecar.wait_for(token=7, running=False)
+        assert "could not start: no such file or directory" in wrapper.log()
+
+
+@pytest.mark.parametrize("arguments, code, message", [
+    (["--", "no-such-program"], 127, "cannot start no-such-program: no such program"),
+    (["--", "npm start"], 127, "a shell command needs a shell"),
+    (["--", "/etc/passwd"], 126, "not executable"),
+    (["--", "true"], 1, "refuses this wrapper: the group is not cold"),
+    (["--stop-timeout", "2h", "--", "true"], 2, "between 1ms and 1h"),
+    (["node", "--inspect"], 2, "put `--` before the command"),
+    ([], 2, "command is required"),
+])
+def test_a_mistake_ends_the_wrapper_at_its_start(sidecar, arguments, code, message):
+    sidecar.refusal = "the group is not cold"
+    result = run("exec", "--group", "app", "--admin", sidecar.admin, *arguments)
+    assert (result.returncode, message in result.stderr) == (code, True), result.stderr
