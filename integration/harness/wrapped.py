@@ -94,8 +94,8 @@ class ColdGroup:
                                 + cluster("app", port, health={"path": health}))
             else:
                 member.listeners = ""
-            member.wrapper = Wrapper(f"127.0.0.1:{member.admin_port}",
-                                     ["sh", "-c", self.LOCKED, self.shared, *program(port, self.shared)], *options)
+            command = ["sh", "-c", self.LOCKED, self.shared, *program(port, self.shared)]
+            member.wrapper = Wrapper(f"127.0.0.1:{member.admin_port}", command, *options)
             self.members.append(member)
 
     def __enter__(self):

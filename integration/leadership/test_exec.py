@@ -1,4 +1,4 @@
-"""`outrider exec` and its program's processes. The test plays the sidecar; test_exec_group.py has real ones."""
+"""`outrider exec` and its program's processes. The sidecar is a fake; see also test_exec_group.py."""
 import contextlib
 import json
 import os
@@ -56,7 +56,8 @@ class FakeSidecar(ScriptedUpstream):
         exchange.reply(body=json.dumps(order).encode())
 
     def wait_for(self, **values):
-        wait_until(lambda: self.reports and values.items() <= self.reports[-1].items(), what=f"a report of {values}")
+        wait_until(lambda: self.reports and values.items() <= self.reports[-1].items(),
+                   what=f"a report of {values}")
 
     def wait_for_more_reports(self):
         count = len(self.reports)
@@ -205,8 +206,9 @@ def test_a_killed_wrapper_takes_all_descendants_with_it_without_root(sidecar, ki
 
 
 def test_a_killed_supervisor_ends_the_program_but_not_a_child_that_the_wrapper_inherited(sidecar):
-    with shell(sidecar, STUBBORN_FAMILY, "--stop-timeout", "1ms",
-               prefix=["sh", "-c", 'setsid sleep 60 & echo $! >inherited; sleep 0.2; exec "$@"', "-"]) as wrapper:
+    entry_point = """setsid sh -c 'echo $$ >inherited; exec sleep 60' &
+                     until [ -s inherited ]; do sleep 0.01; done; exec "$@" """
+    with shell(sidecar, STUBBORN_FAMILY, prefix=["sh", "-c", entry_point, "-"]) as wrapper:
         family = family_of(wrapper)
         os.kill(pid_of(wrapper, "supervisor"), signal.SIGKILL)
         sidecar.wait_for(token=7, running=False)
@@ -284,8 +286,9 @@ def test_with_pid_1_it_reaps_every_child_and_handles_sigterm(sidecar):
         wait_until(lambda: not os.path.exists(f"/proc/{init}/root/proc/{stranger}"), what="the zombie's end")
         os.kill(init, signal.SIGTERM)
         assert wrapper.wait() == 0
-    foreign = subprocess.run(["unshare", "--user", "--pid", "--fork", PROGRAM, "exec", "--group", "app", "true"],
-                             capture_output=True, text=True, env={**os.environ, "ASAN_OPTIONS": "detect_leaks=0"})
+    # LeakSanitizer needs the right /proc, too.
+    foreign = subprocess.run(["env", "ASAN_OPTIONS=detect_leaks=0", "unshare", "--user", "--pid", "--fork",
+                              PROGRAM, "exec", "--group", "app", "true"], capture_output=True, text=True)
     assert foreign.returncode == 1 and "mount /proc" in foreign.stderr
 
 
@@ -297,8 +300,8 @@ class Terminal:
         self.master, slave = pty.openpty()
         self.text = b""
         self.wrapper = subprocess.Popen(
-            ["setsid", "--ctty", "setpriv", "--pdeathsig=KILL", "env", "--default-signal", PROGRAM, "exec", "--group",
-             "app", "--admin", sidecar.admin, "--", sys.executable, "-c", self.ECHO],
+            ["setsid", "--ctty", "setpriv", "--pdeathsig=KILL", "env", "--default-signal", PROGRAM,
+             "exec", "--group", "app", "--admin", sidecar.admin, "--", sys.executable, "-c", self.ECHO],
             stdin=slave, stdout=slave, stderr=slave)
         os.close(slave)
         self.type(b"hello\n", b"HELLO\r\n True")

@@ -43,6 +43,10 @@ def notes(port, shared):
     return [sys.executable, "-c", NOTES, port, shared]
 
 
+def stubborn(*_):
+    return ["sh", "-c", "trap '' TERM; setsid sleep 600 & wait"]
+
+
 @pytest.fixture(scope="module", params=["members", "outrider"])
 def quorum(request):
     with KINDS[request.param]() if request.param in KINDS else contextlib.nullcontext() as cluster:
@@ -75,8 +79,7 @@ def test_orderly_changes_lose_no_request_and_no_note(quorum):
 
 
 def test_crashes_and_freezes_never_leave_two_programs(quorum):
-    with ColdGroup(lambda *_: ["sh", "-c", "trap '' TERM; setsid sleep 600 & wait"], health=None, quorum=quorum,
-                   options=["--stop-timeout", "300ms"]) as group:
+    with ColdGroup(stubborn, health=None, quorum=quorum, options=["--stop-timeout", "300ms"]) as group:
         def replace(fault, repair):
             leader = group.leader()
             started = len(group.numbers("tokens"))
@@ -86,7 +89,8 @@ def test_crashes_and_freezes_never_leave_two_programs(quorum):
 
         wait_until(lambda: group.numbers("tokens"), 30)
         replace(lambda one: one.signal(signal.SIGSTOP), lambda one: one.signal(signal.SIGCONT))
-        replace(lambda one: one.wrapper.signal(signal.SIGSTOP), lambda one: one.wrapper.signal(signal.SIGCONT))
+        replace(lambda one: one.wrapper.signal(signal.SIGSTOP),
+                lambda one: one.wrapper.signal(signal.SIGCONT))
         replace(lambda one: (one.kill(), one.start()), lambda _: None)
         replace(lambda one: (one.wrapper.kill(), one.wrapper.start()), lambda _: None)
 

@@ -1,4 +1,4 @@
-"""Unchanged json-server and Node-RED under `outrider exec`, through hand-overs, kills and freezes of sidecars.
+"""Unchanged json-server and Node-RED under `outrider exec`: hand-overs, kills and freezes of sidecars.
 
 OUTRIDER_CHANGES sets the number of changes for each program (100).
 """
@@ -46,8 +46,8 @@ def node_red(port, shared):
               {"id": "out", "type": "http response"}]
     (shared / "flows.json").write_text(json.dumps([{"id": "tab", "type": "tab"},
                                                    *({**node, "z": "tab"} for node in nodes)]))
-    settings = {"uiHost": "127.0.0.1", "httpAdminRoot": False, "flowFile": "flows.json", "credentialSecret": False,
-                "contextStorage": {"default": {"module": "localfilesystem"}},
+    settings = {"uiHost": "127.0.0.1", "httpAdminRoot": False, "flowFile": "flows.json",
+                "credentialSecret": False, "contextStorage": {"default": {"module": "localfilesystem"}},
                 "externalModules": {"palette": {"allowInstall": False}}}
     (shared / "settings.js").write_text(f"module.exports = {json.dumps(settings)}")
     return ["node", f"{modules}/node-red/red.js", "--userDir", shared, "--port", port]
@@ -90,7 +90,8 @@ def change(group, kind):
     keeps_serving = kind in ("transfer", "SIGTERM at the wrapper")
     with writing([member for member in group.members if keeps_serving or member is not leader]) as results:
         {"transfer": lambda: group.transfer(leader), "SIGTERM at the wrapper": leader.wrapper.terminate,
-         "drain": leader.terminate, "kill": leader.kill, "freeze": lambda: leader.signal(signal.SIGSTOP)}[kind]()
+         "drain": leader.terminate, "kill": leader.kill,
+         "freeze": lambda: leader.signal(signal.SIGSTOP)}[kind]()
         wait_until(lambda: len(group.numbers("tokens")) > started, 60, "the next program")
         if kind == "freeze":
             leader.signal(signal.SIGCONT)
