@@ -294,8 +294,9 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
                        for (auto& worker : workers_)
                            worker->abort_guarded(group, which);
                    },
-                   [this](const std::string& group) { return leader_poll_.caught_up(group); },
-                   [this] { mark_cold_clusters(); }, std::bind_front(&LeaderPoll::probe, &leader_poll_)});
+
+                   [this] { mark_cold_clusters(); }, std::bind_front(&LeaderPoll::probe, &leader_poll_),
+                   std::bind_front(&Server::probe_application, this)});
     std::map<std::string, config::HostPort> listeners;
     for (const config::RouteSettings& route : settings.routes) {
         if (route.leader_guard.empty()) continue;
@@ -307,6 +308,19 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
     if (settings.control)
         quorum_ = std::make_unique<client::Client>(loop_, quorum_options(settings, certificates_.identity()));
     return leadership_->start(settings, listeners, quorum_.get());
+}
+
+std::vector<http::Fetch> Server::probe_application(const std::string& group, const ProbeDone& done) const {
+    std::vector<http::Fetch> out;
+    if (!snapshot_) return out;
+    std::set<std::string> clusters;
+    for (const config::RouteSettings& route : snapshot_->settings.routes) {
+        for (const config::WeightedCluster& choice : route.clusters) {
+            if (route.leader_guard == group && clusters.insert(choice.name).second)
+                health_->probe(choice.name, done, out);
+        }
+    }
+    return out;
 }
 
 // An application that is not healthy must not lead.

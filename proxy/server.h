@@ -113,6 +113,7 @@ class Server {
     std::shared_ptr<const Snapshot> make_snapshot(config::LoadResult& loaded);
     void activate(std::shared_ptr<const Snapshot> snapshot);
     Result<void> open_leadership(const config::Settings& settings);
+    std::vector<http::Fetch> probe_application(const std::string& group, const ProbeDone& done) const;
     Result<void> open_gossip(const config::Settings& settings);
     Result<void> open_admin(const config::AdminSettings& settings);
     void begin_accepting();

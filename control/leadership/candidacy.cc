@@ -24,7 +24,7 @@ void Candidacy::set_eligible(bool eligible, Instant now) {
     now_ = now;
     if (eligible == eligible_) return;
     eligible_ = eligible;
-    // Two rivals that hear each other's proposal must not both give up their rounds.
+    // Two rivals that hear each other's proposal must not both abort their rounds.
     if (lead_ || (!eligible && leader(now))) return;
     if (!eligible) abort_round();
     try_after(0ms, kTryWithin);

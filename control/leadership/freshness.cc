@@ -8,7 +8,7 @@ constexpr std::size_t kSamplesMax = 16;  // four polls per max_staleness
 }
 
 void Freshness::on_leader(Position last, Instant asked) {
-    on_heard(last);
+    newest_ = std::max(newest_, last);
     // A new leader's application may still be catching up with the former leader's.
     samples_.push_back({asked, newest_});
     while (samples_.size() > kSamplesMax || asked - samples_.front().asked > max_staleness_)
@@ -16,13 +16,9 @@ void Freshness::on_leader(Position last, Instant asked) {
 }
 
 void Freshness::on_applied(Position applied, Instant now) {
-    on_heard(applied);
+    newest_ = std::max(newest_, applied);
     applied_ = applied;
     applied_at_ = now;
-}
-
-void Freshness::on_heard(Position position) {
-    newest_ = std::max(newest_, position);
 }
 
 std::optional<Position> Freshness::min_position(Instant now) const {

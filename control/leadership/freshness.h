@@ -24,14 +24,10 @@ class Freshness {
     void on_leader(Position last, Instant asked);
     // Records the local application's position, which may decrease after a restart.
     void on_applied(Position applied, Instant now);
-    // The group has at least this position, as another member says.
-    void on_heard(Position position);
 
     // Returns the lowest position that the response to a new read must report. Returns nothing if no sample
     // from the leader is recent enough, or the application recently reported a lower position.
     std::optional<Position> min_position(Instant now) const;
-    // True if the application has reached the highest position that this sidecar knows.
-    bool caught_up() const { return applied_ >= newest_; }
     // The highest position of which this sidecar knows.
     Position newest() const { return newest_; }
 

@@ -55,6 +55,29 @@ bool in_bounds(const StatusProto::Reach& in) {
            most <= int{MemberSet::kSizeMax};
 }
 
+StatusProto::Standing standing_to_proto(const Standing& in) {
+    const auto write = [](const Position& position, StatusProto::Position* to) {
+        to->set_token(position.token);
+        to->set_number(position.number);
+    };
+    StatusProto::Standing out;
+    if (in.position) write(*in.position, out.mutable_position());
+    out.set_willing(in.willing);
+    out.set_paused(in.paused);
+    out.set_leader(in.heard.leader);
+    write(in.heard.last, out.mutable_last());
+    write(in.heard.required, out.mutable_required());
+    return out;
+}
+
+Standing standing_from_proto(const StatusProto::Standing& in) {
+    const auto read = [](const StatusProto::Position& from) { return Position{from.token(), from.number()}; };
+    return {in.has_position() ? std::optional(read(in.position())) : std::nullopt,
+            in.willing(),
+            in.paused(),
+            {in.leader(), read(in.last()), read(in.required())}};
+}
+
 StatusProto to_proto(const MemberStatus& in) {
     StatusProto out;
     out.set_may_lead(in.may_lead);
@@ -67,10 +90,7 @@ StatusProto to_proto(const MemberStatus& in) {
         out.mutable_reply()->set_refusal(in.reply->refusal);
     }
 
-    if (in.position) {
-        out.mutable_position()->set_token(in.position->token);
-        out.mutable_position()->set_number(in.position->number);
-    }
+    if (in.standing) *out.mutable_standing() = standing_to_proto(*in.standing);
 
     if (in.reach != ReachStatus{}) *out.mutable_reach() = to_proto(in.reach);
     return out;
@@ -86,7 +106,7 @@ MemberStatus from_proto(const StatusProto& in) {
         out.reply = {read_transfer(in.reply().request()),
                      static_cast<TransferReply::Stage>(in.reply().stage()), in.reply().refusal()};
 
-    if (in.has_position()) out.position = {in.position().token(), in.position().number()};
+    if (in.has_standing()) out.standing = standing_from_proto(in.standing());
 
     out.reach = from_proto(in.reach());
     return out;
@@ -97,7 +117,10 @@ bool in_bounds(const StatusProto& in) {
     if (in.reply().stage() > static_cast<std::uint32_t>(TransferReply::Stage::kRefused)) return false;
     if (in.leads() > kTokenMax || in.reply().refusal().size() > kRefusalBytesMax) return false;
 
-    if (in.position().token() > kTokenMax) return false;
+    const StatusProto::Standing& standing = in.standing();
+    if (std::max({standing.position().token(), standing.leader(), standing.last().token(),
+                  standing.required().token()}) > kTokenMax)
+        return false;
 
     return in_bounds(in.reach());
 }

@@ -35,6 +35,28 @@ struct TransferReply {
 };
 inline constexpr std::size_t kRefusalBytesMax = 240;
 
+// What a member knows of the latest leader's writes.
+struct LeaderPosition {
+    Token leader = 0;  // 0: it knows none
+    Position last{};
+    // The leader had this position max_staleness before the member last heard it.
+    Position required{};
+    friend bool operator==(const LeaderPosition&, const LeaderPosition&) = default;
+};
+
+// What a member says about positions in a change of leader; see succession.h.
+struct Standing {
+    // What its application has just answered. {} means no write yet.
+    std::optional<Position> position{};
+    // True if this member will campaign soon, so that members with a lower position may wait for it.
+    bool willing = false;
+    // True if this member is the leader in `heard`, and admits no more writes. It asks for the others'
+    // positions.
+    bool paused = false;
+    LeaderPosition heard{};
+    friend bool operator==(const Standing&, const Standing&) = default;
+};
+
 struct MemberStatus {
     // True if this member would campaign: it is healthy, has joined the election, does not drain,
     // and is not failed by an operator.
@@ -46,8 +68,8 @@ struct MemberStatus {
     std::optional<TransferReply> reply;
     std::uint64_t confirms = 0;  // the id of an offered transfer
 
-    // The position that this member's application last reported.
-    std::optional<Position> position;
+    // Has a value only during a change of leader, in a group with positions.
+    std::optional<Standing> standing;
 
     ReachStatus reach{};
 

@@ -28,4 +28,8 @@ std::string to_text(const Position& position) {
     return std::to_string(position.token) + "." + std::to_string(position.number);
 }
 
+std::string describe(const Position& position) {
+    return position == Position{} ? "no position" : "position " + to_text(position);
+}
+
 }  // namespace outrider::leadership

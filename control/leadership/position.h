@@ -18,8 +18,17 @@ struct Position {
     friend auto operator<=>(const Position&, const Position&) = default;
 };
 
+// Summarises the Outrider-Applied fields of the local application.
+struct ReportedPositions {
+    Position latest{};
+    Position highest{};      // since this member's term began
+    bool in_checks = false;  // health checks carry them, too
+};
+
 // Parses "1766019600123.42", as in Outrider-Applied and Outrider-Session. Returns nothing for any other form.
 std::optional<Position> parse_position(std::string_view text);
 std::string to_text(const Position& position);
+// Returns "position 1766019600123.42", or "no position", for messages.
+std::string describe(const Position& position);
 
 }  // namespace outrider::leadership

@@ -57,6 +57,19 @@ std::string pause_detail(policy::PauseState state) {
                                                 : "The application does not respond yet.";
 }
 
+void check_positions(std::vector<Alert>& out, const Leadership::View& group) {
+    if (group.gap) {
+        out.push_back({"gap " + group.group, false, "Group " + group.group + ": " + describe(*group.gap),
+                       "Save the former leader's data before you attach it again, and recover the missing "
+                       "writes from it."});
+    }
+    if (group.deadlock) {
+        out.push_back({"stale " + group.group, true,
+                       "Group " + group.group + ": " + describe(*group.deadlock),
+                       remedy(*group.deadlock, group.group)});
+    }
+}
+
 void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterEntry& cluster) {
     const std::string& name = cluster.settings->name;
     const std::vector<EndpointStatus> statuses = cluster.health->statuses();
@@ -310,6 +323,8 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
     for (const ClusterEntry& cluster : server.snapshot().clusters)
         check_cluster(out, server, cluster);
     check_groups(out, server);
+    for (const Leadership::View& group : server.leadership().view())
+        check_positions(out, group);
     for (const ListenerEntry& listener : server.snapshot().listeners) {
         check_listener(out, listener, now);
         for (const RouteEntry& route : listener.routes)

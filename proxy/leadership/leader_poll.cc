@@ -34,29 +34,13 @@ class LeaderPoll::Group final : private Timer {
     }
     void on_applied(const std::string& cluster, const std::string& applied) {
         if (!partitioned_ && clusters_.contains(cluster))
-            leader_state_->reads.on_applied(applied, leader_state_->group());
+            leader_state_->reads.on_checked(applied, leader_state_->group());
     }
     void on_endpoints(const EndpointSet& endpoints) {
         leader_ = endpoints;
         if (endpoints->empty()) return;
-        former_ = endpoints;
-        fetch_ = FetchState::kUnknown;
         stop_polling();
         owner_.loop_.schedule(*this, Duration(0));
-    }
-
-    bool caught_up() {
-        if (!leader_state_->reads.by_followers() || !former_) return true;
-        if (fetch_ == FetchState::kUnknown) {
-            stop_polling();
-            fetch_ = FetchState::kRequested;
-            owner_.loop_.schedule(*this, interval());
-            poll_position(former_->front(), [this](bool, const std::optional<leadership::Position>& last) {
-                fetch_ = FetchState::kKnown;  // also if the poll failed
-                if (last) leader_state_->reads.on_former_leader(*last);
-            });
-        }
-        return fetch_ == FetchState::kKnown && leader_state_->reads.caught_up();
     }
 
     void send(const uv::SocketAddress& sidecar, http::Fetch& slot, const Done& done, bool plain = false) {
@@ -76,9 +60,6 @@ class LeaderPoll::Group final : private Timer {
     }
 
   private:
-    enum class FetchState : std::uint8_t { kUnknown, kRequested, kKnown };
-    using PollCallback = std::function<void(bool leads, const std::optional<leadership::Position>& last)>;
-
     // Positions must be fresher than the knowledge that the leader can be reached.
     Duration interval() const {
         const bool positions =
@@ -89,17 +70,16 @@ class LeaderPoll::Group final : private Timer {
         owner_.loop_.schedule(*this, interval());
         if (partitioned_ || poll_.in_flight() || !leader_ || leader_->empty() || LeaseGuard(*leader_state_))
             return;
-        poll_position(leader_->front(), [this, sent_at = uv::read_boot_clock()](
-                                            bool leads, const std::optional<leadership::Position>& last) {
-            if (leads) leader_state_->on_leader_responded();
-            if (leads && last) leader_state_->reads.on_leader(*last, sent_at);
-        });
-    }
-    void poll_position(const EndpointAddress& sidecar, const PollCallback& done) {
-        send(sidecar.address, poll_, [done](const http::FetchResult& result) {
-            done(!result.failure && result.head.status < 300,
-                 leadership::parse_position(result.head.value_of(http::kAppliedField)));
-        });
+        send(leader_->front().address, poll_,
+             [this, sent_at = uv::read_boot_clock()](const http::FetchResult& result) {
+                 if (result.failure || result.head.status >= 300) return;
+                 const auto field = [&](std::string_view name) {
+                     return leadership::parse_position(result.head.value_of(name));
+                 };
+                 if (const auto applied = field(http::kAppliedField))
+                     leader_state_->reads.on_leader(*applied, sent_at);
+                 leader_state_->reads.on_polled(field(kLastPositionField).value_or(leadership::Position{}));
+             });
     }
     void stop_polling() {
         owner_.loop_.cancel(*this);
@@ -115,8 +95,6 @@ class LeaderPoll::Group final : private Timer {
     tls::Options tls_;
     bool may_fall_back_ = false;
     EndpointSet leader_;
-    EndpointSet former_;                       // latest leader; null if none
-    FetchState fetch_ = FetchState::kUnknown;  // of `former_`'s last position
     http::Fetch poll_;
 };
 
@@ -152,11 +130,6 @@ void LeaderPoll::configure(
 void LeaderPoll::on_applied(const std::string& cluster, const std::string& applied) {
     for (const auto& [name, group] : groups_)
         group->on_applied(cluster, applied);
-}
-
-bool LeaderPoll::caught_up(const std::string& group) {
-    const auto it = groups_.find(leader_cluster(group));
-    return it == groups_.end() || it->second->caught_up();
 }
 
 void LeaderPoll::probe(const std::string& group, const uv::SocketAddress& sidecar, http::Fetch& slot,

@@ -33,9 +33,6 @@ class LeaderPoll {
     void on_applied(const std::string& cluster, const std::string& applied);
     // Takes the endpoints of a group's leader_cluster(): the leader, or none. Ignores other clusters.
     void on_endpoints(const std::string& cluster, const EndpointSet& endpoints);
-    // Tells a newly elected leader whether its application has the former leader's last write. The first call
-    // requests that position from the former leader's sidecar.
-    bool caught_up(const std::string& group);
     // Polls any member's guarded listener once; see ReachWatch. `slot` owns the request, and must cancel it
     // when this object closes.
     void probe(const std::string& group, const uv::SocketAddress& sidecar, http::Fetch& slot,

@@ -20,7 +20,6 @@ namespace {
 constexpr Duration kDrainPoll = std::chrono::milliseconds(5);
 // A request that is still in flight this long after an abort cannot be aborted.
 constexpr Duration kAbortGrace = std::chrono::seconds(1);
-constexpr Duration kCatchUpMax = std::chrono::seconds(1);
 constexpr Duration kLastResponsesGrace = std::chrono::seconds(1);
 
 // Members authenticate each other with this password. The secret cannot be computed from it.
@@ -69,7 +68,9 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
           name_(partition),
           self_(self),
           leader_state_(std::make_shared<LeaderState>(partition, password_of(settings))),
-          transfers_(self, settings.lease, uv::random_seed()) {
+          transfers_(self, settings.lease, uv::random_seed()),
+          succession_(settings, self, leader_state_->reads,
+                      std::bind_front(owner.hooks_.probe_application, settings.name), [this] { advance(); }) {
         if (settings.standby == config::Standby::kCold)
             standby_.emplace(name_, settings.lease, routed, owner.hooks_.checks_changed);
     }
@@ -86,6 +87,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         closed_ = true;
         owner_.loop_.cancel(*this);
         leader_state_->close();
+        succession_.close();
         if (backend_) backend_->close();
     }
 
@@ -142,6 +144,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     bool leads() const override { return leads_; }
     bool handing_over() const override { return candidacy().state() == leadership::State::kReleasing; }
     void configure(const config::LeadershipSettings& group, const config::DrainSettings& drain) {
+        succession_.configure(group);
         limits_.lease = group.lease;
         limits_.configured_hold = group.hold;
         limits_.drain_timeout = drain.timeout;
@@ -185,6 +188,8 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         } else if (handing_over() && now < reserved_until_) {
             out.detail = "waiting for the time that was granted to a job";
         }
+        out.gap = succession_.decision().gap;
+        out.deadlock = succession_.decision().deadlock;
         if (const std::optional<leadership::Leader> leader = candidacy().leader(now)) {
             out.leader = leader->name;
             out.token = leader->token;
@@ -211,10 +216,9 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
             log_error("{}: {}", name_, problem_text);
         }
         Duration wait = std::min(candidacy().wake_at(), abort_forwarded_at_) - now;
-        wait = std::min(wait, transfers_.wake_at() - now);
+        wait = std::min(wait, std::min(transfers_.wake_at(), succession_.decision().wake_at) - now);
         if (standby_) wait = std::min(wait, standby_->program().wake_at() - now);
-        if (catching_up_ || candidacy().state() == leadership::State::kReleasing)
-            wait = std::min(wait, kDrainPoll);
+        if (candidacy().state() == leadership::State::kReleasing) wait = std::min(wait, kDrainPoll);
         owner_.loop_.schedule(*this, std::clamp(wait, Duration(0), Duration(std::chrono::seconds(1))));
     }
 
@@ -227,12 +231,13 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         out.may_lead = willing();
         transfers_.describe(out);
         out.reach = reach_;
+        out.standing = succession_.decision().standing;
         return out;
     }
     // Acts on what the other members tell this one.
     void read_statuses(const leadership::MemberStatuses&, Instant now) {
         advance_transfers(now);
-        candidacy().set_eligible(transfers_.stands(), now);
+        candidacy().set_eligible(compare_positions(now).stands && transfers_.stands(), now);
     }
 
     bool willing() const { return candidacy().willing() && backend_->waits_for().empty(); }
@@ -290,12 +295,37 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         return !standby_ || !standby_->program().program_may_run();
     }
 
+    // Decides by the applications' positions whether this member may campaign, or release.
+    const SuccessionRunner::Decision& compare_positions(Instant now) {
+        const std::optional<leadership::Leader> leader = candidacy().leader(now);
+        // A member that has just started will vote soon, unless its settings differ from the others'.
+        const bool joins = backend_->waits_for().empty() || backend_->problem().empty();
+        const bool withdrawn = transfers_.failed() && !transfers_.stands();
+        const bool refusable =
+            candidacy().hand_over() == leadership::HandOver::kPlanned && candidacy().willing();
+        const SuccessionRunner::Decision& decision =
+            succession_.step({.others = backend_->statuses(),
+                              .has_statuses = backend_->has_statuses(),
+                              .leader = leader ? leader->token : 0,
+                              .leader_until = leader ? leader->until : Instant::max(),
+                              .leads = candidacy().lead(now).has_value(),
+                              .willing = candidacy().willing() && joins && !withdrawn,
+                              .forced = transfers_.forced(),
+                              .hand_over = candidacy().hand_over(),
+                              .quiesced = !leads_ && leader_state_->in_flight() == 0,
+                              .transfer = refusable ? transfers_.accepted() : std::nullopt},
+                             now);
+        if (!decision.refusal.empty()) refuse_transfer(decision.refusal, now);
+        return decision;
+    }
+
     void on_timeout(Instant) override {
         const uv::Loop::Event event(owner_.loop_);
         const Instant now = uv::read_boot_clock();
         if (candidacy().state() == leadership::State::kReleasing) {
             if (leader_state_->in_flight() == 0) {
-                if (transfers_.may_release(now) && wind_down(now)) candidacy().on_quiesced(now);
+                if (compare_positions(now).releases && transfers_.may_release(now) && wind_down(now))
+                    candidacy().on_quiesced(now);
             } else if (now >= stuck_at_) {  // no call to abort
                 if (wind_down(now)) candidacy().on_stuck(now);
             } else if (now >= abort_at_) {
@@ -320,12 +350,9 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
             candidacy().outdated(leader_state_->known_token(), now);
         }
         std::optional<leadership::Leader> lead = candidacy().lead(now);
-        catching_up_ =
-            lead && !had_lead_ && now - lead->since < kCatchUpMax && !owner_.hooks_.caught_up(name_);
-        if (catching_up_) lead.reset();  // admit no request yet
         if (standby_ && !had_lead_ && !standby_->program().serves()) lead.reset();
         const bool open = lead && candidacy().state() == leadership::State::kLeading;
-        // A term that is handed over while its application catches up never admits a request.
+        // A term that is handed over before it has opened never admits a request.
         if (!open && !had_lead_) lead.reset();
         if (lead) leader_state_->open(lead->token, lead->until);
         if (open && !leads_) {
@@ -379,7 +406,8 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     leadership::HandOverLimits limits_;
     const std::shared_ptr<LeaderState> leader_state_;
     leadership::Transfers transfers_;
-    TransferDone transfer_done_;                // set while a command waits
+    TransferDone transfer_done_;  // set while a command waits
+    SuccessionRunner succession_;
     std::unique_ptr<ElectionBackend> backend_;  // set by open()
     std::optional<config::HostPort> leader_address_;
     leadership::ReachStatus reach_;
@@ -394,8 +422,6 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     bool healthy_ = false;
     bool leads_ = false;     // admits new requests
     bool had_lead_ = false;  // admitted requests may continue
-    // True after winning the election, while the application lacks the former leader's last write.
-    bool catching_up_ = false;
     bool closed_ = false;
 };
 

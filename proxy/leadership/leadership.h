@@ -20,6 +20,7 @@
 #include "proxy/leadership/leader_state.h"
 #include "proxy/leadership/partitions.h"
 #include "proxy/leadership/reach_watch.h"
+#include "proxy/leadership/succession_runner.h"
 #include "proxy/leadership/token_files.h"
 
 namespace outrider::proxy {
@@ -32,12 +33,13 @@ class Leadership {
             leaders_changed;
         // Aborts the group's guarded requests on all workers.
         std::function<void(const std::string& group, AbortScope which)> abort_requests;
-        // Calls LeaderPoll::caught_up().
-        std::function<bool(const std::string& group)> caught_up;
         // Says that wants_checks() has changed for a group.
         std::function<void()> checks_changed;
         // Calls LeaderPoll::probe().
         ReachWatch::Probe probe_member;
+        // Sends health checks to the group's application; see SuccessionRunner::Probe.
+        std::function<std::vector<http::Fetch>(const std::string& group, const ProbeDone& done)>
+            probe_application;
     };
     struct View {
         std::string group;  // or a partition
@@ -54,6 +56,8 @@ class Leadership {
         bool lacks_wrapper = false;
         std::string program_problem{};
         std::string token_doubt{};  // see ElectionBackend
+        std::optional<leadership::Succession::Gap> gap{};
+        std::optional<leadership::Succession::Deadlock> deadlock{};
     };
 
     Leadership(uv::Loop& loop, Hooks hooks);

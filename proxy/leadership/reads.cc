@@ -1,6 +1,7 @@
 #include "proxy/leadership/reads.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "base/log.h"
 #include "base/uv/loop.h"
@@ -23,6 +24,15 @@ void Reads::on_applied(std::string_view text, const std::string& group) {
     }
     const std::lock_guard lock(mutex_);
     freshness_.on_applied(*applied, uv::read_boot_clock());
+    reported_.latest = *applied;
+    reported_.highest = std::max(reported_.highest, *applied);
+}
+
+void Reads::on_checked(std::string_view text, const std::string& group) {
+    on_applied(text, group);
+    if (!leadership::parse_position(text)) return;
+    const std::lock_guard lock(mutex_);
+    reported_.in_checks = true;
 }
 
 void Reads::on_leader(leadership::Position last, Instant sent_at) {
@@ -30,14 +40,24 @@ void Reads::on_leader(leadership::Position last, Instant sent_at) {
     freshness_.on_leader(last, sent_at);
 }
 
-void Reads::on_former_leader(leadership::Position last) {
+void Reads::on_polled(leadership::Position last) {
     const std::lock_guard lock(mutex_);
-    freshness_.on_heard(last);
+    polled_ = {last, uv::read_boot_clock()};
 }
 
-bool Reads::caught_up() const {
+std::optional<Reads::Polled> Reads::take_polled() {
     const std::lock_guard lock(mutex_);
-    return freshness_.caught_up();
+    return std::exchange(polled_, std::nullopt);
+}
+
+leadership::ReportedPositions Reads::reported() const {
+    const std::lock_guard lock(mutex_);
+    return reported_;
+}
+
+void Reads::begin_term(leadership::Position position) {
+    const std::lock_guard lock(mutex_);
+    reported_.highest = position;
 }
 
 leadership::Position Reads::newest() const {

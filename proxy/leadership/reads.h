@@ -1,4 +1,5 @@
-// Shares one group's state for reads = "followers" among threads: Freshness behind a lock, with its clock.
+// Shares one group's positions among threads: what its application has reported, and Freshness with its
+// clock.
 //
 // Each call reads CLOCK_BOOTTIME again, so a paused process wakes up stale.
 #pragma once
@@ -12,6 +13,10 @@
 
 namespace outrider::proxy {
 
+// In the response to a member's poll, this field has the highest position of the leader's term.
+// Outrider-Applied cannot serve for that, because it never falls below what a former leader had.
+inline constexpr std::string_view kLastPositionField = "Outrider-Last-Position";
+
 // Thread-safe.
 class Reads {
   public:
@@ -22,10 +27,19 @@ class Reads {
     // Takes the Outrider-Applied field of each application response. The first malformed value is logged with
     // `group`.
     void on_applied(std::string_view text, const std::string& group);
+    // Does the same for the response to a health check.
+    void on_checked(std::string_view text, const std::string& group);
     void on_leader(leadership::Position last, Instant sent_at);
-    // Takes the position that a former leader had when its term ended.
-    void on_former_leader(leadership::Position last);
-    bool caught_up() const;
+    // LeaderPoll leaves the leader's latest Outrider-Last-Position here, and SuccessionRunner takes it.
+    struct Polled {
+        leadership::Position last;
+        Instant at{};
+    };
+    void on_polled(leadership::Position last);
+    std::optional<Polled> take_polled();
+    leadership::ReportedPositions reported() const;
+    // Restarts ReportedPositions::highest.
+    void begin_term(leadership::Position position);
     leadership::Position newest() const;
 
     // Returns the lowest position that a follower's response to a read must report; nullopt if the leader
@@ -37,6 +51,8 @@ class Reads {
     std::atomic<bool> warned_{false};
     mutable std::mutex mutex_;
     leadership::Freshness freshness_;
+    leadership::ReportedPositions reported_;
+    std::optional<Polled> polled_;
 };
 
 }  // namespace outrider::proxy

@@ -63,11 +63,16 @@ std::optional<int> serve_member_poll(Request& request) {
         request.is_member_poll = true;
         const LeaseGuard lease_guard(*leader_state);
         const bool leads = static_cast<bool>(lease_guard);
-        const bool complete = !leads || lease_guard.reported();
+        const bool complete = leads && lease_guard.reported();
         const leadership::Position last = leader_state->reads.newest();
         if (complete && last.token != 0)
             request.context.response_fields.add(http::kAppliedField,
                                                 request.arena.copy(leadership::to_text(last)));
+        // Without positions in health checks, a follower cannot prove that it keeps up.
+        if (const auto reported = leader_state->reads.reported();
+            reported.in_checks && reported.highest.token != 0)
+            request.context.response_fields.add(kLastPositionField,
+                                                request.arena.copy(leadership::to_text(reported.highest)));
         return leads ? 200 : 503;
     }
     return {};

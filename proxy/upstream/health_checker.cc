@@ -159,6 +159,7 @@ class HealthChecker::Cluster final : private Timer {
     bool settled() const {
         return std::all_of(checks_.begin(), checks_.end(), [](const auto& c) { return c.second->known(); });
     }
+    bool checked() const { return checked_; }
     const EndpointSet& members() const { return members_; }
     const std::string& name() const { return name_; }
     const config::HealthSettings& settings() const { return settings_; }
@@ -394,6 +395,14 @@ EndpointSet HealthChecker::attach(const std::string& cluster, const EndpointSet&
 CheckReport HealthChecker::report(const std::string& cluster) const {
     const auto it = clusters_.find(cluster);
     return it == clusters_.end() ? CheckReport{} : it->second->count;
+}
+
+void HealthChecker::probe(const std::string& cluster, const ProbeDone& done,
+                          std::vector<http::Fetch>& out) const {
+    const auto it = clusters_.find(cluster);
+    if (it == clusters_.end() || !it->second->checked() || !it->second->members()) return;
+    for (const EndpointAddress& endpoint : *it->second->members())
+        out.push_back(start_probe(loop_, it->second->settings(), endpoint, it->second->protocol, done));
 }
 
 std::set<std::string> HealthChecker::unhealthy(const std::string& cluster) const {

@@ -52,6 +52,9 @@ class HealthChecker {
     // Returns the endpoints with their health attached. From now on, exactly these are checked.
     EndpointSet attach(const std::string& cluster, const EndpointSet& endpoints);
     CheckReport report(const std::string& cluster) const;
+    // Sends the cluster's check to each endpoint now, and adds the checks to `out`. Their results do not
+    // affect health. Does nothing without [cluster.health].
+    void probe(const std::string& cluster, const ProbeDone& done, std::vector<http::Fetch>& out) const;
     // Lists the endpoints that refused a connection or failed their checks.
     std::set<std::string> unhealthy(const std::string& cluster) const;
     // True when every endpoint of the clusters with [cluster.health] has been checked once.

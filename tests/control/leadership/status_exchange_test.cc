@@ -110,9 +110,10 @@ TEST(StatusWire, AStatusAndAMessageOfTheElectionAreNeverConfused) {
 
 TEST(StatusWire, RefusesWhatIsOutOfBounds) {
     MemberStatus status;
-    status.position = {kTokenMax, ~0ull};
+    const Position highest{kTokenMax, ~0ull};
+    status.standing = {highest, true, true, {kTokenMax, highest, {kTokenMax - 1, ~0ull}}};
     EXPECT_EQ(decode_status(encode(status)), status);
-    ++status.position->token;
+    ++status.standing->position->token;
     EXPECT_FALSE(decode_status(encode(status)));
     EXPECT_FALSE(decode_status("no status"));
 }

@@ -1,0 +1,88 @@
+#include "proxy/leadership/succession_runner.h"
+
+#include <algorithm>
+#include <utility>
+
+#include <fmt/format.h>
+
+#include "base/log.h"
+
+namespace outrider::proxy {
+
+using leadership::Position;
+using leadership::Succession;
+
+SuccessionRunner::SuccessionRunner(const config::LeadershipSettings& group, const std::string& self,
+                                   Reads& reads, Probe probe, std::function<void()> changed)
+    : group_(group.name),
+      enabled_(group.partitions == 0 && group.standby == config::Standby::kHot),
+      reads_(reads),
+      probe_(std::move(probe)),
+      changed_(std::move(changed)),
+      core_({self, group.lease, group.max_staleness,
+             group.backend == config::LeadershipBackend::kMembers ? group.members.size() : 0}),
+      decision_{.releases = true} {}
+
+const Succession::Decision& SuccessionRunner::step(Succession::Input input, Instant now) {
+    if (!enabled_) return decision_;
+    if (const auto polled = reads_.take_polled()) core_.on_leader_position(polled->last, polled->at);
+    input.reported = reads_.reported();
+    Decision next = core_.step(input, now);
+    log_changes(next);
+    decision_ = std::move(next);
+    if (decision_.term_begins_at) reads_.begin_term(*decision_.term_begins_at);
+    if (decision_.checks) check();
+    return decision_;
+}
+
+void SuccessionRunner::check() {
+    answer_.reset();
+    checks_ = probe_([this](ProbeResult result, const std::string&, const std::string& applied) {
+        on_check_done(result, applied);
+    });
+    pending_ = checks_.size();
+    if (pending_ != 0) return;
+    const Instant now = uv::read_boot_clock();
+    core_.on_checked(Position{}, now);
+    decision_.wake_at = now;
+}
+
+void SuccessionRunner::on_check_done(ProbeResult result, const std::string& applied) {
+    reads_.on_checked(applied, group_);
+    std::optional<Position> position = leadership::parse_position(applied);
+    // An application without any write has no position to report.
+    if (!position && result == ProbeResult::kPassed) position = Position{};
+    answer_ = std::max(answer_, position);
+    if (--pending_ != 0) return;
+    core_.on_checked(answer_, uv::read_boot_clock());
+    changed_();
+}
+
+void SuccessionRunner::log_changes(const Decision& next) const {
+    if (next.gap && !decision_.gap) log_error("{}: {}", group_, describe(*next.gap));
+    if (next.deadlock && !decision_.deadlock)
+        log_error("{}: {}. {}", group_, describe(*next.deadlock), remedy(*next.deadlock, group_));
+}
+
+std::string describe(const Succession::Gap& gap) {
+    return fmt::format("writes may be lost: this member began to lead with {}, and the group had reached {}",
+                       describe(gap.position), describe(gap.known));
+}
+
+std::string describe(const Succession::Deadlock& deadlock) {
+    return fmt::format(
+        "no member leads, because all are more than max_staleness behind: the most advanced is {} with {}, "
+        "and "
+        "the last leader had reached {}",
+        deadlock.most_advanced, describe(deadlock.position), describe(deadlock.known));
+}
+
+std::string remedy(const Succession::Deadlock& deadlock, const std::string& group) {
+    return fmt::format(
+        "Bring back the last leader, or let a replica catch up. To accept the loss of writes, run `outrider "
+        "ctl "
+        "leadership transfer {} --to {} --force`.",
+        group, deadlock.most_advanced);
+}
+
+}  // namespace outrider::proxy
