@@ -36,6 +36,8 @@ enum class Bug : int {
     kAgreementEndsDoubt = 213,
     // Each round waits again for more clocks.
     kEachRoundWaits = 214,
+    // A leader stays although the clocks have proved that its token is behind.
+    kKeepsLowToken = 215,
     // A round times out after 400 ms, whatever the lease.
     kShortRounds = 220,
     // A member ignores a new leader whose ballot is below one that it heard long ago.

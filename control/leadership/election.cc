@@ -253,6 +253,7 @@ void Election::count(const Message& message, std::uint32_t member) {
     counter_ = std::max(counter_, message.promised / kMemberSlots);
     if (message.ballot != ballot_) return;
     clocks_.on_reply(member, message.wall, message.asked_at, now_);
+    if (lead_ && clocks_.token_is_behind() && !bug(Bug::kKeepsLowToken)) outdated(clocks_.time(now_), now_);
     if (!round_) return;
     const int majority = static_cast<int>(settings_.members.size()) / 2 + 1;
     const std::uint32_t bit = 1u << member;

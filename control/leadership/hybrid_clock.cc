@@ -36,6 +36,7 @@ MajorityClock::MajorityClock(std::vector<std::string> members, Duration lease)
       offsets_(members_.size()) {}
 
 void MajorityClock::begin_round() {
+    if (bug(Bug::kEachRoundWaits)) wait_began_.reset();
     offsets_.assign(members_.size(), std::nullopt);
 }
 
@@ -63,12 +64,11 @@ bool MajorityClock::agreed() const {
 }
 
 std::optional<Instant> MajorityClock::wait_until(Instant now) {
-    const bool all_replied = std::find(offsets_.begin(), offsets_.end(), std::nullopt) == offsets_.end();
-    if (all_replied || agreed()) {
+    if (agreed()) {
         wait_began_.reset();
         return std::nullopt;
     }
-    if (!wait_began_ || now >= *wait_began_ + lease_ || bug(Bug::kEachRoundWaits)) wait_began_ = now;
+    if (!wait_began_ || now >= *wait_began_ + lease_) wait_began_ = now;
     const Instant until = *wait_began_ + lease_ / 4;
     return now < until ? std::optional(until) : std::nullopt;
 }

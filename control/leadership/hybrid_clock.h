@@ -11,8 +11,9 @@
 //   3. A member that has forgotten a token promises nothing for 1.05 L after its start. This is a clock-bound
 //      wait: it exceeds L/8 + L/2, so the new token is higher. The rest covers drift and rounding.
 //
-// An election in which 2 cannot be proved goes on, and leaves a doubt. Step 1 does not cover a token that an
-// application has invented, or that was made while most clocks were fast.
+// An election in which 2 cannot be proved goes on, and leaves a doubt. When the clocks agree again, they end
+// the doubt or the lead. Step 1 does not cover a token that an application has invented, or that was made
+// while most clocks were fast.
 #pragma once
 
 #include <algorithm>
@@ -70,6 +71,8 @@ class MajorityClock {
     // Says why the latest proposed token may be too low. It becomes empty when the replies to a later round
     // prove that the token was high enough.
     const std::string& doubt() const { return doubt_; }
+    // True if the clocks now agree, and the doubt remains. A new election would give a token without doubt.
+    bool token_is_behind() const { return !doubt_.empty() && agreed(); }
 
   private:
     // Bounds a member's wall clock minus this process's monotonic clock, in milliseconds.

@@ -77,21 +77,16 @@ def test_two_clocks_that_differ_elect_a_leader_and_raise_an_alert_until_the_thir
         wait_until(lambda: not alerts(fast))
 
 
-def test_the_alert_about_a_token_that_fell_stays_until_the_next_election():
+def test_a_token_that_fell_is_replaced_when_the_clocks_agree_again():
     with group_with_clock(0) as group:
-        slow, second, third = group.sidecars
+        slow, second, _ = group.sidecars
         first = token_of_write(group, slow)
         slow.clock.set_wall(-HOUR)
         replace_pods(group, [slow, second])
-        fallen = token_of_write(group, slow)
-        assert fallen < first
+        assert token_of_write(group, slow) < first
+        wait_until(lambda: alerts(slow))
         slow.clock.set_wall(0)
-        second.ledger.healthy = True
-        group.start(third)
-        # A starved machine may end the lease, and the next election then raises the token.
-        assert alerts(slow) or token_of_write(group, slow) > first
-        slow.admin("/leader/ledger/transfer", "POST")
-        wait_until(lambda: token_of_write(group, second) > first)
+        wait_until(lambda: token_of_write(group, slow) > first)
         wait_until(lambda: not alerts(slow))
 
 

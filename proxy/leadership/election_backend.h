@@ -19,8 +19,9 @@
 namespace outrider::proxy {
 
 inline constexpr std::string_view kTokenDoubtAdvice =
-    "Correct the wrong clock, and start the members that did not reply. If the members lost their state, the "
-    "storage may refuse writes: then run `outrider ctl leadership transfer` (docs/leadership.md, "
+    "Correct the wrong clock, or start the members that did not reply. The group then replaces a token that "
+    "is "
+    "too low. Until then the storage may refuse writes, if members lost their state (docs/leadership.md, "
     "\"Clocks\").";
 
 class ElectionBackend {

@@ -123,8 +123,8 @@ class Candidates {
     // take to have a leader.
     virtual Duration interrupt(Duration time) = 0;
 
-    // True if the member leads with a token that may be too low, after a loss of state.
-    virtual bool token_may_fall(std::size_t) const { return false; }
+    // True if the member leads with a token that may be too low.
+    virtual bool doubts_token(std::size_t) const { return false; }
 
     // ---- for both ----
 
@@ -188,6 +188,7 @@ class Candidates {
         member.wakes = wakes;
         if (member.process->state() == leadership::State::kReleasing && !member.quiet_comes) {
             member.quiet_comes = true;
+            if (!harming_ && doubts_token(who)) corrected_by_ = now_ + 1s + election_max();
             push({now_ + between(0s, 1s), who, [this, who] { quiet(who); }, false, member.life});
         }
     }
@@ -262,7 +263,7 @@ class Candidates {
         if (member.open_until <= now_ || lead->token != member.token) {
             note(who, "leads with token %llu", number(lead->token));
             ++summary_.leaders;
-            if (lead->token <= highest_ && !token_may_fall(who))
+            if (lead->token <= highest_ && !(forgets_ && doubts_token(who)))
                 fail("token " + std::to_string(lead->token) + " came after " + std::to_string(highest_));
             member.token = lead->token;
             highest_ = std::max(highest_, member.token);
@@ -400,7 +401,7 @@ class Candidates {
         const Duration time = between(lease_, 2 * lease_) + lease_;
         const Duration recovery = interrupt(time);
         await_leader("after an outage, the group", time + recovery + election_max());
-        run_until(now_ + lease_);
+        await_leader("after an outage, the group", lease_);
     }
 
     void check_change_of_leader() {
@@ -411,7 +412,7 @@ class Candidates {
         members_[first].process->on_quiesced(local(members_[first]));
         settle(first);
         await_leader("after a release, the group", election_max());
-        run_until(now_ + between(1s, 1s + lease_));
+        await_leader("after a release, the group", between(1s, 1s + lease_));
         if (summary_.violation) return;
         const std::size_t second = leader_or_any();
         members_[second].link = Link::kDown;
@@ -427,18 +428,21 @@ class Candidates {
 
     void await_leader(const std::string& who, Duration bound) {
         run_until(now_ + bound);
+        run_until(std::max(now_, corrected_by_));
         if (agreed_token() == 0) fail(who + " does not know one leader in time");
     }
 
     // One lost message in each lease must not cost the lead.
     void expect_same_leader(const std::string& who) {
         const Token token = agreed_token();
+        const Instant began = now_;
         for (int i = 0; i < 2; ++i) {
             lose_next_ = true;
             run_until(now_ + lease_);
         }
         lose_next_ = false;
         run_until(now_ + lease_ / 2);
+        if (corrected_by_ > began) return await_leader(who, 0s);
         if (agreed_token() != token) fail(who + " changed its leader");
     }
 
@@ -459,6 +463,8 @@ class Candidates {
     const bool calm_, trace_;
     std::vector<Event> events_;  // a heap
     Token highest_ = 0;
+    // A leader that doubted its token has stepped down. The next one leads by then.
+    Instant corrected_by_{};
 };
 
 }  // namespace outrider::sim

@@ -40,8 +40,8 @@ class Voters final : public Candidates<Election> {
         push({now_ + between(0s, lease_ * 4), kNoMember, [this, who] { set_clock(who); }});
     }
 
-    bool token_may_fall(std::size_t who) const override {
-        return forgets_ && !members_[who].process->token_doubt().empty();
+    bool doubts_token(std::size_t who) const override {
+        return !members_[who].process->token_doubt().empty();
     }
 
     void check_token(std::size_t who, const std::vector<Outgoing>& sent) {
@@ -49,13 +49,17 @@ class Voters final : public Candidates<Election> {
             if (out.message.kind != Message::Kind::kPropose) continue;
             if (const auto wrong = clocks_.on_proposed(who, out.message.token, now_)) fail(*wrong);
         }
-        if (harming_ || !clocks_agree()) agreed_since_ = now_;
+        const auto partial = [](const Member& member) { return member.link == Link::kPartial; };
+        if (harming_ || now_ < silent_until_ || !clocks_agree() || std::ranges::any_of(members_, partial))
+            agreed_since_ = now_;
         const auto lead = members_[who].process->lead(local(members_[who]));
         if (!lead) return;
-        if (!token_may_fall(who)) {
+        if (!doubts_token(who)) {
             if (const auto wrong = clocks_.on_certain(who, now_)) fail(*wrong);
         } else if (global(members_[who], lead->since) > agreed_since_ + 2 * lease_) {
             fail("a leader doubts its token, although the clocks agree");
+        } else if (now_ > agreed_since_ + 4 * lease_ + 1s) {
+            fail("a doubt has outlasted the clocks' disagreement");
         }
     }
 
@@ -117,7 +121,9 @@ class Voters final : public Candidates<Election> {
     Duration expiry_max() const override { return lease_ * 108 / 100; }
     // Two candidates may meet, and then the second one writes after the first.
     Duration election_max() const override {
-        return 150ms + 12 * delay_ + 2 * disk_ + (clocks_agree() ? 0s : lease_ * 26 / 100);
+        // Among five members a second candidate may outbid the first, and wait for clocks as well.
+        const int waits = clocks_agree() ? 0 : static_cast<int>(members_.size()) / 2;
+        return 150ms + 12 * delay_ + 2 * disk_ + waits * lease_ * 26 / 100;
     }
     // True if a majority with right clocks is connected by quick links. No election may then wait out its
     // quarter of the lease, or doubt its token.

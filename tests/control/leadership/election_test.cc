@@ -242,6 +242,22 @@ TEST(Election, TwoClocksThatDifferWaitForAQuarterOfTheLeaseButRenewalsDoNot) {
     EXPECT_EQ(group["a"].token_doubt(), "");
 }
 
+TEST(Election, ALeaderStepsDownWhenTheClocksProveThatItsTokenIsBehind) {
+    Group group;
+    group.ahead["a"] = -90s;
+    campaign_with(group, {"a", "b"});
+    ASSERT_EQ(group.await_leader(kLease), "a");
+    group.run(kLease);
+    EXPECT_EQ(group["a"].state(), State::kLeading);
+    group.start("c");
+    group.run(kLease / 3 + 1ms);
+    ASSERT_EQ(group["a"].hand_over(), HandOver::kUrgent);
+    group["a"].on_quiesced(group.now);
+    ASSERT_EQ(group.await_leader(30ms), "a");
+    EXPECT_GT(time_of(group["a"].lead(group.now)->token), group.now - 10ms);
+    EXPECT_EQ(group["a"].token_doubt(), "");
+}
+
 TEST(Election, AMemberThatDoesNotVoteYetOutvotesASlowClock) {
     Group group;
     group.ahead["a"] = -90s;

@@ -67,10 +67,10 @@ TEST(MajorityClock, ASlowReplyProvesLessUntilAQuickerOneArrives) {
     EXPECT_TRUE(clock.agreed());
 }
 
-TEST(MajorityClock, WaitsOnlyIfAnotherReplyCouldHelp) {
+TEST(MajorityClock, WaitsOnlyWithoutAgreement) {
     EXPECT_EQ(with_replies(3, {kNoon, kNoon}).wait_until(kAsked), std::nullopt);
     EXPECT_EQ(with_replies(3, {kNoon, kNoon + kHour}).wait_until(kAsked), kAsked + 2s);
-    EXPECT_EQ(with_replies(3, {kNoon, kNoon + kHour, 0}).wait_until(kAsked), std::nullopt);
+    EXPECT_EQ(with_replies(3, {kNoon, kNoon + kHour, kNoon}).wait_until(kAsked), std::nullopt);
 }
 
 TEST(MajorityClock, AWaitOutlivesItsRound) {
@@ -96,10 +96,12 @@ TEST(MajorityClock, TheDoubtEndsOnlyWhenTheTokenProvesHighEnough) {
         MajorityClock clock = with_replies(3, {kNoon, wrong});
         clock.on_proposed(clock.time(kAsked), kNoon, kAsked);
         ASSERT_NE(clock.doubt(), "");
+        EXPECT_FALSE(clock.token_is_behind());
         clock.begin_round();
         for (const std::size_t member : {0u, 2u})
             clock.on_reply(member, kNoon + 60'000, kAsked + 1min, kAsked + 1min);
         EXPECT_EQ(clock.doubt().empty(), wrong > kNoon);
+        EXPECT_EQ(clock.token_is_behind(), wrong < kNoon);
     }
 }
 
