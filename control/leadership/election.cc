@@ -43,6 +43,7 @@ Election::Election(Settings settings, std::uint64_t boot, Token known, std::uint
     require(self != members.end() && members.size() < kMemberSlots,
             "an election needs its own name among at most 15 members");
     member_index_ = static_cast<std::uint32_t>(self - members.begin());
+    // The wait outlasts a forgotten vote. It is also the clock-bound wait for a forgotten token.
     votes_at_ = bug(Bug::kVotesAtOnce) ? now : now + settings_.lease + drift(settings_.lease);
     try_after(0ms, kTryWithin);
 }
