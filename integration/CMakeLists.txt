@@ -42,6 +42,8 @@ set(release
     grpc_go grpc_slow http2_timeouts keys_late_slow keys_slow leadership_faults slow uploads_slow
     # These preload a slow disk, or measure times.
     rounds rounds_slow
+    # This one copies a PostgreSQL after each of its transfers.
+    positions_postgres
     # This one waits for leases, and restarts gunicorn under load.
     pause_slow)
 
@@ -56,7 +58,7 @@ set(nightly
     # Single-instance programs fail over.
     exec_programs
     # Servers freeze, crash and fail over.
-    fence_slow keys_under_faults postgres_store_slow redis_failover)
+    fence_slow keys_under_faults positions_postgres postgres_store_slow redis_failover)
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
 set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin

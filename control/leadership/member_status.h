@@ -46,7 +46,7 @@ struct LeaderPosition {
 
 // What a member says about positions in a change of leader; see succession.h.
 struct Standing {
-    // What its application has just answered. {} means no write yet.
+    // What its application has just reported. {} means no write yet.
     std::optional<Position> position{};
     // True if this member will campaign soon, so that members with a lower position may wait for it.
     bool willing = false;

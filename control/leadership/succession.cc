@@ -71,7 +71,7 @@ Succession::Decision Succession::step(const Input& input, Instant now) {
 void Succession::begin_term(const Input& input, Instant now, Decision& out) {
     term_ = input.leader;
     // What the application reported before a restore from a backup does not count in this term.
-    out.term_begins_at = reported_.highest = answer_.value_or(reported_.latest);
+    out.term_begins_at = reported_.highest = position_.value_or(reported_.latest);
     gap_ = {reported_.highest, heard_.last};
     for (const auto& [name, status] : input.others) {
         if (status.standing)
@@ -108,7 +108,7 @@ void Succession::hand_over(const Input& input, Instant now, Decision& out) {
     const bool forced = input.transfer && input.transfer->force;
     paused_ = paused_ || inquiry_->checked || urgent || forced || now >= since + wait / 2;
     if (!paused_) return wake_by(out, since + wait / 2);
-    out.standing = Standing{.position = answer_, .willing = input.willing, .paused = true, .heard = heard_};
+    out.standing = Standing{.position = position_, .willing = input.willing, .paused = true, .heard = heard_};
 
     const std::optional<Contender> best = most_advanced(input, true);
     const auto may_lead = [](const auto& other) { return other.second.may_lead; };
@@ -150,13 +150,13 @@ void Succession::follow(const Input& input, Instant now, Decision& out) {
     if (leader == input.others.end()) return end_inquiry();
     hear(leader->second.standing->heard);
     inquire(now, out);
-    if (answer_)
-        out.standing =
-            Standing{.position = answer_, .willing = input.willing && hears_majority(input), .heard = heard_};
+    if (position_)
+        out.standing = Standing{
+            .position = position_, .willing = input.willing && hears_majority(input), .heard = heard_};
 }
 
 void Succession::campaign(const Input& input, Instant now, Decision& out) {
-    // The members on the other side of a network partition get their time to answer when it ends.
+    // The members on the other side of a network partition get their time to respond when it ends.
     const bool connected = hears_majority(input);
     if (!vacant_since_ || !connected) vacant_since_ = now;
     bool positions = reported_.latest != Position{};
@@ -169,8 +169,8 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
 
     inquire(now, out);
     const bool willing = connected && input.willing;
-    out.standing = Standing{.position = answer_, .willing = willing, .paused = paused_, .heard = heard_};
-    out.stands = answer_ && input.forced;
+    out.standing = Standing{.position = position_, .willing = willing, .paused = paused_, .heard = heard_};
+    out.stands = position_ && input.forced;
     if (out.stands || !connected) return;
 
     // After a pause of writes, no member can have more acknowledged writes than the last position.
@@ -178,19 +178,19 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
         const std::optional<Standing>& standing = other.second.standing;
         return standing && standing->paused && standing->heard.leader == heard_.leader;
     };
-    out.stands =
-        answer_ >= heard_.last && (paused_ || std::any_of(input.others.begin(), input.others.end(), paused));
+    out.stands = position_ >= heard_.last &&
+                 (paused_ || std::any_of(input.others.begin(), input.others.end(), paused));
     if (out.stands) return;
 
-    Instant answers_until = *vacant_since_ + settings_.lease / 10;
+    Instant compare_until = *vacant_since_ + settings_.lease / 10;
     // No member remembers a leader, so the whole group is starting. Its members rarely start together.
-    if (heard_.leader == 0 && first_answer_at_)
-        answers_until = std::max(answers_until, *first_answer_at_ + settings_.lease);
-    if (now < answers_until) return wake_by(out, answers_until);
+    if (heard_.leader == 0 && first_checked_at_)
+        compare_until = std::max(compare_until, *first_checked_at_ + settings_.lease);
+    if (now < compare_until) return wake_by(out, compare_until);
 
     std::optional<Contender> best = most_advanced(input, false);
-    out.stands = answer_ >= heard_.required && (!best || answer_ >= best->position);
-    if (willing && answer_ && (!best || *answer_ > best->position)) best = {settings_.self, *answer_};
+    out.stands = position_ >= heard_.required && (!best || position_ >= best->position);
+    if (willing && position_ && (!best || *position_ > best->position)) best = {settings_.self, *position_};
     if (best && best->position < heard_.required) out.deadlock = {best->name, best->position, heard_.last};
 }
 
@@ -210,7 +210,7 @@ void Succession::inquire(Instant now, Decision& out) {
 
 void Succession::end_inquiry() {
     inquiry_.reset();
-    answer_.reset();
+    position_.reset();
     paused_ = false;
 }
 
@@ -218,8 +218,8 @@ void Succession::on_checked(std::optional<Position> position, Instant now) {
     const std::optional<Instant> asked = std::exchange(checking_since_, std::nullopt);
     if (!inquiry_ || asked < inquiry_->since) return;
     // Responses to reads may be the only source of positions.
-    answer_ = position == Position{} && !reported_.in_checks ? reported_.latest : position;
-    if (answer_ && !first_answer_at_) first_answer_at_ = now;
+    position_ = position == Position{} && !reported_.in_checks ? reported_.latest : position;
+    if (position_ && !first_checked_at_) first_checked_at_ = now;
     inquiry_->checked = true;
     inquiry_->check_at = now + std::clamp((now - inquiry_->since) / 8, kCheckPauseMin, kCheckPauseMax);
 }

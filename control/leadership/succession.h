@@ -82,7 +82,7 @@ class Succession {
     Decision step(const Input& input, Instant now);
     // Takes the last position of the previous step's leader, from a poll; {} if the leader has none.
     void on_leader_position(Position last, Instant now);
-    // Takes the result of a health check: nothing if the application did not answer, and {} if its response
+    // Takes the result of a health check: nothing if the application did not respond, and {} if its response
     // had no position.
     void on_checked(std::optional<Position> position, Instant now);
 
@@ -117,8 +117,8 @@ class Succession {
     std::deque<Sample> samples_;  // younger than max_staleness
 
     std::optional<Inquiry> inquiry_;
-    std::optional<Position> answer_;
-    std::optional<Instant> first_answer_at_;
+    std::optional<Position> position_;
+    std::optional<Instant> first_checked_at_;
     std::optional<Instant> checking_since_;  // a check is in flight
 
     std::optional<Instant> vacant_since_;

@@ -154,6 +154,15 @@ class Postgres(Server):
         shutil.rmtree(self.directory, ignore_errors=True)
 
 
+def standby_of(primary):
+    """Returns a streaming replica that has not started yet."""
+    standby = Postgres()
+    subprocess.run([*standby.unprivileged, f"{BIN}/pg_basebackup", "--no-sync", "--checkpoint=fast", "-R",
+                    "-D", str(standby.data), "-h", "127.0.0.1", "-p", str(primary.port), "-U", "postgres"],
+                   cwd=standby.directory, check=True)
+    return standby
+
+
 class PgBouncer(Server):
     """Pools the connections to `postgres` in transaction mode. Each role has its own pool."""
 

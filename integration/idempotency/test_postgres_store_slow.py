@@ -11,7 +11,7 @@ import pytest
 
 from harness import pki
 from harness.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
-from harness.postgres import BIN, MISSING, PASSWORD, PgBouncer, Postgres, query
+from harness.postgres import MISSING, PASSWORD, PgBouncer, Postgres, query, standby_of
 from harness.postgres_store import SESSIONS, TIMEOUT, assert_refuses, assert_works, rows_of, sidecar_on
 from harness.resilience import Gate
 from harness.sidecar import namespace_or_skip, wait_until
@@ -23,14 +23,6 @@ pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
 def server():
     with Postgres() as one:
         yield one
-
-
-def standby_of(primary):
-    standby = Postgres()
-    subprocess.run([*standby.unprivileged, f"{BIN}/pg_basebackup", "--no-sync", "--checkpoint=fast", "-R",
-                    "-D", str(standby.data), "-h", "127.0.0.1", "-p", str(primary.port), "-U", "postgres"],
-                   cwd=standby.directory, check=True)
-    return standby
 
 
 def url_of(*servers):

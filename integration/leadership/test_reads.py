@@ -181,7 +181,11 @@ def test_the_next_leader_first_has_the_former_ones_last_write(group):
     for follower in followers_now:
         follower.ledger.control(frozen=True)
     try:
-        assert change() >= 1, "it waits for its application, and leads without it after a second"
+        old = group.leader()
+        number, _ = write(old)
+        refusal = old.admin("/leader/ledger/transfer?wait", "POST")
+        assert refusal.status == 409 and b"no member reported the last position" in refusal.body
+        assert group.leader() is old and write(old)[0] == number + 1
     finally:
         for follower in followers_now:
             follower.ledger.control(frozen=False)

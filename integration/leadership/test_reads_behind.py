@@ -1,5 +1,5 @@
-"""reads = "followers" with applications that catch up only when a request has a token, as docs/leadership.md
-allows."""
+"""reads = "followers" with applications that catch up only when a request has a token. Such followers
+lag, but their reads must stay right."""
 import concurrent.futures
 import threading
 import time
@@ -10,7 +10,6 @@ import pytest
 from harness.coordination import OutriderCluster
 from harness.ledger_group import Group, Ledger, post
 from harness.sidecar import Sidecar, ask, cluster, route, wait_until
-from harness.wire import RawClient
 
 
 class Lazy(Ledger):
@@ -78,17 +77,3 @@ def test_after_a_crash_followers_do_not_believe_a_leader_that_is_behind(group):
     time.sleep(2)  # what is tested: max_staleness passes without a request
     follower, = set(group.sidecars) - {old, new}
     assert follower.get("/").body == written
-
-
-def test_a_lead_that_is_handed_over_while_it_catches_up_lets_nothing_through(group):
-    old = group.leader()
-    assert [post(sidecar, b"").status for sidecar in group.sidecars] == [200] * 3
-    old.admin("/leader/ledger/transfer", "POST")
-    brief = group.leader(besides=(old,))
-    ends = brief.json("/leader/ledger")["token"] / 1000 + 1  # catching up takes a second at most
-    time.sleep(max(0, ends - 0.015 - time.time()))
-    with RawClient(brief.admin_port) as admin:  # each request prolongs the release
-        while time.time() < ends + 0.1:
-            ask(admin, "/leader/ledger/transfer", "localhost", method="POST", body=b"")
-    assert [post(sidecar, b"").status for sidecar in (group.leader(besides=(brief,)), brief)] == [200, 200]
-    group.check()

@@ -36,7 +36,7 @@ const Succession::Decision& SuccessionRunner::step(Succession::Input input, Inst
 }
 
 void SuccessionRunner::check() {
-    answer_.reset();
+    position_.reset();
     checks_ = probe_([this](ProbeResult result, const std::string&, const std::string& applied) {
         on_check_done(result, applied);
     });
@@ -52,9 +52,9 @@ void SuccessionRunner::on_check_done(ProbeResult result, const std::string& appl
     std::optional<Position> position = leadership::parse_position(applied);
     // An application without any write has no position to report.
     if (!position && result == ProbeResult::kPassed) position = Position{};
-    answer_ = std::max(answer_, position);
+    position_ = std::max(position_, position);
     if (--pending_ != 0) return;
-    core_.on_checked(answer_, uv::read_boot_clock());
+    core_.on_checked(position_, uv::read_boot_clock());
     changed_();
 }
 

@@ -46,7 +46,7 @@ class SuccessionRunner {
     Decision decision_;
     std::vector<http::Fetch> checks_;
     std::size_t pending_ = 0;
-    std::optional<leadership::Position> answer_;  // highest of `checks_`
+    std::optional<leadership::Position> position_;  // highest of `checks_`
 };
 
 // The log and the alerts use these sentences.

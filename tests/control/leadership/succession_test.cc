@@ -21,7 +21,7 @@ struct Member {
     Position applied{};
     ReportedPositions reported{};
     bool healthy = true;
-    bool answers = true;     // its health checks complete
+    bool responds = true;    // its health checks complete
     bool replicates = true;  // applies writes at once
     bool in_checks = true;   // its health checks carry the position
     bool connected = true;   // exchanges statuses
@@ -108,8 +108,8 @@ class Group {
         request.reset();
     }
     void step(const std::string& name, Member& member, const MemberStatuses& all) {
-        if (member.answers && member.checking) member.core.on_checked(check(member), now);
-        member.checking = member.checking && !member.answers;
+        if (member.responds && member.checking) member.core.on_checked(check(member), now);
+        member.checking = member.checking && !member.responds;
         const bool leads = name == leader;
         if (!leader.empty() && !leads && member.connected) {
             const ReportedPositions& theirs = members.at(leader).reported;
@@ -117,7 +117,8 @@ class Group {
                 member.core.on_leader_position(theirs.in_checks ? theirs.highest : Position{}, now);
         }
         // Regular checks are rare, but precede a member's first step.
-        if (member.answers && (!member.reported.in_checks || now.time_since_epoch() % 1s == 0s) && !hand_over)
+        if (member.responds && (!member.reported.in_checks || now.time_since_epoch() % 1s == 0s) &&
+            !hand_over)
             check(member);
         MemberStatuses others = member.connected && has_statuses ? all : MemberStatuses{};
         others.erase(name);
@@ -268,7 +269,7 @@ TEST(Succession, BoundsTheWaitWhateverMaxStalenessIs) {
 
 TEST(Succession, TransfersAlthoughTheLeadersOwnCheckHangs) {
     Group group = written();
-    group["a"].answers = false;
+    group["a"].responds = false;
     group.transfer();
     EXPECT_LT(group.settle(), kStaleness);
     EXPECT_NE(group.leader, "a");
@@ -309,15 +310,15 @@ TEST(Succession, ADrainDoesNotWaitWhenNoOtherMemberMayLead) {
     EXPECT_EQ(group.leader, "");
 }
 
-TEST(Succession, AfterACrashWaitsATenthOfTheLeaseForAnswers) {
+TEST(Succession, AfterACrashWaitsATenthOfTheLeaseForPositions) {
     for (const Duration late : {kLease / 10 - 50ms, kLease / 10 + 50ms}) {
         Group group = written();
         write_without(group, {"b"});
         group.run(100ms);
-        group["c"].answers = false;
+        group["c"].responds = false;
         group.kill("a");
         group.run(late);
-        group["c"].answers = true;
+        group["c"].responds = true;
         group.settle();
         EXPECT_EQ(group.leader, late < kLease / 10 ? "c" : "b");
         EXPECT_EQ(group[group.leader].decision.gap.has_value(), group.leader == "b");
