@@ -1,4 +1,4 @@
-"""Elections with the shortest lease, and with slow disks. tests/sim/candidates.h checks the time bounds."""
+"""Elections with the shortest lease, and with slow disks. tests/sim/progress.h checks the time bounds."""
 import contextlib
 
 import pytest

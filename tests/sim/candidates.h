@@ -7,14 +7,6 @@
 //
 // Safety, in every seed: no two gates are open at one time, and each leader's token is higher than all
 // before.
-//
-// Progress, when the harm is over:
-//   * While a majority is connected, all its members know one leader within a bounded time, and that leader
-//     stays. The other members are down, or only send, or only receive, or are cut from one member. That
-//     member does not know them when they lead.
-//   * The same holds once all members are back, and after an outage of the network or the quorum.
-//   * A release, and the end of a dead leader's lease, are each followed by a leader within a few round
-//   trips.
 #pragma once
 
 #include <algorithm>
@@ -28,6 +20,7 @@
 
 #include "base/random.h"
 #include "control/leadership/candidacy.h"
+#include "tests/sim/hand_over_rules.h"
 #include "tests/sim/runner.h"
 
 namespace outrider::sim {
@@ -39,24 +32,6 @@ template <typename Process>  // a leadership::Candidacy
 class Candidates {
   public:
     virtual ~Candidates() = default;
-
-    Summary run() {
-        for (std::size_t i = 0; i < members_.size(); ++i)
-            start(i);
-        if (!calm_) {
-            push({now_ + 1s, kNoMember, [this] { harm(); }});
-            run_until(now_ + between(10s, 60s));
-        }
-        harming_ = false;
-        if (!calm_) check_majority();
-        heal(std::vector(members_.size(), Link::kSound));
-        await_leader("a calm group", recovery_max());
-        expect_same_leader("a calm group");
-        check_outage();
-        check_change_of_leader();
-        summary_.ended = now_;
-        return summary_;
-    }
 
   protected:
     static constexpr double kSlowest = 0.976, kFastest = 1.0248;
@@ -77,7 +52,8 @@ class Candidates {
         }
     };
     struct Member {
-        std::unique_ptr<Process> process;  // none: it is down
+        std::unique_ptr<Process> process;    // none: it is down
+        std::optional<HandOverRules> rules;  // only with has_statuses_
         std::uint64_t life = 0;
         double speed = 1;
         Duration clock{}, wall{};  // by how much they are ahead
@@ -98,6 +74,7 @@ class Candidates {
         delay_ = between(1ms, one_in(4) ? lease_ / 10 : one_in(4) ? 40ms : 5ms);
         disk_ = between(0s, one_in(3) ? lease_ * 6 / 10 - delay_ * 6 : 2ms);
         lost_ = random_.below(3) * 8;
+        has_statuses_ = one_in(3);
         forgets_ = one_in(2);
         for (Member& member : members_) {
             member.speed = some_speed();
@@ -115,14 +92,12 @@ class Candidates {
     virtual void carry(std::size_t who, Duration late) = 0;
     virtual void harm_network(std::size_t who, std::size_t other, std::uint64_t what) = 0;  // what: 1 to 9
     virtual void heal_network() = 0;
-    // Bounds the time from a leader's last renewal until the others may take its place.
-    virtual Duration expiry_max() const = 0;
+    // Returns how long a status takes to the other member, or nothing if it is lost.
+    virtual std::optional<Duration> status_delay(std::size_t from, std::size_t to) = 0;
     // Bounds the time from a vacancy until all members know the next leader, if no message is lost.
     virtual Duration election_max() const = 0;
-    // Stops what the processes depend on for that long. Returns how much longer than an election it may then
-    // take to have a leader.
-    virtual Duration interrupt(Duration time) = 0;
-
+    // False while the process may not campaign after its start.
+    virtual bool joined(const Member& member) const = 0;
     // True if the member leads with a token that may be too low.
     virtual bool doubts_token(std::size_t) const { return false; }
 
@@ -179,11 +154,14 @@ class Candidates {
     void settle(std::size_t who) {
         Member& member = members_[who];
         ++summary_.steps;
+        if (member.rules) apply_rules(who);
         const bool late = harming_ && one_in(30);  // its socket stands still
         carry(who, late ? between(0s, lease_ * 3) : 0s);
         check_gate(who);
         // A nanosecond later, for what is rounded.
-        const Instant wakes = std::max(now_, global(member, member.process->wake_at())) + 1ns;
+        const Instant due =
+            std::min(member.process->wake_at(), member.rules ? member.rules->wake_at() : Instant::max());
+        const Instant wakes = std::max(now_, global(member, due)) + 1ns;
         if (wakes != member.wakes) push({wakes, who, [this, who] { wake(who); }, false, member.life});
         member.wakes = wakes;
         if (member.process->state() == leadership::State::kReleasing && !member.quiet_comes) {
@@ -197,6 +175,7 @@ class Candidates {
     Duration lease_{};
     std::vector<Member> members_;
     Duration delay_{}, disk_{};  // the highest of all members
+    bool has_statuses_ = false;  // and so the rules of hand-overs
     bool lose_next_ = false;     // sim_paxos loses one message
     std::uint64_t lost_ = 0;     // of a hundred messages
     // If true, the members or the quorum lose tokens, and most clocks are right. Otherwise all clocks are
@@ -209,7 +188,17 @@ class Candidates {
     Instant now_{1s};
     Summary summary_;
 
-  private:
+    // Starts all processes, and harms them for a while.
+    void run_harm() {
+        for (std::size_t i = 0; i < members_.size(); ++i)
+            start(i);
+        if (!calm_) {
+            push({now_ + 1s, kNoMember, [this] { harm(); }});
+            run_until(now_ + between(10s, 60s));
+        }
+        harming_ = false;
+    }
+
     void run_until(Instant end) {
         while (!summary_.violation && !events_.empty() && events_.front().at <= end) {
             std::pop_heap(events_.begin(), events_.end());
@@ -242,8 +231,25 @@ class Candidates {
         settle(who);
     }
 
+    void apply_rules(std::size_t who) {
+        Member& member = members_[who];
+        for (auto& out : member.rules->step(*member.process, joined(member), local(member))) {
+            const auto to = static_cast<std::size_t>(out.to[0] - 'a');
+            const std::optional<Duration> delay = status_delay(who, to);
+            if (!delay) continue;
+            const auto arrives = [this, who, to, life = member.life, message = std::move(out.message)] {
+                if (members_[who].life != life) return;  // as the mesh does
+                members_[to].rules->exchange.on_message(name(who), message, local(members_[to]));
+                settle(to);
+            };
+            push({now_ + *delay, to, arrives, true});
+        }
+    }
+
     void quiet(std::size_t who) {
         Member& member = members_[who];
+        if (member.rules && !member.rules->transfers.may_release(local(member)))
+            return push({now_ + 5ms, who, [this, who] { quiet(who); }, false, member.life});
         member.quiet_comes = false;
         const bool stuck = harming_ && one_in(8);
         note(who, stuck ? "is stuck" : "is quiet");
@@ -260,7 +266,8 @@ class Candidates {
             member.open_until = std::min(member.open_until, now_);
             return;
         }
-        if (member.open_until <= now_ || lead->token != member.token) {
+        // Rounding may leave the gate open for one more nanosecond on the member's own clock.
+        if (member.open_until + 1ns < now_ || lead->token != member.token) {
             note(who, "leads with token %llu", number(lead->token));
             ++summary_.leaders;
             if (lead->token <= highest_ && !(forgets_ && doubts_token(who)))
@@ -283,6 +290,10 @@ class Candidates {
         member.stopped_until = member.wakes = {};
         member.quiet_comes = false;
         member.process = make(who);
+        std::vector<std::string> others;
+        for (std::size_t i = 0; i < members_.size(); ++i)
+            if (i != who) others.push_back(name(i));
+        if (has_statuses_) member.rules.emplace(name(who), others, lease_, random_.next());
         member.process->set_healthy(true, local(member));
         settle(who);
     }
@@ -325,7 +336,15 @@ class Candidates {
     void operate(std::size_t who, std::uint64_t what) {
         Member& member = members_[who];
         const Instant now = local(member);
-        if (what <= 15) {
+        if (what == 14 && member.rules) {
+            const std::string to = one_in(3) ? "" : name(random_.below(members_.size()));
+            note(who, "requests a transfer to '%s'", to.c_str());
+            member.rules->request({to, one_in(3), one_in(2)}, *member.process, now);
+        } else if (what == 18 && member.rules) {
+            const bool failed = one_in(2);
+            note(who, failed ? "is failed by an operator" : "is not failed");
+            member.rules->transfers.set_failed(failed);
+        } else if (what <= 15) {
             note(who, "transfers");
             member.process->transfer(now);
         } else if (what == 16) {
@@ -351,8 +370,6 @@ class Candidates {
         return random_.below(members_.size());
     }
 
-    // ---- progress ----
-
     // From now on only these links fail, and no old message is in flight.
     void heal(const std::vector<Link>& links) {
         std::erase_if(events_, [](const Event& event) { return event.message; });
@@ -371,93 +388,9 @@ class Candidates {
             const auto state = runs ? member.process->state() : leadership::State::kAside;
             if (state == leadership::State::kAside || state == leadership::State::kReleasing) start(i);
             member.process->set_healthy(true, local(member));
+            if (member.rules) member.rules->transfers.set_failed(false);
             settle(i);
         }
-    }
-
-    // Leaves a majority connected. Some of its members may be unhealthy, so the others have to win.
-    void check_majority() {
-        std::vector<Link> links(members_.size(), Link::kSound);
-        for (std::size_t i = 0; i < members_.size() / 2; ++i)
-            links[leader_or_any_if(one_in(2))] = static_cast<Link>(random_.below(5));
-        for (Member& member : members_)
-            member.cut_from = random_.below(members_.size());
-        heal(links);
-        bool candidate = false;
-        for (std::size_t i = 0; i < members_.size(); ++i) {
-            if (links[i] != Link::kSound || !std::exchange(candidate, true) || !one_in(3)) continue;
-            if (members_[i].open_until > now_) continue;
-            note(i, "is not well");
-            members_[i].process->set_healthy(false, local(members_[i]));
-            settle(i);
-        }
-        // A leader outside the majority may still renew once, or a member there may win once.
-        const bool all = std::count(links.begin(), links.end(), Link::kSound) == std::ssize(links);
-        await_leader("a connected majority", recovery_max() + (all ? 0s : lease_));
-        expect_same_leader("a connected majority");
-    }
-
-    void check_outage() {
-        const Duration time = between(lease_, 2 * lease_) + lease_;
-        const Duration recovery = interrupt(time);
-        await_leader("after an outage, the group", time + recovery + election_max());
-        await_leader("after an outage, the group", lease_);
-    }
-
-    void check_change_of_leader() {
-        if (summary_.violation) return;
-        const std::size_t first = leader_or_any();
-        note(first, "transfers, and is quiet");
-        members_[first].process->transfer(local(members_[first]));
-        members_[first].process->on_quiesced(local(members_[first]));
-        settle(first);
-        await_leader("after a release, the group", election_max());
-        await_leader("after a release, the group", between(1s, 1s + lease_));
-        if (summary_.violation) return;
-        const std::size_t second = leader_or_any();
-        members_[second].link = Link::kDown;
-        stop(second, 0s);
-        const Instant bound = now_ + expiry_max() + election_max();
-        while (!summary_.violation && now_ < bound && agreed_token() == 0)
-            run_until(now_ + 10ms);
-        await_leader("after its leader's death, the group", 0s);
-    }
-
-    // A round that began during the harm may have to time out first.
-    Duration recovery_max() const { return expiry_max() + 2 * election_max() + 400ms; }
-
-    void await_leader(const std::string& who, Duration bound) {
-        run_until(now_ + bound);
-        run_until(std::max(now_, corrected_by_));
-        if (agreed_token() == 0) fail(who + " does not know one leader in time");
-    }
-
-    // One lost message in each lease must not cost the lead.
-    void expect_same_leader(const std::string& who) {
-        const Token token = agreed_token();
-        const Instant began = now_;
-        for (int i = 0; i < 2; ++i) {
-            lose_next_ = true;
-            run_until(now_ + lease_);
-        }
-        lose_next_ = false;
-        run_until(now_ + lease_ / 2);
-        if (corrected_by_ > began) return await_leader(who, 0s);
-        if (agreed_token() != token) fail(who + " changed its leader");
-    }
-
-    // Returns the token of a connected leader that all members know which are connected to it. Otherwise 0.
-    Token agreed_token() const {
-        for (std::size_t leader = 0; leader < members_.size(); ++leader) {
-            if (members_[leader].open_until <= now_ || !sends(leader) || !receives(leader)) continue;
-            for (std::size_t i = 0; i < members_.size(); ++i) {
-                if (members_[i].link != Link::kSound || cut(i, leader)) continue;
-                const auto known = members_[i].process->leader(local(members_[i]));
-                if (!known || known->token != members_[leader].token) return 0;
-            }
-            return members_[leader].token;
-        }
-        return 0;
     }
 
     const bool calm_, trace_;

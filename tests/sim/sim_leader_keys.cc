@@ -1,5 +1,5 @@
-// The election by keys of a quorum (control/leadership/key_election.h): see candidates.h for the promises,
-// and runner.h for the arguments.
+// The election by keys of a quorum (control/leadership/key_election.h): see candidates.h and progress.h for
+// the promises, and runner.h for the arguments.
 //
 // The quorum is one store with leases and a clock of its own. Requests and responses are lost or late, also
 // by more than a lease. So a request may take effect long after its sender has timed out. Watch events may
@@ -16,7 +16,7 @@
 
 #include "control/leadership/bugs.h"
 #include "control/leadership/key_election.h"
-#include "tests/sim/candidates.h"
+#include "tests/sim/progress.h"
 
 namespace outrider::sim {
 namespace {
@@ -25,10 +25,10 @@ using leadership::KeyElection;
 using leadership::LeaseId;
 using leadership::Request;
 
-class Claimants final : public Candidates<KeyElection> {
+class Claimants final : public Progress<KeyElection> {
   public:
     Claimants(std::uint64_t seed, bool calm, bool trace)
-        : Candidates(seed, calm, trace), speed_(some_speed()), confirms_gone_(one_in(2)) {}
+        : Progress(seed, calm, trace), speed_(some_speed()), confirms_gone_(one_in(2)) {}
 
   private:
     using Reply = std::function<void(KeyElection& to, Instant now, WallTime wall)>;
@@ -201,6 +201,17 @@ class Claimants final : public Candidates<KeyElection> {
             end_at(lease, std::min(end, some_end(ends_within_)));
     }
 
+    // A status is a write to the quorum, and then a watch event.
+    std::optional<Duration> status_delay(std::size_t from, std::size_t to) override {
+        if (now_ < away_until_ || !sends(from) || !receives(to)) return std::nullopt;
+        if (cut_.count({from, kNoMember}) != 0 || cut_.count({to, to}) != 0) return std::nullopt;
+        const Duration delay = members_[from].delay + disk_ + members_[to].delay;
+        return between(delay / 2, delay);
+    }
+    bool joined(const Member& member) const override { return member.process->informed(); }
+    bool successor_is_in_time() const override {
+        return 3 * disk_ + 8 * delay_ + 50ms < std::max<Duration>(lease_ / 4, 1s);
+    }
     Duration expiry_max() const override { return ttl() * 103 / 100 + ends_within_; }
     // The writes are a revocation, a grant and a transaction.
     Duration election_max() const override { return 100ms + 16 * delay_ + 3 * disk_; }

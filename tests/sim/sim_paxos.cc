@@ -1,5 +1,5 @@
-// The election by votes (control/leadership/election.h): see candidates.h for the promises, and runner.h for
-// the arguments.
+// The election by votes (control/leadership/election.h): see candidates.h and progress.h for the promises,
+// and runner.h for the arguments.
 //
 // Messages are lost, doubled and late, also by more than a lease. Links are cut in one direction. An Accept
 // waits for the disk, and a restart loses that write.
@@ -7,7 +7,7 @@
 // In half of the seeds restarts lose the state, also of all members at once, under the clocks of
 // wall_clocks.h. A token may then fall only if its leader doubts it.
 #include "control/leadership/election.h"
-#include "tests/sim/candidates.h"
+#include "tests/sim/progress.h"
 #include "tests/sim/wall_clocks.h"
 
 namespace outrider::sim {
@@ -17,10 +17,10 @@ using leadership::Election;
 using leadership::Message;
 using Outgoing = leadership::Effects::Outgoing;
 
-class Voters final : public Candidates<Election> {
+class Voters final : public Progress<Election> {
   public:
     Voters(std::uint64_t seed, bool calm, bool trace)
-        : Candidates(seed, calm, trace),
+        : Progress(seed, calm, trace),
           states_(members_.size()),
           disks_(members_.size()),
           clocks_(random_.next(), members_.size(), lease_) {
@@ -94,13 +94,19 @@ class Voters final : public Candidates<Election> {
 
     void send(std::size_t from, std::size_t to, const Message& message, Duration late) {
         if (from == to) return deliver(to, message, between(0s, 1ms));
-        if (now_ < silent_until_ || cut(from, to)) return;
-        if (!sends(from) || !receives(to) || std::exchange(lose_next_, false)) return;
-        if (harming_ && (cut_[from][to] || random_.below(100) < lost_)) return;
+        if (is_lost(from, to)) return;
         if (harming_ && one_in(50)) deliver(to, message, between(0s, one_in(2) ? lease_ * 2 : 100ms));
-        if (harming_ && one_in(20)) late += between(0s, 400ms);
+        deliver(to, message, late + some_delay(from, to));
+    }
+
+    bool is_lost(std::size_t from, std::size_t to) {
+        if (now_ < silent_until_ || cut(from, to) || !sends(from) || !receives(to)) return true;
+        return harming_ ? cut_[from][to] || random_.below(100) < lost_ : std::exchange(lose_next_, false);
+    }
+
+    Duration some_delay(std::size_t from, std::size_t to) {
         const Duration delay = std::max(members_[from].delay, members_[to].delay);
-        deliver(to, message, late + between(delay / 2, delay));
+        return between(delay / 2, delay) + (harming_ && one_in(20) ? between(0s, 400ms) : 0s);
     }
 
     void deliver(std::size_t to, const Message& message, Duration after) {
@@ -118,6 +124,11 @@ class Voters final : public Candidates<Election> {
         what <= 6 ? void(cut_[who][other] = true) : heal_network();
     }
     void heal_network() override { cut_.assign(members_.size(), std::vector<bool>(members_.size())); }
+    std::optional<Duration> status_delay(std::size_t from, std::size_t to) override {
+        if (is_lost(from, to)) return std::nullopt;
+        return some_delay(from, to);
+    }
+    bool joined(const Member& member) const override { return member.process->votes(local(member)); }
     Duration expiry_max() const override { return lease_ * 108 / 100; }
     // Two candidates may meet, and then the second one writes after the first.
     Duration election_max() const override {

@@ -1,0 +1,170 @@
+// Checks that a group of candidates (candidates.h) makes progress once the harm is over:
+//   * While a majority is connected, all its members know one leader within a bounded time, and that leader
+//     stays. Each other member is down, only sends, only receives, or is cut from one member. A member that
+//     is cut from the leader need not know it.
+//   * The same holds once all members are back, and after an outage of the network or the quorum.
+//   * A transfer ends at the member that it names. A failed member leads only if all members are failed.
+//   * A leader follows within a few round trips after a release, and after a dead leader's lease.
+#pragma once
+
+#include "tests/sim/candidates.h"
+
+namespace outrider::sim {
+
+template <typename Process>
+class Progress : public Candidates<Process> {
+  public:
+    Summary run() {
+        run_harm();
+        if (!calm_) check_majority();
+        heal(std::vector(members_.size(), Link::kSound));
+        await_leader("a calm group", recovery_max());
+        expect_same_leader("a calm group");
+        check_outage();
+        if (has_statuses_ && successor_is_in_time()) check_transfers();
+        check_change_of_leader();
+        summary_.ended = now_;
+        return summary_;
+    }
+
+  protected:
+    using Base = Candidates<Process>;
+    using Base::Base;
+    using Base::between, Base::calm_, Base::corrected_by_, Base::cut, Base::delay_, Base::disk_,
+        Base::election_max, Base::fail, Base::has_statuses_, Base::heal, Base::leader_or_any,
+        Base::leader_or_any_if, Base::lease_, Base::local, Base::lose_next_, Base::members_, Base::name,
+        Base::note, Base::now_, Base::one_in, Base::random_, Base::receives, Base::run_harm, Base::run_until,
+        Base::sends, Base::settle, Base::stop, Base::summary_;
+    using typename Base::Link, typename Base::Member;
+
+    // Bounds the time from a leader's last renewal until the others may take its place.
+    virtual Duration expiry_max() const = 0;
+    // Stops what the processes depend on for that long. Returns how much longer than an election it may then
+    // take to have a leader.
+    virtual Duration interrupt(Duration time) = 0;
+    // False if an election takes longer than the others wait for a named successor.
+    virtual bool successor_is_in_time() const { return true; }
+
+  private:
+    // Leaves a majority connected. Some of its members may be unhealthy, so the others have to win.
+    void check_majority() {
+        std::vector<Link> links(members_.size(), Link::kSound);
+        for (std::size_t i = 0; i < members_.size() / 2; ++i)
+            links[leader_or_any_if(one_in(2))] = static_cast<Link>(random_.below(5));
+        for (Member& member : members_)
+            member.cut_from = random_.below(members_.size());
+        heal(links);
+        bool candidate = false;
+        for (std::size_t i = 0; i < members_.size(); ++i) {
+            if (links[i] != Link::kSound || !std::exchange(candidate, true) || !one_in(3)) continue;
+            if (members_[i].open_until > now_) continue;
+            note(i, "is not well");
+            members_[i].process->set_healthy(false, local(members_[i]));
+            settle(i);
+        }
+        // A leader outside the majority may still renew once, or a member there may win once.
+        const bool all = std::count(links.begin(), links.end(), Link::kSound) == std::ssize(links);
+        await_leader("a connected majority", recovery_max() + (all ? 0s : lease_));
+        expect_same_leader("a connected majority");
+    }
+
+    void check_outage() {
+        const Duration time = between(lease_, 2 * lease_) + lease_;
+        const Duration recovery = interrupt(time);
+        await_leader("after an outage, the group", time + recovery + election_max());
+        await_leader("after an outage, the group", lease_);
+    }
+
+    // Any member moves the lead to a named one. Then the lead leaves failed members, unless all are failed.
+    void check_transfers() {
+        const Duration hand_over_max = 1s + 10 * (delay_ + disk_) + election_max();
+        const std::size_t to = random_.below(members_.size()), requester = random_.below(members_.size());
+        if (summary_.violation) return;
+        note(requester, "requests a transfer to '%s'", name(to).c_str());
+        Member& asked = members_[requester];
+        asked.rules->request({name(to), false, true}, *asked.process, local(asked));
+        settle(requester);
+        await_leader("after a transfer, the group", hand_over_max);
+        if (const auto& result = asked.rules->result; !result || !result->failure.empty())
+            fail("a transfer failed: " + (result ? result->failure : "it has no result"));
+        if (members_[to].open_until <= now_) fail("the named successor does not lead");
+
+        const std::size_t spared = (to + 1) % members_.size();
+        for (std::size_t i = 0; i < members_.size(); ++i)
+            set_failed(i, i != spared);
+        await_leader("with failed members, the group", 1s + hand_over_max);
+        if (members_[spared].open_until <= now_) fail("a failed member leads, although another one may");
+        set_failed(spared, true);
+        expect_same_leader("a group of failed members");
+        for (std::size_t i = 0; i < members_.size(); ++i)
+            set_failed(i, false);
+        run_until(now_ + lease_);
+    }
+
+    void set_failed(std::size_t who, bool failed) {
+        note(who, failed ? "is failed by an operator" : "is not failed");
+        members_[who].rules->transfers.set_failed(failed);
+        settle(who);
+    }
+
+    void check_change_of_leader() {
+        if (summary_.violation) return;
+        const std::size_t first = leader_or_any();
+        note(first, "transfers, and is quiet");
+        members_[first].process->transfer(local(members_[first]));
+        members_[first].process->on_quiesced(local(members_[first]));
+        settle(first);
+        await_leader("after a release, the group", election_max());
+        await_leader("after a release, the group", between(1s, 1s + lease_));
+        if (summary_.violation) return;
+        const std::size_t second = leader_or_any();
+        members_[second].link = Link::kDown;
+        stop(second, 0s);
+        const Instant bound = now_ + expiry_max() + election_max();
+        while (!summary_.violation && now_ < bound && agreed_token() == 0)
+            run_until(now_ + 10ms);
+        await_leader("after its leader's death, the group", 0s);
+    }
+
+    // A round that began during the harm may have to time out first. So may a transfer, or the wait for its
+    // target.
+    Duration recovery_max() const {
+        return expiry_max() + 2 * election_max() + 400ms + (has_statuses_ ? 3s + election_max() : 0s);
+    }
+
+    void await_leader(const std::string& who, Duration bound) {
+        run_until(now_ + bound);
+        run_until(std::max(now_, corrected_by_));
+        if (agreed_token() == 0) fail(who + " does not know one leader in time");
+    }
+
+    // One lost message in each lease must not cost the lead.
+    void expect_same_leader(const std::string& who) {
+        const Token token = agreed_token();
+        const Instant began = now_;
+        for (int i = 0; i < 2; ++i) {
+            lose_next_ = true;
+            run_until(now_ + lease_);
+        }
+        lose_next_ = false;
+        run_until(now_ + lease_ / 2);
+        if (corrected_by_ > began) return await_leader(who, 0s);
+        if (agreed_token() != token) fail(who + " changed its leader");
+    }
+
+    // Returns the token of a connected leader that all members know which are connected to it. Otherwise 0.
+    Token agreed_token() const {
+        for (std::size_t leader = 0; leader < members_.size(); ++leader) {
+            if (members_[leader].open_until <= now_ || !sends(leader) || !receives(leader)) continue;
+            for (std::size_t i = 0; i < members_.size(); ++i) {
+                if (members_[i].link != Link::kSound || cut(i, leader)) continue;
+                const auto known = members_[i].process->leader(local(members_[i]));
+                if (!known || known->token != members_[leader].token) return 0;
+            }
+            return members_[leader].token;
+        }
+        return 0;
+    }
+};
+
+}  // namespace outrider::sim
