@@ -3,6 +3,7 @@
 #include <set>
 #include <utility>
 
+#include "control/api/operators.h"
 #include "control/node/api/handlers.h"
 #include "control/node/api/watch_set.h"
 

@@ -3,6 +3,7 @@
 #include <utility>
 #include <vector>
 
+#include "control/api/operators.h"
 #include "control/node/api/handlers.h"
 
 namespace outrider::node {
