@@ -33,6 +33,14 @@ void kill_group_on_close(const std::array<int, 2>& pipe) {
     }
 }
 
+// Job control does not reach another session, so the program of a background job would take the shell's
+// input.
+void leave_input_to_foreground() {
+    const pid_t foreground = ::tcgetpgrp(STDIN_FILENO);
+    if (foreground > 0 && foreground != ::getpgrp())
+        ::dup2(::open("/dev/null", O_RDONLY | O_CLOEXEC), STDIN_FILENO);
+}
+
 void reset_signals() {
     for (int number = 1; number < NSIG; ++number)
         std::signal(number, SIG_DFL);
@@ -115,6 +123,7 @@ void supervise(Supervision& shared, pid_t wrapper, const std::vector<std::string
     sigset_t signals;
     sigfillset(&signals);
     ::sigprocmask(SIG_SETMASK, &signals, nullptr);
+    leave_input_to_foreground();
     // A signal to the wrapper's process group, or to every process named outrider, must miss this process.
     ::setsid();
     ::prctl(PR_SET_NAME, "exec-supervisor");

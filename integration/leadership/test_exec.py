@@ -332,6 +332,17 @@ def test_a_terminal_that_closes_ends_the_wrapper(sidecar):
     terminal.wrapper.wait(10)
 
 
+def test_the_program_of_a_background_job_does_not_read_the_terminal(sidecar, tmp_path):
+    master, slave = pty.openpty()
+    job = '"$@" & until [ -s input ]; do sleep 0.01; done; kill $!; wait $!'
+    subprocess.run(["setsid", "--ctty", "bash", "-mc", job, "-", PROGRAM, "exec", "--group", "app", "--admin",
+                    sidecar.admin, "--", "sh", "-c", "readlink /proc/self/fd/0 >input"],
+                   stdin=slave, stdout=slave, stderr=slave, cwd=tmp_path, timeout=20)
+    os.close(slave)
+    os.close(master)
+    assert (tmp_path / "input").read_text() == "/dev/null\n"
+
+
 def test_without_a_sidecar_it_says_so_once_and_waits():
     with Wrapper(f"127.0.0.1:{free_port()}", ["true"]) as wrapper:
         time.sleep(0.3)  # several reports fail
