@@ -15,7 +15,7 @@ endif()
 #   nightly     CI leaves it out
 
 set(load clients_view control_history control_sessions demo everything failover fence_slow gossip http2_bounds
-         exec_programs
+         exec_programs handover_figure
          keys_under_faults leadership leadership_control leadership_faults leadership_partitions patroni pipeline
          quorum_view reads reload_storm rollouts rounds_slow slow standby stripe)
 
@@ -44,6 +44,8 @@ set(release
     rounds rounds_slow
     # This one copies a PostgreSQL after each of its transfers.
     positions_postgres
+    # This one measures a figure.
+    handover_figure
     # This one waits for leases, and restarts gunicorn under load.
     pause_slow)
 
@@ -57,6 +59,8 @@ set(nightly
     differential_long image npm page patroni recipes_long systemd valkey webhook_recipes
     # Single-instance programs fail over.
     exec_programs
+    # This one measures a figure.
+    handover_figure
     # Servers freeze, crash and fail over.
     fence_slow keys_under_faults positions_postgres postgres_store_slow redis_failover)
 
@@ -73,7 +77,7 @@ set(long admin control_tls demo retries rollouts tls)
 
 # These suites run once more with a client that speaks HTTP/2 (over_http2.py).
 set(over_http2 collapse hedging keyed_edges reload)
-set(over_http2_nightly activation batch health idempotency idempotency_wire leadership limits reads restarts
+set(over_http2_nightly activation batch handover health idempotency idempotency_wire leadership limits reads restarts
                        retries signals)
 
 # add_suite(TEST_NAME SUITE LABELS [VARIABLE=VALUE…])

@@ -13,6 +13,8 @@ namespace {
 // Members forward requests until they learn of the hand-over. A listener that closes meanwhile may reset
 // their new connections.
 constexpr Duration kLeaderDelayMin = std::chrono::milliseconds(500);
+// The requests that waited for the next leader get this long, even if the hand-over took all the time.
+constexpr Duration kAfterHandOverMin = std::chrono::seconds(3);
 constexpr Duration kStreamGrace = std::chrono::seconds(1);
 constexpr Duration kLoadPollInterval = std::chrono::milliseconds(50);
 }  // namespace
@@ -24,8 +26,15 @@ void Drain::start(const config::DrainSettings& settings, uv::SocketOrigin origin
     ends_streams_ = origin == uv::SocketOrigin::kInherited;
     const Duration for_callers = origin == uv::SocketOrigin::kInherited ? Duration(0) : settings.delay;
     const bool leads = std::ranges::any_of(leadership.view(), &Leadership::View::leads);
-    leadership.drain([this, delay = std::max(for_callers, leads ? kLeaderDelayMin : Duration(0))] {
+    const Duration delay_min = leads ? kLeaderDelayMin : Duration(0);
+    const Duration planned_delay = std::max(for_callers, delay_min);
+    leadership.drain([this, began = loop_.now(), planned_delay, delay_min, leads] {
         if (phase_ != Phase::kHandOver) return;
+        const Duration spent =
+            leads ? std::chrono::floor<std::chrono::milliseconds>(loop_.now() - began) : Duration(0);
+        const Duration delay = std::max(planned_delay - spent, delay_min);
+        const Duration overrun = spent + delay - planned_delay;
+        timeout_ = std::max(timeout_ - overrun, std::min(timeout_, kAfterHandOverMin));
         phase_ = Phase::kDelay;
         log_info("draining: not ready any more, listeners close in {}", to_string(delay));
         loop_.schedule(*this, delay);

@@ -1,8 +1,10 @@
 // Times the graceful end of a sidecar. Main thread only.
 //
 //   1. Each leadership is handed over (docs/leadership.md).
-//   2. The sidecar serves for drain.delay more, so that its callers notice that it is not ready.
+//   2. The sidecar serves until drain.delay is over, so that its callers notice that it is not ready.
 //   3. The listeners close, and the requests in flight get drain.timeout to end.
+//
+// Both times count from the start, so a long hand-over shortens steps 2 and 3 and not the grace period.
 //
 // With an inherited socket, new clients wait in its queue until this process has ended. So step 2 is skipped,
 // and event streams and tunnels get only one second in step 3.

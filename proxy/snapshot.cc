@@ -397,7 +397,8 @@ config::RouteSettings forwarding_route(const config::RouteSettings& guarded) {
     config::RouteSettings route;
     route.name = guarded.name + std::string(kLeaderSuffix);
     route.listener = guarded.listener;
-    route.timeout = guarded.timeout;
+    // `hold` limits the wait for a leader, and the default timeout must not cut it short.
+    route.timeout = guarded.timeout_given ? guarded.timeout : Duration(0);
     route.timeout_given = guarded.timeout_given;
     route.safe = guarded.safe;
     route.clusters = {{leader_cluster(guarded.leader_guard), 1}};

@@ -356,6 +356,14 @@ filters::RoutePolicies Worker::make_policies(const RouteEntry& route, const filt
 void Worker::abort_guarded(const std::string& group, AbortScope which) {
     loop_.post([this, change = LeaderChange{group, which}] {
         for_each_call([&](Call& call) { call.on_leader_change(change); });
+        const uv::Loop::Event event(loop_);
+        List<LeaderObserver> unvisited;
+        while (LeaderObserver* const observer = leader_observers_.front())
+            unvisited.push_back(*observer);
+        while (LeaderObserver* const observer = unvisited.front()) {
+            leader_observers_.push_back(*observer);
+            observer->on_leader_change(change);
+        }
     });
 }
 

@@ -153,6 +153,7 @@ class Worker {
     // Exchanges that still deliver their request after the client connection has closed.
     List<Exchange>& detached_exchanges() { return detached_exchanges_; }
     List<Call::Link>& open_calls() { return open_calls_; }
+    List<LeaderObserver>& leader_observers() { return leader_observers_; }
     // Visits each open call once. `visit` may end any call. A call that starts meanwhile is not
     // visited.
     void for_each_call(FunctionRef<void(Call&)> visit);
@@ -204,6 +205,7 @@ class Worker {
     List<DetachedRequest> detached_requests_;
     List<Exchange> detached_exchanges_;
     List<Call::Link> open_calls_;
+    List<LeaderObserver> leader_observers_;
     Uploads uploads_{loop_};
     std::atomic<std::int64_t> in_flight_{0};
     std::atomic<unsigned> listening_sockets_{0};

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <optional>
 
 #include "base/time.h"
 
@@ -11,7 +12,7 @@ namespace outrider::leadership {
 enum class HandOver : std::uint8_t {
     // The application works, so its requests may finish: a transfer, a drain, a partition's placement.
     kPlanned,
-    // The leader serves nobody: its application is unhealthy, it is unreachable, or its token is outdated.
+    // The application is unhealthy, the leader is unreachable, or its token is outdated.
     kUrgent,
 };
 
@@ -38,6 +39,63 @@ struct HandOverLimits {
         if (kind == HandOver::kUrgent) return kUrgentWait;
         return std::max(drain_timeout - stop_timeout, std::min(drain_timeout, kUrgentWait));
     }
+};
+
+// Times the wait of one hand-over for its requests in flight.
+class RequestWait {
+  public:
+    enum class Step : std::uint8_t {
+        kWait,
+        kSweep,  // end streams and unsent requests
+        kAbort,  // end all requests
+        kStuck,  // let the lease expire
+    };
+    // A request in flight may become a stream at any time.
+    static constexpr Duration kSweepInterval = std::chrono::milliseconds(100);
+    // A request that is still in flight this long after the abort cannot be aborted.
+    static constexpr Duration kAbortGrace = std::chrono::seconds(1);
+
+    // Call this often while requests are in flight. `limit` is request_wait(). It counts from the first call
+    // that passes it, so a hand-over that becomes urgent waits less.
+    Step step(Instant now, Duration limit) {
+        if (aborted_at_) return now >= *aborted_at_ + kAbortGrace ? Step::kStuck : Step::kWait;
+        abort_at_ = std::min(abort_at_, now + limit);
+        if (now >= abort_at_) {
+            aborted_at_ = now;
+            return Step::kAbort;
+        }
+        if (now < sweep_at_) return Step::kWait;
+        sweep_at_ = now + kSweepInterval;
+        return Step::kSweep;
+    }
+
+  private:
+    Instant abort_at_ = Instant::max();
+    Instant sweep_at_ = Instant::min();
+    std::optional<Instant> aborted_at_;
+};
+
+// Measures the time that counts against one request's `hold`. It stands still while a leader has the request,
+// so neither a slow upload nor a lost attempt shortens the wait for the next leader.
+class HoldClock {
+  public:
+    void run(Instant now) {
+        if (!since_) since_ = now;
+    }
+    void stop(Instant now) {
+        before_ = spent(now);
+        since_.reset();
+    }
+    // Forgets the time so far, because a planned hand-over is in progress.
+    void restart(Instant now) {
+        before_ = {};
+        since_ = now;
+    }
+    Duration spent(Instant now) const { return before_ + (now - since_.value_or(now)); }
+
+  private:
+    Duration before_{};
+    std::optional<Instant> since_;
 };
 
 }  // namespace outrider::leadership

@@ -16,8 +16,6 @@ std::string_view to_string(ResendReason reason) {
             return "the request is idempotent, and got no response";
         case ResendReason::kRouteRetry:
             return "[route.retry] lists this outcome";
-        case ResendReason::kMisdirected:
-            return "the other sidecar does not lead";
         case ResendReason::kEndpointRefusing:
             return "the request is safe, and the endpoint has closed a probe connection too";
         case ResendReason::kProbePending:

@@ -20,7 +20,6 @@ enum class AttemptEnd : std::uint8_t {
     kReset,             // closed before the response's head
     kTimeout,           // timeout before the response's head
     kStatus,            // a complete head arrived
-    kMisdirected,       // the other sidecar isn't leader
     kOther,             // protocol error, incomplete body
 };
 
@@ -62,7 +61,6 @@ enum class ResendReason : std::uint8_t {
     kReturned,
     kImplicitRetry,
     kRouteRetry,
-    kMisdirected,
     kEndpointRefusing,
     // The decision is postponed.
     kProbePending,

@@ -15,9 +15,6 @@ constexpr Duration kConnectBackoff = std::chrono::milliseconds(50);
 // immediate retry could connect and be reset again.
 constexpr Duration kResetBackoff = std::chrono::milliseconds(10);
 
-// After a sidecar has said that it does not lead, this process needs some time to learn the new leader.
-constexpr Duration kLeaderBackoff = std::chrono::milliseconds(50);
-
 // A new HTTP/2 connection may have no stream for the request that waited for it. This bounds the further
 // connections tried.
 constexpr std::uint8_t kUnprocessedMax = 4;
@@ -182,22 +179,11 @@ Step after_response(const CallHistory& history, const AttemptResult& result, con
     return retry.again ? resend(ResendReason::kRouteRetry, retry.wait) : accept(retry.why);
 }
 
-// The other sidecar did nothing, so any request may go to the next leader.
-Step after_misdirected(const AttemptResult& result, const CallSituation& call) {
-    if (result.delivery == Delivery::kMaybeExecuted) return fail(ResendReason::kNotSafe);
-    if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
-    if (call.other_attempt_active) return await_other();
-    if (call.late) return fail(ResendReason::kLate);
-    if (call.hold_over) return fail(ResendReason::kHoldOver);
-    return resend(ResendReason::kMisdirected, kLeaderBackoff);
-}
-
 }  // namespace
 
 Step next_step(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
                const std::optional<RouteRetry>& route) {
     if (call.response_begun) return fail(ResendReason::kResponseBegun);
-    if (result.end == AttemptEnd::kMisdirected) return after_misdirected(result, call);
     if (result.end != AttemptEnd::kStatus) {
         if (call.other_attempt_active) return await_other();
         if (call.late) return fail(ResendReason::kLate);

@@ -5,7 +5,6 @@
 //   the attempt                           is resent                                  costs retry budget
 //   got no connection                     until `hold` is over                       no
 //   was not processed (HTTP/2)            once, or four times if it was never sent   no
-//   reached a sidecar that does not lead  until `hold` is over                       no
 //   was pipelined and returned            if retryable                               no
 //   was reset before any response         once, if retryable (the implicit retry)    no
 //   was closed by a refusing endpoint     twice at most, if read-only (see Probe)    no

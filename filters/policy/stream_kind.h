@@ -3,6 +3,8 @@
 
 #include <cstdint>
 
+#include "base/time.h"
+
 namespace outrider::policy {
 
 // The kinds are ordered by the harm that an early end does.
@@ -31,6 +33,12 @@ constexpr StreamKind stream_kind(const StreamSituation& call) {
     // Only the schema says whether a method streams. A unary call is in these two states only briefly.
     return call.grpc && (call.response_begun || !call.request_complete) ? StreamKind::kGrpc
                                                                         : StreamKind::kNone;
+}
+
+// True if a hand-over ends this stream instead of waiting for it. A unary call and a short result look like
+// streams for a moment, so they get a second. `age` counts from when the call became a stream.
+constexpr bool is_lasting(StreamKind kind, Duration age) {
+    return kind == StreamKind::kSubscription || (kind != StreamKind::kNone && age >= std::chrono::seconds(1));
 }
 
 }  // namespace outrider::policy

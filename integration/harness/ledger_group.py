@@ -59,6 +59,8 @@ class Group:
     quorum = None
 
     def __init__(self, lease=LEASE, hold="2s", prefix=(), kind=Ledger, **leadership):
+        # With None, a setting has its default.
+        times = {name: value for name, value in (("lease", lease and f"{lease:g}s"), ("hold", hold)) if value}
         self.ledgers = [kind() for _ in NAMES]
         self.written, self.partitions = [], []
         self.freezes = 0
@@ -78,8 +80,7 @@ class Group:
                 toml_table("[node]", {"name": name, "state": str(sidecar.directory / "state")})
                 + (toml_table("[control]", {"endpoints": self.quorum.endpoints.split(","),
                                             "prefix": self.keys}) if self.quorum else "")
-                + toml_table("[leadership.ledger]", {"secret": SECRET, "lease": f"{lease:g}s",
-                                                     "hold": hold, **leadership, **agreement})
+                + toml_table("[leadership.ledger]", {"secret": SECRET, **times, **leadership, **agreement})
                 + route("ledger", cluster="app", leader_guard="ledger")
                 + cluster("app", ledger.port,
                           health={"path": "/healthz", "interval": "200ms", "timeout": "200ms",

@@ -106,7 +106,7 @@ def test_when_the_application_dies_its_requests_find_the_next_leader():
         for sidecar in group.sidecars:
             assert post(sidecar, sidecar.member.encode()).status == 200
         assert time.monotonic() - began < 8, \
-               "requests under way are cut after hold / 2, those that wait go on at once"
+               "requests that wait for the dead application go on at once"
         group.check()
 
 

@@ -22,12 +22,13 @@
 #include "base/time.h"
 #include "base/uv/loop.h"
 #include "proxy/leadership/reads.h"
+#include "proxy/leadership/refusals.h"
 
 namespace outrider::proxy {
 
 // Selects the requests of a group that a change of leader aborts.
 enum class AbortScope : std::uint8_t {
-    // Requests that have sent nothing yet. They go to the next leader.
+    // Requests that have sent nothing yet. They go to the next leader. The streams of a closed term end, too.
     kUnsent,
     // kUnsent, plus forwarded requests that wait for a response from a former leader's sidecar.
     kForwarded,
@@ -72,6 +73,8 @@ class LeaderState {
     const std::string& password() const { return password_; }
     // Returns how long a request waits for a leader.
     Duration hold() const { return hold_.load(std::memory_order_relaxed); }
+    // True while this process hands over as planned. That time counts against no request's hold().
+    bool hands_over() const { return hands_over_.load(); }
     // Records that the application knows a higher token than the one that it was sent.
     void on_newer_token(std::uint64_t token) {
         std::uint64_t known = known_.load(std::memory_order_relaxed);
@@ -85,6 +88,7 @@ class LeaderState {
     }
 
     Reads reads;              // any thread
+    Refusals refusals;        // any thread
     LogThrottle refusal_log;  // any thread
 
     // --- main thread
@@ -93,7 +97,9 @@ class LeaderState {
     void set_leader(std::string address) {
         responded_.store(false, std::memory_order_relaxed);
         leader_.store(&*addresses_.insert(std::move(address)).first, std::memory_order_release);
+        refusals.clear();
     }
+    void set_hands_over(bool hands_over) { hands_over_.store(hands_over); }
     void set_hold(Duration hold) { hold_.store(hold, std::memory_order_relaxed); }
     void open(std::uint64_t token, Instant until) {
         if (LeaderTerm* const current = term(); current != nullptr && current->token == token) {
@@ -106,6 +112,10 @@ class LeaderState {
     void close() {
         if (LeaderTerm* const current = term()) current->open.store(false);
     }
+    // Reverts close() when a hand-over is called off.
+    void admit() {
+        if (LeaderTerm* const current = term()) current->open.store(true);
+    }
     std::int64_t in_flight() const { return term() != nullptr ? term()->in_flight.load() : 0; }
     std::uint64_t known_token() const { return known_.load(std::memory_order_relaxed); }
 
@@ -116,6 +126,7 @@ class LeaderState {
     std::atomic<std::uint64_t> known_{0};
     std::atomic<bool> responded_{false};
     std::atomic<Duration> hold_{};
+    std::atomic<bool> hands_over_{false};
     // Keeps every term since the start, because a request may still hold an old one.
     std::deque<LeaderTerm> terms_;
     std::atomic<const std::string*> leader_{nullptr};
@@ -129,6 +140,8 @@ class LeaseGuard {
     LeaseGuard() = default;
     // The guard is empty when this process does not lead.
     explicit LeaseGuard(const LeaderState& leader_state) : term_(leader_state.term()) {
+        // A refused request must not look like one that the hand-over failed to abort.
+        if (closed()) term_ = nullptr;
         if (term_ == nullptr) return;
         // Count first, then check: the main thread calls close() and then reads in_flight().
         term_->in_flight.fetch_add(1);

@@ -18,8 +18,6 @@ namespace {
 
 // Polls this often while an ending term has requests in flight.
 constexpr Duration kDrainPoll = std::chrono::milliseconds(5);
-// A request that is still in flight this long after an abort cannot be aborted.
-constexpr Duration kAbortGrace = std::chrono::seconds(1);
 constexpr Duration kLastResponsesGrace = std::chrono::seconds(1);
 
 // Members authenticate each other with this password. The secret cannot be computed from it.
@@ -326,19 +324,26 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
             if (leader_state_->in_flight() == 0) {
                 if (compare_positions(now).releases && transfers_.may_release(now) && wind_down(now))
                     candidacy().on_quiesced(now);
-            } else if (now >= stuck_at_) {  // no call to abort
-                if (wind_down(now)) candidacy().on_stuck(now);
-            } else if (now >= abort_at_) {
-                abort_at_ = Instant::max();
-                owner_.hooks_.abort_requests(name_, AbortScope::kAdmitted);
+            } else {
+                wait_for_requests(now);
             }
         }
+        // Requests that waited here for a leader were forwarded to this very sidecar, and may still finish.
+        if (handing_over()) abort_forwarded_at_ = std::max(abort_forwarded_at_, now + kLastResponsesGrace);
         if (now >= abort_forwarded_at_) {
             abort_forwarded_at_ = Instant::max();
             owner_.hooks_.abort_requests(name_, AbortScope::kForwarded);
         }
         if (now >= candidacy().wake_at()) candidacy().on_time(now, owner_.loop_.wall());
         advance();
+    }
+
+    void wait_for_requests(Instant now) {
+        using Step = leadership::RequestWait::Step;
+        const Step step = request_wait_.step(now, limits_.request_wait(*candidacy().hand_over()));
+        if (step == Step::kSweep) owner_.hooks_.abort_requests(name_, AbortScope::kUnsent);
+        if (step == Step::kAbort) owner_.hooks_.abort_requests(name_, AbortScope::kAdmitted);
+        if (step == Step::kStuck && wind_down(now)) candidacy().on_stuck(now);
     }
 
     void update_leader_state(Instant now) {
@@ -355,24 +360,21 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         // A term that is handed over before it has opened never admits a request.
         if (!open && !had_lead_) lead.reset();
         if (lead) leader_state_->open(lead->token, lead->until);
+        // A hand-over that began as planned stays so for the requests that wait.
+        const std::optional<leadership::HandOver> hand_over = candidacy().hand_over();
+        if (hand_over != leadership::HandOver::kUrgent) leader_state_->set_hands_over(hand_over.has_value());
         if (open && !leads_) {
+            leader_state_->admit();
             ++changes_["led"];
             log_info("{}: this sidecar leads, with token {}", name_, lead->token);
         }
         if (!open && leads_) {
             leader_state_->close();
             owner_.hooks_.abort_requests(name_, AbortScope::kUnsent);
-            abort_at_ = stuck_at_ = Instant::max();
+            request_wait_ = {};
             ++changes_[lead ? "released" : "lost"];
             log_info("{}: this sidecar {}", name_,
                      lead ? "hands over the lead" : "has lost the lead: its lease has ended");
-        }
-        if (const std::optional<leadership::HandOver> kind = candidacy().hand_over()) {
-            // A hand-over that becomes urgent waits less.
-            if (const Instant last = now + limits_.request_wait(*kind); last + kAbortGrace < stuck_at_) {
-                abort_at_ = last;
-                stuck_at_ = last + kAbortGrace;
-            }
         }
         if (!lead && had_lead_) owner_.hooks_.abort_requests(name_, AbortScope::kAdmitted);
         had_lead_ = lead.has_value();
@@ -415,8 +417,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     std::map<std::string, std::uint64_t> changes_;
     // At this time, requests that wait for a former leader are aborted.
     Instant abort_forwarded_at_ = Instant::max();
-    Instant abort_at_{};              // abort in-flight requests then
-    Instant stuck_at_{};              // stop renewing the lease then
+    leadership::RequestWait request_wait_;
     std::optional<Standby> standby_;  // only with standby = "cold"
     Instant reserved_until_{};        // by jobs; see reserve()
     bool healthy_ = false;

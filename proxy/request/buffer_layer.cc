@@ -30,6 +30,8 @@ class BufferedRequest final : public Relay, private WholeBody::Owner {
 }  // namespace
 
 ResponseHandle BufferLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
+    // A member has collected the body already. Reading it would make that member drop its copy too early.
+    if (request->context.from_member) return next_->handle(request, sink);
     if (request->body.complete() || request->context.grpc || request->head().upgrade)
         return next_->handle(request, sink);
     return ResponseHandle(new BufferedRequest(*next_, request, sink));

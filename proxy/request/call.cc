@@ -72,9 +72,10 @@ void Call::start() {
     if (request_->sent && hooks_ && hooks_->pinned_endpoint().has_value()) history_.attempts = 1;
     if (!acquire_permit()) return;
     if (hooks_) held_until_ = hooks_->hold_until().value_or(Instant{});
-    if (request_->retryable() || request_->no_implicit_retry || protocol_ == config::Protocol::kHttp2) {
-        request_->body.keep_up_to(kept_body_max());
-    }
+    const bool may_resend =
+        request_->retryable() || request_->no_implicit_retry || protocol_ == config::Protocol::kHttp2;
+    // The LeaderLayer has set the bound for a forwarded body.
+    if (may_resend && !request_->route->forwards) request_->body.keep_up_to(kept_body_max());
     if (request_->route->mirror && worker_.random().unit() * 100 < route().mirror->percent) start_mirror();
     // A pipelined request starts while the previous response ends. The connection with the login becomes idle
     // only after that, so a tied request waits for the loop's next turn.
@@ -170,11 +171,16 @@ bool Call::abort_if_revoked() {
 
 void Call::on_leader_change(const LeaderChange& change) {
     if (!hooks_) return;
-    // A response that has begun ends or fails by itself. But no timeout would end a tunnel or a gRPC stream.
-    const bool waits = winner_ == nullptr || tunnel_ || request_->context.grpc;
-    const Endpoint* const awaited = waits ? endpoint() : nullptr;
-    if (const std::optional<Failure> why = hooks_->check_change(change, {request_->sent, awaited}))
-        fail(*why);
+    // A response that has begun ends or fails by itself, unless it is a stream.
+    const bool waits = winner_ == nullptr || tunnel_ || event_stream_ || request_->context.grpc;
+    const policy::StreamKind kind = stream_kind();
+    const bool stream =
+        kind != policy::StreamKind::kNone &&
+        policy::is_lasting(kind, worker_.loop().now() - (winner_ != nullptr ? head_at_ : running()->began()));
+    const std::optional<Failure> why =
+        hooks_->check_change(change, {request_->sent, waits ? endpoint() : nullptr, stream});
+    if (!why) return;
+    kind == policy::StreamKind::kSubscription && !tunnel_ ? end_stream() : fail(*why);
 }
 
 void Call::try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fresh) {
@@ -515,15 +521,10 @@ void Call::resend(const policy::Step& step) {
 }
 
 // The hooks have recognized a response which says that the endpoint executed nothing.
-void Call::attempt_refused(Attempt& attempt, int status, Failure why) {
+void Call::attempt_refused(Attempt& attempt, Failure why) {
     attempt.cancel(AttemptOutcome::kDiscarded, false);
     not_delivered();
-    if (why != Failure::kMisdirected) return fail(why);
-    const policy::Step step = decide(attempt, {.end = policy::AttemptEnd::kMisdirected,
-                                               .delivery = policy::Delivery::kUnprocessed,
-                                               .status = status});
-    if (step.action == policy::Step::Action::kResend) resend(step);
-    if (step.action == policy::Step::Action::kFail) fail(why);
+    fail(why);
 }
 
 // ---- ends -------------------------------------------------------------------------------------------------
@@ -588,9 +589,15 @@ void Call::release_permit_after(Failure failure) {
     release_permit();
 }
 
+// A slow client may keep an ended call for long, and a hand-over waits until its hooks are gone.
+void Call::leave_worker() {
+    link_.leave_list();
+    hooks_.reset();
+}
+
 // The sink may keep the call for a while, so all of the call's work stops first.
 void Call::fail(Failure failure, std::string_view detail, Duration retry_after) {
-    link_.leave_list();
+    leave_worker();
     cancel(false);
     if (response_ended_) {  // only the upload is cut
         release_permit();

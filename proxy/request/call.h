@@ -121,6 +121,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void leave_phase();
     bool continue_late(Failure timeout);
     void release_permit_after(Failure failure);
+    void leave_worker();
     void cancel(bool failed);
     void cancel_attempts(bool failed);
     void accept(Attempt& attempt, int status);
@@ -137,7 +138,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     Duration per_try_timeout() const;
     bool can_pipeline(const Attempt& attempt) const;
     void not_delivered() { request_->sent = --history_.delivered != 0; }
-    void attempt_refused(Attempt& attempt, int status, Failure why);
+    void attempt_refused(Attempt& attempt, Failure why);
     void resend_or_fail(Attempt& attempt, const http::ClientFailure& failure,
                         const policy::AttemptResult& result);
     bool discard_response(Attempt& attempt, const http::ResponseHead& head);
@@ -165,7 +166,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
 
     Worker& worker_;
     const Ref<Request> request_;
-    const Ref<CallHooks> hooks_;  // may be null
+    Ref<CallHooks> hooks_;  // may be null
     ResponseSink& sink_;
     Ref<WorkerCluster> cluster_;
     Link link_{*this};

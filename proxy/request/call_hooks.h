@@ -6,6 +6,7 @@
 
 #include "base/http/head_writer.h"
 #include "base/http/message.h"
+#include "base/list.h"
 #include "base/ref.h"
 #include "base/time.h"
 #include "proxy/request/problem.h"
@@ -15,6 +16,16 @@ namespace outrider::proxy {
 
 struct LeaderChange;
 
+// Learns of changes of leader for a request that has no call yet, while it is in Worker::leader_observers().
+class LeaderObserver : public Linked {
+  public:
+    // May destroy the observer.
+    virtual void on_leader_change(const LeaderChange& change) = 0;
+
+  protected:
+    ~LeaderObserver() = default;
+};
+
 class CallHooks : public RefCounted {
   public:
     // Describes how far a call has come.
@@ -22,6 +33,7 @@ class CallHooks : public RefCounted {
         bool sent = false;  // see Request::sent
         // The endpoint that the call depends on. It is null once an ordinary response has begun.
         const Endpoint* awaited = nullptr;
+        bool stream = false;  // see policy::is_lasting()
     };
 
     // Returns why no attempt may start. A call asks before it connects, and again before it writes a head.
@@ -42,7 +54,6 @@ class CallHooks : public RefCounted {
     // Adds at most 328 bytes of fields to each attempt's head.
     virtual void write_fields(http::HeadWriter& out) const = 0;
     // Sees each final response head. A failure means that the endpoint executed nothing of this attempt.
-    // After kMisdirected the call may try again (policy::next_step).
     virtual std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint& from) = 0;
 };
 

@@ -158,7 +158,7 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
         return;
     }
     if (const auto refusal = hooks_ ? hooks_->on_head(head, *attempt.endpoint()) : std::nullopt)
-        return attempt_refused(attempt, head.status, *refusal);
+        return attempt_refused(attempt, *refusal);
     if (!expect(winner_ == nullptr && history_.delivered != 0,
                 "a call accepts one response, to a sent request"))
         return fail(Failure::kInternal);
@@ -232,7 +232,7 @@ void Call::attempt_end(Attempt& attempt, std::span<const http::Field> trailers) 
         }
         attempt.record_result(grpc::status_for(*code));
     }
-    link_.leave_list();
+    leave_worker();
     request_->body.drop();
     if (tunnel_) {
         // The upstream has closed its direction, which ends the whole tunnel.
@@ -260,7 +260,7 @@ policy::StreamKind Call::stream_kind() const {
 // events"). After a broken response it may stay closed. Every other stream must look truncated.
 void Call::end_stream() {
     if (tunnel_ || stream_kind() != policy::StreamKind::kSubscription) return fail(Failure::kStreamEnded);
-    link_.leave_list();
+    leave_worker();
     cancel(false);
     release_permit();
     sink_.on_end({});

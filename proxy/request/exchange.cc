@@ -71,6 +71,7 @@ void Exchange::on_request() {
     prepare_context();
     if (const std::optional<Failed> refusal = check_transport()) return fail(*refusal);
     if (context().from_member) {
+        request_->body.owe_go_ahead(request_->head());
         if (const std::optional<int> status = serve_member_poll(*request_))
             return send_local_response(*status, {});
     }

@@ -7,8 +7,10 @@
 #include "base/debug_log.h"
 #include "base/http/field_names.h"
 #include "base/log.h"
+#include "control/leadership/hand_over.h"
 #include "proxy/leadership/leader_state.h"
 #include "proxy/request/call_hooks.h"
+#include "proxy/request/members.h"
 #include "proxy/request/relay.h"
 #include "proxy/worker.h"
 
@@ -16,14 +18,20 @@ namespace outrider::proxy {
 
 namespace {
 
-// A body is kept up to this size until the response, because the leader may have changed.
-constexpr std::size_t kForwardedBodyMax = 64 * 1024;
+// A safe request goes to so many further leaders. It may be the reason why they fail.
+constexpr unsigned kRepeatsMax = 2;
 
 // A waiting request checks this often whether its partition has a usable leader.
 constexpr Duration kLeaderCheckInterval = std::chrono::milliseconds(10);
 
 constexpr std::string_view kRefusedByLeader =
     "The leader's sidecar refused this member, because it has another secret or belongs to another service.";
+
+// A call that fails in this way had an attempt to make, and its time was over before it got a connection.
+bool found_no_connection(Failure failure) {
+    return failure == Failure::kNoEndpoint || failure == Failure::kConnectRefused ||
+           failure == Failure::kConnectTimeout;
+}
 
 }  // namespace
 
@@ -33,14 +41,30 @@ class ForwardLayer::Hooks final : public CallHooks {
     Hooks(const Request& request, WorkerCluster& cluster)
         : state_(*request.route->leader_states[request.partition]),
           cluster_(cluster),
-          hold_until_(request.began + state_.hold()),
           secured_(request.context.secured) {}
 
-    // True if the cluster could serve other requests, but not this one.
-    bool waits_alone() const { return !leader() && !cluster_.no_endpoint(); }
+    // True if the request must wait in the layer, and not in the cluster's queue.
+    bool waits_in_layer() const {
+        if (state_.hands_over() || (!probes_ && state_.refusals.recent(now()))) return true;
+        return !leader() && !cluster_.no_endpoint();
+    }
+    // Returns true if this request may ask a leader that has just refused one.
+    bool take_probe() {
+        probes_ = state_.refusals.recent(now()) && state_.refusals.take_probe(now());
+        return probes_ && !waits_in_layer();
+    }
+    bool knows_leader() const { return !state_.leader().empty(); }
+    // Call this whenever the request waits.
+    void count_wait() {
+        state_.hands_over() || state_.refusals.planned(now()) ? clock_.restart(now()) : clock_.run(now());
+    }
+    Duration hold_left() const { return state_.hold() - clock_.spent(now()); }
+    void on_accepted() {
+        if (std::exchange(probes_, false)) state_.refusals.clear();
+    }
 
     std::optional<Failure> check_start(bool) const override {
-        return waits_alone() ? std::optional(Failure::kNotLeading) : std::nullopt;
+        return waits_in_layer() ? std::optional(Failure::kNotLeading) : std::nullopt;
     }
     std::optional<Failure> check_change(const LeaderChange& change, CallState call) const override {
         if (change.partition != state_.group() || call.awaited == nullptr || leads(*call.awaited)) return {};
@@ -48,18 +72,29 @@ class ForwardLayer::Hooks final : public CallHooks {
         return change.scope == AbortScope::kForwarded ? std::optional(Failure::kLeaderLost) : std::nullopt;
     }
     std::optional<Ref<Endpoint>> pinned_endpoint() const override { return leader(); }
-    std::optional<Instant> hold_until() const override { return hold_until_; }
+    std::optional<Instant> hold_until() const override { return now() + hold_left(); }
 
     void write_fields(http::HeadWriter& out) const override {
+        clock_.stop(now());
         out.field(http::kMemberField, state_.password());
     }
 
     // The other sidecar responds with 421 if it does not lead, or if it has another secret.
     std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint& from) override {
         if (head.status != 421 && leads(from)) state_.on_leader_responded();
-        if (head.status != 421 || head.find(http::kMemberField) == nullptr) return {};
-        if (head.value_of(http::kMemberField) != "refused") return Failure::kMisdirected;
-        if (state_.refusal_log.allows(cluster_.loop().now())) {
+        const std::string_view why = head.status == 421 ? head.value_of(http::kMemberField) : "";
+        if (why.empty()) {
+            on_accepted();
+            return {};
+        }
+        probes_ = false;
+        if (why == kMemberInterrupted) return Failure::kMisdirected;
+        if (why != kMemberRefused) {
+            if (leads(from)) state_.refusals.record(now(), why == kMemberHandsOver);
+            if (why == kMemberHandsOver) clock_.restart(now());
+            return Failure::kNotLeading;
+        }
+        if (state_.refusal_log.allows(now())) {
             log_error(
                 "{}: the leader at {} refused this sidecar's Outrider-Member: the leader has another secret "
                 "or belongs to another service. Give each service its own group name, and all members of a "
@@ -70,6 +105,7 @@ class ForwardLayer::Hooks final : public CallHooks {
     }
 
   private:
+    Instant now() const { return cluster_.loop().now(); }
     bool leads(const Endpoint& endpoint) const { return endpoint.address.id == state_.leader(); }
     Ref<Endpoint> leader() const {
         for (const Ref<Endpoint>& endpoint : cluster_.all()) {
@@ -83,8 +119,9 @@ class ForwardLayer::Hooks final : public CallHooks {
 
     LeaderState& state_;
     WorkerCluster& cluster_;
-    const Instant hold_until_;
     const bool secured_;
+    mutable leadership::HoldClock clock_;
+    bool probes_ = false;
 };
 
 class ForwardLayer::ForwardedRequest final : public Relay {
@@ -98,11 +135,19 @@ class ForwardLayer::ForwardedRequest final : public Relay {
 
     void start() override {
         request_->hooks = Ref<CallHooks>(hooks_.get());
-        request_->body.keep_up_to(kForwardedBodyMax);
         call_or_wait();
     }
 
   private:
+    void on_progress(Progress progress) override {
+        if (progress == Progress::kWaiting) hooks_->count_wait();
+        sink_.on_progress(progress);
+    }
+    void on_informational(http::ResponseHead& head) override;
+    void on_head(http::ResponseHead& head) override {
+        response_began_ = true;
+        sink_.on_head(head);
+    }
     void on_failed(const Failed& failed) override;
     void on_timeout(Instant) override {
         const uv::Loop::Event event(loop());
@@ -113,13 +158,15 @@ class ForwardLayer::ForwardedRequest final : public Relay {
         if (std::exchange(waiting_, false)) cluster_.release_pending();
     }
     void call_or_wait();
+    bool goes_on_after(Failure failure);
     void fail(Failure failure, std::string_view detail = {});
     uv::Loop& loop() const { return layer_.worker_.loop(); }
-    Duration hold_left() const { return *hooks_->hold_until() - loop().now(); }
 
     ForwardLayer& layer_;
     WorkerCluster& cluster_;
     const Ref<Hooks> hooks_;
+    unsigned repeats_ = 0;
+    bool response_began_ = false;
     bool waiting_ = false;  // counts against max_pending
 };
 
@@ -128,11 +175,14 @@ ResponseHandle ForwardLayer::handle(const Ref<Request>& request, ResponseSink& s
 }
 
 void ForwardLayer::ForwardedRequest::call_or_wait() {
-    if (!hooks_->waits_alone()) {
+    hooks_->count_wait();
+    const Duration left = hooks_->hold_left();
+    if (!hooks_->waits_in_layer() || (left > Duration(0) && hooks_->take_probe())) {
         stop_waiting();
+        request_->body.await_go_ahead();
         return start_inner(*layer_.next_);
     }
-    if (hold_left() <= Duration(0)) return fail(Failure::kNoLeader);
+    if (left <= Duration(0)) return fail(Failure::kNoLeader);
     if (!waiting_) {
         if (!cluster_.reserve_pending()) {
             cluster_.metrics().overflow_pending->add();
@@ -142,13 +192,30 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
         if (request_->attempts == 0) cluster_.metrics().held->add();
         sink_.on_progress(Progress::kWaiting);
     }
-    loop().schedule(*this, std::min(hold_left(), kLeaderCheckInterval));
+    loop().schedule(*this, std::min(left, kLeaderCheckInterval));
+}
+
+void ForwardLayer::ForwardedRequest::on_informational(http::ResponseHead& head) {
+    if (head.status != RequestBody::kGoAheadStatus || request_->head().framing == http::Framing::kNone)
+        return sink_.on_informational(head);
+    hooks_->on_accepted();
+    request_->body.on_go_ahead();
+}
+
+bool ForwardLayer::ForwardedRequest::goes_on_after(Failure failure) {
+    if (response_began_ || request_->body.lost()) return false;
+    if (failure == Failure::kNotLeading) return true;
+    hooks_->count_wait();
+    if (found_no_connection(failure)) return hooks_->hold_left() > Duration(0);
+    // Without a successor, kLeaderLost comes only after `hold`.
+    const bool lost = failure == Failure::kMisdirected || failure == Failure::kUpstreamReset ||
+                      (failure == Failure::kLeaderLost && hooks_->knows_leader());
+    return lost && may_repeat_at_next_leader(*request_) && ++repeats_ <= kRepeatsMax;
 }
 
 void ForwardLayer::ForwardedRequest::on_failed(const Failed& failed) {
     if (failed.failure == Failure::kWrongMember) return fail(Failure::kNoLeader, kRefusedByLeader);
-    if (failed.failure != Failure::kNotLeading || request_->body.lost())
-        return fail(failed.failure, failed.detail);
+    if (!goes_on_after(failed.failure)) return fail(failed.failure, failed.detail);
     if (debug_log_enabled())
         log_debug("request {}: the leader has changed or is unreachable; looking for the next one",
                   request_->context.request_id);

@@ -1,12 +1,15 @@
 // Sends a follower's request to the sidecar that leads the request's partition, over the same transport that
 // the client used. Until the group's `hold` is over, it waits for a leader and follows changes of leader.
 //
-// While the group has no usable leader at all, the call waits in the cluster like any call. While only other
-// partitions have one, the request waits in this layer, so that it does not hold up their requests. The
+// While the group has no usable leader at all, the call waits in the cluster like any call. The request waits
+// in this layer while only other partitions have one, and while its leader refuses requests (refusals.h). The
 // cluster's max_pending bounds both kinds of waiting together.
 //
-// Invariant: the layer never decides to resend a request. It starts a new call only when the last call had
-// an attempt to make, and could not send that attempt because the leader had changed.
+// Invariants:
+//   * a new call starts only if the last call had an attempt to make that no leader took, or if the request
+//   is
+//     safe and its leader was lost
+//   * `hold` counts only the time in which no leader has the request, outside planned hand-overs
 #pragma once
 
 #include <utility>

@@ -12,12 +12,16 @@
 #include "filters/selector.h"
 #include "proxy/leadership/leader_state.h"
 #include "proxy/request/call_hooks.h"
+#include "proxy/request/members.h"
 #include "proxy/request/relay.h"
 #include "proxy/worker.h"
 
 namespace outrider::proxy {
 
 namespace {
+
+// A follower read that has no response yet checks this often whether its application is still healthy.
+constexpr Duration kFollowerCheckInterval = std::chrono::milliseconds(250);
 
 // Lets calls reach the application while the lease lasts. A follower read has an empty guard, which never
 // expires.
@@ -37,7 +41,8 @@ class LocalHooks final : public CallHooks {
     std::optional<Failure> check_change(const LeaderChange& change, CallState call) const override {
         // A guard that is not closed belongs to a newer term.
         if (change.partition != state_.group() || !guard_.closed()) return {};
-        return fail_if(change.scope == AbortScope::kAdmitted || !call.sent || guard_.expired(), call.sent);
+        const bool ends = change.scope == AbortScope::kAdmitted || !call.sent || call.stream;
+        return fail_if(ends || guard_.expired(), call.sent);
     }
     // A follower read does not wait for an endpoint: the leader serves it instead.
     std::optional<Instant> hold_until() const override {
@@ -117,15 +122,24 @@ bool has_key(const Request& request) {
            std::count(keys->methods.begin(), keys->methods.end(), request.head().method_text()) != 0;
 }
 
+// Returns how much of a body the leader may read, and then still refuse the request.
+std::size_t collected_body_max(const Request& request) {
+    const config::RouteSettings& route = *request.route->settings;
+    std::size_t bytes = RequestBody::kBeforeGoAhead;
+    if (request.forwards_key) bytes = std::max<std::size_t>(bytes, route.idempotency->max_request.value);
+    if (route.batch) bytes = std::max<std::size_t>(bytes, route.batch->max_bytes.value);
+    return bytes;
+}
+
 bool is_unreachable(Failure failure) {
     return failure == Failure::kNoEndpoint || failure == Failure::kConnectRefused ||
            failure == Failure::kUpstreamReset || failure == Failure::kConnectTimeout ||
-           is_tls_failure(failure);
+           failure == Failure::kUpstreamTimeout || is_tls_failure(failure);
 }
 
 }  // namespace
 
-class LeaderLayer::GuardedRequest final : public Relay {
+class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
   public:
     GuardedRequest(LeaderLayer& layer, const Ref<Request>& request, ResponseSink& sink)
         : Relay(request, sink), layer_(layer) {}
@@ -134,12 +148,20 @@ class LeaderLayer::GuardedRequest final : public Relay {
 
   private:
     void on_head(http::ResponseHead& head) override;
+    void on_end(std::span<const http::Field> trailers) override;
+    void on_local_response(const filters::LocalResponse& response) override {
+        leave_list();
+        stop_waiting();
+        sink_.on_local_response(response);
+    }
     void on_failed(const Failed& failed) override;
+    void on_leader_change(const LeaderChange& change) override;
     void on_timeout(Instant now) override;
     void stop_waiting() override { layer_.worker_.loop().cancel(*this); }
 
     void serve_locally(Request::Branch branch, const LeaseGuard& guard);
-    void refuse_member();
+    void check_follower_read();
+    void refuse_member(std::string_view why = {});
     void leave_local_branch(std::string_view why);
     void enter_forward_branch();
     void log_decision(std::string_view decision) const {
@@ -191,15 +213,37 @@ void LeaderLayer::GuardedRequest::serve_locally(Request::Branch branch, const Le
     unfiltered_ = request_->context;
     request_->branch = branch;
     request_->hooks = Ref<CallHooks>(new LocalHooks(*request_, state(), guard));
+    if (min_position_) layer_.worker_.loop().schedule(*this, kFollowerCheckInterval);
+    if (!request_->body.complete()) layer_.worker_.leader_observers().push_back(*this);
     start_inner(*layer_.local_);
 }
 
+// A hand-over does not wait for a body that a layer still collects, for a key or a batch. No key is claimed
+// and no batch is joined before the body is complete.
+void LeaderLayer::GuardedRequest::on_leader_change(const LeaderChange& change) {
+    if (!unfiltered_ || response_began_ || request_->sent || request_->body.complete()) return leave_list();
+    if (request_->hooks->check_change(change, {})) on_failed({Failure::kNotLeading});
+}
+
+// An application that hangs sends no error, so only its health check tells it from a slow one.
+void LeaderLayer::GuardedRequest::check_follower_read() {
+    WorkerCluster& cluster =
+        *request_->configuration->clusters[request_->route->clusters[request_->context.choice]];
+    const Ref<Endpoint>& endpoint = request_->endpoint;
+    const bool hangs = endpoint ? endpoint->address.health->unhealthy() : cluster.no_endpoint();
+    if (hangs && wanted()) return leave_local_branch("the application hangs, so the leader serves the read");
+    layer_.worker_.loop().schedule(*this, kFollowerCheckInterval);
+}
+
 // The member that forwarded the request looks for the leader again.
-void LeaderLayer::GuardedRequest::refuse_member() {
+void LeaderLayer::GuardedRequest::refuse_member(std::string_view why) {
     log_decision(
         "this sidecar does not lead, and responds with 421 to the member that forwarded the request");
     request_->branch = Request::Branch::kForward;
-    request_->context.response_fields.add(http::kMemberField, "aside");
+    release_inner();
+    request_->hooks.reset();
+    if (why.empty()) why = state().hands_over() ? kMemberHandsOver : kMemberAside;
+    request_->context.response_fields.add(http::kMemberField, why);
     sink_.on_failed({Failure::kMisdirected});
 }
 
@@ -215,10 +259,20 @@ void LeaderLayer::GuardedRequest::on_head(http::ResponseHead& head) {
         if (applied) request_->context.response_fields.add(http::kSessionField, request_->arena.copy(text));
     }
     response_began_ = true;
+    stop_waiting();
     sink_.on_head(head);
 }
 
+// A hand-over does not wait until a slow client has read a complete response.
+void LeaderLayer::GuardedRequest::on_end(std::span<const http::Field> trailers) {
+    leave_list();
+    request_->hooks.reset();
+    sink_.on_end(trailers);
+}
+
 void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
+    leave_list();
+    stop_waiting();
     const bool lead_lost = failed.failure == Failure::kNotLeading;
     if (unfiltered_ && !response_began_ && wanted()) {
         if (min_position_ && is_unreachable(failed.failure))
@@ -227,6 +281,11 @@ void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
             if (request_->context.from_member) return refuse_member();
             if (!request_->body.lost())
                 return leave_local_branch("the lead ended before the request was sent; forwarding it");
+        }
+        if ((lead_lost || failed.failure == Failure::kLeaderLost) && may_repeat_at_next_leader(*request_)) {
+            if (request_->context.from_member) return refuse_member(kMemberInterrupted);
+            if (!request_->body.lost())
+                return leave_local_branch("the lead ended during a safe request; forwarding it");
         }
     }
     // The last call sent nothing, but an earlier batch with this request did.
@@ -248,13 +307,14 @@ void LeaderLayer::GuardedRequest::leave_local_branch(std::string_view why) {
 
 void LeaderLayer::GuardedRequest::on_timeout(Instant) {
     const uv::Loop::Event event(layer_.worker_.loop());
-    start_inner(*layer_.forward_);
+    unfiltered_ ? check_follower_read() : start_inner(*layer_.forward_);
 }
 
 void LeaderLayer::GuardedRequest::enter_forward_branch() {
     request_->branch = Request::Branch::kForward;
     request_->forwards_key = has_key(*request_);
     request_->context.to_member = true;
+    request_->body.keep_up_to(collected_body_max(*request_));
     request_->set_route(*request_->route->to_leader);
 }
 

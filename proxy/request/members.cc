@@ -87,7 +87,7 @@ Failed refuse_wrong_member(filters::Context& context, Instant now) {
             "a group the same secret",
             context.listener->name, context.peer_ip);
     }
-    context.response_fields.add(http::kMemberField, "refused");
+    context.response_fields.add(http::kMemberField, kMemberRefused);
     return {Failure::kWrongMember};
 }
 

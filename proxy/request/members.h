@@ -10,6 +10,19 @@
 
 namespace outrider::proxy {
 
+// A 421 gives its reason in Outrider-Member.
+inline constexpr std::string_view kMemberRefused = "refused";          // the password is wrong
+inline constexpr std::string_view kMemberAside = "aside";              // admits no requests
+inline constexpr std::string_view kMemberHandsOver = "handing-over";   // as planned
+inline constexpr std::string_view kMemberInterrupted = "interrupted";  // aborted a safe request
+
+// True if the request may go to the next leader although a former one has worked on it. A key would be in
+// flight or unknown by then.
+inline bool may_repeat_at_next_leader(const Request& request) {
+    return request.is_read_only() && request.retryable() && request.context.key == nullptr &&
+           !request.forwards_key;
+}
+
 // True when another member of one of the listener's groups sent the request.
 bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head);
 

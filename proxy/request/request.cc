@@ -38,9 +38,25 @@ void RequestBody::end(std::span<const http::Field> trailers, Arena& arena,
 
 // A request's fixed cost covers a small copy. A body without a bound was charged when it was buffered.
 bool RequestBody::may_keep(std::size_t bytes) {
+    if (awaits_go_ahead_) return bytes <= kHeldTextMax || copy_.try_set(budget_, bytes, Budget::Level::kBody);
     if (bytes > keep_max_) return false;
     return bytes <= kHeldTextMax || keep_max_ == SIZE_MAX ||
            copy_.try_set(budget_, bytes, Budget::Level::kOptional);
+}
+
+void RequestBody::send_go_ahead() {
+    owes_go_ahead_ = false;
+    if (client_->response_started()) return;
+    http::ResponseHead go_ahead;
+    go_ahead.status = kGoAheadStatus;
+    client_->send_informational(go_ahead);
+}
+
+void RequestBody::on_go_ahead() {
+    const bool was_withheld = withheld();
+    awaits_go_ahead_ = false;
+    if (!lost_) on_text_sent();
+    if (was_withheld && !paused_) resume();
 }
 
 void RequestBody::clear() {
@@ -51,7 +67,7 @@ void RequestBody::clear() {
     if (text_.capacity() > kHeldTextMax) std::string().swap(text_);
     text_.clear();
     keep_max_ = 0;
-    complete_ = paused_ = lost_ = dropped_ = false;
+    complete_ = paused_ = lost_ = dropped_ = awaits_go_ahead_ = owes_go_ahead_ = false;
 }
 
 // ---- the request ------------------------------------------------------------------------------------------

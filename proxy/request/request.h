@@ -69,9 +69,12 @@ class RequestBody {
     }
     void resume() {
         paused_ = false;
-        if (!complete_ && client_ != nullptr) client_->resume_request();
+        if (complete_ || client_ == nullptr || withheld()) return;
+        if (owes_go_ahead_) [[unlikely]]
+            send_go_ahead();
+        client_->resume_request();
     }
-    bool paused() const { return paused_; }
+    bool paused() const { return paused_ || withheld(); }
     std::span<const http::Field> trailers() const { return trailers_; }
 
     // Returns the unsent bytes, and the sent bytes that are kept for a retry.
@@ -101,10 +104,12 @@ class RequestBody {
         for (const std::string_view s : slices)
             total += s.size();
         may_keep(total) ? append(slices) : lose();
+        if (withheld() && client_ != nullptr) client_->pause_request();
     }
     // Frees the copy of the sent bytes, because no retry follows.
     void release_copy() {
         keep_max_ = 0;
+        awaits_go_ahead_ = false;
         if (!complete_) return;
         std::string().swap(text_);
         copy_.clear();
@@ -112,22 +117,38 @@ class RequestBody {
     // True if some bytes were sent and not kept, so that no retry can send this body.
     bool lost() const { return lost_; }
 
+    // A member that forwards a body stops after kBeforeGoAhead bytes, and keeps them. It goes on when the
+    // leader says 102 (Processing). So a body of any size survives a 421, and a small one costs no round
+    // trip.
+    static constexpr std::size_t kBeforeGoAhead = 64 * 1024;
+    static constexpr int kGoAheadStatus = 102;
+    // The member calls these two.
+    void await_go_ahead() { awaits_go_ahead_ = true; }
+    void on_go_ahead();
+    // The leader calls this. The first resume() then sends the go-ahead, because a reader wants the body.
+    void owe_go_ahead(const http::RequestHead& head) {
+        owes_go_ahead_ = head.framing != http::Framing::kLength || head.content_length > kBeforeGoAhead;
+    }
+
     // Discards all further bytes from the client.
     void drop() { dropped_ = true; }
     // Reverts drop() when another call takes over the unsent request.
     void undrop() { dropped_ = false; }
     bool dropped() const { return dropped_; }
     // After a 101 the client's bytes come like a body, until it closes its direction.
-    void begin_tunnel() { complete_ = false; }
+    void begin_tunnel() { complete_ = owes_go_ahead_ = false; }
 
     void clear();
 
   private:
+    bool withheld() const { return awaits_go_ahead_ && !complete_ && text_.size() > kBeforeGoAhead; }
+    void send_go_ahead();
     bool may_keep(std::size_t bytes);
     void lose() {
         copy_.clear();
         keep_max_ = 0;
         lost_ = true;
+        awaits_go_ahead_ = false;
         std::string().swap(text_);
     }
 
@@ -142,6 +163,8 @@ class RequestBody {
     bool paused_ = false;
     bool lost_ = false;
     bool dropped_ = false;
+    bool awaits_go_ahead_ = false;
+    bool owes_go_ahead_ = false;
 };
 
 // Describes the exchange from the client's point of view.

@@ -32,6 +32,33 @@ TEST(LeaderState, CountsEachGuardAndEachCopyUntilItEnds) {
     EXPECT_EQ(leader_state.in_flight(), 0);
 }
 
+TEST(LeaderState, AdmitsRequestsAgainWhenAHandOverIsCalledOff) {
+    LeaderState leader_state("ledger", "password");
+    leader_state.open(7, in(1h));
+    leader_state.close();
+    leader_state.open(7, in(2h));
+    EXPECT_FALSE(LeaseGuard(leader_state)) << "a renewal does not open the term";
+    leader_state.admit();
+    EXPECT_TRUE(LeaseGuard(leader_state));
+}
+
+TEST(Refusals, LetOneRequestProbeAndTheOthersFollowWhenNoMoreCome) {
+    constexpr Instant t0{1h};
+    Refusals refusals;
+    EXPECT_FALSE(refusals.recent(t0));
+    refusals.record(t0, true);
+    EXPECT_FALSE(refusals.take_probe(t0 + 49ms));
+    EXPECT_TRUE(refusals.take_probe(t0 + 50ms));
+    EXPECT_FALSE(refusals.take_probe(t0 + 60ms));
+    EXPECT_TRUE(refusals.planned(t0 + 199ms));
+    EXPECT_FALSE(refusals.recent(t0 + 200ms));
+    refusals.record(t0 + 1s, false);
+    EXPECT_TRUE(refusals.recent(t0 + 1s));
+    EXPECT_FALSE(refusals.planned(t0 + 1s));
+    refusals.clear();
+    EXPECT_FALSE(refusals.recent(t0 + 1s));
+}
+
 TEST(LeaderState, AClosedOneAdmitsNoNewRequestAndThoseInsideFinish) {
     LeaderState leader_state("ledger", "password");
     leader_state.open(7, in(1h));

@@ -235,12 +235,10 @@ TEST_F(NextStep, AResponseIsDeliveredUnlessTheRouteRetriesIt) {
 
 TEST_F(NextStep, ALateRequestIsNeverResent) {
     const CallSituation late{.retryable = true, .late = true};
-    const AttemptResult misdirected = unprocessed(End::kMisdirected);
     check(route(), {
                        {kReset, late, fails(Why::kLate)},
                        {kRefusedStream, late, fails(Why::kLate)},
                        {unsent(End::kConnectFailed), late, fails(Why::kLate)},
-                       {misdirected, late, fails(Why::kLate)},
                        {status(503), late, accepts(Why::kLate)},
                        {kReset, {.other_attempt_active = true, .late = true}, kAwaits},
                    });
@@ -265,16 +263,6 @@ TEST_F(NextStep, AProxysRefusalDoesNotHideAnEarlierWrite) {
                   {refusal, put, accepts(Why::kNotListed)},
                   {refusal, kGet, accepts(Why::kNotListed), second},
                   {status(503), put, accepts(Why::kNotListed), second},
-              });
-}
-
-TEST_F(NextStep, AMisdirectedForwardGoesToTheNextLeaderUntilHoldIsOver) {
-    const AttemptResult misdirected = unprocessed(End::kMisdirected);
-    check({}, {
-                  {misdirected, kPost, resends(Why::kMisdirected, 50ms)},
-                  {misdirected, {.hold_over = true}, fails(Why::kHoldOver)},
-                  {misdirected, kBodyLost, fails(Why::kBodyNotReplayable)},
-                  {{.end = End::kMisdirected}, kPost, fails(Why::kNotSafe)},
               });
 }
 
@@ -365,7 +353,7 @@ TEST_F(NextStep, NoInputResendsAnUnsafeRequestThatMayHaveBeenExecuted) {
             }
         }
     }
-    EXPECT_EQ(reasons.size(), 8u) << "every kind of resend was reached";
+    EXPECT_EQ(reasons.size(), 7u) << "every kind of resend was reached";
     EXPECT_EQ(budget.retries_in_window(t0), route_retries);
 }
 

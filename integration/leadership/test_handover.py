@@ -1,0 +1,232 @@
+"""A change of leader costs no request: what a hand-over waits for, and what waits for a hand-over."""
+import concurrent.futures
+import contextlib
+import os
+import signal
+import time
+
+import pytest
+
+from harness.busy_group import BusyGroup, begin, digest
+from harness.keyed import Redis, fresh_key
+from harness.ledger_group import post
+from harness.sidecar import ask, request_bytes, wait_until
+from harness.wire import RawClient, Truncated
+
+HOLD = 3
+
+
+@pytest.fixture(scope="module")
+def shared_group():
+    # No test waits as long as this drain.timeout, so a hand-over that waits for the wrong thing fails it.
+    with Redis().start() as redis, BusyGroup(redis, drain_timeout="5m", hold=f"{HOLD}s") as one:
+        yield one
+
+
+@pytest.fixture
+def group(shared_group):
+    for ledger in shared_group.ledgers:
+        ledger.gate.clear()
+        ledger.heads.clear()
+        ledger.healthy, ledger.large = True, None
+    yield shared_group
+    for ledger in shared_group.ledgers:
+        ledger.gate.set()
+    shared_group.check()
+
+
+@pytest.fixture
+def keep():
+    with contextlib.ExitStack() as stack:
+        yield stack.enter_context
+
+
+def key():
+    return [("Idempotency-Key", fresh_key())]
+
+
+def start_transfer(keep, leader, query=""):
+    """The response may come only when the hand-over is over, so this does not wait for it."""
+    client = keep(RawClient(leader.admin_port))
+    client.send(request_bytes("/leader/ledger/transfer" + query, "localhost", method="POST", body=b""))
+    wait_until(lambda: leader.json("/leader/ledger")["state"] != "leading", what="the hand-over")
+
+
+def wait_for_pending(sidecar, count):
+    line = f'upstream_pending{{cluster="ledger@leader"}} {count}\n'.encode()
+    wait_until(lambda: line in sidecar.admin("/metrics").body, what=f"{count} waiting requests")
+
+
+def test_a_planned_hand_over_waits_for_a_request_and_stops_the_hold_of_the_others(group, keep):
+    old, follower, _ = group.roles()
+    fields, slow_body = key(), os.urandom(16)
+    slow = keep(begin(follower, "/gated", body=slow_body, fields=fields))
+    wait_until(lambda: old.ledger.has("/gated"))
+    start_transfer(keep, old)
+    began = time.monotonic()
+    bodies = [os.urandom(16) for _ in range(20)]
+    held = [keep(begin(sidecar, "/held", body=body)) for sidecar, body in zip([old, follower] * 10, bodies)]
+    time.sleep(HOLD + 1)  # what is tested: the hand-over takes longer than hold
+    assert old.json("/leader/ledger")["state"] == "releasing"
+    old.ledger.gate.set()
+    assert slow.response().body == digest(slow_body)
+    assert [client.response().body for client in held] == [digest(body) for body in bodies]
+    refusals = sum(line["path"] == "/held" and line["status"] == 421 for line in old.access_lines())
+    assert refusals < 40 * (time.monotonic() - began), "one request probes, and the other nine wait"
+    retry = follower.get("/gated", method="POST", body=slow_body, fields=fields)
+    assert (retry.status, retry.one("idempotent-replayed")) == (200, b"true")
+
+
+def test_a_hand_over_also_waits_for_a_request_that_a_member_forwarded_to_itself(group, keep):
+    old, successor, _ = group.roles()
+    keep(begin(old, "/gated", body=os.urandom(16)))
+    wait_until(lambda: old.ledger.has("/gated"))
+    start_transfer(keep, old, f"?to={successor.member}")
+    slow = keep(begin(successor, "/gated", body=os.urandom(16)))
+    wait_for_pending(successor, 1)
+    old.ledger.gate.set()
+    wait_until(lambda: successor.ledger.has("/gated"))
+    start_transfer(keep, group.roles()[0])
+    time.sleep(HOLD + 1.5)  # what is tested: the sidecar knows no leader for longer than hold
+    successor.ledger.gate.set()
+    assert slow.response().status == 200
+
+
+def test_large_bodies_wait_by_back_pressure(group, keep):
+    old, follower, other = group.roles()
+    slow = keep(begin(old, "/gated", body=os.urandom(16)))
+    wait_until(lambda: old.ledger.has("/gated"))
+    start_transfer(keep, old)
+    huge, keyed, chunked = os.urandom(48 << 20), os.urandom(1 << 20), os.urandom(300_000)
+    clients = [keep(begin(follower, "/", body=huge)), keep(begin(other, "/", body=keyed, fields=key())),
+               keep(RawClient(other.port, timeout=40))]
+    clients[2].send_in_background(b"POST / HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n"
+                                  b"%x\r\n%s\r\n0\r\n\r\n" % (len(chunked), chunked))
+    wait_for_pending(follower, 1)
+    wait_for_pending(other, 2)
+    assert not clients[0].sent(1), "no sidecar has read the body"
+    old.ledger.gate.set()
+    responses = [client.response() for client in clients]
+    assert [(one.body, one.interim) for one in responses] == [(digest(body), []) for body in (huge, keyed, chunked)]
+    assert slow.response().status == 200
+
+
+def test_a_client_that_expects_100_gets_only_that(group):
+    _, follower, _ = group.roles()
+    body = os.urandom(500_000)
+    request = request_bytes(method="POST", body=body, fields=[("Expect", "100-continue"), *key()])
+    with RawClient(follower.port) as client:
+        client.send(request[:-len(body)])
+        assert client.wire.response_head().status == 100
+        response = client.request(body, b"POST")
+    assert (response.body, response.interim) == (digest(body), [])
+
+
+def test_a_hand_over_does_not_wait_for_a_keyed_body_that_has_not_left(group, keep):
+    old, follower, _ = group.roles()
+    uploads = []
+    for sidecar, size in (old, 100), (follower, 100), (follower, 900_000):
+        body = os.urandom(size)
+        uploads.append((keep(RawClient(sidecar.port, timeout=20)), body))
+        uploads[-1][0].send(request_bytes(method="POST", body=body, fields=key())[:-10])
+    time.sleep(HOLD + 0.5)  # what is tested: hold does not count from the request's head
+    start_transfer(keep, old)
+    group.leader(besides=(old,))
+    for client, body in uploads:
+        assert client.request(body[-10:], b"POST").body == digest(body)
+
+
+def test_a_hand_over_ends_streams_instead_of_waiting_for_them(group, keep):
+    old, follower, _ = group.roles()
+    subscriptions = [keep(begin(sidecar, "/events", "GET")) for sidecar in (old, follower)]
+    result = keep(begin(follower, "/result/events", body=os.urandom(16)))
+    subscriptions.append(keep(begin(follower, "/gated/events", "GET")))
+    wait_until(lambda: sum(head.target.endswith(b"/events") for head in old.ledger.heads) == 4)
+    start_transfer(keep, old)
+    assert subscriptions[0].response().status == 200, "a complete response makes an EventSource reconnect"
+    old.ledger.gate.set()
+    group.leader(besides=(old,))
+    assert [client.response().status for client in subscriptions[1:]] == [200, 200]
+    with pytest.raises(Truncated):
+        result.response()
+
+
+@pytest.mark.http1_only("HTTP/2 has no Upgrade")
+def test_a_hand_over_cuts_a_tunnel(group, keep):
+    old, follower, _ = group.roles()
+    client = keep(RawClient(follower.port))
+    assert ask(client, fields=[("Upgrade", "echo"), ("Connection", "Upgrade")]).status == 101
+    start_transfer(keep, old)
+    group.leader(besides=(old,))
+    client.assert_closed()
+
+
+def test_an_urgent_hand_over_cuts_a_write_and_passes_a_read_on(group, keep):
+    old, follower, other = group.roles()
+    follower.ledger.gate.set()
+    other.ledger.gate.set()
+    write = keep(begin(follower, "/gated/write", body=os.urandom(16)))
+    reads = [keep(begin(sidecar, "/gated/read", "GET")) for sidecar in (old, follower)]
+    wait_until(lambda: sum(head.target.startswith(b"/gated") for head in old.ledger.heads) == 3)
+    start_transfer(keep, old)
+    old.ledger.healthy = False
+    assert write.response().status == 502
+    assert [client.response().status for client in reads] == [200, 200]
+
+
+def test_a_drain_ends_in_time_although_a_request_does_not(keep):
+    with BusyGroup(drain_timeout="3s", hold=None) as group:
+        old, follower, _ = group.roles()
+        old.drain_keys["delay"] = "3s"
+        assert old.reload()[0] == 200
+        endless = keep(begin(follower, "/gated", body=b"endless"))
+        wait_until(lambda: old.ledger.has("/gated"))
+        old.signal(signal.SIGTERM)
+        began = time.monotonic()
+        wait_until(lambda: old.json("/leader/ledger")["state"] != "leading")
+        held = keep(begin(old, "/", body=b"held"))
+        assert endless.response().status == 502
+        assert time.monotonic() - began > 2.9
+        assert held.response().status == 200
+        assert old.wait() == 0
+        assert "listeners close in 500ms" in old.log(), "the delay has passed during the hand-over"
+        old.stop()
+
+
+def test_the_default_hold_covers_a_crash_and_a_write_that_was_sent_is_not_denied(keep):
+    with BusyGroup(lease=3, hold=None) as group:
+        old, follower, _ = group.roles()
+        sent = keep(begin(follower, "/gated", body=b"sent"))
+        wait_until(lambda: old.ledger.has("/gated"))
+        old.kill()
+        assert sent.response().status == 502
+        assert post(follower, b"after").status == 200
+        group.check()
+
+
+def test_reads_and_streams_leave_a_frozen_leader(keep):
+    with BusyGroup(hold=None) as group:
+        old, follower, _ = group.roles()
+        stream = keep(begin(follower, "/events", "GET"))
+        head = stream.wire.response_head()
+        assert follower.get().status == 200
+        old.signal(signal.SIGSTOP)
+        try:
+            read, write = keep(begin(follower, "/", "GET")), keep(begin(follower, "/", body=b"unknown"))
+            assert (read.response().status, write.response().status) == (200, 502)
+            assert stream.wire.body_of(head, close_delimited=True).body.startswith(b"data: ")
+        finally:
+            old.signal(signal.SIGCONT)
+
+
+def test_a_read_leaves_a_hanging_follower_for_the_leader():
+    with BusyGroup(reads="followers", max_staleness="1m") as group, \
+            concurrent.futures.ThreadPoolExecutor() as pool:
+        leader, follower, _ = group.roles()
+        assert post(leader, b"first").status == 200
+        # A follower polls at once after a reload.
+        assert follower.reload(follower.body.replace('"1m"', '"30s"'))[0] == 200
+        wait_until(lambda: follower.get("/own").status == 200 and follower.ledger.has("/own"), 20)
+        follower.ledger.hangs = True
+        assert [response.status for response in pool.map(follower.get, ["/hangs"] * 3)] == [200] * 3
+        assert follower.ledger.has("/hangs") and leader.ledger.has("/hangs")

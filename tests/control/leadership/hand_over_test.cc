@@ -1,0 +1,68 @@
+#include "control/leadership/hand_over.h"
+
+#include <gtest/gtest.h>
+
+namespace outrider::leadership::hand_over_test {
+namespace {
+
+using namespace std::chrono_literals;
+using Step = RequestWait::Step;
+
+constexpr Instant t0{1h};
+
+TEST(HandOverLimits, TheDefaultHoldCoversACrashOrAnUrgentStopAndThenAStart) {
+    EXPECT_EQ((HandOverLimits{.lease = 5s}.hold()), 7s);
+    EXPECT_EQ((HandOverLimits{.lease = 5s, .start_timeout = 60s, .stop_timeout = 2s}.hold()), 67s);
+    EXPECT_EQ((HandOverLimits{.lease = 5s, .start_timeout = 60s, .stop_timeout = 10s}.hold()), 73s);
+    EXPECT_EQ((HandOverLimits{.lease = 5s, .configured_hold = 1s, .start_timeout = 60s}.hold()), 1s);
+}
+
+TEST(HandOverLimits, APlannedHandOverLeavesTheProgramItsStopTimeout) {
+    const auto wait = [](Duration drain, Duration stop, HandOver kind = HandOver::kPlanned) {
+        return HandOverLimits{.drain_timeout = drain, .stop_timeout = stop}.request_wait(kind);
+    };
+    EXPECT_EQ(wait(25s, 0s), 25s);
+    EXPECT_EQ(wait(25s, 10s), 15s);
+    EXPECT_EQ(wait(5s, 10s), 1s);
+    EXPECT_EQ(wait(0s, 0s), 0s);
+    EXPECT_EQ(wait(25s, 0s, HandOver::kUrgent), 1s);
+}
+
+TEST(RequestWait, SweepsUntilItsLimitThenAbortsOnceThenIsStuck) {
+    RequestWait wait;
+    EXPECT_EQ(wait.step(t0, 25s), Step::kSweep);
+    EXPECT_EQ(wait.step(t0 + 5ms, 25s), Step::kWait);
+    EXPECT_EQ(wait.step(t0 + 24s, 25s), Step::kSweep);
+    EXPECT_EQ(wait.step(t0 + 25s, 25s), Step::kAbort);
+    EXPECT_EQ(wait.step(t0 + 25999ms, 25s), Step::kWait);
+    EXPECT_EQ(wait.step(t0 + 26s, 25s), Step::kStuck);
+}
+
+TEST(RequestWait, WaitsLessOnceTheHandOverIsUrgent) {
+    RequestWait wait;
+    wait.step(t0, 25s);
+    EXPECT_EQ(wait.step(t0 + 5s, 1s), Step::kSweep);
+    EXPECT_EQ(wait.step(t0 + 6s, 1s), Step::kAbort);
+}
+
+TEST(RequestWait, AbortsBeforeItIsStuckEvenAfterAPause) {
+    RequestWait wait;
+    wait.step(t0, 1s);
+    EXPECT_EQ(wait.step(t0 + 1min, 1s), Step::kAbort);
+}
+
+TEST(HoldClock, AddsUpTheWaitsUntilAPlannedHandOver) {
+    HoldClock clock;
+    EXPECT_EQ(clock.spent(t0), 0s);
+    clock.run(t0);
+    clock.run(t0 + 1s);
+    clock.stop(t0 + 2s);
+    EXPECT_EQ(clock.spent(t0 + 1min), 2s);
+    clock.run(t0 + 1min);
+    EXPECT_EQ(clock.spent(t0 + 61s), 3s);
+    clock.restart(t0 + 62s);
+    EXPECT_EQ(clock.spent(t0 + 63s), 1s);
+}
+
+}  // namespace
+}  // namespace outrider::leadership::hand_over_test
