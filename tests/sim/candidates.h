@@ -36,6 +36,7 @@ class Candidates {
   protected:
     static constexpr double kSlowest = 0.976, kFastest = 1.0248;
     static constexpr std::size_t kNoMember = SIZE_MAX;
+    static constexpr Duration kWriteEvery = 250ms;
 
     // Says how a member is connected once the harm is over.
     enum class Link : std::uint8_t { kSound, kDown, kOnlySends, kOnlyReceives, kPartial };
@@ -62,6 +63,8 @@ class Candidates {
         Instant open_until{};  // its gate
         Token token = 0;       // of its latest lead
         bool quiet_comes = false;
+        leadership::Position applied;  // by its application
+        bool lags = false;             // its replication stands still
         Link link = Link::kSound;
         std::size_t cut_from = 0;  // with kPartial
         Duration delay{};          // one way, at most
@@ -74,7 +77,8 @@ class Candidates {
         delay_ = between(1ms, one_in(4) ? lease_ / 10 : one_in(4) ? 40ms : 5ms);
         disk_ = between(0s, one_in(3) ? lease_ * 6 / 10 - delay_ * 6 : 2ms);
         lost_ = random_.below(3) * 8;
-        has_statuses_ = one_in(3);
+        has_statuses_ = one_in(4);
+        has_positions_ = has_statuses_ && !forgets_;
         forgets_ = one_in(2);
         for (Member& member : members_) {
             member.speed = some_speed();
@@ -174,10 +178,12 @@ class Candidates {
     Random random_;
     Duration lease_{};
     std::vector<Member> members_;
-    Duration delay_{}, disk_{};  // the highest of all members
-    bool has_statuses_ = false;  // and so the rules of hand-overs
-    bool lose_next_ = false;     // sim_paxos loses one message
-    std::uint64_t lost_ = 0;     // of a hundred messages
+    Duration delay_{}, disk_{};   // the highest of all members
+    bool has_statuses_ = false;   // and so the rules of hand-overs
+    bool has_positions_ = false;  // applications report them
+    std::size_t voters_ = 0;      // 0: a quorum decides
+    bool lose_next_ = false;      // sim_paxos loses one message
+    std::uint64_t lost_ = 0;      // of a hundred messages
     // If true, the members or the quorum lose tokens, and most clocks are right. Otherwise all clocks are
     // wrong, and applications invent tokens.
     bool forgets_ = false;
@@ -192,6 +198,7 @@ class Candidates {
     void run_harm() {
         for (std::size_t i = 0; i < members_.size(); ++i)
             start(i);
+        if (has_positions_) replicate();
         if (!calm_) {
             push({now_ + 1s, kNoMember, [this] { harm(); }});
             run_until(now_ + between(10s, 60s));
@@ -233,7 +240,7 @@ class Candidates {
 
     void apply_rules(std::size_t who) {
         Member& member = members_[who];
-        for (auto& out : member.rules->step(*member.process, joined(member), local(member))) {
+        for (auto& out : member.rules->step(*member.process, joined(member), member.applied, local(member))) {
             const auto to = static_cast<std::size_t>(out.to[0] - 'a');
             const std::optional<Duration> delay = status_delay(who, to);
             if (!delay) continue;
@@ -246,14 +253,44 @@ class Candidates {
         }
     }
 
+    // The leader takes a write, and the others poll its position. A replica copies the newest write of all.
+    void replicate() {
+        push({now_ + kWriteEvery, kNoMember, [this] { replicate(); }});
+        const auto runs = [this](const Member& member) {
+            return member.process && now_ >= member.stopped_until;
+        };
+        const std::size_t leader = leader_or_any();
+        const bool leads = runs(members_[leader]) && members_[leader].open_until > now_;
+        for (std::size_t i = 0; i < members_.size(); ++i) {
+            Member& member = members_[i];
+            if (harming_ && one_in(20)) member.lags = one_in(2);
+            if (!member.lags) member.applied = std::max(member.applied, newest_);
+            if (!runs(member)) continue;
+            const auto known = member.process->leader(local(member));
+            if (leads && i == leader && !member.process->hand_over()) {
+                member.applied = {member.token, member.applied.number + 1};
+                newest_ = std::max(newest_, member.applied);
+            } else if (leads && i != leader && known && known->token == members_[leader].token &&
+                       status_delay(leader, i)) {
+                member.rules->succession.on_leader_position(members_[leader].rules->reported.highest,
+                                                            local(member));
+            }
+            settle(i);
+        }
+    }
+
     void quiet(std::size_t who) {
         Member& member = members_[who];
-        if (member.rules && !member.rules->transfers.may_release(local(member)))
-            return push({now_ + 5ms, who, [this, who] { quiet(who); }, false, member.life});
         member.quiet_comes = false;
         const bool stuck = harming_ && one_in(8);
         note(who, stuck ? "is stuck" : "is quiet");
-        stuck ? member.process->on_stuck(local(member)) : member.process->on_quiesced(local(member));
+        if (stuck) {
+            member.process->on_stuck(local(member));
+        } else if (member.rules) {
+            member.rules->quiesced = member.process->hand_over().has_value();
+        } else {
+            member.process->on_quiesced(local(member));
+        }
         settle(who);
     }
 
@@ -270,6 +307,7 @@ class Candidates {
         if (member.open_until + 1ns < now_ || lead->token != member.token) {
             note(who, "leads with token %llu", number(lead->token));
             ++summary_.leaders;
+            if (keeps_writes_ && member.applied < newest_) fail(name(who) + " leads without the last write");
             if (lead->token <= highest_ && !(forgets_ && doubts_token(who)))
                 fail("token " + std::to_string(lead->token) + " came after " + std::to_string(highest_));
             member.token = lead->token;
@@ -293,7 +331,9 @@ class Candidates {
         std::vector<std::string> others;
         for (std::size_t i = 0; i < members_.size(); ++i)
             if (i != who) others.push_back(name(i));
-        if (has_statuses_) member.rules.emplace(name(who), others, lease_, random_.next());
+        if (has_statuses_)
+            member.rules.emplace(leadership::Succession::Settings{name(who), lease_, 2s, voters_}, others,
+                                 random_.next());
         member.process->set_healthy(true, local(member));
         settle(who);
     }
@@ -379,6 +419,7 @@ class Candidates {
             members_[i].link = links[i];
         for (std::size_t i = 0; i < members_.size(); ++i) {
             Member& member = members_[i];
+            member.lags = false;
             note(i, "is calm, with link %d", static_cast<int>(member.link));
             if (member.link == Link::kDown) {
                 stop(i, 0s);
@@ -396,6 +437,8 @@ class Candidates {
     const bool calm_, trace_;
     std::vector<Event> events_;  // a heap
     Token highest_ = 0;
+    leadership::Position newest_;  // the last acknowledged write
+    bool keeps_writes_ = false;    // only transfers move the lead
     // A leader that doubted its token has stepped down. The next one leads by then.
     Instant corrected_by_{};
 };

@@ -2,20 +2,24 @@
 // sidecar. Both simulators carry the statuses in datagrams.
 #pragma once
 
+#include <algorithm>
 #include <optional>
 #include <string>
 #include <vector>
 
 #include "control/leadership/candidacy.h"
 #include "control/leadership/status_exchange.h"
+#include "control/leadership/succession.h"
 #include "control/leadership/transfers.h"
 
 namespace outrider::sim {
 
 struct HandOverRules {
-    HandOverRules(const std::string& self, const std::vector<std::string>& others, Duration lease,
+    HandOverRules(const leadership::Succession::Settings& settings, const std::vector<std::string>& others,
                   std::uint64_t seed)
-        : transfers(self, lease, seed), exchange("g", others, lease, seed) {}
+        : transfers(settings.self, settings.lease, seed),
+          succession(settings),
+          exchange("g", others, settings.lease, seed) {}
 
     void request(const leadership::TransferCommand& command, const leadership::Candidacy& process,
                  Instant now) {
@@ -23,25 +27,40 @@ struct HandOverRules {
     }
 
     // Call it after each input, and at wake_at(). `joined` is false while the process may not campaign yet.
+    // `applied` is the application's position, which a health check returns at once.
     std::vector<leadership::StatusExchange::Outgoing> step(leadership::Candidacy& process, bool joined,
-                                                           Instant now) {
+                                                           leadership::Position applied, Instant now) {
         joined_ = joined;
+        reported = {applied, std::max(reported.highest, applied), applied != leadership::Position{}};
+        const auto before = process.state();
         const leadership::Transfers::Decision decision = transfers.step(input(process, now), now);
         if (decision.hands_over) process.transfer(now);
         if (decision.campaigns) process.invite(now);
         if (decision.result) result = decision.result;
-        process.set_eligible(transfers.stands(), now);
+        const leadership::Succession::Decision order = compare_positions(process, now);
+        if (order.term_begins_at) reported.highest = *order.term_begins_at;
+        if (order.checks) succession.on_checked(applied, now);
+        if (!order.refusal.empty() && process.cancel_transfer()) transfers.refuse(order.refusal, now);
+        process.set_eligible(order.stands && transfers.stands(), now);
+        if (quiesced && order.releases && transfers.may_release(now)) process.on_quiesced(now);
+        quiesced = quiesced && process.hand_over();
+        wake_at_ = order.checks || process.state() != before ? now : order.wake_at;
+
         leadership::MemberStatus status;
         status.may_lead = process.willing() && joined;
+        status.standing = order.standing;
         transfers.describe(status);
         exchange.set_status(status, now);
         return exchange.take_due(now);
     }
-    Instant wake_at() const { return std::min(transfers.wake_at(), exchange.wake_at()); }
+    Instant wake_at() const { return std::min({wake_at_, transfers.wake_at(), exchange.wake_at()}); }
 
     leadership::Transfers transfers;
+    leadership::Succession succession;
     leadership::StatusExchange exchange;
+    leadership::ReportedPositions reported;
     std::optional<leadership::TransferResult> result;  // of the latest request
+    bool quiesced = false;                             // in a hand-over
 
   private:
     leadership::Transfers::Input input(const leadership::Candidacy& process, Instant now) const {
@@ -54,8 +73,24 @@ struct HandOverRules {
                 .leads = process.lead(now).has_value(),
                 .hands_over = process.state() == leadership::State::kReleasing};
     }
+    leadership::Succession::Decision compare_positions(const leadership::Candidacy& process, Instant now) {
+        const std::optional<leadership::Leader> leader = process.leader(now);
+        const bool refusable = process.hand_over() == leadership::HandOver::kPlanned && process.willing();
+        return succession.step({.others = exchange.statuses(),
+                                .leader = leader ? leader->token : 0,
+                                .leader_until = leader ? leader->until : Instant::max(),
+                                .leads = process.lead(now).has_value(),
+                                .willing = process.willing() && (!transfers.failed() || transfers.stands()),
+                                .forced = transfers.forced(),
+                                .hand_over = process.hand_over(),
+                                .quiesced = quiesced,
+                                .transfer = refusable ? transfers.accepted() : std::nullopt,
+                                .reported = reported},
+                               now);
+    }
 
     bool joined_ = false;
+    Instant wake_at_ = Instant::max();
 };
 
 }  // namespace outrider::sim

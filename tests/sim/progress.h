@@ -4,6 +4,7 @@
 //     is cut from the leader need not know it.
 //   * The same holds once all members are back, and after an outage of the network or the quorum.
 //   * A transfer ends at the member that it names. A failed member leads only if all members are failed.
+//   * Where applications report positions, a transfer loses no write.
 //   * A leader follows within a few round trips after a release, and after a dead leader's lease.
 #pragma once
 
@@ -21,7 +22,10 @@ class Progress : public Candidates<Process> {
         await_leader("a calm group", recovery_max());
         expect_same_leader("a calm group");
         check_outage();
+        keeps_writes_ = true;
         if (has_statuses_ && successor_is_in_time()) check_transfers();
+        if (has_positions_) check_stale_replicas();
+        keeps_writes_ = false;
         check_change_of_leader();
         summary_.ended = now_;
         return summary_;
@@ -31,10 +35,11 @@ class Progress : public Candidates<Process> {
     using Base = Candidates<Process>;
     using Base::Base;
     using Base::between, Base::calm_, Base::corrected_by_, Base::cut, Base::delay_, Base::disk_,
-        Base::election_max, Base::fail, Base::has_statuses_, Base::heal, Base::leader_or_any,
-        Base::leader_or_any_if, Base::lease_, Base::local, Base::lose_next_, Base::members_, Base::name,
-        Base::note, Base::now_, Base::one_in, Base::random_, Base::receives, Base::run_harm, Base::run_until,
-        Base::sends, Base::settle, Base::stop, Base::summary_;
+        Base::election_max, Base::fail, Base::has_statuses_, Base::has_positions_, Base::keeps_writes_,
+        Base::kWriteEvery, Base::heal, Base::leader_or_any, Base::leader_or_any_if, Base::lease_, Base::local,
+        Base::lose_next_, Base::members_, Base::name, Base::note, Base::now_, Base::one_in, Base::random_,
+        Base::receives, Base::run_harm, Base::run_until, Base::sends, Base::settle, Base::stop,
+        Base::summary_;
     using typename Base::Link, typename Base::Member;
 
     // Bounds the time from a leader's last renewal until the others may take its place.
@@ -70,7 +75,8 @@ class Progress : public Candidates<Process> {
 
     void check_outage() {
         const Duration time = between(lease_, 2 * lease_) + lease_;
-        const Duration recovery = interrupt(time);
+        // Members with positions first need each other's statuses, which come four times in a lease.
+        const Duration recovery = interrupt(time) + (has_positions_ ? lease_ / 4 : 0s);
         await_leader("after an outage, the group", time + recovery + election_max());
         await_leader("after an outage, the group", lease_);
     }
@@ -101,6 +107,28 @@ class Progress : public Candidates<Process> {
         run_until(now_ + lease_);
     }
 
+    // A transfer is refused while all replicas lag. Then the one that catches up wins.
+    void check_stale_replicas() {
+        const std::size_t first = leader_or_any(), current = (first + 1) % members_.size();
+        for (const bool one_catches_up : {false, true}) {
+            for (std::size_t i = 0; i < members_.size(); ++i)
+                members_[i].lags = i != current || !one_catches_up;
+            run_until(now_ + 2 * kWriteEvery);
+            if (summary_.violation) return;
+            note(first, "requests a transfer");
+            members_[first].rules->request({"", false, true}, *members_[first].process,
+                                           local(members_[first]));
+            settle(first);
+            await_leader("with stale replicas, the group", 3s + 10 * (delay_ + disk_) + election_max());
+            if (!one_catches_up && members_[first].open_until <= now_)
+                fail("a refused transfer ended the lead");
+            if (members_[first].process->hand_over()) fail("writes do not resume after a transfer");
+        }
+        for (Member& member : members_)
+            member.lags = false;
+        run_until(now_ + 1s);
+    }
+
     void set_failed(std::size_t who, bool failed) {
         note(who, failed ? "is failed by an operator" : "is not failed");
         members_[who].rules->transfers.set_failed(failed);
@@ -120,10 +148,10 @@ class Progress : public Candidates<Process> {
         const std::size_t second = leader_or_any();
         members_[second].link = Link::kDown;
         stop(second, 0s);
-        const Instant bound = now_ + expiry_max() + election_max();
+        const Instant bound = now_ + expiry_max() + election_max() + comparison_max();
         while (!summary_.violation && now_ < bound && agreed_token() == 0)
             run_until(now_ + 10ms);
-        await_leader("after its leader's death, the group", 0s);
+        if (agreed_token() == 0) await_leader("after its leader's death, the group", 0s);
     }
 
     // A round that began during the harm may have to time out first. So may a transfer, or the wait for its
@@ -132,8 +160,13 @@ class Progress : public Candidates<Process> {
         return expiry_max() + 2 * election_max() + 400ms + (has_statuses_ ? 3s + election_max() : 0s);
     }
 
+    // The members exchange their positions before one stands.
+    Duration comparison_max() const {
+        return has_positions_ ? lease_ / 10 + 2 * kWriteEvery + 4 * delay_ + 2 * disk_ : 0s;
+    }
+
     void await_leader(const std::string& who, Duration bound) {
-        run_until(now_ + bound);
+        run_until(now_ + bound + comparison_max());
         run_until(std::max(now_, corrected_by_));
         if (agreed_token() == 0) fail(who + " does not know one leader in time");
     }

@@ -24,6 +24,7 @@ class Voters final : public Progress<Election> {
           states_(members_.size()),
           disks_(members_.size()),
           clocks_(random_.next(), members_.size(), lease_) {
+        voters_ = members_.size();
         settings_.group = "g";
         settings_.lease = lease_;
         for (std::size_t i = 0; i < members_.size(); ++i)
