@@ -54,7 +54,7 @@ def test_the_secret_changes_in_two_rolling_updates(backend, monkeypatch):
         if backend == "control":
             monkeypatch.setattr(Group, "quorum", stack.enter_context(OutriderCluster(1)))
         group = stack.enter_context(Group(hold="20s"))
-        with Writers(group, each=1) as writers:
+        with Writers(group, pause=0.02) as writers:
             for old, new in zip(secrets, secrets[1:]):
                 for sidecar in group.sidecars:
                     sidecar.signal(signal.SIGTERM)
@@ -63,6 +63,6 @@ def test_the_secret_changes_in_two_rolling_updates(backend, monkeypatch):
                     assert old in sidecar.body
                     sidecar.body = sidecar.body.replace(old, new)
                     group.start(sidecar)
-                    assert [post(one, f"{new} {sidecar.member} {one.member}".encode(), timeout=30).status
+                    assert [post(one, f"{new} {sidecar.member} {one.member}".encode()).status
                             for one in group.sidecars] == [200] * 3
         group.check(writers.acknowledged())
