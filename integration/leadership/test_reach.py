@@ -26,8 +26,8 @@ def blocked(*selectors):
     try:
         yield
     finally:
-        for _ in selectors:
-            rule("del", "pref", 1)
+        for selector in selectors:
+            assert rule("del", "pref", 1, *selector.split(), "prohibit").returncode == 0
 
 
 def listener_of(sidecar):

@@ -38,6 +38,8 @@ def test_a_write_of_another_service_is_refused_and_both_sides_say_why(services):
     wait_until(lambda: REFUSED in orders.log(), what="the receiver's warning")
     wait_until(lambda: f"leader at 127.0.0.1:{orders.port} refused" in users.log(), what="the sender's error")
     assert orders.log().count(REFUSED) == 1
+    wait_until(lambda: b"its own group name" in users.admin("/ready").body, 30, "the sender to be unready")
+    assert orders.admin("/leader/main").status == 200
 
 
 def test_a_sidecar_without_a_group_refuses_the_field():
