@@ -35,7 +35,10 @@ def replace_pods(group, started):
     for sidecar in group.sidecars:
         sidecar.kill()
         shutil.rmtree(sidecar.directory / "state", ignore_errors=True)
+    # The election waits for all of them, however slowly they start.
+    group.ledgers[0].healthy = False
     list(group.starters.map(Sidecar.start, started))
+    group.ledgers[0].healthy = True
 
 
 def alerts(sidecar):
