@@ -115,12 +115,14 @@ class Progress : public Candidates<Process> {
                 members_[i].lags = i != current || !one_catches_up;
             run_until(now_ + 2 * kWriteEvery);
             if (summary_.violation) return;
+            const Token token = agreed_token();
+            const Instant began = now_;
             note(first, "requests a transfer");
             members_[first].rules->request({"", false, true}, *members_[first].process,
                                            local(members_[first]));
             settle(first);
             await_leader("with stale replicas, the group", 3s + 10 * (delay_ + disk_) + election_max());
-            if (!one_catches_up && members_[first].open_until <= now_)
+            if (!one_catches_up && agreed_token() != token && corrected_by_ < began)
                 fail("a refused transfer ended the lead");
             if (members_[first].process->hand_over()) fail("writes do not resume after a transfer");
         }
