@@ -1,18 +1,36 @@
 """An operator says who leads: `transfer` at any member, and /health/fail. The members vote here;
 test_transfer_control.py runs the same tests with a quorum."""
+import concurrent.futures
 import json
 import signal
+import threading
 
 import pytest
 
-from harness.ledger_group import Group, Writers, post
+from harness.ledger_group import Group, Ledger, Writers, post
 from harness.sidecar import wait_until
 from test_leadership_use import ctl
 
 
+class SlowLedger(Ledger):
+    """Responds to a write only while `may_respond` is set."""
+
+    def __init__(self):
+        self.arrived, self.may_respond = threading.Event(), threading.Event()
+        self.may_respond.set()
+        super().__init__()
+
+    def serve(self, exchange):
+        if exchange.request.target != b"/healthz":
+            self.arrived.set()
+            self.may_respond.wait(30)
+        super().serve(exchange)
+
+
 def may_lead(sidecar):
     """Returns the names of the members that may lead, as this sidecar knows them."""
-    return {member["name"] for member in sidecar.json("/leader")["groups"][0]["members"] if member["may_lead"]}
+    members = sidecar.json("/leader")["groups"][0]["members"]
+    return {member["name"] for member in members if member["may_lead"]}
 
 
 def settle(group):
@@ -21,7 +39,8 @@ def settle(group):
 
     def settled():
         leader = group.leader()
-        return all(may_lead(sidecar) == names and sidecar.admin("/leader/ledger").body.count(leader.member.encode())
+        return all(may_lead(sidecar) == names
+                   and sidecar.json("/leader")["groups"][0].get("leader") == leader.member
                    for sidecar in group.sidecars) and leader
     leader = wait_until(settled, 20, "a whole group")
     return leader, *(sidecar for sidecar in group.sidecars if sidecar is not leader)
@@ -32,14 +51,19 @@ def term(sidecar):
     return view["state"], view["token"], sidecar.log().count("hands over the lead")
 
 
+def new_writers(group):
+    group.written.clear()  # all writers number their bodies from 1
+    return Writers(group, pause=0.02)
+
+
 @pytest.fixture(scope="module")
 def group():
-    with Group(lease=3, hold="10s") as one:
+    with Group(lease=3, hold="10s", kind=SlowLedger) as one:
         yield one
 
 
 def test_the_named_member_wins_whoever_is_asked(group):
-    with Writers(group, pause=0.02) as writers:
+    with new_writers(group) as writers:
         # The last two go back to a member that has just handed over.
         for asked in 0, 1, 2, 0, 0:
             members = settle(group)
@@ -92,7 +116,7 @@ def test_a_transfer_that_cannot_succeed_pauses_nothing(group):
 
 def test_a_failed_member_leads_only_if_all_are_failed(group):
     old, second, third = settle(group)
-    with Writers(group, pause=0.02) as writers:
+    with new_writers(group) as writers:
         second.admin("/health/fail", "POST")
         wait_until(lambda: second.member not in may_lead(old))
         old.admin("/health/fail", "POST")
@@ -109,3 +133,22 @@ def test_a_failed_member_leads_only_if_all_are_failed(group):
         sidecar.admin("/health/ok", "POST")
     assert not writers.refused()
     group.check(writers.acknowledged())
+
+
+def test_a_target_that_dies_during_the_hand_over_leaves_the_lead_to_the_others(group):
+    old, asked, target = settle(group)
+    # A write in flight delays the release, so the target dies after it has confirmed.
+    old.ledger.may_respond.clear()
+    old.ledger.arrived.clear()
+    with concurrent.futures.ThreadPoolExecutor(2) as thread:
+        write = thread.submit(post, old, b"in flight")
+        assert old.ledger.arrived.wait(10)
+        command = thread.submit(asked.admin, f"/leader/ledger/transfer?wait&to={target.member}", "POST")
+        wait_until(lambda: old.json("/leader")["groups"][0]["state"] == "releasing")
+        target.kill()
+        old.ledger.may_respond.set()
+        assert write.result().status == 200
+        assert post(asked, b"waits for the next leader").status == 200
+        assert command.result().status == 409
+        assert f"{target.member} did not take over".encode() in command.result().body
+    group.start(target)

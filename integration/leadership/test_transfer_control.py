@@ -10,8 +10,10 @@ from harness.sidecar import wait_until
 from test_leadership_control import quorum  # noqa: F401 a fixture
 from test_leadership_partitions import led_by, shares
 from test_transfer import (  # noqa: F401 pytest runs them with the quorum above
+    SlowLedger,
     settle,
     test_a_failed_member_leads_only_if_all_are_failed,
+    test_a_target_that_dies_during_the_hand_over_leaves_the_lead_to_the_others,
     test_a_transfer_that_cannot_succeed_pauses_nothing,
     test_the_named_member_wins_whoever_is_asked,
 )
@@ -19,7 +21,7 @@ from test_transfer import (  # noqa: F401 pytest runs them with the quorum above
 
 @pytest.fixture(scope="module")
 def group(quorum):  # noqa: F811 pylint: disable=unused-argument
-    with Group(lease=3, hold="10s") as one:
+    with Group(lease=3, hold="10s", kind=SlowLedger) as one:
         yield one
 
 
@@ -31,7 +33,8 @@ def test_a_deleted_status_is_written_again_and_an_idle_one_is_not(quorum, group)
     def quiet():
         before = quorum.ok("/v3/kv/range", status)
         time.sleep(1.2)  # what is tested: a renewal writes nothing
-        return "kvs" in before and before["header"]["revision"] == quorum.ok("/v3/kv/range", status)["header"]["revision"]
+        after = quorum.ok("/v3/kv/range", status)
+        return "kvs" in before and before["header"]["revision"] == after["header"]["revision"]
     wait_until(quiet, 15, "a status, and no further write")
 
 
