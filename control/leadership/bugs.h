@@ -48,6 +48,8 @@ enum class Bug : int {
     kNeverYields = 223,
     // A member yields to each new ballot, even if no leader comes of them.
     kAlwaysYields = 224,
+    // A member that has accepted a failed candidate's higher token refuses the leader's renewals.
+    kRefusesLowRenewal = 225,
 
     kKeysTrustWholeLease = 301,  // as 201
     // A lease counts from the arrival of the quorum's response.

@@ -139,7 +139,9 @@ void Election::vote(const Message& message) {
         now_ < vote_.until && vote_.process != process_of(message) && !bug(Bug::kReplacesRunningLease);
     // A restarted process may use a ballot of its predecessor.
     const bool reused = message.ballot == promised_ && promised_to_ != process_of(message);
-    const bool late = message.ballot < promised_ || (prepare ? reused : message.token < accepted_);
+    // While a leader renews, a higher token can only stem from a round that has failed.
+    const bool low = message.token < accepted_ && (!message.renews || bug(Bug::kRefusesLowRenewal));
+    const bool late = message.ballot < promised_ || (prepare ? reused : low);
     if (taken || late) {
         Message refusal = make(Kind::kRefuse, message.ballot);
         refusal.promised = promised_ + (reused ? 1 : 0);
@@ -154,7 +156,7 @@ void Election::vote(const Message& message) {
         promise.token = tokens_.highest();
         return reply(message, std::move(promise));
     }
-    accepted_ = message.token;
+    accepted_ = std::max(accepted_, message.token);
     vote_ = {process_of(message), message.ballot, now_ + settings_.lease};
     reply(message, make(Kind::kAccept, message.ballot));
     effects_.send.back().durable = message.token;
@@ -236,6 +238,7 @@ void Election::send_request() {
     Message message = make(round_->proposed ? Kind::kPropose : Kind::kPrepare, ballot_);
     if (round_->proposed) {
         message.token = round_->token;
+        message.renews = lead_.has_value();
         message.host = settings_.host;
         message.port = settings_.port;
     }

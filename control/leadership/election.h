@@ -114,7 +114,7 @@ class Election final : public Candidacy {
     std::string disagreement_;
     Ballot promised_ = 0;            // a lower ballot is refused
     std::uint64_t promised_to_ = 0;  // the process
-    Token accepted_ = 0;             // a lower token is refused
+    Token accepted_ = 0;             // a new leader needs no less
     Lease vote_;
     // The latest Propose of another process, whether or not this member voted for it.
     Lease heard_;

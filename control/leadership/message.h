@@ -42,6 +42,7 @@ struct Message {
     Token wall = 0;
     // A request carries its sender's monotonic clock, and a reply echoes that value.
     Instant asked_at{};
+    bool renews = false;  // Propose: the sender leads
 };
 
 }  // namespace outrider::leadership

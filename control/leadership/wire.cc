@@ -34,6 +34,7 @@ std::string encode(const Message& message) {
     out.set_promised(message.promised);
     out.set_wall(message.wall);
     out.set_asked_at(static_cast<std::uint64_t>(message.asked_at.time_since_epoch().count()));
+    out.set_renews(message.renews);
     return out.SerializeAsString();
 }
 
@@ -58,6 +59,7 @@ std::optional<Message> decode(std::string_view bytes) {
     out.promised = in.promised();
     out.wall = in.wall();
     out.asked_at = Instant(Duration(static_cast<Duration::rep>(in.asked_at())));
+    out.renews = in.renews();
     return in_bounds(out) ? std::optional(std::move(out)) : std::nullopt;
 }
 

@@ -7,7 +7,6 @@
 //     id.
 //   * Payload names its receiver. It is accepted only from the process that sent the last Ack.
 //   * Notice{counter, text} responds to a Ping, or to the Ack of a non-member. It needs no session, so it
-//   also
 //     passes between processes that do not know each other's names. Nothing responds to a Notice.
 //
 // After a member restarts, its peers still seal for the previous process. The new process responds to such a

@@ -3,6 +3,7 @@
 //     stays. Each other member is down, only sends, only receives, or is cut from one member. A member that
 //     is cut from the leader need not know it.
 //   * The same holds once all members are back, and after an outage of the network or the quorum.
+//   * In a calm group every voter accepts the leader's renewals.
 //   * A transfer ends at the member that it names. A failed member leads only if all members are failed.
 //   * Where applications report positions, a transfer loses no write.
 //   * A leader follows within a few round trips after a release, and after a dead leader's lease.
@@ -21,6 +22,7 @@ class Progress : public Candidates<Process> {
         heal(std::vector(members_.size(), Link::kSound));
         await_leader("a calm group", recovery_max());
         expect_same_leader("a calm group");
+        check_redundancy();
         check_outage();
         keeps_writes_ = true;
         if (has_statuses_ && successor_is_in_time()) check_transfers();
@@ -49,6 +51,8 @@ class Progress : public Candidates<Process> {
     virtual Duration interrupt(Duration time) = 0;
     // False if an election takes longer than the others wait for a named successor.
     virtual bool successor_is_in_time() const { return true; }
+    // Checks that a calm group's leader would outlast the loss of any other member.
+    virtual void check_redundancy() {}
 
   private:
     // Leaves a majority connected. Some of its members may be unhealthy, so the others have to win.

@@ -23,6 +23,7 @@ class Voters final : public Progress<Election> {
         : Progress(seed, calm, trace),
           states_(members_.size()),
           disks_(members_.size()),
+          accepted_at_(members_.size()),
           clocks_(random_.next(), members_.size(), lease_) {
         voters_ = members_.size();
         settings_.group = "g";
@@ -94,6 +95,7 @@ class Voters final : public Progress<Election> {
     }
 
     void send(std::size_t from, std::size_t to, const Message& message, Duration late) {
+        if (message.kind == Message::Kind::kAccept) accepted_at_[from] = now_;
         if (from == to) return deliver(to, message, between(0s, 1ms));
         if (is_lost(from, to)) return;
         if (harming_ && one_in(50)) deliver(to, message, between(0s, one_in(2) ? lease_ * 2 : 100ms));
@@ -151,6 +153,11 @@ class Voters final : public Progress<Election> {
         return 100ms + election_max();
     }
 
+    void check_redundancy() override {
+        for (std::size_t i = 0; i < members_.size(); ++i)
+            if (now_ > accepted_at_[i] + 2 * lease_) fail(name(i) + " does not vote for the leader");
+    }
+
     static const char* name_of(Message::Kind kind) {
         static constexpr const char* kNames[] = {"Prepare", "Promise", "Propose", "Accept",
                                                  "Release", "Refuse",  "Hello"};
@@ -161,6 +168,7 @@ class Voters final : public Progress<Election> {
     Instant silent_until_{};
     std::vector<Token> states_;
     std::vector<std::optional<Outgoing>> disks_;  // waits for a write
+    std::vector<Instant> accepted_at_;
     WallClocks clocks_;
     Instant agreed_since_{};
     std::vector<std::vector<bool>> cut_;  // from, to

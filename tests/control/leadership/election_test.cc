@@ -25,7 +25,7 @@ class Group {
     void start(const std::string& name, std::optional<Settings> settings = {}) {
         const std::uint64_t boot = ++boots_;
         members_.erase(name);
-        members_.try_emplace(name, settings ? *settings : settings_of(name), boot, states_[name], boot, now);
+        members_.try_emplace(name, settings ? *settings : settings_of(name), boot, states[name], boot, now);
     }
     void kill(const std::string& name) { members_.erase(name); }
     void start_all() {
@@ -60,6 +60,7 @@ class Group {
 
     Instant now{100s};
     std::map<std::string, Duration> ahead;  // each wall clock
+    std::map<std::string, Token> states;
 
   private:
     WallTime wall(const std::string& name) { return {(now.time_since_epoch() + ahead[name]) / 1us}; }
@@ -73,7 +74,7 @@ class Group {
             take(member);
         for (; !in_flight.empty(); in_flight.pop_front()) {
             const auto& out = in_flight.front();
-            if (out.durable) states_[out.message.from] = *out.durable;
+            if (out.durable) states[out.message.from] = *out.durable;
             const auto to = members_.find(out.to);
             if (to == members_.end()) continue;
             to->second.on_message(out.message, now, wall(out.to));
@@ -82,7 +83,6 @@ class Group {
     }
 
     std::map<std::string, Election> members_;
-    std::map<std::string, Token> states_;
     std::uint64_t boots_ = 0;
 };
 
@@ -332,6 +332,34 @@ TEST(Election, AProposeThatItsReleaseOvertookNamesNoLeader) {
     member.on_message(from_b(Message::Kind::kRelease, 17), now, {});
     member.on_message(from_b(Message::Kind::kPropose, 17), now, {});
     EXPECT_FALSE(member.leader(now));
+}
+
+TEST(Election, AMemberThatAcceptedAFailedRoundsHigherTokenStillVotesForTheLeader) {
+    Group group;
+    group.start("a");
+    group.start("b");
+    group["a"].set_healthy(true, group.now);
+    ASSERT_EQ(group.await_leader(2 * kLease), "a");
+    const Token token = group["a"].lead(group.now)->token;
+    group.states["c"] = token + 1;
+    group.start("c");
+    group.run(2 * kLease);
+    group.kill("b");
+    group.run(2 * kLease);
+    EXPECT_EQ(group["a"].lead(group.now).value().token, token);
+}
+
+TEST(Election, ARenewalDoesNotLowerTheTokenThatANewLeaderNeeds) {
+    Election member(settings_of("a"), 1, 9, 1, Instant{});
+    const auto respond = [&](Ballot ballot, bool renews) {
+        Message propose = from_b(Message::Kind::kPropose, ballot);
+        propose.token = 8;
+        propose.renews = renews;
+        member.on_message(propose, Instant{} + kListens, {});
+        return member.take_effects().send.at(0).message.kind;
+    };
+    EXPECT_EQ(respond(17, true), Message::Kind::kAccept);
+    EXPECT_EQ(respond(33, false), Message::Kind::kRefuse);
 }
 
 TEST(Election, EachAcceptWaitsForItsToken) {

@@ -21,7 +21,8 @@ Message largest() {
             kBallotMax,
             {},
             kReportedTokenMax,
-            Instant::max()};
+            Instant::max(),
+            true};
 }
 
 TEST(LeadershipWire, TheLargestMessageFitsAndComesBack) {
@@ -34,6 +35,7 @@ TEST(LeadershipWire, TheLargestMessageFitsAndComesBack) {
     EXPECT_EQ(back->promised, kBallotMax);
     EXPECT_EQ(back->wall, kReportedTokenMax);
     EXPECT_EQ(back->asked_at, Instant::max());
+    EXPECT_TRUE(back->renews);
 }
 
 TEST(LeadershipWire, TheLongestHostFitsAndComesBack) {
