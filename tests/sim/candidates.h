@@ -78,7 +78,7 @@ class Candidates {
         disk_ = between(0s, one_in(3) ? lease_ * 6 / 10 - delay_ * 6 : 2ms);
         lost_ = random_.below(3) * 8;
         has_statuses_ = one_in(4);
-        has_positions_ = has_statuses_ && !forgets_;
+        has_positions_ = has_statuses_ && seed % 2 == 0;
         forgets_ = one_in(2);
         for (Member& member : members_) {
             member.speed = some_speed();
