@@ -22,15 +22,18 @@ class BusyLedger(Ledger):
 
     def __init__(self):
         self.gate, self.hangs, self.streams_end = threading.Event(), False, False
+        self.fields = []  # of each response
         super().__init__()
 
     def serve(self, exchange):
         request = exchange.request
         if self.hangs:
             self.gate.wait(60)
-        if request.target == b"/healthz" or request.all("upgrade"):
-            return super().serve(exchange)
         body = exchange.read_body()
+        if request.target == b"/healthz":
+            return exchange.reply(200 if self.healthy else 503, fields=self.fields)
+        if request.all("upgrade"):
+            return super().serve(exchange)
         token = int(request.one("outrider-fencing-token") or 0)
         if request.method != b"GET":
             self.writes.append((token, digest(body)))
@@ -41,7 +44,7 @@ class BusyLedger(Ledger):
             time.sleep(float(request.target[7:]))
         if request.target.endswith(b"/events"):
             return self.stream(exchange, b"data: %d\n\n" % token)
-        return exchange.reply(body=self.large or digest(body), fields=[(b"Outrider-Applied", b"1.1")])
+        return exchange.reply(body=digest(body), fields=self.fields)
 
     def stream(self, exchange, event):
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n"

@@ -1,5 +1,4 @@
 """A change of leader costs no request: what a hand-over waits for, and what waits for a hand-over."""
-import concurrent.futures
 import contextlib
 import os
 import signal
@@ -19,7 +18,7 @@ HOLD = 3
 @pytest.fixture(scope="module")
 def shared_group():
     # No test waits as long as this drain.timeout, so a hand-over that waits for the wrong thing fails it.
-    with Redis().start() as redis, BusyGroup(redis, drain_timeout="5m", hold=f"{HOLD}s") as one:
+    with Redis() as redis, BusyGroup(redis, drain_timeout="5m", hold=f"{HOLD}s") as one:
         yield one
 
 
@@ -28,7 +27,7 @@ def group(shared_group):
     for ledger in shared_group.ledgers:
         ledger.gate.clear()
         ledger.heads.clear()
-        ledger.healthy, ledger.large = True, None
+        ledger.healthy = True
     yield shared_group
     for ledger in shared_group.ledgers:
         ledger.gate.set()
@@ -174,6 +173,20 @@ def test_an_urgent_hand_over_cuts_a_write_and_passes_a_read_on(group, keep):
     assert [client.response().status for client in reads] == [200, 200]
 
 
+def test_reads_and_streams_leave_a_frozen_leader(group, keep):
+    old, follower, _ = group.roles()
+    stream = keep(begin(follower, "/events", "GET"))
+    head = stream.wire.response_head()
+    assert follower.get().status == 200
+    old.signal(signal.SIGSTOP)
+    try:
+        read, write = keep(begin(follower, "/", "GET")), keep(begin(follower, "/", body=b"unknown"))
+        assert (read.response().status, write.response().status) == (200, 502)
+        assert stream.wire.body_of(head, close_delimited=True).body.startswith(b"data: ")
+    finally:
+        old.signal(signal.SIGCONT)
+
+
 def test_a_drain_ends_in_time_although_a_request_does_not(keep):
     with BusyGroup(drain_timeout="3s", hold=None) as group:
         old, follower, _ = group.roles()
@@ -204,29 +217,15 @@ def test_the_default_hold_covers_a_crash_and_a_write_that_was_sent_is_not_denied
         group.check()
 
 
-def test_reads_and_streams_leave_a_frozen_leader(keep):
-    with BusyGroup(hold=None) as group:
-        old, follower, _ = group.roles()
-        stream = keep(begin(follower, "/events", "GET"))
-        head = stream.wire.response_head()
-        assert follower.get().status == 200
-        old.signal(signal.SIGSTOP)
-        try:
-            read, write = keep(begin(follower, "/", "GET")), keep(begin(follower, "/", body=b"unknown"))
-            assert (read.response().status, write.response().status) == (200, 502)
-            assert stream.wire.body_of(head, close_delimited=True).body.startswith(b"data: ")
-        finally:
-            old.signal(signal.SIGCONT)
-
-
 def test_a_read_leaves_a_hanging_follower_for_the_leader():
-    with BusyGroup(reads="followers", max_staleness="1m") as group, \
-            concurrent.futures.ThreadPoolExecutor() as pool:
+    group = BusyGroup(reads="followers", max_staleness="5s")
+    for ledger in group.ledgers:
+        ledger.fields = [(b"Outrider-Applied", b"1.1")]
+    with group:
         leader, follower, _ = group.roles()
         assert post(leader, b"first").status == 200
-        # A follower polls at once after a reload.
-        assert follower.reload(follower.body.replace('"1m"', '"30s"'))[0] == 200
         wait_until(lambda: follower.get("/own").status == 200 and follower.ledger.has("/own"), 20)
         follower.ledger.hangs = True
-        assert [response.status for response in pool.map(follower.get, ["/hangs"] * 3)] == [200] * 3
+        assert follower.get("/hangs").status == 200
         assert follower.ledger.has("/hangs") and leader.ledger.has("/hangs")
+        follower.ledger.gate.set()

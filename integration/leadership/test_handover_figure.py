@@ -44,9 +44,13 @@ class Clients:
                 response = client.response()
             with self.lock:
                 self.outcomes[response.status] += 1
-                if method == "GET":
+                if response.status != 200:
+                    print(f"{method} {target} at {sidecar.member}: {response.body}", response.all("proxy-status"),
+                          *(line for one in self.group.sidecars for line in one.access_lines()
+                            if line["request_id"].encode() == response.one("x-request-id")))
+                elif method == "GET":
                     self.streams.append(set(response.body.split()) - {b"data:"})
-                elif response.status == 200:
+                else:
                     assert response.body == digest(body)
                     self.acknowledged.append(response.body)
 
@@ -74,7 +78,7 @@ def change_leader(group, clients, restart):
 
 
 def test_orderly_changes_cost_no_request(backend):
-    with Redis().start() as redis, BusyGroup(redis, lease=None, hold=None) as group, \
+    with Redis() as redis, BusyGroup(redis, lease=None, hold=None) as group, \
             concurrent.futures.ThreadPoolExecutor(16) as pool:
         clients = Clients(group)
         group.roles()
