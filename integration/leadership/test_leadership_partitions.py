@@ -2,10 +2,12 @@
 quorum."""
 import collections
 import signal
+import time
 
 import pytest
 
 from harness import free_port, toml_table
+from harness.busy_group import BusyGroup, begin, digest
 from harness.coordination import KINDS
 from harness.ledger_group import SECRET, Group, Writers, post
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
@@ -73,6 +75,22 @@ def test_partitions_spread_over_the_members_and_requests_find_them(quorum):  # p
         for partition, token in group.partitions:
             assert token >= tokens[partition], "a token fell"
             tokens[partition] = token
+
+
+def test_requests_outlast_the_slow_hand_over_of_a_partition(quorum):  # pylint: disable=unused-argument
+    with BusyGroup(hold="2s", partitions=PARTITIONS, partition_by="header:X-Account") as group:
+        wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 15, "even shares")
+        with begin(group.sidecars[0], "/gated", body=b"slow") as slow:
+            old = wait_until(lambda: next((one for one in group.sidecars if one.ledger.has("/gated")), None))
+            old.signal(signal.SIGTERM)
+            wait_until(lambda: len(led_by(old)) == 1, what="the hand-over of the other partitions")
+            body = bytes(1_000_000)
+            with begin(next(one for one in group.sidecars if one is not old), "/", body=body) as held:
+                time.sleep(3)  # what is tested: the hand-over takes longer than hold
+                old.ledger.gate.set()
+                assert (slow.response().status, held.response().body) == (200, digest(body))
+        assert old.wait() == 0
+        old.stop()
 
 
 def test_a_member_with_another_number_of_partitions_takes_no_part(quorum):  # pylint: disable=unused-argument

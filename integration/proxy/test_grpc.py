@@ -424,6 +424,7 @@ def test_a_call_passes_two_sidecars_and_reaches_its_server_by_mutual_tls():
 def test_calls_reach_the_leader_through_every_member():
     group = Group(kind=GrpcServer, hold="15s")
     for sidecar in group.sidecars:
+        sidecar.drain_keys["timeout"] = "5m"
         sidecar.body = (sidecar.body.partition("[[cluster]]")[0]
                         + cluster("app", sidecar.ledger.port, health={"kind": "grpc", "timeout": "2s"}))
     with group:
@@ -431,6 +432,15 @@ def test_calls_reach_the_leader_through_every_member():
         assert [call(sidecar)[:2] for sidecar in group.sidecars] == [(0, [b"x"])] * 3
         (token,) = {seen.metadata["outrider-fencing-token"] for seen in leader.ledger.calls}
         assert ["outrider-member" in seen.metadata for seen in leader.ledger.calls] == [False] * 3
+        follower = next(sidecar for sidecar in group.sidecars if sidecar is not leader)
+        large = os.urandom(1_000_000)
+        assert call(follower, large)[:2] == (0, [large])
+        with channel(follower.port) as through:
+            (talk := Talk(through)).say(b"a")
+            assert leader.admin("/leader/ledger/transfer", "POST").status == 200
+            assert result(talk.call).code == 14, "a hand-over ends a stream, and does not wait for it"
+            talk.end()
+        leader = group.leader(besides=[leader])
         follower = next(sidecar for sidecar in group.sidecars if sidecar is not leader)
         with channel(follower.port) as through:
             (talk := Talk(through)).say(b"a")

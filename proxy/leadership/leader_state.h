@@ -75,6 +75,9 @@ class LeaderState {
     Duration hold() const { return hold_.load(std::memory_order_relaxed); }
     // True while this process hands over as planned. That time counts against no request's hold().
     bool hands_over() const { return hands_over_.load(); }
+    // True once former leaders have had the time for their last responses. Each change of leader starts that
+    // time again, also for a kForwarded that is on its way to a worker. Read this after leader().
+    bool former_leaders_overdue() const { return former_leaders_overdue_.load(); }
     // Records that the application knows a higher token than the one that it was sent.
     void on_newer_token(std::uint64_t token) {
         std::uint64_t known = known_.load(std::memory_order_relaxed);
@@ -95,10 +98,12 @@ class LeaderState {
     // True if the present leader has responded since the last call.
     bool take_leader_responded() { return responded_.exchange(false, std::memory_order_relaxed); }
     void set_leader(std::string address) {
+        former_leaders_overdue_.store(false);
         responded_.store(false, std::memory_order_relaxed);
         leader_.store(&*addresses_.insert(std::move(address)).first, std::memory_order_release);
         refusals.clear();
     }
+    void on_former_leaders_overdue() { former_leaders_overdue_.store(true); }
     void set_hands_over(bool hands_over) { hands_over_.store(hands_over); }
     void set_hold(Duration hold) { hold_.store(hold, std::memory_order_relaxed); }
     void open(std::uint64_t token, Instant until) {
@@ -127,6 +132,7 @@ class LeaderState {
     std::atomic<bool> responded_{false};
     std::atomic<Duration> hold_{};
     std::atomic<bool> hands_over_{false};
+    std::atomic<bool> former_leaders_overdue_{false};
     // Keeps every term since the start, because a request may still hold an old one.
     std::deque<LeaderTerm> terms_;
     std::atomic<const std::string*> leader_{nullptr};

@@ -332,6 +332,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         if (handing_over()) abort_forwarded_at_ = std::max(abort_forwarded_at_, now + kLastResponsesGrace);
         if (now >= abort_forwarded_at_) {
             abort_forwarded_at_ = Instant::max();
+            leader_state_->on_former_leaders_overdue();
             owner_.hooks_.abort_requests(name_, AbortScope::kForwarded);
         }
         if (now >= candidacy().wake_at()) candidacy().on_time(now, owner_.loop_.wall());

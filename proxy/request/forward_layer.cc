@@ -69,7 +69,8 @@ class ForwardLayer::Hooks final : public CallHooks {
     std::optional<Failure> check_change(const LeaderChange& change, CallState call) const override {
         if (change.partition != state_.group() || call.awaited == nullptr || leads(*call.awaited)) return {};
         if (!call.sent) return Failure::kNotLeading;
-        return change.scope == AbortScope::kForwarded ? std::optional(Failure::kLeaderLost) : std::nullopt;
+        const bool lost = change.scope == AbortScope::kForwarded && state_.former_leaders_overdue();
+        return lost ? std::optional(Failure::kLeaderLost) : std::nullopt;
     }
     std::optional<Ref<Endpoint>> pinned_endpoint() const override { return leader(); }
     std::optional<Instant> hold_until() const override { return now() + hold_left(); }

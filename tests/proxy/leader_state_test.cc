@@ -42,6 +42,15 @@ TEST(LeaderState, AdmitsRequestsAgainWhenAHandOverIsCalledOff) {
     EXPECT_TRUE(LeaseGuard(leader_state));
 }
 
+TEST(LeaderState, AChangeOfLeaderCallsOffAnAbortThatIsOnItsWay) {
+    LeaderState leader_state("ledger", "password");
+    leader_state.set_leader("127.0.0.1:8080");
+    leader_state.on_former_leaders_overdue();
+    EXPECT_TRUE(leader_state.former_leaders_overdue());
+    leader_state.set_leader("");
+    EXPECT_FALSE(leader_state.former_leaders_overdue());
+}
+
 TEST(Refusals, LetOneRequestProbeAndTheOthersFollowWhenNoMoreCome) {
     constexpr Instant t0{1h};
     Refusals refusals;
