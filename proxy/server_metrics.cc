@@ -104,7 +104,7 @@ void Server::collect_health(Samples& s) const {
         const std::string& cluster = entry.settings->name;
         const std::vector<EndpointStatus> statuses = entry.health->statuses();
         const auto usable =
-            std::count_if(statuses.begin(), statuses.end(), [](const auto& v) { return v.usable; });
+            std::count_if(statuses.begin(), statuses.end(), [](const auto& v) { return v.usable || v.cold; });
         s.gauge(
             "cluster_panic",
             "1 while so few endpoints are usable that health is disregarded (panic_percent).",

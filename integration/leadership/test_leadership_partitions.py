@@ -53,6 +53,7 @@ def test_partitions_spread_over_the_members_and_requests_find_them(quorum):  # p
         part = sorted(led_by(leader))[0]
         assert leader.admin(f"/leader/{part}").status == 200
         assert group.sidecars[1].admin(f"/leader/{part}").status == 503
+        assert [one.admin(f"/leader/{part}?for=100ms").status for one in group.sidecars[:2]] == [200, 503]
         assert leader.admin(f"/leader/{part}/transfer", "POST").status == 404
         assert post(leader, b"whose?", fields=[("X-Account", "a"), ("X-Account", "b")]).status == 400
 

@@ -6,6 +6,7 @@ import concurrent.futures
 import contextlib
 import itertools
 import json
+import re
 import signal
 import threading
 import time
@@ -13,9 +14,9 @@ import time
 import pytest
 
 from harness.coordination import KINDS
-from harness.ledger_group import LEASE, Group, post
-from harness.sidecar import run, wait_until
-from harness.wire import ProtocolError, Truncated
+from harness.ledger_group import LEASE, Group
+from harness.sidecar import ask, run, wait_until
+from harness.wire import ProtocolError, RawClient, Truncated
 
 WRAPPER_IDS = itertools.count(1)
 
@@ -55,11 +56,12 @@ class ColdLedgers(Group):
     """The ledgers always listen. A check that is due only once an hour must not slow a start."""
 
     def __init__(self, routed=True, standby="cold"):
-        super().__init__(hold="30s", standby=standby)
+        super().__init__(standby=standby)
         self.wrappers = []
         for sidecar in self.sidecars:
             sidecar.body = sidecar.body.replace('"200ms"', '"1h"', 1).replace('"200ms"', '"5s"')
             sidecar.body = sidecar.body.replace('"healthy_after" = 1', '"healthy_after" = 5')
+            sidecar.body = re.sub(r"(?m)^hold = .*\n", "", sidecar.body)
             if not routed:
                 sidecar.listeners, sidecar.body = "", sidecar.body.partition("[[route]]")[0]
 
@@ -87,6 +89,11 @@ def backend(request):
         yield
 
 
+def patient_post(sidecar, body):
+    with RawClient(sidecar.port, timeout=30) as client:
+        return ask(client, "/append", method="POST", body=body)
+
+
 def view(sidecar):
     return sidecar.json("/leader/ledger")
 
@@ -104,9 +111,10 @@ def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
 
         first.ledger.healthy = False
         old = group.start_program(first)
-        writes = [pool.submit(post, sidecar, sidecar.member.encode()) for sidecar in group.sidecars]
+        writes = [pool.submit(patient_post, sidecar, sidecar.member.encode()) for sidecar in group.sidecars]
         wait_until(lambda: "is not healthy yet" in first.log())
         assert (view(first)["state"], view(first)["detail"]) == ("starting", "waiting for the program to become healthy")
+        time.sleep(LEASE + 2.3)  # what is tested: the default hold adds the start timeout
         assert first.admin("/leader/ledger").status == 503 and not group.written
         first.ledger.healthy = True
         assert [write.result().status for write in writes] == [200] * 3
@@ -122,7 +130,7 @@ def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
         old.state["leaving"] = True
         first.signal(signal.SIGTERM)
         old.wait_for_stop()
-        held = pool.submit(post, third, b"during the stop")
+        held = pool.submit(patient_post, third, b"during the stop")
         time.sleep(LEASE * 1.25)  # what is tested: the lease is renewed meanwhile
         assert first.alive() and old.lease_end > time.monotonic() and not new.state["running"]
         old.state["running"] = False
@@ -163,6 +171,7 @@ def test_without_a_route_no_program_starts_before_the_lease_of_a_vanished_wrappe
         assert group.leader() is member
         for sidecar in group.sidecars:
             wait_until(lambda: view(sidecar).get("leader") == member.member and not alerts(sidecar))
+            assert "leads, with token" in sidecar.log(None)
             assert "warn" not in sidecar.log(None).lower() and "error" not in sidecar.log(None).lower()
         others = [group.wrap(sidecar) for sidecar in group.sidecars]
         old.vanish()
@@ -180,7 +189,6 @@ def test_without_a_route_no_program_starts_before_the_lease_of_a_vanished_wrappe
         assert group.leader() is new.sidecar
 
 
-@pytest.mark.usefixtures("backend")
 def test_the_time_that_a_job_was_granted_delays_a_drain():
     with ColdLedgers(routed=False, standby="hot") as group:
         old = group.leader()

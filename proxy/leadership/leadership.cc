@@ -388,11 +388,15 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         std::optional<config::HostPort> address;
         if (leader && (leader->name != self_ || leads_ || backend_->has_same_name(*leader)))
             address = backend_->address_of(*leader);
+        // The log follows the token, because the leader of a group without a route has no address.
+        if (const leadership::Token token = leader ? leader->token : 0;
+            std::exchange(logged_token_, token) != token) {
+            if (!leader) log_info("{}: no member leads", name_);
+            if (leader && leader->name != self_)
+                log_info("{}: {} leads, with token {}", name_, leader->name, token);
+        }
         if (address == leader_address_) return;
-        if (!leader) log_info("{}: no member leads; requests wait for one", name_);
         leader_address_ = address;
-        if (leader && leader->name != self_)
-            log_info("{}: {} leads, with token {}", name_, leader->name, leader->token);
         leader_state_->set_leader(address ? config::to_string(*address) : std::string());
         owner_.publish_leaders(group_);
         if (address) owner_.hooks_.abort_requests(name_, AbortScope::kUnsent);
@@ -415,6 +419,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     std::optional<config::HostPort> leader_address_;
     leadership::ReachStatus reach_;
     std::string logged_problem_;
+    leadership::Token logged_token_ = 0;
     std::map<std::string, std::uint64_t> changes_;
     // At this time, requests that wait for a former leader are aborted.
     Instant abort_forwarded_at_ = Instant::max();
