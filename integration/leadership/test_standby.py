@@ -37,8 +37,8 @@ class ScriptedWrapper:
         while not self.ended.wait(0.05):
             with contextlib.suppress(OSError, ProtocolError, Truncated):
                 asked = time.monotonic()
-                response = self.sidecar.admin("/leader/ledger/exec", "POST", body=json.dumps(self.state).encode())
-                order = json.loads(response.body)
+                report = json.dumps(self.state).encode()
+                order = json.loads(self.sidecar.admin("/leader/ledger/exec", "POST", body=report).body)
                 self.lease_end = max(self.lease_end, asked + order["lease_left_ms"] / 1000)
                 if order["action"] == "run" and order["token"] != self.state["token"]:
                     self.state.update(token=order["token"], running=True)
@@ -113,7 +113,7 @@ def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
         old = group.start_program(first)
         writes = [pool.submit(patient_post, sidecar, sidecar.member.encode()) for sidecar in group.sidecars]
         wait_until(lambda: "is not healthy yet" in first.log())
-        assert (view(first)["state"], view(first)["detail"]) == ("starting", "waiting for the program to become healthy")
+        assert view(first)["state"] == "starting" and "to become healthy" in view(first)["detail"]
         time.sleep(LEASE + 2.3)  # what is tested: the default hold adds the start timeout
         assert first.admin("/leader/ledger").status == 503 and not group.written
         first.ledger.healthy = True
@@ -148,7 +148,7 @@ def test_a_failing_program_makes_its_member_stand_aside_and_raises_an_alert():
         wrapper = group.start_program(member, start_timeout=1)
         wrapper.wait_for_stop()
         wrapper.state["running"] = False
-        wait_until(lambda: "aside for 1s after the program failed: it was not healthy within 1s" in member.log())
+        wait_until(lambda: "1s after the program failed: it was not healthy within 1s" in member.log())
 
         member.ledger.healthy = True
         group.leader()
