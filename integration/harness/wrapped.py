@@ -1,5 +1,6 @@
 """`outrider exec` for tests: one wrapper, and a group of three cold standbys."""
 import contextlib
+import json
 import pathlib
 import shutil
 import signal
@@ -111,8 +112,8 @@ class ColdGroup:
             for process in [*self.members, *(member.wrapper for member in self.members)]:
                 if failure[1]:
                     failure[1].add_note(f"--- {process.directory}\n{process.log(2000)}")
-                if process.alive():
-                    stack.callback(process.__exit__, *failure)
+                stack.callback(shutil.rmtree, process.directory, ignore_errors=True)
+                stack.callback(process.stop if process.alive() and not failure[1] else process.kill)
         overlaps, tokens = self.numbers("overlaps"), self.numbers("tokens")
         shutil.rmtree(self.shared, ignore_errors=True)
         assert not overlaps, f"these tokens' programs started while another was alive: {overlaps}"
@@ -127,8 +128,8 @@ class ColdGroup:
         def leading():
             for member in self.members:
                 with contextlib.suppress(OSError, ProtocolError, Truncated):
-                    if member not in besides and member.admin("/leader/app").status == 200:
-                        return member
+                    if member not in besides and (response := member.admin("/leader/app")).status == 200:
+                        return json.loads(response.body)["token"] in self.numbers("tokens") and member
         return wait_until(leading, timeout, "a leader", interval=0.05)
 
     def transfer(self, leader):

@@ -44,8 +44,8 @@ def node_red(port, shared):
              for method in ("get", "post")]
     nodes += [{"id": "notes", "type": "function", "func": code, "outputs": 1, "wires": [["out"]]},
               {"id": "out", "type": "http response"}]
-    (shared / "flows.json").write_text(json.dumps([{"id": "tab", "type": "tab"},
-                                                   *({**node, "z": "tab"} for node in nodes)]))
+    nodes = [{"id": "tab", "type": "tab"}, *({**node, "x": 0, "y": 0, "z": "tab"} for node in nodes)]
+    (shared / "flows.json").write_text(json.dumps(nodes))
     settings = {"uiHost": "127.0.0.1", "httpAdminRoot": False, "flowFile": "flows.json",
                 "credentialSecret": False, "contextStorage": {"default": {"module": "localfilesystem"}},
                 "externalModules": {"palette": {"allowInstall": False}}}
@@ -55,12 +55,13 @@ def node_red(port, shared):
 
 def write(member, results, done):
     """Appends (number, succeeded, seconds) for each request."""
-    while not done.wait(0.005):
+    while not done.is_set():
         number, began, status = next(NUMBERS), time.monotonic(), 0
         with contextlib.suppress(OSError, ProtocolError, Truncated), member.client(timeout=90) as client:
             status = ask(client, "/notes", fields=[("Content-Type", "application/json")], method="POST",
                          body=b'{"number": %d}' % number, last=True).status
         results.append((number, status in (200, 201), time.monotonic() - began))
+        done.wait(0 if status else 0.05)
 
 
 @contextlib.contextmanager
