@@ -38,7 +38,7 @@ def node_red(port, shared):
     modules = node_environment("node-red", "nightly")["NODE_PATH"]
     code = """const notes = flow.get('notes') || []
               if (msg.req.method === 'POST') flow.set('notes', [...notes, msg.payload])
-              else msg.payload = notes
+              else msg.payload = notes.slice(0, msg.req.query._limit)
               return msg"""
     nodes = [{"id": method, "type": "http in", "url": "/notes", "method": method, "wires": [["notes"]]}
              for method in ("get", "post")]
@@ -108,7 +108,7 @@ def change(group, kind):
 def test_one_program_at_a_time_and_an_orderly_change_costs_nothing(program, report):
     totals = {kinds: collections.Counter() for kinds in (ORDERLY, FAULTS)}
     pauses = {kinds: [] for kinds in totals}
-    with ColdGroup(program, health="/notes") as group:
+    with ColdGroup(program, health="/notes?_limit=1") as group:
         for kind in itertools.islice(itertools.cycle(ORDERLY + FAULTS), CHANGES):
             results = change(group, kind)
             stored = {note["number"] for note in json.loads(group.leader().get("/notes").body)}
