@@ -21,7 +21,8 @@ bool Wrapper::on_order(const WrapperOrder& order, Instant now) {
             run_.lease_ends = std::max(run_.lease_ends, lease_ends);
             run_.lease_longest = std::max(run_.lease_longest, order.lease_left);
         }
-        if (!runs || order.token != state_.token) stop(StopReason::kOrdered);
+        if (!runs || order.token != state_.token)
+            run_.ordered_terminate_at = std::min(run_.ordered_terminate_at, now + kTerminateDelay);
         return false;
     }
     if (order.token == 0 || order.token == state_.token) return false;
@@ -43,7 +44,7 @@ void Wrapper::on_no_order() {
 }
 
 void Wrapper::on_exited() {
-    stop(StopReason::kExited);
+    run_.exited = true;
 }
 
 void Wrapper::on_gone() {
@@ -59,17 +60,19 @@ void Wrapper::leave_at_once(Instant now) {
     run_.stop_ends = std::min(run_.stop_ends, now);
 }
 
-void Wrapper::stop(StopReason reason) {
-    if (!run_.stop) run_.stop = reason;
+std::optional<Wrapper::StopReason> Wrapper::stop_reason() const {
+    if (run_.exited) return StopReason::kExited;
+    if (now_ >= run_.ordered_terminate_at) return StopReason::kOrdered;
+    if (now_ >= lease_terminate_at()) return StopReason::kLeaseEnds;
+    return std::nullopt;
 }
 
 Wrapper::Effects Wrapper::step(Instant now) {
     now_ = now;
     Effects effects;
     if (state_.running) {
-        if (now >= lease_terminate_at()) stop(StopReason::kLeaseEnds);
-        if (run_.stop && !run_.terminated) {
-            effects.terminate = run_.stop;
+        if (!run_.terminated) effects.terminate = stop_reason();
+        if (effects.terminate) {
             run_.terminated = true;
             run_.stop_ends = std::min(run_.stop_ends, now + state_.stop_timeout);
         }
@@ -90,7 +93,8 @@ Wrapper::Effects Wrapper::step(Instant now) {
 Instant Wrapper::wake_at() const {
     // The caller's timer may stand still while the machine sleeps, so no wait is long.
     Instant at = std::min(exit_at_, (in_flight_ ? now_ : sent_at_) + kReportInterval);
-    if (state_.running && !run_.terminated) at = std::min(at, lease_terminate_at());
+    if (state_.running && !run_.terminated)
+        at = std::min({at, run_.ordered_terminate_at, lease_terminate_at()});
     if (state_.running && kill_at() > now_) at = std::min(at, kill_at());
     return at;
 }

@@ -19,6 +19,9 @@ class Wrapper {
   public:
     // The caller cancels a report after this time. A wrapper that ends waits as long for its sidecar.
     static constexpr Duration kReportTimeout = std::chrono::seconds(1);
+    // SIGTERM follows the order to stop after this time. Some programs respond first and save afterwards, and
+    // do not handle SIGTERM. Without the delay json-server lost its last acknowledged writes.
+    static constexpr Duration kTerminateDelay = std::chrono::milliseconds(300);
 
     enum class StopReason : std::uint8_t { kOrdered, kLeaseEnds, kExited };
     struct Effects {
@@ -55,14 +58,15 @@ class Wrapper {
         Instant lease_ends{};
         // The wrapper is not told the configured lease, so its margins follow the longest that it has seen.
         Duration lease_longest{};
-        std::optional<StopReason> stop{};
+        Instant ordered_terminate_at = Instant::max();
+        bool exited = false;
         bool terminated = false;
         Instant stop_ends = Instant::max();
     };
 
     Instant lease_kill_at() const;
     Instant lease_terminate_at() const;
-    void stop(StopReason reason);
+    std::optional<StopReason> stop_reason() const;
     bool finished() const { return state_.leaving && !state_.running; }
 
     WrapperReport state_;

@@ -28,7 +28,8 @@ NUMBERS = itertools.count()
 
 def json_server(port, shared):
     modules = node_environment("json-server", "nightly")["NODE_PATH"]
-    (shared / "db.json").write_text('{"notes": []}')
+    # It responds before it has saved, and a large file makes that gap long enough to lose a write.
+    (shared / "db.json").write_text(json.dumps({"notes": [], "padding": ["x" * 1_000_000]}))
     return ["node", f"{modules}/json-server/lib/cli/bin.js", "--quiet", "--host", "127.0.0.1", "--port", port,
             shared / "db.json"]
 

@@ -104,29 +104,46 @@ TEST_F(WrapperRules, ConfirmsALeadThatEndedBeforeItsProgramStarted) {
     EXPECT_FALSE(wrapper_.on_order(run(5, 10s), at(2ms)));
 }
 
+TEST_F(WrapperRules, LeavesTimeToSaveAfterTheLastResponse) {
+    start();
+    exchange(1s, stop(5, 10s));
+    exchange(1290ms, stop(5, 10s));
+    EXPECT_FALSE(step(1299ms).terminate);
+    EXPECT_EQ(wrapper_.wake_at(), at(1300ms));
+    EXPECT_EQ(step(1300ms).terminate, Reason::kOrdered);
+}
+
+TEST_F(WrapperRules, TheTimeToSaveEndsWithTheLease) {
+    start();
+    exchange(7400ms, stop(0, 0s));
+    EXPECT_TRUE(step(7500ms).terminate);
+}
+
 TEST_F(WrapperRules, RenewalsLetTheProgramUseItsWholeStopTimeout) {
     start();
     exchange(1s, stop(5, 10s));
-    EXPECT_EQ(step(1s).terminate, Reason::kOrdered);
+    EXPECT_EQ(step(1300ms).terminate, Reason::kOrdered);
     EXPECT_EQ(wrapper_.kill_at(), at(10s));
+    wrapper_.on_no_order();
     for (const Duration time : {5s, 10s, 15s})
         exchange(time, stop(5, 10s));
-    EXPECT_FALSE(step(20999ms).kill);
-    EXPECT_TRUE(step(21s).kill);
+    EXPECT_FALSE(step(21299ms).kill);
+    EXPECT_TRUE(step(21300ms).kill);
 }
 
 TEST_F(WrapperRules, ARestartedSidecarStopsTheProgramWithinItsOldLease) {
     start();
     exchange(1s, stop(0, 0s));
-    EXPECT_EQ(step(1s).terminate, Reason::kOrdered);
+    EXPECT_EQ(step(1300ms).terminate, Reason::kOrdered);
     EXPECT_EQ(wrapper_.kill_at(), at(9s));
 }
 
 TEST_F(WrapperRules, ANewLeadWaitsForTheOldProgramAndDoesNotExtendItsLease) {
     start();
     EXPECT_FALSE(exchange(1s, run(6, 60s)));
-    EXPECT_TRUE(step(1s).terminate);
+    EXPECT_TRUE(step(1300ms).terminate);
     EXPECT_EQ(wrapper_.kill_at(), at(9s));
+    wrapper_.on_no_order();
     wrapper_.on_gone();
     EXPECT_EQ(report(2s).token, 5u);
     EXPECT_TRUE(wrapper_.on_order(run(6, 60s), at(2s)));
@@ -148,12 +165,13 @@ TEST_F(WrapperRules, LeavesAfterTheHandOverAndTellsTheSidecar) {
     EXPECT_FALSE(wrapper_.on_order(run(5, 10s), at(2ms)));
     EXPECT_FALSE(step(2ms).terminate);
     exchange(1s, stop(5, 10s));
-    EXPECT_TRUE(step(1s).terminate);
+    EXPECT_TRUE(step(1300ms).terminate);
+    wrapper_.on_no_order();
     wrapper_.on_gone();
-    EXPECT_EQ(report(1001ms), (WrapperReport{7, 5, false, true, 60s, 20s}));
-    EXPECT_FALSE(step(1002ms).exit);
-    EXPECT_FALSE(wrapper_.on_order(stop(0, 0s), at(1003ms)));
-    EXPECT_TRUE(step(1003ms).exit);
+    EXPECT_EQ(report(1301ms), (WrapperReport{7, 5, false, true, 60s, 20s}));
+    EXPECT_FALSE(step(1302ms).exit);
+    EXPECT_FALSE(wrapper_.on_order(stop(0, 0s), at(1303ms)));
+    EXPECT_TRUE(step(1303ms).exit);
 }
 
 TEST_F(WrapperRules, ALeavingWrapperStartsNothingAndSaysSo) {
