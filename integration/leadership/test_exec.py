@@ -125,6 +125,21 @@ def test_sigterm_reaches_every_descendant(sidecar):
         assert not any(map(is_alive, family))
 
 
+def test_the_server_behind_npm_start_has_time_to_save(sidecar):
+    wrapper = Wrapper(sidecar.admin, ["npm", "start", "--no-update-notifier", "--logs-max=0"])
+    (wrapper.directory / "package.json").write_text('{"scripts": {"start": "node server.js; true"}}')
+    (wrapper.directory / "server.js").write_text("""
+        const write = file => require('fs').writeFileSync(file, `${process.pid}`)
+        process.on('SIGTERM', () => setTimeout(() => { write('saved'); process.exit() }, 300))
+        setInterval(() => {}, 1000)
+        write('server')""")
+    with wrapper:
+        wait_until(lambda: wrapper.words("server"), 30, "the server's start")
+        sidecar.action = "stop"
+        sidecar.wait_for(token=7, running=False)
+        assert wrapper.words("saved")
+
+
 def test_sigkill_follows_the_stop_timeout(sidecar):
     with ending(shell(sidecar, STUBBORN_FAMILY, "--stop-timeout", "500ms")) as wrapper:
         family, began = family_of(wrapper), time.monotonic()

@@ -8,7 +8,7 @@ import pytest
 
 from harness.coordination import KINDS
 from harness.sidecar import run, wait_until
-from harness.wrapped import ColdGroup
+from harness.wrapped import ColdGroup, Wrapper
 
 # Like most single-instance programs, it reads its data only at its start. It saves them only at SIGTERM.
 NOTES = """
@@ -94,6 +94,14 @@ def test_crashes_and_freezes_never_leave_two_programs(quorum):
         replace(lambda one: (one.wrapper.kill(), one.wrapper.start()), lambda _: None)
         for member in group.members:
             member.wrapper.kill()  # the program would not stop cleanly
+
+
+def test_a_wrapper_connects_by_the_admin_socket():
+    member = ColdGroup(notes).members[0]
+    path = member.directory / "admin.sock"
+    member.admin_keys, member.ready = {"listen": f"unix:{path}"}, path.exists
+    with member, Wrapper(f"unix:{path}", ["true"]) as wrapper:
+        wrapper.wait_for_log("connected to the sidecar")
 
 
 def test_the_sidecar_names_an_unknown_group_and_a_group_that_is_not_cold():
