@@ -95,6 +95,10 @@ void Succession::lead(const Input& input, Instant now, Decision& out) {
         hand_over(input, now, out);
     } else {
         end_inquiry();
+        // The first write has given the application a position. Followers need not wait a health.interval for it.
+        if (reported_.in_checks || first_checked_at_ || checking_since_) return;
+        first_checked_at_ = checking_since_ = now;
+        out.checks = true;
     }
 }
 
@@ -158,7 +162,7 @@ void Succession::follow(const Input& input, Instant now, Decision& out) {
 void Succession::campaign(const Input& input, Instant now, Decision& out) {
     // The members on the other side of a network partition get their time to respond when it ends.
     const bool connected = hears_majority(input);
-    if (!vacant_since_ || !connected) vacant_since_ = now;
+    vacant_since_ = connected ? std::optional(vacant_since_.value_or(now)) : std::nullopt;
     bool positions = reported_.latest != Position{};
     for (const auto& [name, status] : input.others) {
         if (!status.standing) continue;

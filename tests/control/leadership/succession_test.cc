@@ -1,6 +1,7 @@
 #include "control/leadership/succession.h"
 
 #include <map>
+#include <utility>
 #include <vector>
 
 #include <gtest/gtest.h>
@@ -26,7 +27,7 @@ struct Member {
     bool in_checks = true;   // its health checks carry the position
     bool connected = true;   // exchanges statuses
     bool forced = false;
-    bool checking = false;
+    bool started = false, checking = false;
     Succession::Decision decision{};
     MemberStatus status{};
     int status_changes = 0, checks = 0;
@@ -117,7 +118,7 @@ class Group {
                 member.core.on_leader_position(theirs.in_checks ? theirs.highest : Position{}, now);
         }
         // Regular checks are rare, but precede a member's first step.
-        if (member.responds && (!member.reported.in_checks || now.time_since_epoch() % 1s == 0s) &&
+        if (member.responds && (!std::exchange(member.started, true) || now.time_since_epoch() % 1s == 0s) &&
             !hand_over)
             check(member);
         MemberStatuses others = member.connected && has_statuses ? all : MemberStatuses{};
@@ -208,6 +209,7 @@ TEST(Succession, CostsAGroupWithoutPositionsNothing) {
 
 TEST(Succession, PublishesAndChecksNothingWhileALeaderServes) {
     Group group = written();
+    group["a"].checks = 0;
     for (int i = 0; i < 1000; ++i, group.run(kTick))
         group.write();
     for (const auto& [name, member] : group.members) {
@@ -394,6 +396,18 @@ TEST(Succession, ARestartedSidecarLearnsFromTheOthersThatItIsStale) {
     group.start("b", {});
     EXPECT_EQ(group.settle(), 20s);
     EXPECT_TRUE(group["b"].decision.deadlock);
+}
+
+TEST(Succession, ProtectsTheFirstWriteBeforeTheNextRegularCheck) {
+    Group group;
+    group.run(100ms);
+    write_without(group, {"b"});
+    group.run(100ms);
+    group.kill("a");
+    group.run(2 * kTick);
+    EXPECT_EQ(group.leader, "");
+    group.settle();
+    EXPECT_EQ(group.leader, "c");
 }
 
 TEST(Succession, AnIdleGroupIsNotBehind) {
