@@ -83,7 +83,10 @@ void Succession::begin_term(const Input& input, Instant now, Decision& out) {
 void Succession::lead(const Input& input, Instant now, Decision& out) {
     const Position last = reported_.highest;
     // Without positions in health checks a follower cannot prove that it keeps up, so nothing is required.
-    on_leader_position(reported_.in_checks ? last : Position{}, now);
+    // The wait of a hand-over does not make the last writes older, or a drain in vain would leave no
+    // successor.
+    if (!input.hand_over || heard_.leader != term_)
+        on_leader_position(reported_.in_checks ? last : Position{}, now);
     heard_.last = std::max(heard_.last, last);
     // The application may still apply older writes. This term's own writes say nothing about those.
     if (last.token < term_) gap_.position = std::max(gap_.position, last);
@@ -95,7 +98,8 @@ void Succession::lead(const Input& input, Instant now, Decision& out) {
         hand_over(input, now, out);
     } else {
         end_inquiry();
-        // The first write has given the application a position. Followers need not wait a health.interval for it.
+        // The first write has given the application a position. Followers need not wait a health.interval for
+        // it.
         if (reported_.in_checks || first_checked_at_ || checking_since_) return;
         first_checked_at_ = checking_since_ = now;
         out.checks = true;
@@ -182,9 +186,14 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
         const std::optional<Standing>& standing = other.second.standing;
         return standing && standing->paused && standing->heard.leader == heard_.leader;
     };
-    out.stands = position_ >= heard_.last &&
-                 (paused_ || std::any_of(input.others.begin(), input.others.end(), paused));
-    if (out.stands) return;
+    if (position_ >= heard_.last &&
+        (paused_ || std::any_of(input.others.begin(), input.others.end(), paused))) {
+        // The former leader withdraws its status when it hears a proposal, and that must not restart the
+        // wait.
+        vacant_since_ = now - settings_.lease;
+        out.stands = true;
+        return;
+    }
 
     Instant compare_until = *vacant_since_ + settings_.lease / 10;
     // No member remembers a leader, so the whole group is starting. Its members rarely start together.

@@ -105,17 +105,18 @@ def test_an_orderly_change_needs_a_member_with_the_last_write(group):
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGTERM], ids=["crash", "drain"])
 def test_the_most_advanced_member_follows_a_leader_that_is_gone(how):
-    with replicated(lease=3, max_staleness="20s") as group:
+    with replicated(max_staleness="20s" if how == signal.SIGKILL else "2s") as group:
         leader, worse, better = settle(group)
         write_without(leader, worse)
         write_without(leader, better)
         if how == signal.SIGKILL:
-            time.sleep(2)  # what is tested: the followers have polled the last position
+            time.sleep(1.5)  # what is tested: the followers have polled the last position
         leader.signal(how)
         leader.wait()
         assert group.leader(besides=(leader,)) is better
         gap = alert(better, "writes may be lost")["what"]
         assert better.ledger.position() in gap and leader.ledger.position() in gap
+        worse.ledger.log = better.ledger.log  # shortens the last drain
 
 
 def test_stale_members_lead_only_by_force(group):

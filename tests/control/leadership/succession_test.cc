@@ -112,7 +112,7 @@ class Group {
         if (member.responds && member.checking) member.core.on_checked(check(member), now);
         member.checking = member.checking && !member.responds;
         const bool leads = name == leader;
-        if (!leader.empty() && !leads && member.connected) {
+        if (!leader.empty() && !hand_over && !leads && member.connected) {
             const ReportedPositions& theirs = members.at(leader).reported;
             if (known_token_ == token)
                 member.core.on_leader_position(theirs.in_checks ? theirs.highest : Position{}, now);
@@ -277,6 +277,20 @@ TEST(Succession, TransfersAlthoughTheLeadersOwnCheckHangs) {
     EXPECT_NE(group.leader, "a");
 }
 
+TEST(Succession, ASuccessorKeepsStandingWhenTheFormerLeaderWithdrawsItsStatus) {
+    Succession core({"b", kLease, kStaleness, 0});
+    const Position last{100, 1};
+    const Instant now{100s};
+    MemberStatuses others;
+    others["a"].standing = Standing{.position = last, .paused = true, .heard = {100, last, {}}};
+    const Succession::Input input{.others = others, .willing = true, .reported = {last, last, true}};
+    EXPECT_TRUE(core.step(input, now).checks);
+    core.on_checked(last, now);
+    EXPECT_TRUE(core.step(input, now).stands);
+    others["a"].standing.reset();
+    EXPECT_TRUE(core.step(input, now).stands);
+}
+
 TEST(Succession, ReturnsToTheFormerLeaderWhenItsSuccessorFails) {
     Group group = written();
     write_without(group, {"b"});
@@ -293,6 +307,7 @@ TEST(Succession, ADrainThatWaitedInVainEndsWithTheMostAdvancedMemberAndAGap) {
         Group group = written();
         const Position has = write_without(group, {"b"});
         const Position last = write_without(group, {"c"});
+        group.run(kStaleness / 2);
         group.drain(kind);
         const Duration wait = (kind == HandOver::kUrgent ? kUrgentWait : kStaleness) + kLease / 10;
         const Duration took = group.settle();
