@@ -135,7 +135,7 @@ endforeach()
 add_suite(sanitized.store_rules store_rules "sanitized;nightly")
 add_dependencies(threaded outrider)
 
-set_tests_properties(integration.exec_programs PROPERTIES TIMEOUT 1800)
+set_tests_properties(integration.exec_programs integration.positions_postgres PROPERTIES TIMEOUT 1800)
 
 # These need both cores: beside other suites they would starve a quorum.
 set_tests_properties(integration.reload_storm integration.slow PROPERTIES RUN_SERIAL TRUE)
