@@ -1,7 +1,7 @@
 """Each member has a PostgreSQL of its own, and one replica is cut off. No transfer may lose a row.
 
-OUTRIDER_TRANSFERS sets the number of transfers. As an operator would, the test attaches each former primary to
-the new one.
+OUTRIDER_TRANSFERS sets the number of transfers. As an operator would, the test attaches each former primary
+to the new one.
 """
 import contextlib
 import os
@@ -82,6 +82,7 @@ def test_transfers_lose_no_acknowledged_row(backend, monkeypatch):
                 successor.ledger.store = stack.enter_context(standby_of(leader.ledger.store))
                 former.stop()
         lost = set(writers.acknowledged()) - bodies(leader.ledger.store)
-        print(f"{backend}: {TRANSFERS} transfers, {len(writers.acknowledged())} rows acknowledged, {len(lost)} lost, "
-              f"{len(writers.refused())} writes failed; the cut-off replica has {len(bodies(stale.ledger.store)) - 1}")
+        print(f"{backend}: {TRANSFERS} transfers, {len(writers.acknowledged())} rows acknowledged, "
+              f"{len(lost)} lost, {len(writers.refused())} writes failed; "
+              f"the cut-off replica has {len(bodies(stale.ledger.store)) - 1}")
         assert not lost and not writers.refused()
