@@ -9,7 +9,7 @@ import pytest
 
 from harness.coordination import OutriderCluster
 from harness.ledger_group import Group, Ledger, post
-from harness.sidecar import Sidecar, ask, cluster, route, wait_until
+from harness.sidecar import Sidecar, cluster, route, wait_until
 
 
 class Lazy(Ledger):
