@@ -35,7 +35,7 @@ struct Pair {
     }
 };
 
-TEST(StatusExchange, AChangeCostsOneDatagramAndItsAcknowledgement) {
+TEST(StatusExchange, AChangeCostsADatagramItsAcknowledgementAndOneRepeat) {
     Pair pair;
     pair.exchange();
     pair.a.set_status(willing(), pair.now);
@@ -43,6 +43,8 @@ TEST(StatusExchange, AChangeCostsOneDatagramAndItsAcknowledgement) {
     EXPECT_EQ(pair.exchange(), 2);
     EXPECT_TRUE(pair.a.delivered());
     EXPECT_EQ(pair.b.statuses().at("a"), willing());
+    pair.now += 40ms;
+    EXPECT_EQ(pair.exchange(), 1);
     pair.a.set_status(willing(), pair.now);
     EXPECT_EQ(pair.a.wake_at(), pair.now + kLease / 4);
 }
