@@ -122,5 +122,12 @@ TEST(StreamKind, TellsStreamsFromRequestsThatEnd) {
         EXPECT_EQ(stream_kind(one.call), one.kind) << "case " << &one - cases;
 }
 
+TEST(StreamKind, AHandOverEndsASubscriptionAtOnceAndOtherStreamsAfterASecond) {
+    EXPECT_TRUE(is_lasting(StreamKind::kSubscription, 0s));
+    EXPECT_FALSE(is_lasting(StreamKind::kGrpc, 999ms));
+    EXPECT_TRUE(is_lasting(StreamKind::kStreamedResult, 1s));
+    EXPECT_FALSE(is_lasting(StreamKind::kNone, 1h));
+}
+
 }  // namespace
 }  // namespace outrider::policy
