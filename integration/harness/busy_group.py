@@ -69,11 +69,11 @@ class BusyGroup(Group):
     def __init__(self, redis=None, drain_timeout="25s", **settings):
         super().__init__(kind=BusyLedger, **settings)
         plain = route("ledger", cluster="app", leader_guard="ledger")
+        keyed = route("ledger", cluster="app", leader_guard="ledger", idempotency={"store": "keys"})
         for sidecar in self.sidecars:
             sidecar.drain_keys["timeout"] = drain_timeout
             if redis:
-                sidecar.body = sidecar.body.replace(
-                    plain, route("ledger", cluster="app", leader_guard="ledger", idempotency={"store": "keys"}))
+                sidecar.body = sidecar.body.replace(plain, keyed)
                 sidecar.body += toml_table("[store.keys]", {"kind": "redis", "url": redis.url,
                                                             "operation_timeout": "5s"})
 

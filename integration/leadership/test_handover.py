@@ -106,7 +106,8 @@ def test_large_bodies_wait_by_back_pressure(group, keep):
     assert not clients[0].sent(1), "no sidecar has read the body"
     old.ledger.gate.set()
     responses = [client.response() for client in clients]
-    assert [(one.body, one.interim) for one in responses] == [(digest(body), []) for body in (huge, keyed, chunked)]
+    assert [one.body for one in responses] == [digest(body) for body in (huge, keyed, chunked)]
+    assert not any(one.interim for one in responses)
     assert slow.response().status == 200
 
 

@@ -45,7 +45,7 @@ class Clients:
             with self.lock:
                 self.outcomes[response.status] += 1
                 if response.status != 200:
-                    print(f"{method} {target} at {sidecar.member}: {response.body}", response.all("proxy-status"),
+                    print(f"{method} {target} at {sidecar.member}: {response.body}",
                           *(line for one in self.group.sidecars for line in one.access_lines()
                             if line["request_id"].encode() == response.one("x-request-id")))
                 elif method == "GET":
