@@ -35,7 +35,7 @@ class MeshTest : public ::testing::Test {
     void start(const std::string& name, const std::string& secret = kSecret) {
         meshes_.erase(name);
         meshes_[name] = std::make_unique<Mesh>(
-            run_.loop(), Mesh::Settings{name, members_, secret},
+            run_.loop(), Mesh::Settings{name, members_, {secret}},
             [this, name](std::string_view from, std::string_view host, std::string_view payload) {
                 EXPECT_EQ(host, source_);
                 got_.insert(std::string(from) + ">" + name + " " + std::string(payload));
@@ -144,7 +144,7 @@ TEST_F(MeshTest, SilentMembersAreAskedAgainEveryFiveSeconds) {
 
 TEST_F(MeshTest, AUsedPortIsAnError) {
     start("a");
-    Mesh second(run_.loop(), {"a", members_, kSecret}, [](auto, auto, auto) {});
+    Mesh second(run_.loop(), {"a", members_, {kSecret}}, [](auto, auto, auto) {});
     const auto opened = second.open();
     ASSERT_FALSE(opened);
     EXPECT_THAT(opened.error(), HasSubstr("cannot listen on UDP port"));
@@ -153,7 +153,7 @@ TEST_F(MeshTest, AUsedPortIsAnError) {
 TEST_F(MeshTest, APayloadMayCloseItsReceiver) {
     start("a");
     start("b");
-    Mesh::Settings settings{"c", members_, kSecret};
+    Mesh::Settings settings{"c", members_, {kSecret}};
     int heard = 0;
     Mesh* closing = nullptr;
     Mesh c(run_.loop(), settings, [&](auto, auto, auto) {
