@@ -127,6 +127,11 @@ bool in_bounds(const StatusProto& in) {
 
 }  // namespace
 
+bool any_has_route(const MemberStatuses& members) {
+    return std::any_of(members.begin(), members.end(),
+                       [](const auto& one) { return one.second.reach.port != 0; });
+}
+
 std::string encode(const MemberStatus& status) {
     return to_proto(status).SerializeAsString();
 }

@@ -79,6 +79,9 @@ struct MemberStatus {
 // The latest status of each other member that is known to run, by node name.
 using MemberStatuses = std::map<std::string, MemberStatus, std::less<>>;
 
+// Returns true if one of the members serves a route that the group guards.
+bool any_has_route(const MemberStatuses& members);
+
 inline constexpr std::size_t kStatusBytesMax = 896;
 inline constexpr std::size_t kNodeNameBytesMax = 253;
 

@@ -65,6 +65,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
           group_(settings.name),
           name_(partition),
           self_(self),
+          routed_(routed),
           leader_state_(std::make_shared<LeaderState>(partition, password_of(settings))),
           transfers_(self, settings.lease, uv::random_seed()),
           succession_(settings, self, leader_state_->reads,
@@ -92,7 +93,6 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     const std::shared_ptr<LeaderState>& leader_state() const { return leader_state_; }
     void set_healthy(bool healthy) {
         healthy_ = healthy;
-        report_health(uv::read_boot_clock());
         if (!healthy && leads_)
             log_warning("{}: the application is not healthy, so this sidecar hands over the lead", name_);
         advance();
@@ -186,6 +186,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         } else if (handing_over() && now < reserved_until_) {
             out.detail = "waiting for the time that was granted to a job";
         }
+        if (only_votes()) out.detail = "other members have a route for this group, and this member has none";
         out.gap = succession_.decision().gap;
         out.deadlock = succession_.decision().deadlock;
         if (const std::optional<leadership::Leader> leader = candidacy().leader(now)) {
@@ -203,6 +204,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
         if (closed_) return;
         if (standby_) advance_standby(uv::read_boot_clock());
         const Instant now = uv::read_boot_clock();
+        report_health(now);
         read_statuses(backend_->statuses(), now);
         backend_->carry_out();
         update_leader_state(now);
@@ -275,14 +277,20 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
 
     void advance_standby(Instant now) {
         standby_->advance(candidacy(), now);
-        report_health(now);
         limits_.start_timeout = standby_->program().start_timeout();
         limits_.stop_timeout = standby_->program().stop_timeout();
         leader_state_->set_hold(limits_.hold());
     }
+    // Members with a route could not forward their requests to a leader without one.
+    bool only_votes() const {
+        if (routed_) return false;
+        const auto partitions = owner_.partitions_.find(group_);
+        return leadership::any_has_route(
+            partitions == owner_.partitions_.end() ? backend_->statuses() : partitions->second->statuses());
+    }
     void report_health(Instant now) {
         const bool fit = healthy_ && (!standby_ || standby_->program().may_lead());
-        const bool leaving = standby_ && standby_->program().leaving();
+        const bool leaving = (standby_ && standby_->program().leaving()) || only_votes();
         candidacy().set_healthy(fit && !leaving, now,
                                 fit ? leadership::HandOver::kPlanned : leadership::HandOver::kUrgent);
     }
@@ -410,6 +418,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     const std::string group_;
     const std::string name_;
     const std::string self_;
+    const bool routed_;
     leadership::HandOverLimits limits_;
     const std::shared_ptr<LeaderState> leader_state_;
     leadership::Transfers transfers_;

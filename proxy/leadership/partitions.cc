@@ -56,7 +56,8 @@ const leadership::MemberStatuses& Partitions::statuses() const {
 leadership::MemberStatus Partitions::own_status() const {
     leadership::MemberStatus out;
     out.reach = reach_;
-    out.may_lead = healthy_ && !failed_ && !reach_.aside;
+    const bool only_votes = reach_.port == 0 && leadership::any_has_route(statuses());
+    out.may_lead = healthy_ && !failed_ && !reach_.aside && !only_votes;
     return out;
 }
 
