@@ -78,8 +78,8 @@ AdminReply Admin::leader(const AdminRequest& request) {
     const auto group = find_group(server_.leadership(), request);
     if (!group) return admin_problem(404, group.error());
     Json out = group_json(*group);
-    // A hand-over may end the lease at any moment, so a job may rely only on a time that was granted.
-    out.erase("lease_left_seconds");
+    // A hand-over may end the lease at any moment, so a job is told only the time that was granted.
+    out["lease_left_seconds"] = seconds_of(group->granted);
     if (!has_parameter(request.query, "for")) return json_reply(out, group->admits ? 200 : 503);
     if (!request.local)
         return admin_problem(
@@ -91,7 +91,7 @@ AdminReply Admin::leader(const AdminRequest& request) {
         return admin_problem(
             400, "?for= needs a duration above 0s and up to half the lease, " + to_string(time_max));
     if (!server_.leadership().reserve(group->group, *time)) return json_reply(out, 503);
-    out["granted_seconds"] = seconds_of(*time);
+    out["lease_left_seconds"] = seconds_of(std::max(*time, group->granted));
     return json_reply(out);
 }
 

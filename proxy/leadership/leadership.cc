@@ -187,6 +187,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
             out.detail = "waiting for the time that was granted to a job";
         }
         if (only_votes()) out.detail = "other members have a route for this group, and this member has none";
+        out.granted = std::max(reserved_until_ - now, Duration(0));
         out.gap = succession_.decision().gap;
         out.deadlock = succession_.decision().deadlock;
         if (const std::optional<leadership::Leader> leader = candidacy().leader(now)) {

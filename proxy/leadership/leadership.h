@@ -49,6 +49,7 @@ class Leadership {
         std::uint64_t token = 0;
         Duration since{};
         std::optional<Duration> remaining{};  // lease time left, if known
+        Duration granted{};                   // left of what reserve() granted
         Duration lease{};                     // as configured
         bool admits = false;                  // leads, and does not start or hand over
         std::string detail{};                 // in a few words; may be empty
