@@ -282,6 +282,11 @@ bool is_cold(const config::Settings& settings, const std::string& group) {
         return one.name == group && one.standby == config::Standby::kCold;
     });
 }
+
+bool awaits_first_check(const std::vector<EndpointStatus>& endpoints) {
+    return std::ranges::all_of(endpoints,
+                               [](const auto& one) { return std::string_view(one.state) == "new"; });
+}
 }  // namespace
 
 Result<void> Server::open_leadership(const config::Settings& settings) {
@@ -328,6 +333,7 @@ void Server::check_leaders_health() {
     if (!snapshot_ || snapshot_->settings.leadership.empty()) return;
     std::map<std::string, bool> healthy;
     std::map<std::string, bool> programs;  // of cold groups with routes
+    std::set<std::string> unchecked;
     for (const config::LeadershipSettings& group : snapshot_->settings.leadership)
         healthy[group.name] = true;
     for (const ListenerEntry& listener : snapshot_->listeners) {
@@ -345,13 +351,16 @@ void Server::check_leaders_health() {
             for (const std::uint32_t cluster : route.clusters) {
                 const auto statuses = snapshot_->clusters[cluster].health->statuses();
                 all &= std::any_of(statuses.begin(), statuses.end(), [](const auto& v) { return v.usable; });
+                if (awaits_first_check(statuses)) unchecked.insert(group);
             }
         }
     }
     for (const auto& [group, is_healthy] : healthy)
         leadership_->set_healthy(group, is_healthy);
-    for (const auto& [group, is_healthy] : programs)
-        leadership_->set_program_healthy(group, is_healthy);
+    for (const auto& [group, is_healthy] : programs) {
+        // A cluster or an endpoint that a reload has just added must not stop a running program.
+        if (!unchecked.contains(group)) leadership_->set_program_healthy(group, is_healthy);
+    }
 }
 
 // While a cold member runs no program, whatever responds at its endpoints is another process.
