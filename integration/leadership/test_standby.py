@@ -4,6 +4,7 @@ test_exec_group.py runs the same with `outrider exec` and real programs.
 """
 import concurrent.futures
 import contextlib
+import http.client
 import itertools
 import json
 import re
@@ -13,9 +14,11 @@ import time
 
 import pytest
 
+from harness import free_port, toml_table
 from harness.coordination import KINDS
+from harness.gossip_group import KEY
 from harness.ledger_group import LEASE, Group
-from harness.sidecar import ask, run, wait_until
+from harness.sidecar import ask, namespace_or_skip, run, wait_until
 from harness.wire import ProtocolError, RawClient, Truncated
 
 WRAPPER_IDS = itertools.count(1)
@@ -52,6 +55,10 @@ class ScriptedWrapper:
         self.thread.join()
 
 
+def remove_route(sidecar):
+    sidecar.listeners, sidecar.body = "", sidecar.body.partition("[[route]]")[0]
+
+
 class ColdLedgers(Group):
     """The ledgers always listen. A check that is due only once an hour must not slow a start."""
 
@@ -63,7 +70,7 @@ class ColdLedgers(Group):
             sidecar.body = sidecar.body.replace('"healthy_after" = 1', '"healthy_after" = 5')
             sidecar.body = re.sub(r"(?m)^hold = .*\n", "", sidecar.body)
             if not routed:
-                sidecar.listeners, sidecar.body = "", sidecar.body.partition("[[route]]")[0]
+                remove_route(sidecar)
 
     def __exit__(self, *failure):
         for wrapper in self.wrappers:
@@ -141,6 +148,26 @@ def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
         first.stop()
 
 
+def test_gossip_announces_cold_followers_as_ready_and_reloads_keep_the_program():
+    group = ColdLedgers()
+    addresses = [f"127.0.0.1:{free_port()}" for _ in group.sidecars]
+    for sidecar, address in zip(group.sidecars, addresses):
+        sidecar.body = sidecar.body.replace("[node]", '[node]\nservice = "ledger"\naddress = "127.0.0.1"')
+        sidecar.body += toml_table("[gossip]", {"listen": address, "join": addresses[:1], "keys": [KEY]})
+    with group:
+        leader, follower, _ = group.sidecars
+        wrapper = group.start_program(leader)
+        group.leader()
+        wait_until(lambda: [one["ready"] for one in leader.json("/members")["members"]] == [True] * 3, 30)
+        for old, new in ('"1h"', '"30m"'), ('"app"', '"renamed"'):
+            for sidecar in leader, follower:
+                assert old in sidecar.body
+                assert sidecar.reload(sidecar.body.replace(old, new))[0] == 200
+            assert patient_post(follower, new.encode()).status == 200
+            assert wrapper.order["action"] == "run" and follower.admin("/ready").status == 200
+        assert {token for token, _ in group.written} == {wrapper.state["token"]} and not follower.ledger.heads
+
+
 def test_a_failing_program_makes_its_member_stand_aside_and_raises_an_alert():
     with ColdLedgers() as group:
         member = group.sidecars[0]
@@ -189,10 +216,63 @@ def test_without_a_route_no_program_starts_before_the_lease_of_a_vanished_wrappe
         assert group.leader() is new.sidecar
 
 
+@pytest.mark.usefixtures("backend")
+def test_a_member_without_a_route_does_not_lead_members_that_have_one():
+    group = Group(hold=None)
+    voter, *routed = group.sidecars
+    remove_route(voter)
+    for sidecar in routed:
+        sidecar.ledger.healthy = False
+    with group:
+        wait_until(lambda: view(voter)["state"] == "aside" and "has none" in view(voter).get("detail", ""))
+        time.sleep(LEASE / 2)  # what is tested: the vacancy does not tempt the voter
+        assert not view(voter)["leads"]
+        routed[0].ledger.healthy = True
+        assert group.leader() is routed[0]
+        assert patient_post(routed[1], b"forwarded").status == 200
+        assert routed[0].admin("/leader/ledger/transfer", "POST").status == 409
+
+
+def test_a_member_without_a_route_hands_its_partitions_to_a_member_that_has_one(monkeypatch):
+    with KINDS["outrider"]() as quorum:
+        monkeypatch.setattr(Group, "quorum", quorum)
+        group = Group(partitions=8, partition_by="header:X-Key")
+        voter, routed, _ = group.sidecars
+        group.sidecars = [voter]
+        remove_route(voter)
+
+        def leads_all(sidecar):
+            return all(one["state"] == "leading" for one in sidecar.json("/leader")["groups"])
+        with group:
+            wait_until(lambda: leads_all(voter), 30)
+            with routed:
+                wait_until(lambda: leads_all(routed), 30)
+
+
+def test_another_machine_can_neither_be_a_wrapper_nor_keep_the_lead():
+    namespace = namespace_or_skip(pytest, addresses=["198.51.100.7"])
+    with contextlib.closing(namespace), namespace.entered():
+        group = Group(prefix=namespace.prefix, standby="cold")
+        member = group.sidecars[0]
+        member.admin_keys = {"listen": f"0.0.0.0:{member.admin_port}"}
+        report = json.dumps({"wrapper": 1, "token": 0, "running": False, "leaving": False,
+                             "start_timeout_ms": 1000, "stop_timeout_ms": 1000})
+
+        def status(host, method, path, body=None):
+            with contextlib.closing(http.client.HTTPConnection(host, member.admin_port, 10)) as connection:
+                connection.request(method, path, body)
+                return connection.getresponse().status
+        with group:
+            assert status("198.51.100.7", "POST", "/leader/ledger/exec", report) == 403
+            assert status("198.51.100.7", "GET", "/leader/ledger?for=1s") == 403
+            assert status("198.51.100.7", "GET", "/leader/ledger") == 503
+            assert status("127.0.0.1", "POST", "/leader/ledger/exec", report) == 200
+
+
 def test_the_time_that_a_job_was_granted_delays_a_drain():
     with ColdLedgers(routed=False, standby="hot") as group:
         old = group.leader()
-        assert "lease_left_seconds" not in view(old)
+        assert view(old)["lease_left_seconds"] == 0
         follower = next(sidecar for sidecar in group.sidecars if sidecar is not old)
         assert follower.admin("/leader/ledger?for=1s").status == 503
         for time_text in "1001ms", "0s", "", "soon", "-1s":
@@ -204,7 +284,8 @@ def test_the_time_that_a_job_was_granted_delays_a_drain():
 
         def granted():
             asked = time.monotonic()
-            return old.json("/leader/ledger?for=1s").get("granted_seconds") == 1 and asked
+            response = old.admin("/leader/ledger?for=1s")
+            return response.status == 200 and json.loads(response.body)["lease_left_seconds"] == 1 and asked
         asked = wait_until(granted)
         assert old.admin("/drain", "POST").status < 300
         assert [old.admin(f"/leader/ledger{query}").status for query in ("", "?for=1s")] == [503, 503]
