@@ -1,4 +1,4 @@
-// Applies the rules of hand-overs to one simulated process, as proxy/leadership/leadership.cc does in a
+// Applies the rules of hand-overs to one simulated process, as proxy/leadership/group.cc does in a
 // sidecar. Both simulators carry the statuses in datagrams.
 #pragma once
 

@@ -1,0 +1,130 @@
+// Runs one election: that of a group, or of one of its partitions. Runs on the main thread.
+//
+// This class is the shell around the pure classes of control/leadership/. Each input changes one of them and
+// then calls advance(), which carries out their decisions. A term goes through these steps, and group.cc has
+// them in the same order:
+//   1. The member stands for election while its application is healthy and no other member should lead.
+//   2. It wins. A cold standby now starts its program, and waits until the program is healthy.
+//   3. It admits requests.
+//   4. A hand-over begins, and it admits no more requests.
+//   5. The requests in flight finish, a successor reaches the last position, the time granted to jobs runs
+//      out, and the program stops. Then the member releases the lease, which it has renewed until now.
+// A refused transfer returns from step 5 to step 3. A lease that expires ends the term at any step.
+#pragma once
+
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "proxy/leadership/election_backend.h"
+#include "proxy/leadership/leadership.h"
+#include "proxy/leadership/standby.h"
+
+namespace outrider::proxy {
+
+class Leadership::Group final : public Partitions::Candidate, private Timer {
+  public:
+    // `partition` is "ledger" or "ledger/7". `routed` is true if a route of this sidecar names the group.
+    Group(Leadership& owner, const config::LeadershipSettings& settings, const std::string& partition,
+          const std::string& self, bool routed);
+
+    Result<void> open(std::unique_ptr<ElectionBackend> backend);
+    void close();
+    // Carries out the pure classes' decisions, and publishes changes to the workers. Call it after each
+    // input.
+    void advance();
+
+    // Leadership passes these calls on; leadership.h describes them.
+    void configure(const config::LeadershipSettings& group, const config::DrainSettings& drain);
+    void set_healthy(bool healthy);
+    void set_failed(bool failed);
+    bool wants_checks() const;
+    void set_program_healthy(bool healthy);
+    std::optional<leadership::WrapperOrder> on_wrapper_report(const leadership::WrapperReport& report);
+    bool reserve(Duration time);
+    void drain();
+    void request_transfer(const leadership::TransferCommand& command, TransferDone done);
+    std::map<std::string, bool> members() const;
+    std::string waits_for() const { return backend_->waits_for(); }
+    View view() const;
+
+    // ReachWatch calls these two.
+    void set_reach(const leadership::ReachStatus& reach);
+    void step_down_for(const std::string& successor);
+
+    // These implement Partitions::Candidate.
+    void on_leader_event(const client::v3::Event& event) override { backend_->on_leader_event(event); }
+    void set_takeover_delay(Duration delay) override { backend_->set_takeover_delay(delay); }
+    bool leads() const override { return leads_; }
+    bool handing_over() const override { return candidacy().state() == leadership::State::kReleasing; }
+    bool transfer() override;
+
+    ElectionBackend& backend() const { return *backend_; }
+    const std::shared_ptr<LeaderState>& leader_state() const { return leader_state_; }
+    const std::optional<config::HostPort>& leader_address() const { return leader_address_; }
+    const std::map<std::string, std::uint64_t>& changes() const { return changes_; }
+
+  private:
+    leadership::Candidacy& candidacy() const { return backend_->candidacy(); }
+    void on_timeout(Instant) override;
+
+    void report_health(Instant now);
+    // True if only other members have a route. They could not forward their requests to this member.
+    bool only_votes() const;
+    bool willing() const;
+    // Composes what this member tells the others.
+    leadership::MemberStatus own_status() const;
+    // Acts on what the other members tell this one.
+    void read_statuses(Instant now);
+    // Decides by the applications' positions whether this member may campaign, or release.
+    const SuccessionRunner::Decision& compare_positions(Instant now);
+
+    void advance_standby(Instant now);
+    // Tells the workers whether to admit requests, and until when.
+    void update_leader_state(Instant now);
+
+    leadership::Transfers::Input transfer_input(Instant now) const;
+    void advance_transfers(Instant now);
+    // Lets the term go on and tells the operator why, unless the hand-over also has another reason.
+    void refuse_transfer(const std::string& reason, Instant now);
+    // Begins a hand-over in which the other members leave the lead to `member`.
+    void hand_over_to(const std::string& member, leadership::HandOver kind, Instant now);
+
+    void advance_hand_over(Instant now);
+    void wait_for_requests(Instant now);
+    // Stops the program after the time granted to jobs. Returns true once no job or program of this term
+    // runs.
+    bool wind_down(Instant now);
+
+    // Tells the workers where to forward requests.
+    void publish_leader(Instant now);
+
+    Leadership& owner_;
+    const std::string group_;
+    const std::string name_;
+    const std::string self_;
+    const bool routed_;
+    leadership::HandOverLimits limits_;
+    const std::shared_ptr<LeaderState> leader_state_;
+    leadership::Transfers transfers_;
+    TransferDone transfer_done_;  // set while a command waits
+    SuccessionRunner succession_;
+    std::unique_ptr<ElectionBackend> backend_;  // set by open()
+    std::optional<config::HostPort> leader_address_;
+    leadership::ReachStatus reach_;
+    std::string logged_problem_;
+    leadership::Token logged_token_ = 0;
+    std::map<std::string, std::uint64_t> changes_;
+    // At this time, requests that wait for a former leader are aborted.
+    Instant abort_forwarded_at_ = Instant::max();
+    leadership::RequestWait request_wait_;
+    std::optional<Standby> standby_;  // only with standby = "cold"
+    Instant reserved_until_{};        // by jobs; see reserve()
+    bool healthy_ = false;
+    bool leads_ = false;     // admits new requests
+    bool had_lead_ = false;  // admitted requests may continue
+    bool closed_ = false;
+};
+
+}  // namespace outrider::proxy
