@@ -82,7 +82,7 @@ spec:
             - { name: outrider, containerPort: 8080 }
             - { name: members, containerPort: 7946, protocol: UDP }
             - { name: status, containerPort: 9902 }
-          readinessProbe:             # 503 until this member votes, which takes `lease` + 5 %
+          readinessProbe:             # 503 until this member votes (`lease` + 5 %), and while it cannot reach its leader
             httpGet: { path: /ready, port: status }
             periodSeconds: 2
           livenessProbe:

@@ -124,8 +124,9 @@ class Group:
     def check(self, acknowledged=()):
         """Asserts that each acknowledged write ran once, and that tokens never decrease across all ledgers.
 
-        There is one exception, and it is why tokens exist. A worker that was frozen between its lease check and
-        its system call sends one write when it wakes. That write has the old token, and is never acknowledged.
+        There is one exception, and it is why tokens exist. A worker that was frozen between its lease check
+        and its system call sends one write when it wakes. That write has the old token, and is never
+        acknowledged.
         """
         highest = itertools.accumulate((token for token, _ in self.written), max)
         late = [body for (token, body), known in zip(self.written, highest) if token < known]
