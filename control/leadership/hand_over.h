@@ -19,6 +19,9 @@ enum class HandOver : std::uint8_t {
 // An urgent hand-over waits this long for requests in flight.
 inline constexpr Duration kUrgentWait = std::chrono::seconds(1);
 
+// A planned hand-over waits at most this long for a member to have the last position.
+inline constexpr Duration kSuccessorWaitMax = std::chrono::seconds(5);
+
 struct HandOverLimits {
     Duration lease{};
     Duration configured_hold{};  // 0: the default
@@ -38,6 +41,11 @@ struct HandOverLimits {
     Duration request_wait(HandOver kind) const {
         if (kind == HandOver::kUrgent) return kUrgentWait;
         return std::max(drain_timeout - stop_timeout, std::min(drain_timeout, kUrgentWait));
+    }
+    // Returns how long a planned hand-over may stop the clock of `hold`. One that lasts longer is stuck, as
+    // with a program that hangs on its storage and survives SIGKILL.
+    Duration planned_time_max() const {
+        return request_wait(HandOver::kPlanned) + kSuccessorWaitMax + lease + stop_timeout;
     }
 };
 

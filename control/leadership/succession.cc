@@ -10,7 +10,6 @@ using namespace std::chrono_literals;
 
 // A replica that may stand is at most max_staleness behind, so a planned hand-over waits about that long.
 constexpr Duration kSuccessorWaitMin = 1s;
-constexpr Duration kSuccessorWaitMax = 5s;
 constexpr Duration kCheckPauseMin = 10ms;
 constexpr Duration kCheckPauseMax = 1s;
 constexpr int kSamplesPerStaleness = 8;

@@ -168,6 +168,22 @@ def test_gossip_announces_cold_followers_as_ready_and_reloads_keep_the_program()
         assert {token for token, _ in group.written} == {wrapper.state["token"]} and not follower.ledger.heads
 
 
+def test_requests_do_not_wait_for_ever_for_a_program_that_never_ends():
+    group = ColdLedgers()
+    for sidecar in group.sidecars:
+        sidecar.drain_keys["timeout"] = "1s"
+        sidecar.body = sidecar.body.replace("[leadership.ledger]\n", '[leadership.ledger]\nhold = "1s"\n')
+    with group, concurrent.futures.ThreadPoolExecutor() as pool:
+        wrapper = group.start_program(group.sidecars[0])
+        group.leader()
+        wrapper.state["leaving"] = True
+        wrapper.wait_for_stop()
+        writes = [pool.submit(patient_post, sidecar, b"never") for sidecar in group.sidecars]
+        assert [write.result().status for write in writes] == [503] * 3
+        assert view(group.sidecars[0])["state"] == "releasing" and not group.written
+        wrapper.state["running"] = False
+
+
 def test_a_failing_program_makes_its_member_stand_aside_and_raises_an_alert():
     with ColdLedgers() as group:
         member = group.sidecars[0]

@@ -237,7 +237,10 @@ void Leadership::Group::update_leader_state(Instant now) {
     if (lead) leader_state_->open(lead->token, lead->until);
     // A hand-over that began as planned stays so for the requests that wait.
     const std::optional<leadership::HandOver> hand_over = candidacy().hand_over();
-    if (hand_over != leadership::HandOver::kUrgent) leader_state_->set_hands_over(hand_over.has_value());
+    if (!hand_over) planned_until_.reset();
+    if (hand_over == leadership::HandOver::kPlanned && !planned_until_)
+        planned_until_ = now + limits_.planned_time_max();
+    leader_state_->set_hands_over(planned_until_ && now < *planned_until_);
     if (open && !leads_) {
         leader_state_->admit();
         ++changes_["led"];

@@ -119,6 +119,8 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     // At this time, requests that wait for a former leader are aborted.
     Instant abort_forwarded_at_ = Instant::max();
     leadership::RequestWait request_wait_;
+    // Until this time, the present hand-over does not count against `hold`.
+    std::optional<Instant> planned_until_;
     std::optional<Standby> standby_;  // only with standby = "cold"
     Instant reserved_until_{};        // by jobs; see reserve()
     bool healthy_ = false;
