@@ -18,7 +18,7 @@ namespace outrider::proxy {
 
 namespace {
 
-// A safe request goes to so many further leaders. It may be the reason why they fail.
+// A safe request goes to at most this many further leaders, because it may be what makes them fail.
 constexpr unsigned kRepeatsMax = 2;
 
 // A waiting request checks this often whether its partition has a usable leader.
@@ -27,7 +27,7 @@ constexpr Duration kLeaderCheckInterval = std::chrono::milliseconds(10);
 constexpr std::string_view kRefusedByLeader =
     "The leader's sidecar refused this member, because it has another secret or belongs to another service.";
 
-// A call that fails in this way had an attempt to make, and its time was over before it got a connection.
+// True if the call ran out of time before it got a connection for its next attempt.
 bool found_no_connection(Failure failure) {
     return failure == Failure::kNoEndpoint || failure == Failure::kConnectRefused ||
            failure == Failure::kConnectTimeout;
@@ -147,18 +147,22 @@ class ForwardLayer::ForwardedRequest final : public Relay {
     void on_informational(http::ResponseHead& head) override;
     void on_head(http::ResponseHead& head) override {
         response_began_ = true;
+        stop_waiting();
         sink_.on_head(head);
     }
     void on_failed(const Failed& failed) override;
     void on_timeout(Instant) override {
         const uv::Loop::Event event(loop());
-        call_or_wait();
+        if (!calling_) return call_or_wait();
+        const RequestBody& body = request_->body;
+        request_->sent&& body.paused() && !body.complete() ? expire() : time_go_ahead();
     }
     void stop_waiting() override {
         loop().cancel(*this);
         if (std::exchange(waiting_, false)) cluster_.release_pending();
     }
     void call_or_wait();
+    void time_go_ahead();
     bool goes_on_after(Failure failure);
     void fail(Failure failure, std::string_view detail = {});
     uv::Loop& loop() const { return layer_.worker_.loop(); }
@@ -167,6 +171,7 @@ class ForwardLayer::ForwardedRequest final : public Relay {
     WorkerCluster& cluster_;
     const Ref<Hooks> hooks_;
     unsigned repeats_ = 0;
+    bool calling_ = false;
     bool response_began_ = false;
     bool waiting_ = false;  // counts against max_pending
 };
@@ -180,7 +185,9 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
     const Duration left = hooks_->hold_left();
     if (!hooks_->waits_in_layer() || (left > Duration(0) && hooks_->take_probe())) {
         stop_waiting();
+        calling_ = true;
         request_->body.await_go_ahead();
+        time_go_ahead();
         return start_inner(*layer_.next_);
     }
     if (left <= Duration(0)) return fail(Failure::kNoLeader);
@@ -196,9 +203,16 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
     loop().schedule(*this, std::min(left, kLeaderCheckInterval));
 }
 
+// A body that awaits the go-ahead is neither complete nor blocked, so no timeout of its connection runs.
+void ForwardLayer::ForwardedRequest::time_go_ahead() {
+    const Duration limit = request_->read_timeout(request_->cluster());
+    if (limit != Duration(0) && !request_->body.complete()) loop().schedule(*this, limit);
+}
+
 void ForwardLayer::ForwardedRequest::on_informational(http::ResponseHead& head) {
     if (head.status != RequestBody::kGoAheadStatus || request_->head().framing == http::Framing::kNone)
         return sink_.on_informational(head);
+    stop_waiting();
     hooks_->on_accepted();
     request_->body.on_go_ahead();
 }
@@ -221,6 +235,7 @@ void ForwardLayer::ForwardedRequest::on_failed(const Failed& failed) {
         log_debug("request {}: the leader has changed or is unreachable; looking for the next one",
                   request_->context.request_id);
     release_inner();
+    calling_ = false;
     loop().schedule(*this, Duration(0));
 }
 

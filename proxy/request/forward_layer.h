@@ -6,9 +6,8 @@
 // cluster's max_pending bounds both kinds of waiting together.
 //
 // Invariants:
-//   * a new call starts only if the last call had an attempt to make that no leader took, or if the request
-//   is
-//     safe and its leader was lost
+//   * a new call starts only if no leader took the last call's pending attempt, or if the request is safe
+//     and its leader was lost
 //   * `hold` counts only the time in which no leader has the request, outside planned hand-overs
 #pragma once
 

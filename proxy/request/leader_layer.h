@@ -6,9 +6,9 @@
 //
 // Invariants:
 //   * on the local branch, a request holds a LeaseGuard until its last call ends, unless it is a follower
-//   read
+//     read
 //   * a request moves from the local branch to the forward branch only if it has had no effect or is safe,
-//   and never back
+//     and never back
 //   * the forward branch sees none of the local branch's edits, because the leader runs the route's filters
 //   * a request that another member has forwarded is never forwarded again
 #pragma once
