@@ -18,6 +18,7 @@ class BusyLedger(Ledger):
 
     /gated responds when `gate` is set, and /sleep/SECONDS after that time. /events is an event stream of the
     request's token, and /gated/events becomes one. With `hangs`, even health checks wait for the gate.
+    /early responds before it reads the body, and /echo returns the body itself.
     """
 
     def __init__(self):
@@ -29,6 +30,8 @@ class BusyLedger(Ledger):
         request = exchange.request
         if self.hangs:
             self.gate.wait(60)
+        if request.target == b"/early":
+            exchange.send(b"HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n")
         body = exchange.read_body()
         if request.target == b"/healthz":
             return exchange.reply(200 if self.healthy else 503, fields=self.fields)
@@ -38,6 +41,10 @@ class BusyLedger(Ledger):
         if request.method != b"GET":
             self.writes.append((token, digest(body)))
             self.everywhere.append(self.writes[-1])
+        if request.target == b"/early":
+            return None
+        if request.target == b"/echo":
+            return exchange.reply(body=body)
         if request.target.startswith(b"/gated"):
             self.gate.wait(60)
         if request.target.startswith(b"/sleep/"):

@@ -9,7 +9,8 @@ import pytest
 from harness.busy_group import BusyGroup, begin, digest
 from harness.keyed import Redis, fresh_key
 from harness.ledger_group import post
-from harness.sidecar import ask, request_bytes, wait_until
+from harness.pki import LEDGER, TlsClient, tls_section
+from harness.sidecar import ask, request_bytes, route, wait_until
 from harness.wire import RawClient, Truncated
 
 HOLD = 3
@@ -134,6 +135,50 @@ def test_a_hand_over_does_not_wait_for_a_keyed_body_that_has_not_left(group, kee
     group.leader(besides=(old,))
     for client, body in uploads:
         assert client.request(body[-10:], b"POST").body == digest(body)
+
+
+@pytest.mark.http1_only("the client speaks TLS itself")
+def test_members_hand_over_by_tls_and_do_not_wait_for_half_a_body_of_a_batch(keep):
+    group = BusyGroup(drain_timeout="5m", hold=None)
+    batched = route("batched", cluster="app", leader_guard="ledger", match={"path": "/batched"},
+                    batch={"format": "json-array", "path": "/echo"})
+    for sidecar in group.sidecars:
+        sidecar.body = sidecar.body.replace("[[route]]", batched + "[[route]]", 1)
+        sidecar.body += tls_section(LEDGER.directory)
+        sidecar.inbound["tls"] = "mutual"
+    with group:
+        old, follower, _ = group.roles()
+        slow, large, *parts = [keep(TlsClient(sidecar.port, timeout=40))
+                               for sidecar in (follower, follower, old, follower, follower)]
+        items = [b'"%s"' % os.urandom(size).hex().encode() for size in (50, 50, 100_000)]
+        for client, item in zip(parts, items):
+            client.send(request_bytes("/batched", method="POST", body=item,
+                                      fields=[("Content-Type", "application/json")])[:-10])
+        slow.send(request_bytes("/gated", method="POST", body=b"slow"))
+        wait_until(lambda: old.ledger.has("/gated"))
+        start_transfer(keep, old)
+        body = os.urandom(1 << 20)
+        large.send_in_background(request_bytes(method="POST", body=body))
+        wait_for_pending(follower, 3)
+        old.ledger.gate.set()
+        assert large.sent(30)
+        responses = [slow.response(), large.response(),
+                     *(client.request(item[-10:], b"POST") for client, item in zip(parts, items))]
+        assert [one.body for one in responses] == [digest(b"slow"), digest(body), *items]
+        assert not any(one.interim for one in responses) and not old.ledger.has("/echo")
+        group.check()
+
+
+@pytest.mark.http1_only("the HTTP/2 client stops its upload at the end of the response")
+def test_an_upload_goes_on_after_an_early_response(group):
+    _, follower, _ = group.roles()
+    body = os.urandom(1 << 20)
+    request = request_bytes("/early", method="POST", body=body)
+    with RawClient(follower.port) as client:
+        response = client.request(request[:-900_000], b"POST")
+        assert (response.status, response.interim) == (202, [])
+        client.send(request[-900_000:])
+        wait_until(lambda: digest(body) in [written for _, written in group.written])
 
 
 def test_a_hand_over_ends_streams_instead_of_waiting_for_them(group, keep):
