@@ -19,8 +19,13 @@ HOLD = 3
 @pytest.fixture(scope="module")
 def shared_group():
     # No test waits as long as this drain.timeout, so a hand-over that waits for the wrong thing fails it.
-    with Redis() as redis, BusyGroup(redis, drain_timeout="5m", hold=f"{HOLD}s") as one:
-        yield one
+    with Redis() as redis:
+        one = BusyGroup(redis, drain_timeout="5m", hold=f"{HOLD}s")
+        for sidecar in one.sidecars:
+            # A huge body stalls the ledgers, and a failed health check would make a hand-over urgent.
+            sidecar.body = sidecar.body.replace('"200ms"', '"1s"')
+        with one:
+            yield one
 
 
 @pytest.fixture
