@@ -4,7 +4,7 @@
 //   2. The sidecar serves until drain.delay is over, so that its callers notice that it is not ready.
 //   3. The listeners close, and the requests in flight get drain.timeout to end.
 //
-// Both times count from the start, so a long hand-over shortens steps 2 and 3 and not the grace period.
+// Both times count from the start, so a long hand-over shortens steps 2 and 3 instead of delaying the exit.
 //
 // With an inherited socket, new clients wait in its queue until this process has ended. So step 2 is skipped,
 // and event streams and tunnels get only one second in step 3.

@@ -106,7 +106,7 @@ struct LeadershipSettings {
     friend bool operator==(const LeadershipSettings&, const LeadershipSettings&) = default;
 };
 
-// Returns `hold`, or its default for a hot standby.
+// Returns `hold`, or its default for a hot standby. leadership::HandOverLimits::hold() covers cold ones.
 inline Duration hold_of(const LeadershipSettings& group) {
     return group.hold != 0s ? group.hold : group.lease + 2s;
 }
@@ -125,24 +125,26 @@ inline void describe(FieldVisitor& v, LeadershipSettings& s) {
     v.field(
         "standby", s.standby, kStandbys,
         {.doc = "With `hot` the application runs beside every member. With `cold` it runs only beside the "
-                "leader, under `outrider exec`."});
-    v.field(
-        "lease", s.lease, {1s, 60s},
-        {.doc = "After this time a dead leader is replaced, and a leader that reaches no other member stops. "
-                "Shorter replaces it sooner, and lets a slow network or machine cost a leader its lead."});
+                "leader, under [`outrider exec`](exec.md)."});
+    v.field("lease", s.lease, {1s, 60s},
+            {.doc = "After this time a dead leader is replaced, and a leader that reaches no majority stops. "
+                    "With a [shorter lease](leadership.md#how-long-a-lease) that happens sooner, but a slow "
+                    "network, disk or machine may cost a leader its lead. A quorum waits at least 2 s."});
     v.field("hold", s.hold, {1s, 5min},
-            {.unset = "`lease` + 2 s, plus the start timeout of a cold standby",
+            {.unset = "`lease` + 2 s; more for a cold standby",
              .doc = "How long a request waits while the group has no leader, before it gets 503. The default "
-                    "covers a crash. The time of a planned hand-over does not count."});
+                    "covers a crash, and the stop and start timeouts of a cold standby's program. The time "
+                    "of a planned hand-over does not count."});
     v.field(
         "reads", s.reads, kReads,
         {.doc =
              "Whose application serves GET and HEAD on guarded routes. `followers` spreads reads over all "
              "instances, if the application [reports how far it is](leadership.md#reads-from-followers)."});
-    v.field(
-        "max_staleness", s.max_staleness, {100ms, 5min},
-        {.doc = "With `reads = \"followers\"`: how far behind the leader a response may be. Each follower "
-                "asks the leader four times in this time, so a short time costs more messages."});
+    v.field("max_staleness", s.max_staleness, {100ms, 5min},
+            {.doc = "Where the application reports positions: how far behind the leader a follower may be. A "
+                    "member that is further behind serves no reads, and [does not stand for "
+                    "election](leadership.md#replicas-that-lag). Each follower asks the leader four times in "
+                    "this time, so a short time costs more messages."});
     v.field("backend", s.backend, kLeadershipBackends,
             {.doc = "Either the members vote, or the quorum of [`[control]`](#control-a-quorum-for-sidecars) "
                     "decides, for groups of any size."});
@@ -151,7 +153,7 @@ inline void describe(FieldVisitor& v, LeadershipSettings& s) {
             {.unset = "none",
              .known = by_quorum,
              .doc = "Only with `backend = \"control\"`: so many parts have a [leader "
-                    "each](leadership.md#one-leader-for-each-partition). It never changes."});
+                    "each](partitions.md#one-leader-for-each-partition). It never changes."});
     v.field("partition_by", s.partition_by, parse_ranges_key,
             {.unset = "required with `partitions`",
              .values = "`header:NAME` `query:NAME` `path:N`",

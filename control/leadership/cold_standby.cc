@@ -9,9 +9,9 @@
 namespace outrider::leadership {
 namespace {
 
-// One failure is what a standby is for. More of them need an operator.
+// A standby copes with one failure. Repeated failures need an operator.
 constexpr unsigned kFailuresToReport = 2;
-// A member that never leads again cannot prove its program, so the report ends after this time.
+// A member that never leads again cannot show that its program works, so its alert ends after this time.
 constexpr Duration kFailuresReportedFor = std::chrono::minutes(5);
 // SIGKILL follows the stop timeout, and ends any process that is not stuck in the kernel within this time.
 constexpr Duration kKillWaitMax = std::chrono::seconds(5);
@@ -110,7 +110,7 @@ void ColdStandby::end_program() {
     program_.reset();
 }
 
-// The other members also wait for the drift beyond a leader's own count. It lets a killed program end.
+// The other members wait a drift longer than the leader counts. That margin lets a killed program end.
 Instant ColdStandby::gone_at() const {
     return program_->granted_until + drift(lease_);
 }

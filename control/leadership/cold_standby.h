@@ -23,12 +23,12 @@ namespace outrider::leadership {
 
 class ColdStandby {
   public:
-    // A wrapper counts as connected for so long after a report.
+    // A wrapper counts as connected this long after a report.
     static constexpr Duration kConnectedFor = std::chrono::seconds(1);
     // The time that a member stands aside doubles with each failure in a row, within these bounds.
     static constexpr Duration kAsideMin = std::chrono::seconds(1);
     static constexpr Duration kAsideMax = std::chrono::seconds(30);
-    // A program that serves for so long ends a row of failures.
+    // A program that serves this long resets the count of failures.
     static constexpr Duration kProvenAfter = std::chrono::seconds(30);
 
     // The lead that this member holds.
@@ -60,9 +60,9 @@ class ColdStandby {
     void stop_program();
     Instant wake_at() const;
 
-    // False also asks a leader for an urgent hand-over.
+    // If this becomes false at a leader, an urgent hand-over begins.
     bool may_lead() const;
-    // True asks for a planned hand-over: the program's wrapper got SIGTERM.
+    // True if the program's wrapper got SIGTERM. A planned hand-over then begins.
     bool leaving() const { return program_ && program_->leaving; }
     bool wants_checks() const { return program_ && program_->started && !program_->stopping; }
     // True once the program of this lead is healthy.
@@ -91,7 +91,7 @@ class ColdStandby {
         bool leaving = false;
         bool failed = false;
     };
-    // The latest report of some kind.
+    // Remembers which wrapper last sent a report of one kind, and until when that report counts.
     struct Sighting {
         std::uint64_t wrapper = 0;
         Instant until{};

@@ -91,7 +91,7 @@ void Election::advance(Instant now, WallTime wall) {
     if (lead_ && now >= lead_->until) end_lead(false);
     if (round_ && (now >= round_->ends || (!round_->proposed && !wants_rounds()))) abort_round();
     if (round_ && round_->waits_until) propose_if_ready();
-    // An outbid round gets until its next resend to find a majority without that member.
+    // A member has promised a higher ballot. The round may find a majority without it until the next resend.
     if (round_ && now >= round_->resend_at) round_->outbid ? abort_round() : send_request();
     if (!round_ && now >= try_at_ && wants_rounds()) begin_round();
 }
@@ -131,7 +131,7 @@ const std::string& Election::disagreement() const {
 void Election::vote(const Message& message) {
     const bool prepare = message.kind == Kind::kPrepare;
     if (!votes(now_)) {
-        // New pods start one after the other. This member's time may outvote a wrong clock among the first.
+        // This member cannot vote yet, but its time may outvote the wrong clock of an older pod.
         if (prepare) reply(message, make(Kind::kHello, message.ballot));
         return;
     }
@@ -309,7 +309,7 @@ void Election::abort_round() {
     const bool outbid = round_->outbid;
     round_.reset();
     if (lead_ || !outbid) return try_after(0ms, lead_ ? 0ms : kTryWithin);
-    // Two candidates that do not hear each other cannot yield. A growing random delay parts them.
+    // Two candidates that do not hear each other cannot yield. A growing random delay separates their rounds.
     try_after(0ms, std::min(kTryWithin * (1 << failures_), settings_.lease / 2));
     failures_ = std::min(failures_ + 1, kDoublings);
 }

@@ -24,7 +24,7 @@ namespace outrider::leadership {
 inline constexpr Duration kReportInterval = std::chrono::milliseconds(50);
 inline constexpr Duration kDefaultStartTimeout = std::chrono::seconds(60);
 inline constexpr Duration kDefaultStopTimeout = std::chrono::seconds(10);
-// No duration in a message is longer.
+// Bounds each duration in a message.
 inline constexpr Duration kExecDurationMax = std::chrono::hours(1);
 inline constexpr std::size_t kExecMessageBytesMax = 1024;
 
@@ -49,8 +49,8 @@ struct WrapperOrder {
     Action action = Action::kStop;
     // The lead that belongs to this wrapper; 0: none.
     Token token = 0;
-    // For so long no other program starts, counted from before the report was sent. It extends only the lease
-    // of a program that has the same `token`.
+    // No other program starts within this time, counted from before the report was sent. It extends only the
+    // lease of a program that has the same `token`.
     Duration lease_left{};
 
     bool operator==(const WrapperOrder&) const = default;

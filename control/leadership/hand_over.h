@@ -63,8 +63,8 @@ class RequestWait {
     // A request that is still in flight this long after the abort cannot be aborted.
     static constexpr Duration kAbortGrace = std::chrono::seconds(1);
 
-    // Call this often while requests are in flight. `limit` is request_wait(). It counts from the first call
-    // that passes it, so a hand-over that becomes urgent waits less.
+    // Call this often while requests are in flight. `limit` is request_wait(), and counts from this call. The
+    // earliest end applies, so a hand-over that becomes urgent waits less.
     Step step(Instant now, Duration limit) {
         if (aborted_at_) return now >= *aborted_at_ + kAbortGrace ? Step::kStuck : Step::kWait;
         abort_at_ = std::min(abort_at_, now + limit);

@@ -11,9 +11,9 @@
 //   3. A member that has forgotten a token promises nothing for 1.05 L after its start. This is a clock-bound
 //      wait: it exceeds L/8 + L/2, so the new token is higher. The rest covers drift and rounding.
 //
-// An election in which 2 cannot be proved goes on, and leaves a doubt. When the clocks agree again, they end
-// the doubt or the lead. Step 1 does not cover a token that an application has invented, or that was made
-// while most clocks were fast.
+// An election that cannot prove step 2 goes on, and its token is in doubt. Once the clocks agree, they
+// confirm the token, or the leader steps down. Step 1 does not cover a token that an application has
+// invented, or that was made while most clocks were fast.
 #pragma once
 
 #include <algorithm>

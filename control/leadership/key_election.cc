@@ -177,8 +177,8 @@ void KeyElection::win(Token token) {
 
 void KeyElection::on_failed(std::uint64_t round, Instant now) {
     if (!expects(round, now)) return;
-    // The next round finds out whether a kTake took effect. If that round fails too, the lease must end:
-    // renewals without responses would keep `leader` for a process that never leads.
+    // The next round finds out whether a kTake took effect. If that round fails too, the lease must end.
+    // Otherwise renewals whose responses are lost would keep `leader` for a process that never leads.
     const bool keeps = step_ == Step::kTaking || (step_ != Step::kGranting && bug(Bug::kRenewsUnheard));
     if (!lead_ && !keeps) drop_lease();
     back_off();

@@ -10,8 +10,8 @@
 // `leader` is absent and `token` is unchanged.
 //
 // A lease that was released or has expired is never reused, whatever the response was. If `leader` is still
-// attached to it, the process revokes it again, because a quorum that restarts gives its leases their time
-// back.
+// attached to it, the process revokes it again, because a quorum that restarts resets its leases to their
+// full time.
 #pragma once
 
 #include <optional>

@@ -1,5 +1,5 @@
-// What the members of a group tell each other beside the election itself. Each backend carries it in its own
-// way (proxy/leadership/election_backend.h).
+// Defines the status that each member of a group publishes beside the election. Each backend carries it in
+// its own way (proxy/leadership/election_backend.h).
 //
 // A status only influences which member leads, and when. It may be late or lost, so the safety of the lease
 // never depends on it. Only a member's latest status counts.
@@ -35,18 +35,19 @@ struct TransferReply {
 };
 inline constexpr std::size_t kRefusalBytesMax = 240;
 
-// What a member knows of the latest leader's writes.
+// Holds what a member knows of the latest leader's writes.
 struct LeaderPosition {
     Token leader = 0;  // 0: it knows none
     Position last{};
-    // The leader had this position max_staleness before the member last heard it.
+    // A member below this position does not stand. It is the leader's position of max_staleness before the
+    // member last heard that leader.
     Position required{};
     friend bool operator==(const LeaderPosition&, const LeaderPosition&) = default;
 };
 
-// What a member says about positions in a change of leader; see succession.h.
+// Holds what a member says about positions in a change of leader; see succession.h.
 struct Standing {
-    // What its application has just reported. {} means no write yet.
+    // The member's application has just reported this position. {} means no write yet.
     std::optional<Position> position{};
     // True if this member will campaign soon, so that members with a lower position may wait for it.
     bool willing = false;

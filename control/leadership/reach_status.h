@@ -31,7 +31,7 @@ struct ReachStatus {
     MemberSet unreachable{};
     // A leader acknowledges the members that report it as unreachable.
     MemberSet reporters{};
-    // Names the possible successors, and the members that are aside, that this member reaches.
+    // Names the members that this one reaches, among the possible successors and those that are aside.
     MemberSet reached{};
     // True while this member takes no partitions, because no member reached it.
     bool aside = false;

@@ -97,7 +97,7 @@ void Reachability::compose_status(const Elections& elections, const MemberStatus
     ReachStatus out;
     out.aside = status_.aside;
     for (const std::string& leader : elections.leaders) {
-        // A refusal is no report: another service must not take the lead from this one.
+        // A leader that refuses the secret is not reported, or another service's sidecar could depose it.
         if (links_[leader].lost && last_outcome_is(leader, Outcome::kFailed)) out.unreachable.insert(leader);
     }
     for (const std::string& reporter : reporters_)

@@ -5,11 +5,11 @@
 // Reporters and their leader then probe each other, to find a member that others reach.
 //
 // Invariants:
-//   * a leader steps down only if every running member reports it, at least one does, and a successor is
-//   reached
+//   * a leader steps down only if all other running members (at least one) report it, and some member reaches
+//     the successor
 //   * a dead leader, or none, makes no member unready
 //   * a leader that steps down again waits twice as long as before, up to kPauseLeasesMax leases
-//   * unreadiness spares at least one member of the group
+//   * at least one member of the group stays ready
 #pragma once
 
 #include <cstdint>
@@ -54,8 +54,7 @@ class Reachability {
     };
     struct Effects {
         std::vector<std::string> probe{};  // each ends with on_probe()
-        // This member must hand over urgently, to the named one. With partitions, status().aside says so,
-        // too.
+        // This member must hand over urgently to the named one. With partitions, status().aside is set too.
         std::optional<std::string> step_down_for{};
     };
     // Says why this member cannot serve guarded requests.

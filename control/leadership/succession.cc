@@ -82,8 +82,8 @@ void Succession::begin_term(const Input& input, Instant now, Decision& out) {
 void Succession::lead(const Input& input, Instant now, Decision& out) {
     const Position last = reported_.highest;
     // Without positions in health checks a follower cannot prove that it keeps up, so nothing is required.
-    // The wait of a hand-over does not make the last writes older, or a drain in vain would leave no
-    // successor.
+    // The required position stands still during a hand-over. Otherwise no member could stand after a drain
+    // that waited in vain.
     if (!input.hand_over || heard_.leader != term_)
         on_leader_position(reported_.in_checks ? last : Position{}, now);
     heard_.last = std::max(heard_.last, last);
@@ -97,8 +97,8 @@ void Succession::lead(const Input& input, Instant now, Decision& out) {
         hand_over(input, now, out);
     } else {
         end_inquiry();
-        // The first write has given the application a position. Followers need not wait a health.interval for
-        // it.
+        // The first write has given the application a position. An extra check spares the followers a wait of
+        // one health.interval.
         if (reported_.in_checks || first_checked_at_ || checking_since_) return;
         first_checked_at_ = checking_since_ = now;
         out.checks = true;

@@ -44,7 +44,7 @@ class Succession {
         // True while an operator forces this member to lead.
         bool forced = false;
         std::optional<HandOver> hand_over{};
-        // In a hand-over: no request is in flight. It needs to be true only once.
+        // True if a hand-over has no request in flight. One step with this value is enough.
         bool quiesced = false;
         // Has a value if a transfer is the hand-over's only reason, so the leader may refuse it.
         std::optional<TransferRequest> transfer{};

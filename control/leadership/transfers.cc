@@ -12,7 +12,7 @@ using namespace std::chrono_literals;
 constexpr Duration kStatusGrace = 500ms;
 // The leader delays its release at most this long for a member that does not acknowledge the successor.
 constexpr Duration kAnnounceMax = 250ms;
-// Bounds a command whose sidecar hears nothing more of an accepted transfer.
+// A command fails after this time if the leader accepts its transfer and no result follows.
 constexpr Duration kTransferMax = 1h;
 // Each refused transfer may have paused writes, so a failed leader tries less and less often.
 constexpr Duration kLeavePauseMin = 5s;
@@ -120,7 +120,7 @@ void Transfers::end_request(TransferResult result, Instant now, Decision& out) {
     if (own_->by_operator) {
         out.result = std::move(result);
     } else if (!result.failure.empty()) {
-        out.warning = "this sidecar is failed by an operator, but could not hand over: " + result.failure;
+        out.warning = "this sidecar got /health/fail, but could not hand over: " + result.failure;
         leave_pause_ = std::clamp(2 * leave_pause_, kLeavePauseMin, kLeavePauseMax);
         leave_at_ = now + leave_pause_;
     }
@@ -155,7 +155,7 @@ void Transfers::respond(const Input& input, Instant now, Decision& out) {
     if (!reply_ && input.leads) take_next_request(input, now);
     if (reply_ && reply_->stage == Stage::kOffered) consider(input, now, out);
     if (announced_) return;
-    // `delivered` speaks of the reply only after a step has published it.
+    // `delivered` covers the reply only after a step has published the reply.
     if (announce_until_ == Instant::max()) {
         announce_until_ = now + kAnnounceMax;
     } else {
@@ -178,7 +178,7 @@ void Transfers::take_next_request(const Input& input, Instant now) {
 }
 
 void Transfers::consider(const Input& input, Instant now, Decision& out) {
-    if (input.hands_over) return refuse(self_ + " hands over already", now);
+    if (input.hands_over) return refuse(self_ + " is already handing over", now);
     const std::string silent = unconfirmed(input);
     // The deadline comes first, because a leader that was frozen reads old confirmations.
     const bool late = reached(replied_at_ + 2 * reply_time(lease_), now);

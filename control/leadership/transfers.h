@@ -103,20 +103,20 @@ class Transfers {
         std::optional<Instant> vacant_since{};
     };
 
-    // The requester's role.
+    // These act for the requester.
     void begin_request(const TransferCommand& command, const Input& input, Instant now);
     std::optional<TransferResult> follow_request(const Input& input, Instant now);
     std::optional<TransferResult> await_successor(const Input& input, Instant now);
     void leave_if_failed(const Input& input, Instant now);
     void end_request(TransferResult result, Instant now, Decision& out);
-    // The leader's role.
+    // These act for the leader.
     void respond(const Input& input, Instant now, Decision& out);
     void take_next_request(const Input& input, Instant now);
     void consider(const Input& input, Instant now, Decision& out);
     std::string objection(const Input& input) const;
     std::string unconfirmed(const Input& input) const;
     bool still_wanted(const Input& input) const;
-    // Every member's role.
+    // Every member does this.
     void learn_successor(const Input& input, Instant now, Decision& out);
     bool holds_back(const Input& input, Instant now);
     std::uint64_t confirmation(const Input& input) const;

@@ -17,7 +17,7 @@ namespace outrider::leadership {
 
 class Wrapper {
   public:
-    // The caller cancels a report after this time. A wrapper that ends waits as long for its sidecar.
+    // The caller cancels a report after this time. It also bounds the wait for the sidecar before an exit.
     static constexpr Duration kReportTimeout = std::chrono::seconds(1);
     // SIGTERM follows the order to stop after this time. Some programs respond first and save afterwards, and
     // do not handle SIGTERM. Without the delay json-server lost its last acknowledged writes.
@@ -53,7 +53,7 @@ class Wrapper {
     bool leaving() const { return state_.leaving; }
 
   private:
-    // What the wrapper knows of the program that runs.
+    // Holds what the wrapper knows of the program that runs.
     struct Run {
         Instant lease_ends{};
         // The wrapper is not told the configured lease, so its margins follow the longest that it has seen.

@@ -14,11 +14,11 @@ namespace outrider::proxy {
 
 namespace {
 
-// Polls this often while an ending term has requests in flight.
+// A hand-over checks its progress this often.
 constexpr Duration kDrainPoll = std::chrono::milliseconds(5);
 constexpr Duration kLastResponsesGrace = std::chrono::seconds(1);
 
-// Members authenticate each other with this password. The secret cannot be computed from it.
+// Returns one password for each secret, separated by commas. No secret can be computed from them.
 std::string password_of(const config::LeadershipSettings& settings) {
     std::string out;
     for (const std::string& secret : settings.secrets) {
@@ -102,7 +102,7 @@ void Leadership::Group::advance() {
     Duration wait = std::min(candidacy().wake_at(), abort_forwarded_at_) - now;
     wait = std::min(wait, std::min(transfers_.wake_at(), succession_.decision().wake_at) - now);
     if (standby_) wait = std::min(wait, standby_->program().wake_at() - now);
-    if (candidacy().state() == leadership::State::kReleasing) wait = std::min(wait, kDrainPoll);
+    if (handing_over()) wait = std::min(wait, kDrainPoll);
     owner_.loop_.schedule(*this, std::clamp(wait, Duration(0), Duration(std::chrono::seconds(1))));
 }
 
@@ -319,17 +319,10 @@ void Leadership::Group::refuse_transfer(const std::string& reason, Instant now) 
 
 void Leadership::Group::step_down_for(const std::string& successor) {
     const Instant now = uv::read_boot_clock();
-    // The placement chooses a partition's successor.
-    if (backend_->has_statuses()) {
-        hand_over_to(successor, leadership::HandOver::kUrgent, now);
-    } else {
-        candidacy().transfer(now, leadership::HandOver::kUrgent);
-    }
+    const bool began = candidacy().transfer(now, leadership::HandOver::kUrgent);
+    // A partition has no statuses, and the placement chooses its successor.
+    if (began && backend_->has_statuses()) transfers_.name_successor(successor, candidacy().lead(now)->token);
     advance();
-}
-
-void Leadership::Group::hand_over_to(const std::string& member, leadership::HandOver kind, Instant now) {
-    if (candidacy().transfer(now, kind)) transfers_.name_successor(member, candidacy().lead(now)->token);
 }
 
 // 5. Finishing a hand-over

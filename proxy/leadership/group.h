@@ -88,8 +88,6 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     void advance_transfers(Instant now);
     // Lets the term go on and tells the operator why, unless the hand-over also has another reason.
     void refuse_transfer(const std::string& reason, Instant now);
-    // Begins a hand-over in which the other members leave the lead to `member`.
-    void hand_over_to(const std::string& member, leadership::HandOver kind, Instant now);
 
     void advance_hand_over(Instant now);
     void wait_for_requests(Instant now);

@@ -75,8 +75,8 @@ class LeaderState {
     Duration hold() const { return hold_.load(std::memory_order_relaxed); }
     // True while this process hands over as planned. That time counts against no request's hold().
     bool hands_over() const { return hands_over_.load(); }
-    // True once former leaders have had the time for their last responses. Each change of leader starts that
-    // time again, also for a kForwarded that is on its way to a worker. Read this after leader().
+    // True once former leaders have had the time for their last responses. Each change of leader resets this
+    // flag, so a worker ignores a kForwarded that was sent before the change. Read this after leader().
     bool former_leaders_overdue() const { return former_leaders_overdue_.load(); }
     // Records that the application knows a higher token than the one that it was sent.
     void on_newer_token(std::uint64_t token) {

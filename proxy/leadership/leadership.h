@@ -49,9 +49,9 @@ class Leadership {
         std::uint64_t token = 0;
         Duration since{};
         std::optional<Duration> remaining{};  // lease time left, if known
-        Duration granted{};                   // left of what reserve() granted
+        Duration granted{};                   // time left from reserve()
         Duration lease{};                     // as configured
-        bool admits = false;                  // leads, and does not start or hand over
+        bool admits = false;                  // admits new requests
         std::string detail{};                 // in a few words; may be empty
         // These two are only for standby = "cold".
         bool lacks_wrapper = false;
@@ -69,14 +69,14 @@ class Leadership {
     // until close().
     Result<void> start(const config::Settings& settings,
                        const std::map<std::string, config::HostPort>& listeners, client::Client* quorum);
-    // A reload changes only `hold` and drain.timeout.
+    // A reload changes only `hold`, `max_staleness` and drain.timeout.
     void configure(const config::Settings& settings);
     // Returns the group's state, or one for each of its partitions.
     std::vector<std::shared_ptr<LeaderState>> leader_states(const std::string& group) const;
 
     // Reports whether the application behind the group's routes is healthy.
     void set_healthy(const std::string& group, bool healthy);
-    // For standby = "cold": says whether a program runs whose health matters, and takes that health.
+    // The caller checks the program of a cold standby while wants_checks() holds, and reports the result.
     bool wants_checks(const std::string& group) const;
     void set_program_healthy(const std::string& group, bool healthy);
     // Responds to `outrider exec`. Returns nothing unless the group has standby = "cold".

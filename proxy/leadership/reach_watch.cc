@@ -58,7 +58,8 @@ void ReachWatch::on_timeout(Instant) {
     log_change(describe());
     if (effects.step_down_for) {
         log_warning(
-            "{}: no member reaches this sidecar's guarded listener at {}, but {} is reached: stepping down",
+            "{}: no member reaches this sidecar's guarded listener at {}; stepping down for {}, which is "
+            "reachable",
             group_, config::to_string(listener_), *effects.step_down_for);
         hooks_.step_down(*effects.step_down_for);
     }
@@ -98,7 +99,7 @@ void ReachWatch::probe(const std::string& member, const std::optional<config::Ho
     peer.address = address ? config::to_string(*address) : "an unknown address";
     const auto sidecar = uv::SocketAddress::parse(address ? address->host : "", address ? address->port : 0);
     if (!sidecar || sidecar->is_unix()) {
-        peer.failure = "that is no IP address";
+        peer.failure = "that is not an IP address";
         return reachability_.on_probe(member, Reachability::Outcome::kFailed, uv::read_boot_clock());
     }
     hooks_.probe(group_, *sidecar, peer.probe, [this, member, &peer](const http::FetchResult& result) {

@@ -1,4 +1,4 @@
-// Runs leadership::Reachability for one group that has a route: sends its probes, and words its findings.
+// Runs leadership::Reachability for one group that has a route: sends its probes, and describes its findings.
 // Runs on the main thread.
 #pragma once
 
@@ -29,7 +29,7 @@ class ReachWatch final : private Timer {
         Probe probe;
         std::function<const leadership::MemberStatuses&()> statuses;
         std::function<void(const leadership::ReachStatus&)> publish;
-        // Hands over urgently all that this member leads.
+        // Begins an urgent hand-over of the group, or of each partition that this member leads.
         std::function<void(const std::string& successor)> step_down;
     };
     struct Finding {

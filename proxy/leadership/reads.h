@@ -14,7 +14,7 @@
 namespace outrider::proxy {
 
 // In the response to a member's poll, this field has the highest position of the leader's term.
-// Outrider-Applied cannot serve for that, because it never falls below what a former leader had.
+// Outrider-Applied cannot carry it, because that field never falls below the position of a former leader.
 inline constexpr std::string_view kLastPositionField = "Outrider-Last-Position";
 
 // Thread-safe.

@@ -126,7 +126,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
     void send_statuses() {
         const Instant now = uv::read_boot_clock();
         for (const auto& [to, message] : exchange_.take_due(now)) {
-            // Parts of a status echo what other members sent, so its size is not for this process to promise.
+            // A status echoes what other members sent, so an oversized one is dropped rather than fatal.
             if (const std::string bytes = leadership::encode(message); bytes.size() <= mesh::kPayloadMax)
                 mesh_.send(to, bytes);
         }

@@ -225,7 +225,7 @@ void LeaderLayer::GuardedRequest::on_leader_change(const LeaderChange& change) {
     if (request_->hooks->check_change(change, {})) on_failed({Failure::kNotLeading});
 }
 
-// An application that hangs sends no error, so only its health check tells it from a slow one.
+// An application that hangs sends no error, so only its health check distinguishes it from a slow one.
 void LeaderLayer::GuardedRequest::check_follower_read() {
     WorkerCluster& cluster =
         *request_->configuration->clusters[request_->route->clusters[request_->context.choice]];

@@ -16,8 +16,8 @@ inline constexpr std::string_view kMemberAside = "aside";              // admits
 inline constexpr std::string_view kMemberHandsOver = "handing-over";   // as planned
 inline constexpr std::string_view kMemberInterrupted = "interrupted";  // aborted a safe request
 
-// True if the request may go to the next leader although a former one has worked on it. A key would be in
-// flight or unknown by then.
+// True if the request may go to the next leader although a former one has worked on it. A request with an
+// idempotency key may not, because its key would be in flight or unknown.
 inline bool may_repeat_at_next_leader(const Request& request) {
     return request.is_read_only() && request.retryable() && request.context.key == nullptr &&
            !request.forwards_key;

@@ -122,7 +122,7 @@ class RequestBody {
     // trip.
     static constexpr std::size_t kBeforeGoAhead = 64 * 1024;
     static constexpr int kGoAheadStatus = 102;
-    // The member calls these two.
+    // The member that forwards calls these two.
     void await_go_ahead() { awaits_go_ahead_ = true; }
     void on_go_ahead();
     // The leader calls this. The first resume() then sends the go-ahead, because a reader wants the body.

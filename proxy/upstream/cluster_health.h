@@ -6,9 +6,8 @@
 //
 // Invariants:
 //   * an endpoint is usable when it is not new, cold, unhealthy, ejected or avoided. A new endpoint has not
-//   passed
-//     a check yet. An unhealthy one failed a check or refused a request's connection; HealthChecker probes it
-//     until a check passes
+//     passed a check yet. An unhealthy one failed a check or refused a request's connection; HealthChecker
+//     probes it until a check passes
 //   * no endpoint stays ejected, and none is ejected, while no other one is usable: a doubtful endpoint beats
 //     none
 //   * at most half of the endpoints are avoided, and none while all others are unhealthy

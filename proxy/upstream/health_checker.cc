@@ -14,7 +14,7 @@ constexpr int kProberResultIntervals = 3;  // lifetime of a prober's result
 // A prober that cannot reach an endpoint must not keep it unhealthy for all sidecars. So callers check it
 // after this many intervals.
 constexpr int kDoubtIntervals = 10;
-// All requests of a group wait for a cold standby's program, so its start is noticed within this time.
+// A cold standby's starting program is checked this often, because all requests of its group wait for it.
 constexpr Duration kStartProbeWaitMax = std::chrono::milliseconds(100);
 
 // Returns the check for an endpoint that refused a connection in a cluster without [cluster.health].
