@@ -90,6 +90,7 @@ StatusProto to_proto(const MemberStatus& in) {
         out.mutable_reply()->set_refusal(in.reply->refusal);
     }
 
+    out.set_knows_positions(in.knows_positions);
     if (in.standing) *out.mutable_standing() = standing_to_proto(*in.standing);
 
     if (in.reach != ReachStatus{}) *out.mutable_reach() = to_proto(in.reach);
@@ -106,6 +107,7 @@ MemberStatus from_proto(const StatusProto& in) {
         out.reply = {read_transfer(in.reply().request()),
                      static_cast<TransferReply::Stage>(in.reply().stage()), in.reply().refusal()};
 
+    out.knows_positions = in.knows_positions();
     if (in.has_standing()) out.standing = standing_from_proto(in.standing());
 
     out.reach = from_proto(in.reach());

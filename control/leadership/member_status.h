@@ -69,6 +69,8 @@ struct MemberStatus {
     std::optional<TransferReply> reply;
     std::uint64_t confirms = 0;  // the id of an offered transfer
 
+    // True if the group has positions, so that a member without any does not campaign before the comparison.
+    bool knows_positions = false;
     // Has a value only during a change of leader, in a group with positions.
     std::optional<Standing> standing;
 

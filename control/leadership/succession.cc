@@ -56,7 +56,8 @@ Succession::Decision Succession::step(const Input& input, Instant now) {
     } else {
         campaign(input, now, out);
     }
-    if (input.leader != 0 && (reported_.latest != Position{} || heard_.last != Position{})) {
+    out.knows_positions = knows_positions();
+    if (input.leader != 0 && group_has_positions(input)) {
         // A lease may end between two steps, and the campaign must not begin before the comparison.
         out.stands = false;
         wake_by(out, input.leader_until);
@@ -166,13 +167,10 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
     // The members on the other side of a network partition get their time to respond when it ends.
     const bool connected = hears_majority(input);
     vacant_since_ = connected ? std::optional(vacant_since_.value_or(now)) : std::nullopt;
-    bool positions = reported_.latest != Position{};
     for (const auto& [name, status] : input.others) {
-        if (!status.standing) continue;
-        hear(status.standing->heard);
-        positions = positions || status.standing->position > Position{};
+        if (status.standing) hear(status.standing->heard);
     }
-    if (!positions && heard_.last == Position{}) return end_inquiry();
+    if (!group_has_positions(input)) return end_inquiry();
 
     inquire(now, out);
     const bool willing = connected && input.willing;
@@ -204,6 +202,18 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
     out.stands = position_ >= heard_.required && (!best || position_ >= best->position);
     if (willing && position_ && (!best || *position_ > best->position)) best = {settings_.self, *position_};
     if (best && best->position < heard_.required) out.deadlock = {best->name, best->position, heard_.last};
+}
+
+bool Succession::knows_positions() const {
+    return reported_.latest != Position{} || heard_.last != Position{};
+}
+
+// A replica that is cut off from the leader's machine may have neither a write nor a response to its polls.
+bool Succession::group_has_positions(const Input& input) const {
+    return knows_positions() || std::any_of(input.others.begin(), input.others.end(), [](const auto& other) {
+               const std::optional<Standing>& standing = other.second.standing;
+               return other.second.knows_positions || (standing && standing->position > Position{});
+           });
 }
 
 bool Succession::hears_majority(const Input& input) const {

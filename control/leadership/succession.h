@@ -67,7 +67,9 @@ class Succession {
         std::string refusal{};  // not empty: cancel the transfer
         // The caller sends the application a health check, and passes the result to on_checked().
         bool checks = false;
-        std::optional<Standing> standing{};  // for this member's status
+        // These two belong in this member's status.
+        bool knows_positions = false;
+        std::optional<Standing> standing{};
         // This member has just won. The caller restarts ReportedPositions::highest from this position.
         std::optional<Position> term_begins_at{};
         std::optional<Gap> gap{};
@@ -107,6 +109,8 @@ class Succession {
     void end_inquiry();
     void hear(const LeaderPosition& news);
     void replace_leader(Token leader, Position last);
+    bool knows_positions() const;
+    bool group_has_positions(const Input& input) const;
     bool hears_majority(const Input& input) const;
     std::string refusal(const Input& input, Duration waited) const;
 

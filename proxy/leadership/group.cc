@@ -163,6 +163,7 @@ leadership::MemberStatus Leadership::Group::own_status() const {
     out.may_lead = willing();
     transfers_.describe(out);
     out.reach = reach_;
+    out.knows_positions = succession_.decision().knows_positions;
     out.standing = succession_.decision().standing;
     return out;
 }

@@ -26,6 +26,7 @@ struct Member {
     bool replicates = true;  // applies writes at once
     bool in_checks = true;   // its health checks carry the position
     bool connected = true;   // exchanges statuses
+    bool polls = true;       // reaches the leader's listener
     bool forced = false;
     bool started = false, checking = false;
     Succession::Decision decision{};
@@ -112,7 +113,7 @@ class Group {
         if (member.responds && member.checking) member.core.on_checked(check(member), now);
         member.checking = member.checking && !member.responds;
         const bool leads = name == leader;
-        if (!leader.empty() && !hand_over && !leads && member.connected) {
+        if (!leader.empty() && !hand_over && !leads && member.connected && member.polls) {
             const ReportedPositions& theirs = members.at(leader).reported;
             if (known_token_ == token)
                 member.core.on_leader_position(theirs.in_checks ? theirs.highest : Position{}, now);
@@ -139,6 +140,7 @@ class Group {
         member.checks += member.decision.checks;
         MemberStatus status;
         status.may_lead = member.healthy;
+        status.knows_positions = member.decision.knows_positions;
         status.standing = member.decision.standing;
         member.status_changes += status.standing != member.status.standing;
         member.status = status;
@@ -421,6 +423,17 @@ TEST(Succession, ProtectsTheFirstWriteBeforeTheNextRegularCheck) {
     group.kill("a");
     group.run(2 * kTick);
     EXPECT_EQ(group.leader, "");
+    group.settle();
+    EXPECT_EQ(group.leader, "c");
+}
+
+TEST(Succession, AnEmptyReplicaThatNeverReachedTheLeaderDoesNotWinAfterACrash) {
+    Group group;
+    group["b"].polls = false;
+    group.run(100ms);
+    write_without(group, {"b"});
+    group.run(3 * kStaleness);
+    group.kill("a");
     group.settle();
     EXPECT_EQ(group.leader, "c");
 }
