@@ -85,7 +85,9 @@ using MemberStatuses = std::map<std::string, MemberStatus, std::less<>>;
 // Returns true if one of the members serves a route that the group guards.
 bool any_has_route(const MemberStatuses& members);
 
-inline constexpr std::size_t kStatusBytesMax = 896;
+// Every status whose fields are in bounds fits. Members that vote are few and have short names, so their
+// statuses also fit in a datagram.
+inline constexpr std::size_t kStatusBytesMax = 1536;
 inline constexpr std::size_t kNodeNameBytesMax = 253;
 
 // Both backends use this encoding (control/proto/leadership.proto).

@@ -110,6 +110,28 @@ TEST(StatusWire, AStatusAndAMessageOfTheElectionAreNeverConfused) {
     EXPECT_FALSE(decode(encode(Pair().a.take_due(Instant{1s}).at(0).message)));
 }
 
+MemberStatus largest_status(std::size_t name_bytes, std::size_t others) {
+    const TransferRequest request{kTokenMax, std::string(name_bytes, 'n'), true, ~0ull};
+    const Position highest{kTokenMax, ~0ull};
+    const MemberSet all{std::vector<std::uint32_t>(others, ~0u)};
+    return {true,
+            kTokenMax,
+            request,
+            TransferReply{request, TransferReply::Stage::kRefused, std::string(kRefusalBytesMax, 'r')},
+            ~0ull,
+            true,
+            Standing{highest, true, true, {kTokenMax, highest, highest}},
+            {std::string(kHostBytesMax, 'h'), 65535, std::string(kNameBytesMax, 'l'), all, all, all, true}};
+}
+
+TEST(StatusWire, TheLargestStatusArrives) {
+    const MemberStatus by_quorum = largest_status(kNodeNameBytesMax, MemberSet::kSizeMax);
+    EXPECT_EQ(decode_status(encode(by_quorum)), by_quorum);
+    const StatusMessage by_datagram{
+        std::string(kNameBytesMax, 'g'), ~0ull, ~0ull, largest_status(kNameBytesMax, 4), ~0ull, ~0ull, true};
+    EXPECT_TRUE(decode_status_message(encode(by_datagram)));
+}
+
 TEST(StatusWire, RefusesWhatIsOutOfBounds) {
     MemberStatus status;
     const Position highest{kTokenMax, ~0ull};
