@@ -185,7 +185,8 @@ void add_ctl_leadership(CLI::App& ctl, const CtlOptionsPtr& options) {
             const auto name = config::parse_node_name(text);
             return name ? std::string() : name.error();
         });
-    transfer->add_flag("--force", command->force, "Go on even if the next leader lacks acknowledged writes");
+    transfer->add_flag("--force", command->force,
+                       "Let the member of --to lead even if it lacks acknowledged writes");
     transfer->callback([command, &ctl] {
         // A hand-over waits for requests in flight, and its sidecar bounds that wait.
         if (ctl.count("--timeout") == 0) command->options->timeout = "10m";

@@ -59,6 +59,8 @@ Result<leadership::TransferCommand> transfer_command(const AdminRequest& request
     const Result<bool> force = query_switch(request, "force"), waits = query_switch(request, "wait");
     if (!force) return Error{force.error()};
     if (!waits) return Error{waits.error()};
+    // The former leader would win again, because it is the most advanced member.
+    if (*force && to.empty()) return Error{"a forced transfer must name the successor, with --to or ?to="};
     return leadership::TransferCommand{to, *force, *waits};
 }
 
