@@ -77,8 +77,12 @@ int transfer_lead(const SidecarCommand& command) {
     const std::string query = "?wait&to=" + command.to + (command.force ? "&force" : "");
     const auto response = call_sidecar(command, "POST", "/leader/" + command.group + "/transfer" + query);
     if (!response) return 1;
-    const std::string sentence = response->value("leader", "another member") + " leads " + command.group +
-                                 ", with token " + response->value("token", Json()).dump();
+    const std::string leader = response->value("leader", "another member");
+    std::string sentence =
+        leader + " leads " + command.group + ", with token " + response->value("token", Json()).dump();
+    if (response->value("standby", "") == "cold")
+        sentence +=
+            "\nIts program may still be starting: see `outrider ctl leadership list` at " + leader + ".";
     std::puts((command.options->json ? response->dump() : sentence).c_str());
     return 0;
 }

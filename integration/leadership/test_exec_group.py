@@ -69,7 +69,8 @@ def test_orderly_changes_lose_no_request_and_no_note(quorum):
         assert first.wrapper.wait() == 0
 
         second = group.leader()
-        group.transfer(second)
+        command = "ctl", "leadership", "transfer", "app", "--admin", f"127.0.0.1:{second.admin_port}"
+        assert "Its program may still be starting" in wait_until(lambda: run(*command).stdout, 30, "a transfer")
         assert post(first, b"transferred") == 200
 
         third = group.leader(besides=[second])

@@ -119,15 +119,21 @@ void Admin::transfer_lead(const AdminRequest& request, const Done& done) {
     if (!group) return done(admin_problem(404, group.error()));
     const auto command = transfer_command(request);
     if (!command) return done(admin_problem(400, command.error()));
-    server_.leadership().transfer(group->group, *command, [done](const leadership::TransferResult& result) {
-        if (!result.failure.empty()) return done(admin_problem(409, result.failure));
-        Json out{{"transfer", true}};
-        if (!result.leader.empty()) {
-            out["leader"] = result.leader;
-            out["token"] = result.token;
-        }
-        done(json_reply(out));
+    const bool cold = std::ranges::any_of(server_.snapshot().settings.leadership, [&](const auto& one) {
+        return one.name == group->group && one.standby == config::Standby::kCold;
     });
+    server_.leadership().transfer(group->group, *command,
+                                  [done, cold](const leadership::TransferResult& result) {
+                                      if (!result.failure.empty())
+                                          return done(admin_problem(409, result.failure));
+                                      Json out{{"transfer", true}};
+                                      if (cold) out["standby"] = "cold";
+                                      if (!result.leader.empty()) {
+                                          out["leader"] = result.leader;
+                                          out["token"] = result.token;
+                                      }
+                                      done(json_reply(out));
+                                  });
 }
 
 }  // namespace outrider::proxy
