@@ -219,6 +219,7 @@ bool Transfers::still_wanted(const Input& input) const {
 
 void Transfers::name_successor(const std::string& to, Token token) {
     if (accepted()) return;
+    stepped_down_ = token;
     reply_ = TransferReply{{token, to, false, random_.next() | 1}, Stage::kAccepted};
     requester_ = self_;
     announced_ = false;
@@ -277,9 +278,11 @@ void Transfers::learn_successor(const Input& input, Instant now, Decision& out) 
 }
 
 bool Transfers::holds_back(const Input& input, Instant now) {
-    if (named_ && named_->to != self_ && may_lead(named_->to, input) &&
-        !(named_since_ && reached(*named_since_ + reply_time(lease_), now)))
-        return true;
+    if (named_ && named_->to != self_ && may_lead(named_->to, input)) {
+        // The successor may lack writes, and then a third member must win before the unreachable one.
+        const Duration wait = (named_->leader == stepped_down_ ? 2 : 1) * reply_time(lease_);
+        if (!named_since_ || !reached(*named_since_ + wait, now)) return true;
+    }
     return failed_ && another_may_lead(input) &&
            !(vacant_since_ && reached(*vacant_since_ + vacancy_limit(lease_), now));
 }

@@ -73,7 +73,8 @@ class Transfers {
     // Returns the result if it is known at once. Otherwise one later step() has it.
     std::optional<TransferResult> request(const TransferCommand& command, const Input& input, Instant now);
     void set_failed(bool failed);
-    // At the leader, names the successor of a hand-over that the caller begins.
+    // At the leader, names the successor of a hand-over that the caller begins. If that member does not take
+    // over, this one stands after all others.
     void name_successor(const std::string& to, Token token);
     // At the leader, ends the accepted transfer. The caller lets the term go on.
     void refuse(const std::string& reason, Instant now);
@@ -150,6 +151,7 @@ class Transfers {
     // These two belong to the latest accepted reply, so that none counts twice.
     std::uint64_t named_id_ = 0;
     Token named_term_ = 0;
+    std::optional<Token> stepped_down_;   // by name_successor()
     std::optional<Instant> named_since_;  // the former leader is gone
     std::optional<Instant> vacant_since_;
     std::uint64_t confirms_ = 0;

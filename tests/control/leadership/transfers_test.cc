@@ -314,6 +314,19 @@ TEST(Transfers, ALeaderMayNameItsSuccessorWithoutARequest) {
     EXPECT_EQ(group.standing(), "b");
 }
 
+TEST(Transfers, ALeaderThatSteppedDownStandsLastIfItsSuccessorDoesNotTakeOver) {
+    const Duration reply_time = std::max<Duration>(kLease / 4, 1s);
+    Group group;
+    group.hands_over = true;
+    group["a"].transfers.name_successor("b", group.token);
+    group.run(50ms);
+    group.elect("");
+    group.run(reply_time);
+    EXPECT_EQ(group.standing(), "bc");
+    group.run(reply_time);
+    EXPECT_EQ(group.standing(), "abc");
+}
+
 TEST(Transfers, WithoutStatusesOnlyTheLeaderTransfers) {
     Transfers transfers("a", kLease, 1);
     const MemberStatuses none;

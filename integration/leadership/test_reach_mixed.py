@@ -1,0 +1,54 @@
+"""An unreachable leader in a group with positions, with cold standbys, and with TLS."""
+import pytest
+
+from harness.ledger_group import Group, post
+from harness.pki import LEDGER, WEB, get_as, tls_section
+from harness.sidecar import wait_until
+from harness.wrapped import ColdGroup
+from test_exec_group import notes
+from test_positions import replicated, write_without
+from test_reach import LEASE, blocked, listener_of, network  # noqa: F401 a fixture
+from test_transfer import settle
+
+pytestmark = pytest.mark.usefixtures("network")
+
+
+def terms(sidecar):
+    return sidecar.log(None).count("this sidecar leads")
+
+
+def test_it_leads_again_until_a_replica_has_its_last_write():
+    with replicated(lease=LEASE, max_staleness="20s") as group:
+        # The leader names the first of two members that are reached, whatever its position is.
+        old, stale, good = settle(group)
+        write_without(old, stale, good)
+        with blocked(listener_of(old)):
+            before = terms(old)
+            wait_until(lambda: terms(old) > before, 30, "another term")
+            good.ledger.log = old.ledger.log
+            wait_until(lambda: good.admin("/leader/ledger").status == 200, 30, "the replica to lead")
+            assert post(stale, b"after").status == 200
+        assert [body for _, body in good.ledger.log] == [b"first", b"", b"after"]
+        stale.ledger.log = old.ledger.log = good.ledger.log  # shortens the last drain
+
+
+def test_its_program_stops_before_the_next_one_starts():
+    with ColdGroup(notes) as group:
+        old = group.leader()
+        assert post(old, b"before").status == 200
+        with blocked(listener_of(old)):
+            new = group.leader(besides=[old])
+            assert post(new, b"after").body == b"before after "
+
+
+def test_probes_use_tls():
+    group = Group(lease=LEASE, hold="10s")
+    for sidecar in group.sidecars:
+        sidecar.body += tls_section(LEDGER.directory)
+        sidecar.inbound["tls"] = "mutual"
+    with group:
+        old = group.leader()
+        with blocked(listener_of(old)):
+            group.leader(besides=(old,))
+        for sidecar in group.sidecars:
+            assert get_as(WEB, sidecar, method="POST", body=sidecar.member.encode()).status == 200
