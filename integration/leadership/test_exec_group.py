@@ -70,7 +70,8 @@ def test_orderly_changes_lose_no_request_and_no_note(quorum):
 
         second = group.leader()
         command = "ctl", "leadership", "transfer", "app", "--admin", f"127.0.0.1:{second.admin_port}"
-        assert "Its program may still be starting" in wait_until(lambda: run(*command).stdout, 30, "a transfer")
+        printed = wait_until(lambda: run(*command).stdout, 30, "a transfer")
+        assert "Its program may still be starting" in printed
         assert post(first, b"transferred") == 200
 
         third = group.leader(besides=[second])
