@@ -14,10 +14,14 @@ endif()
 #   threads     CI also runs it under ThreadSanitizer
 #   nightly     CI leaves it out
 
-set(load clients_view control_history control_sessions demo everything failover fence_slow gossip http2_bounds
-         exec_programs handover_figure
-         keys_under_faults leadership leadership_control leadership_faults leadership_partitions patroni pipeline
-         quorum_view reads reload_storm rollouts rounds_slow slow standby stripe)
+set(load clients_view control_history control_sessions demo everything exec_group exec_programs failover fence_slow
+         gossip handover handover_figure http2_bounds keys_under_faults leadership leadership_control leadership_faults
+         leadership_partitions patroni pipeline quorum_view reads reload_storm rollouts rounds_slow slow standby stripe
+         transfer)
+
+# These wait for short leases. CI runs them without a sanitizer, so that they can run beside others.
+set(leases fencing positions positions_control reach reach_mixed transfer_control)
+set(figures exec_programs handover_figure positions_postgres rounds_slow)
 
 # Memory pools are off under AddressSanitizer, and resident memory means nothing there. So these run in both presets.
 set(both budget clients everything framing_roundtrip http2 http2_bounds ledger reload_storm)
@@ -36,16 +40,12 @@ set(release
     systemd
     # These test real servers and clients; the suite `differential` runs the same code under a sanitizer.
     differential_long git npm recipes recipes_long webhook_recipes
-    # This suite restarts json-server and Node-RED a hundred times.
-    exec_programs
     # These wait for a minute or more.
     grpc_go grpc_slow http2_timeouts keys_late_slow keys_slow leadership_faults slow uploads_slow
-    # These preload a slow disk, or measure times.
-    rounds rounds_slow
-    # This one copies a PostgreSQL after each of its transfers.
-    positions_postgres
-    # This one measures a figure.
-    handover_figure
+    # These wait for leases, or preload a slow disk.
+    ${leases} rounds
+    # These measure many changes of leader.
+    ${figures}
     # This one waits for leases, and restarts gunicorn under load.
     pause_slow)
 
@@ -53,20 +53,17 @@ set(threads admin collapse everything idempotency_stores pause reload_storm sign
 set(nightly
     # These wait for long timers.
     grpc_go grpc_slow http2_timeouts keys_late_slow keys_slow leadership_faults pause_slow slow uploads_slow
-    # This one measures a hundred fail-overs.
-    rounds_slow
     # These need heavy programs.
     differential_long image npm page patroni recipes_long systemd valkey webhook_recipes
-    # Single-instance programs fail over.
-    exec_programs
-    # This one measures a figure.
-    handover_figure
+    # These measure many changes of leader.
+    ${figures}
     # Servers freeze, crash and fail over.
-    fence_slow keys_under_faults positions_postgres postgres_store_slow redis_failover)
+    fence_slow keys_under_faults postgres_store_slow redis_failover)
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
 set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin
              unix_sockets)
+list(APPEND punctual ${leases} exec rounds token_clocks)
 list(APPEND punctual recipes recipes_long)  # a server must restart within `hold`
 
 # A suite that takes more than 60 s is split: integration.NAME.1 and integration.NAME.2 each run half of its tests.
@@ -132,10 +129,14 @@ endforeach()
 foreach(suite IN ITEMS idempotency idempotency_wire keys_credentials keys_not_executed webhooks)
   add_suite(on_postgres.${suite} ${suite} "release;nightly" OUTRIDER_STORES=postgres)
 endforeach()
-add_suite(sanitized.store_rules store_rules "sanitized;nightly")
+foreach(suite IN ITEMS store_rules ${leases})
+  add_suite(sanitized.${suite} ${suite} "sanitized;nightly")
+endforeach()
 add_dependencies(threaded outrider)
 
-set_tests_properties(integration.exec_programs integration.positions_postgres PROPERTIES TIMEOUT 1800)
+foreach(suite IN LISTS figures)
+  set_tests_properties(integration.${suite} PROPERTIES TIMEOUT 1800)
+endforeach()
 
 # These need both cores: beside other suites they would starve a quorum.
 set_tests_properties(integration.reload_storm integration.slow PROPERTIES RUN_SERIAL TRUE)

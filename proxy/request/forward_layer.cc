@@ -155,7 +155,8 @@ class ForwardLayer::ForwardedRequest final : public Relay {
         const uv::Loop::Event event(loop());
         if (!calling_) return call_or_wait();
         const RequestBody& body = request_->body;
-        request_->sent&& body.paused() && !body.complete() ? expire() : time_go_ahead();
+        if (request_->sent && body.paused() && !body.complete()) return expire();
+        time_go_ahead();
     }
     void stop_waiting() override {
         loop().cancel(*this);
