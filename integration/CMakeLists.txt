@@ -17,7 +17,7 @@ endif()
 set(load clients_view control_history control_sessions demo everything exec_group exec_programs failover fence_slow
          gossip handover handover_figure http2_bounds keys_under_faults leadership leadership_control leadership_faults
          leadership_partitions patroni pipeline quorum_view reads reload_storm rollouts rounds_slow slow standby stripe
-         transfer)
+         transfer leaders_under_faults)
 
 # These wait for short leases. CI runs them without a sanitizer, so that they can run beside others.
 set(leases fencing positions positions_control reach reach_mixed transfer_control)
@@ -58,7 +58,7 @@ set(nightly
     # These measure many changes of leader.
     ${figures}
     # Servers freeze, crash and fail over.
-    fence_slow keys_under_faults postgres_store_slow redis_failover)
+    fence_slow keys_under_faults leaders_under_faults postgres_store_slow redis_failover)
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
 set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin
