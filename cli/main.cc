@@ -85,6 +85,18 @@ std::vector<std::string> trailing_command(const CLI::App& app, std::span<const s
     return {first, arguments.end()};
 }
 
+// Returns the unknown options before `--`. CLI11 takes the value of such an option for the command, and then
+// complains about the real command.
+std::vector<std::string> unknown_options(const CLI::App& app, std::span<const std::string> arguments) {
+    const auto dashes = std::ranges::find(arguments, "--");
+    if (dashes == arguments.end()) return {};
+    std::vector<std::string> words = app.remaining(true);
+    std::erase_if(words, [&](const std::string& word) {
+        return !word.starts_with('-') || std::find(arguments.begin(), dashes, word) == dashes;
+    });
+    return words;
+}
+
 }  // namespace
 
 int main(int argc, char** argv) {
@@ -259,8 +271,9 @@ int main(int argc, char** argv) {
         app.remaining_size(true) == 0 ? app.exit(e) : app.exit(CLI::ExtrasError(app.remaining(true)));
         return 2;
     } catch (const CLI::ExtrasError& e) {
-        app.exit(e);
-        if (!command.empty()) cli::failed(kDashesHint);
+        const std::vector<std::string> unknown = unknown_options(app, arguments);
+        app.exit(unknown.empty() ? e : CLI::ExtrasError(unknown));
+        if (unknown.empty() && !command.empty()) cli::failed(kDashesHint);
         return 2;
     } catch (const CLI::ParseError& e) {
         return app.exit(e) == 0 ? 0 : 2;

@@ -333,6 +333,7 @@ void Server::check_leaders_health() {
     if (!snapshot_ || snapshot_->settings.leadership.empty()) return;
     std::map<std::string, bool> healthy;
     std::map<std::string, bool> programs;  // of cold groups with routes
+    std::map<std::string, std::string> start_failures;
     std::set<std::string> unchecked;
     for (const config::LeadershipSettings& group : snapshot_->settings.leadership)
         healthy[group.name] = true;
@@ -352,6 +353,9 @@ void Server::check_leaders_health() {
                 const auto statuses = snapshot_->clusters[cluster].health->statuses();
                 all &= std::any_of(statuses.begin(), statuses.end(), [](const auto& v) { return v.usable; });
                 if (awaits_first_check(statuses)) unchecked.insert(group);
+                for (const EndpointStatus& status : statuses) {
+                    if (!status.start_failure.empty()) start_failures[group] = status.start_failure;
+                }
             }
         }
     }
@@ -359,7 +363,8 @@ void Server::check_leaders_health() {
         leadership_->set_healthy(group, is_healthy);
     for (const auto& [group, is_healthy] : programs) {
         // A cluster or an endpoint that a reload has just added must not stop a running program.
-        if (!unchecked.contains(group)) leadership_->set_program_healthy(group, is_healthy);
+        if (!unchecked.contains(group))
+            leadership_->set_program_healthy(group, is_healthy, start_failures[group]);
     }
 }
 

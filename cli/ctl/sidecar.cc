@@ -41,7 +41,8 @@ std::optional<Json> call_sidecar(const SidecarCommand& command, const char* meth
     const auto response = admin_call(*address, method, path, command.options->timeout_value());
     const Json body = response ? Json::parse(response->body, nullptr, false) : Json();
     if (body.is_object() && response->status == 200) return body;
-    sidecar_failed(!response ? "no sidecar at " + config::to_string(*address) + ": " + response.error()
+    sidecar_failed(!response
+                       ? "no sidecar responds at " + config::to_string(*address) + ": " + response.error()
                    : body.is_object() ? body.value("detail", response->body)
                                       : response->body);
     return std::nullopt;

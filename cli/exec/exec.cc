@@ -93,15 +93,19 @@ std::uint64_t draw_wrapper_id() {
     return std::uniform_int_distribution<std::uint64_t>(1)(device);
 }
 
-std::string refusal_text(const http::FetchResult& result) {
+std::string refusal_text(const std::string& address, const http::FetchResult& result) {
     const auto json = nlohmann::json::parse(result.body, nullptr, false);
     const auto detail = json.find("detail");
-    if (detail != json.end() && detail->is_string()) return detail->get<std::string>();
-    return fmt::format("its response has status {} and is not an order; check --admin", result.head.status);
+    if (detail != json.end() && detail->is_string())
+        return "the sidecar at " + address + " refuses this wrapper: " + detail->get<std::string>();
+    return fmt::format(
+        "the server at {} is not a sidecar's admin endpoint (status {}); set --admin to the sidecar's "
+        "admin.listen",
+        address, result.head.status);
 }
 
 const char* stop_text(Wrapper::StopReason reason) {
-    if (reason == Wrapper::StopReason::kOrdered) return "the sidecar's lead is ending";
+    if (reason == Wrapper::StopReason::kOrdered) return "the sidecar asks for it; the sidecar's log says why";
     if (reason == Wrapper::StopReason::kLeaseEnds) return "its lease was not renewed in time";
     return "its first process has exited and left others behind; a program must stay in the foreground";
 }
@@ -141,6 +145,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
     void on_signal(int number, bool from_terminal) {
         const bool hung_up = number == SIGHUP && had_terminal_ && ::isatty(STDIN_FILENO) == 0;
         if (number == SIGINT && from_terminal && core_.leaving()) {
+            interrupted_ = true;
             core_.leave_at_once(uv::read_boot_clock());
         } else if (number == SIGTERM || number == SIGINT || hung_up) {
             if (program_ && !core_.leaving())
@@ -177,13 +182,18 @@ class WrapperShell final : uv::Poll::Handler, Timer {
         }
         if (!program_) return;
         if (program_->check_gone()) {
-            say(name() + " " + program_->end_text());
+            say(name() + " " + program_->end_text(why_killed()));
             if (core_.leaving() && program_->exit_code() != 128 + SIGTERM) exit_code_ = program_->exit_code();
             program_.reset();
             core_.on_gone();
         } else if (program_->exited()) {
             core_.on_exited();
         }
+    }
+
+    std::string why_killed() const {
+        if (core_.lease_ends_first()) return stop_text(Wrapper::StopReason::kLeaseEnds);
+        return interrupted_ ? "Ctrl-C was pressed again" : "it did not end within --stop-timeout";
     }
 
     void send(const leadership::WrapperReport& report) {
@@ -210,14 +220,14 @@ class WrapperShell final : uv::Poll::Handler, Timer {
             return;
         }
         core_.on_no_order();
-        const std::string sidecar = "the sidecar at " + config::to_string(admin_);
+        const std::string address = config::to_string(admin_);
         if (result.failure) {
             host_->rotate();
-            note("waiting for " + sidecar + " (" + result.failure->reason +
+            note("waiting for the sidecar at " + address + " (" + result.failure->reason +
                  "); check that it runs, and --admin");
             return;
         }
-        note(sidecar + " refuses this wrapper: " + refusal_text(result));
+        note(refusal_text(address, result));
         // A mistake at the start is fatal. Later a sidecar may restart with a wrong file, and then with a
         // right one.
         if (!accepted_ && result.head.status < 500) {
@@ -252,6 +262,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
     std::unique_ptr<Program> program_;
     http::Fetch report_;
     bool accepted_ = false;
+    bool interrupted_ = false;
     std::string noted_;
     int exit_code_ = 0;
 };

@@ -73,11 +73,11 @@ int Program::exit_code() const {
     return shared_.killed || !shared_.gone ? 128 + SIGKILL : shared_.exit_code.load();
 }
 
-std::string Program::end_text() const {
+std::string Program::end_text(const std::string& why_killed) const {
     if (!shared_.gone) return "was killed, because its supervisor process died";
     if (shared_.start_error != 0) return "could not start: " + uv::error_text(-shared_.start_error);
     if (!shared_.killed) return "ended with exit code " + std::to_string(shared_.exit_code);
-    return "was killed, because its lease or its stop timeout ran out";
+    return "was killed, because " + why_killed;
 }
 
 }  // namespace outrider::cli

@@ -39,7 +39,7 @@ class Program {
 
     // These two describe a program that is gone.
     int exit_code() const;
-    std::string end_text() const;
+    std::string end_text(const std::string& why_killed) const;
 
   private:
     explicit Program(Supervision& shared) : shared_(shared) {}

@@ -9,12 +9,17 @@
 namespace outrider::leadership {
 namespace {
 
-// A standby copes with one failure. Repeated failures need an operator.
+// A standby copes with one crash. Repeated failures, and a failed start, need an operator.
 constexpr unsigned kFailuresToReport = 2;
 // A member that never leads again cannot show that its program works, so its alert ends after this time.
 constexpr Duration kFailuresReportedFor = std::chrono::minutes(5);
 // SIGKILL follows the stop timeout, and ends any process that is not stuck in the kernel within this time.
 constexpr Duration kKillWaitMax = std::chrono::seconds(5);
+// A port that is taken is probed this often.
+constexpr Duration kProbeAgainAfter = std::chrono::seconds(1);
+// A program dies with its wrapper. After this silence, the wrapper is the likely cause of a failed check.
+constexpr Duration kWrapperSuspectAfter = 5 * kReportInterval;
+constexpr const char* kWrapperSilent = "its wrapper stopped reporting";
 
 }  // namespace
 
@@ -24,12 +29,14 @@ void ColdStandby::advance(const Lead& lead, Instant now) {
     if (!program_) return;
     if (program_->token != lead_.token) stop_program();
     if (now >= gone_at()) {
-        fail("its wrapper stopped reporting");
+        fail(kWrapperSilent);
+        if (program_->failed) failure_ = kWrapperSilent;
         return end_program();
     }
     if (!program_->healthy_since) {
         if (now >= program_->ordered_at + start_timeout_)
-            fail("it was not healthy within " + to_string(start_timeout_));
+            fail("it was not healthy within " + to_string(start_timeout_) +
+                 (program_->check_failure.empty() ? "" : " (" + program_->check_failure + ")"));
     } else if (serves() && now >= *program_->healthy_since + kProvenAfter) {
         failures_ = 0;
     }
@@ -41,11 +48,13 @@ WrapperOrder ColdStandby::on_report(const WrapperReport& report, const Lead& lea
     const bool idle = !report.running && !report.leaving;
     note(idle_, report.wrapper, idle);
     note(stray_, report.wrapper, report.running && !own);
+    if (!report.leaving) count_wrappers(report.wrapper);
     if (own) return on_own_report(report);
     if (program_) return {};
     start_timeout_ = report.start_timeout;
     stop_timeout_ = report.stop_timeout;
-    if (!idle || lead_.token == 0 || lead_.releasing || !may_lead()) return {};
+    if (!idle || lead_.token == 0 || lead_.releasing || !may_lead() || !port_probed()) return {};
+    probing_ = false;  // a later response may be the program's
     used_ = lead_.token;
     program_ = Program{.wrapper = report.wrapper, .token = used_, .ordered_at = now};
     return on_own_report(report);
@@ -82,13 +91,45 @@ void ColdStandby::note(Sighting& sighting, std::uint64_t wrapper, bool seen) con
     }
 }
 
-void ColdStandby::on_health(bool healthy, Instant now) {
+void ColdStandby::count_wrappers(std::uint64_t wrapper) {
+    if (wrapper == latest_.wrapper) return;
+    if (now_ >= latest_.until) changing_since_ = now_;
+    latest_ = {wrapper, now_ + kConnectedFor};
+}
+
+bool ColdStandby::several_wrappers() const {
+    return now_ < latest_.until && now_ >= changing_since_ + kReportAfter;
+}
+
+bool ColdStandby::begin_probe() {
+    if (!checked_ || program_) return false;
+    const bool won = lead_.token != 0 && lead_.token != probed_;
+    if (!won && !(port_taken_ && !probing_ && now_ >= probed_at_ + kProbeAgainAfter)) return false;
+    probed_ = lead_.token;
+    probed_at_ = now_;
+    probing_ = true;
+    return true;
+}
+
+void ColdStandby::on_probed(bool passed) {
+    if (std::exchange(probing_, false)) port_taken_ = passed;
+}
+
+bool ColdStandby::port_probed() const {
+    return !checked_ || (probed_ == lead_.token && (!probing_ || now_ >= probed_at_ + kProbeWaitMax));
+}
+
+void ColdStandby::on_health(bool healthy, Instant now, std::string reason) {
     now_ = now;
     if (!wants_checks()) return;
     if (!program_->healthy_since) {
         if (healthy) program_->healthy_since = now;
+        if (healthy && !program_->failed) start_failed_ = false;
+        if (program_->check_failure.empty()) program_->check_fails_since = now;
+        program_->check_failure = std::move(reason);
     } else if (!healthy) {
-        fail("it became unhealthy");
+        fail(now >= program_->reported_at + kWrapperSuspectAfter ? kWrapperSilent
+                                                                 : "it became unhealthy or was killed");
     }
 }
 
@@ -99,7 +140,9 @@ void ColdStandby::stop_program() {
 void ColdStandby::fail(std::string reason) {
     if (program_->stopping) return;
     failure_ = std::move(reason);
-    if (!std::exchange(program_->failed, true)) ++failures_;
+    if (std::exchange(program_->failed, true)) return;
+    ++failures_;
+    start_failed_ = !program_->healthy_since;
 }
 
 void ColdStandby::end_program() {
@@ -142,6 +185,7 @@ ColdStandby::Phase ColdStandby::phase() const {
         return program_->healthy_since ? Phase::kServing : Phase::kStarting;
     }
     if (now_ < stray_.until) return Phase::kStray;
+    if (port_taken_) return Phase::kPortTaken;
     if (now_ < aside_until_) return Phase::kAside;
     return now_ < idle_.until ? Phase::kStandingBy : Phase::kNoWrapper;
 }
@@ -155,7 +199,8 @@ std::string ColdStandby::describe() const {
         case Phase::kStandingBy:
             return "a wrapper stands by";
         case Phase::kStarting:
-            return "waiting for the program to become healthy";
+            return "waiting for the program to become healthy" +
+                   (program_->check_failure.empty() ? "" : " (" + program_->check_failure + ")");
         case Phase::kServing:
             return "the program runs";
         case Phase::kFailed:
@@ -166,15 +211,24 @@ std::string ColdStandby::describe() const {
             return "standing aside for " + to_string(aside_for_) + " after the program failed: " + failure_;
         case Phase::kStray:
             return "waiting for the program of an earlier lead to end";
+        case Phase::kPortTaken:
+            return "a process that no wrapper has started responds on the program's port";
     }
     return {};
+}
+
+bool ColdStandby::start_stalls() const {
+    return phase() == Phase::kStarting && !program_->check_failure.empty() &&
+           now_ >= program_->check_fails_since + kReportAfter;
 }
 
 std::string ColdStandby::problem() const {
     if (program_ && program_->stopping && now_ >= *program_->stopping + stop_timeout_ + kKillWaitMax)
         return "the program does not end after SIGKILL, so no other member can start it";
-    if (failures_ < kFailuresToReport || (!program_ && now_ >= aside_until_ + kFailuresReportedFor))
-        return {};
+    if (start_stalls())
+        return "the program runs, but fails its health check (" + program_->check_failure + ")";
+    if (!program_ && now_ >= aside_until_ + kFailuresReportedFor) return {};
+    if (failures_ < kFailuresToReport) return start_failed_ ? "the program failed to start: " + failure_ : "";
     return "the program failed " + std::to_string(failures_) + " times in a row; the last time " + failure_;
 }
 

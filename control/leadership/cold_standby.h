@@ -8,6 +8,7 @@
 //   * a token goes to one wrapper process, for one program
 //   * a wrapper is granted no lease beyond the member's own
 //   * no wrapper is told to run while program_may_run() holds for an earlier program
+//   * no wrapper is told to run while another process is known to pass the program's health check
 //
 // The caller releases no lease while program_may_run(). All instants use CLOCK_BOOTTIME.
 #pragma once
@@ -30,6 +31,10 @@ class ColdStandby {
     static constexpr Duration kAsideMax = std::chrono::seconds(30);
     // A program that serves this long resets the count of failures.
     static constexpr Duration kProvenAfter = std::chrono::seconds(30);
+    // A start waits at most this long for its probe, because a port forwarder may accept and never respond.
+    static constexpr Duration kProbeWaitMax = std::chrono::milliseconds(500);
+    // Failing checks of a starting program, and several wrappers, are normal for this long.
+    static constexpr Duration kReportAfter = std::chrono::seconds(5);
 
     // The lead that this member holds.
     struct Lead {
@@ -45,7 +50,8 @@ class ColdStandby {
         kFailed,    // requests finish before the stop
         kStopping,  // or the wrapper is silent
         kAside,
-        kStray,  // a program of an unknown lead runs
+        kStray,      // a program of an unknown lead runs
+        kPortTaken,  // a process without a wrapper passes the health check
     };
 
     // Without `checked` the group has no route, and a program is healthy while it runs.
@@ -54,8 +60,15 @@ class ColdStandby {
     // Call it after each change of the lead, and at wake_at(). The queries describe the latest input.
     void advance(const Lead& lead, Instant now);
     WrapperOrder on_report(const WrapperReport& report, const Lead& lead, Instant now);
-    // Takes the result of health checks that began while wants_checks() held.
-    void on_health(bool healthy, Instant now);
+    // Returns true if the caller must now send one health check, in place of any earlier one, and then call
+    // on_probed(). This finds a copy of the program that no wrapper runs. Only a winner probes: members on
+    // one machine may share a port, so a follower could find the leader's program.
+    [[nodiscard]] bool begin_probe();
+    // A failed check proves no copy, because a web server in front of the program responds with 502.
+    void on_probed(bool passed);
+    // Takes the result of health checks that began while wants_checks() held. `reason` says why a starting
+    // program fails them, and is empty while it does not listen.
+    void on_health(bool healthy, Instant now, std::string reason = {});
     // Reports that the requests of a hand-over have finished, so the program may stop.
     void stop_program();
     Instant wake_at() const;
@@ -75,8 +88,12 @@ class ColdStandby {
     Phase phase() const;
     // Describes the phase in a few words, for the log and for operators.
     std::string describe() const;
-    // Describes a program that keeps failing or does not end. Empty if there is no such problem.
+    // Describes a program that does not start, keeps failing or does not end. Empty without such a problem.
     std::string problem() const;
+    // True if the starting program has failed its checks for kReportAfter.
+    bool start_stalls() const;
+    // True if more than one wrapper has reported for kReportAfter.
+    bool several_wrappers() const;
 
   private:
     struct Program {
@@ -87,6 +104,8 @@ class ColdStandby {
         Instant reported_at{};
         std::optional<Instant> healthy_since{};
         std::optional<Instant> stopping{};  // since then
+        std::string check_failure{};        // during the start
+        Instant check_fails_since{};
         bool started = false;
         bool leaving = false;
         bool failed = false;
@@ -99,6 +118,8 @@ class ColdStandby {
 
     WrapperOrder on_own_report(const WrapperReport& report);
     void note(Sighting& sighting, std::uint64_t wrapper, bool seen) const;
+    void count_wrappers(std::uint64_t wrapper);
+    bool port_probed() const;
     void fail(std::string reason);
     void end_program();
     Instant gone_at() const;
@@ -115,8 +136,15 @@ class ColdStandby {
     Duration stop_timeout_ = kDefaultStopTimeout;
     unsigned failures_ = 0;  // in a row
     std::string failure_;
+    bool start_failed_ = false;  // the latest program was never healthy
     Duration aside_for_{};
     Instant aside_until_{};
+    Token probed_ = 0;  // the lead during the latest probe
+    Instant probed_at_{};
+    bool probing_ = false;
+    bool port_taken_ = false;
+    Sighting latest_;  // lasts while the reporting wrapper keeps changing
+    Instant changing_since_{};
 };
 
 }  // namespace outrider::leadership

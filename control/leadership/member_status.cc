@@ -83,6 +83,9 @@ StatusProto to_proto(const MemberStatus& in) {
     out.set_may_lead(in.may_lead);
     out.set_leads(in.leads);
     out.set_confirms(in.confirms);
+    out.set_hot(in.cold == false);
+    out.set_cold(in.cold == true);
+    out.set_start_stalls(in.start_stalls);
     if (in.transfer) write_transfer(*in.transfer, *out.mutable_transfer());
     if (in.reply) {
         write_transfer(in.reply->request, *out.mutable_reply()->mutable_request());
@@ -102,6 +105,8 @@ MemberStatus from_proto(const StatusProto& in) {
     out.may_lead = in.may_lead();
     out.leads = in.leads();
     out.confirms = in.confirms();
+    if (in.hot() != in.cold()) out.cold = in.cold();
+    out.start_stalls = in.start_stalls();
     if (in.has_transfer()) out.transfer = read_transfer(in.transfer());
     if (in.has_reply())
         out.reply = {read_transfer(in.reply().request()),
@@ -132,6 +137,18 @@ bool in_bounds(const StatusProto& in) {
 bool any_has_route(const MemberStatuses& members) {
     return std::any_of(members.begin(), members.end(),
                        [](const auto& one) { return one.second.reach.port != 0; });
+}
+
+std::string standby_mismatch(const std::string& self, bool cold, const MemberStatuses& others) {
+    std::string same = self, different;
+    for (const auto& [name, status] : others) {
+        if (!status.cold) continue;
+        std::string& names = *status.cold == cold ? same : different;
+        names += (names.empty() ? "" : ", ") + name;
+    }
+    if (different.empty()) return {};
+    return "standby is \"hot\" at " + (cold ? different : same) + ", but \"cold\" at " +
+           (cold ? same : different);
 }
 
 std::string encode(const MemberStatus& status) {

@@ -76,6 +76,9 @@ struct MemberStatus {
 
     ReachStatus reach{};
 
+    std::optional<bool> cold{};  // its `standby`; no value: not known
+    bool start_stalls = false;   // see ColdStandby
+
     friend bool operator==(const MemberStatus&, const MemberStatus&) = default;
 };
 
@@ -84,6 +87,9 @@ using MemberStatuses = std::map<std::string, MemberStatus, std::less<>>;
 
 // Returns true if one of the members serves a route that the group guards.
 bool any_has_route(const MemberStatuses& members);
+
+// Says which members are hot standbys and which are cold ones. Empty if all agree.
+std::string standby_mismatch(const std::string& self, bool cold, const MemberStatuses& others);
 
 // Every status whose fields are in bounds fits. Members that vote are few and have short names, so their
 // statuses also fit in a datagram.

@@ -68,8 +68,12 @@ std::optional<TransferResult> Transfers::request(const TransferCommand& command,
     if (input.token != 0 && to == input.leader) return TransferResult{{}, input.leader, input.token};
     if (!input.has_statuses && (!input.leads || !to.empty()))
         return TransferResult{"this backend transfers only at the leader, and to no named member"};
-    if (!to.empty() && to != self_ && !input.others.contains(to))
-        return TransferResult{"this sidecar hears no member named " + to};
+    if (!to.empty() && to != self_ && !input.others.contains(to)) {
+        std::string names = self_;
+        for (const auto& [name, status] : input.others)
+            names += ", " + name;
+        return TransferResult{"this sidecar hears no member named " + to + "; it knows " + names};
+    }
     if (input.token == 0) {
         if (!command.force || to.empty()) return TransferResult{"no member leads"};
         if (!may_lead(to, input)) return TransferResult{to + " may not lead: see its /ready and its log"};
@@ -198,7 +202,9 @@ std::string Transfers::objection(const Input& input) const {
     const std::string& to = reply_->request.to;
     if (to.empty()) return another_may_lead(input) ? "" : "no other member may lead";
     if (!input.others.contains(to)) return "the leader does not hear " + to;
-    return may_lead(to, input) ? "" : to + " may not lead: it is unhealthy, failed, starting or draining";
+    return may_lead(to, input)
+               ? ""
+               : to + " may not lead: it is unhealthy, failed, starting or draining, or has no wrapper";
 }
 
 // Returns a member whose confirmation is missing, or an empty string.

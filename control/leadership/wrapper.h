@@ -50,6 +50,8 @@ class Wrapper {
     Instant wake_at() const;
     // Returns when a running program must get SIGKILL.
     Instant kill_at() const;
+    // True if the lease sets kill_at(), and not the stop timeout.
+    bool lease_ends_first() const { return lease_kill_at() < run_.stop_ends; }
     bool leaving() const { return state_.leaving; }
 
   private:

@@ -44,7 +44,7 @@ def test_the_leader_hands_over(group):
     group.leader(besides=(old,))
     unknown = ctl(other, "transfer", "other")
     assert (unknown.returncode,
-            unknown.stderr) == (1, "outrider ctl: this sidecar is in no group named other\n")
+            unknown.stderr) == (1, "outrider ctl: this sidecar is in no group named other; it is in ledger\n")
 
 
 @pytest.mark.parametrize("language", COMMANDS)

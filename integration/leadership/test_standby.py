@@ -4,6 +4,7 @@ test_exec_group.py runs the same with `outrider exec` and real programs.
 """
 import concurrent.futures
 import contextlib
+import functools
 import http.client
 import itertools
 import json
@@ -60,17 +61,29 @@ def remove_route(sidecar):
 
 
 class ColdLedgers(Group):
-    """The ledgers always listen. A check that is due only once an hour must not slow a start."""
+    """The ledgers always listen, but fail their checks while no program runs, unless they are `strays`.
+
+    A check that is due only once an hour must not slow a start.
+    """
 
     def __init__(self, routed=True, standby="cold"):
         super().__init__(standby=standby)
-        self.wrappers = []
+        self.wrappers, self.strays = [], []
         for sidecar in self.sidecars:
+            sidecar.ledger.script = functools.partial(self.serve, sidecar)
             sidecar.body = sidecar.body.replace('"200ms"', '"1h"', 1).replace('"200ms"', '"5s"')
             sidecar.body = sidecar.body.replace('"healthy_after" = 1', '"healthy_after" = 5')
             sidecar.body = re.sub(r"(?m)^hold = .*\n", "", sidecar.body)
             if not routed:
                 remove_route(sidecar)
+
+    def serve(self, sidecar, exchange):
+        runs = any(one.sidecar is sidecar and one.state["running"] for one in self.wrappers)
+        if runs or sidecar in self.strays or exchange.request.target != b"/healthz":
+            sidecar.ledger.serve(exchange)
+        else:
+            exchange.read_body()
+            exchange.reply(502)
 
     def __exit__(self, *failure):
         for wrapper in self.wrappers:
@@ -106,7 +119,13 @@ def view(sidecar):
 
 
 def alerts(sidecar):
-    return [alert["what"] for alert in sidecar.json("/overview")["alerts"]]
+    """Omits the alert of a follower without a wrapper, which depends on how long a test takes."""
+    found = [alert["what"] for alert in sidecar.json("/overview")["alerts"]]
+    return [what for what in found if "cannot take over" not in what]
+
+
+def wait_for_alert(sidecar, text):
+    wait_until(lambda: text in sidecar.admin("/overview").body.decode(), 30, f"the alert '{text}'")
 
 
 def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
@@ -120,7 +139,8 @@ def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
         old = group.start_program(first)
         writes = [pool.submit(patient_post, sidecar, sidecar.member.encode()) for sidecar in group.sidecars]
         wait_until(lambda: "is not healthy yet" in first.log())
-        assert view(first)["state"] == "starting" and "to become healthy" in view(first)["detail"]
+        wait_until(lambda: "to become healthy (GET /healthz: status 503" in view(first)["detail"])
+        assert view(first)["state"] == "starting"
         time.sleep(LEASE + 2.3)  # what is tested: the default hold adds the start timeout
         assert first.admin("/leader/ledger").status == 503 and not group.written
         first.ledger.healthy = True
@@ -130,7 +150,7 @@ def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
         new = group.wrap(second)
         for follower in second, third:
             assert follower.admin("/ready").status == 200 and not follower.ledger.heads
-            assert not alerts(follower)
+            wait_until(lambda follower=follower: not alerts(follower))
             assert b'outrider_endpoint_healthy{cluster="app"' not in follower.admin("/metrics").body
 
         # A pod gets SIGTERM in both containers at once.
@@ -146,6 +166,35 @@ def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
         assert first.wait() == 0
         assert not any("unhealthy" in sidecar.log(None) for sidecar in group.sidecars)
         first.stop()
+
+
+def test_a_stray_copy_a_failing_start_and_misplaced_wrappers_raise_alerts():
+    with ColdLedgers() as group:
+        first, second, third = group.sidecars
+        group.strays.append(first)
+        second.ledger.healthy = False
+        idle = [group.wrap(first), group.wrap(first)]
+        wait_for_alert(first, "responds on the program's port")
+        group.start_program(second)
+        assert [wrapper.state["token"] for wrapper in idle] == [0, 0]
+        wait_for_alert(second, "fails its health check (GET /healthz: status 503")
+        wait_for_alert(third, f"runs at {second.member}, but fails its health check")
+        wait_for_alert(first, "several wrappers")
+        wait_for_alert(third, "cannot take over")
+        group.strays.clear()
+        wait_until(lambda: view(first)["detail"] == "a wrapper stands by")
+
+
+@pytest.mark.usefixtures("backend")
+def test_every_member_names_a_member_that_is_not_cold():
+    group = ColdLedgers(routed=False)
+    hot = group.sidecars[0]
+    hot.body = hot.body.replace('"cold"', '"hot"')
+    text = f'standby is "hot" at {hot.member}, but'
+    with group:
+        for sidecar in group.sidecars:
+            wait_until(lambda sidecar=sidecar: any(text in alert for alert in alerts(sidecar)), 30)
+            wait_until(lambda sidecar=sidecar: text in sidecar.log(None))
 
 
 def test_gossip_announces_cold_followers_as_ready_and_reloads_keep_the_program():
@@ -293,6 +342,7 @@ def test_the_time_that_a_job_was_granted_delays_a_drain():
         assert follower.admin("/leader/ledger?for=1s").status == 503
         for time_text in "1001ms", "0s", "", "soon", "-1s":
             assert old.admin(f"/leader/ledger?for={time_text}").status == 400
+        assert old.admin("/leader/ledger?fro=1s").status == 400
         for field in ("Via", "1.1 proxy"), ("Origin", "http://example.com"):
             assert old.admin("/leader/ledger?for=1s", fields=[field]).status == 403
             assert old.admin("/leader/ledger/exec", "POST", fields=[field]).status == 403

@@ -94,7 +94,7 @@ def test_a_transfer_that_cannot_succeed_pauses_nothing(group):
     same = ctl(asked, "transfer", "ledger", "--to", leader.member, "--json")
     assert (same.returncode, json.loads(same.stdout)["token"]) == (0, before[1])
     assert "no member named stranger" in refusal("--to", "stranger")
-    for query in "to=a%20b", "force=maybe", "force":
+    for query in "to=a%20b", "force=maybe", "force", "too=x":
         assert asked.admin(f"/leader/ledger/transfer?{query}", "POST").status == 400
 
     asked.ledger.healthy = other.ledger.healthy = False

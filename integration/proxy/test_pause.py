@@ -267,6 +267,13 @@ def test_a_command_with_options_needs_dashes(words):
     assert result.returncode == 2 and "put `--` before the command" in result.stderr, result
 
 
+@pytest.mark.parametrize("command", ["pause", "wait"])
+def test_an_unknown_option_before_the_dashes_is_named(command):
+    result = run(command, "--timout", "3s", "--", "ls", "-l")
+    assert result.returncode == 2 and "not expected: --timout\n" in result.stderr, result
+    assert "put `--`" not in result.stderr
+
+
 def test_health_checks_rest_and_then_say_when_to_resume(keep, app, send):
     health = {"path": "/healthz", "interval": "50ms", "timeout": "50ms"}
     other = keep(Application())

@@ -34,6 +34,29 @@ bool has_parameter(std::string_view query, std::string_view name) {
     return found;
 }
 
+// A mistyped parameter must not be ignored: a job would take the 200 for a grant.
+bool has_only(std::string_view query, std::initializer_list<std::string_view> names) {
+    bool known = true;
+    http::for_each_parameter(query, [&](std::string_view each, std::optional<std::string_view>) {
+        known = each.empty() || std::ranges::count(names, each) != 0;
+        return known;
+    });
+    return known;
+}
+
+std::string unknown_group(const Leadership& leadership, const std::string& name) {
+    std::string names;
+    for (const Leadership::View& group : leadership.view()) {
+        if (group.group.find('/') == std::string::npos) {
+            names += ", " + group.group;
+        } else if (group.group.ends_with("/0")) {
+            names += ", " + group.group + " and its other partitions";
+        }
+    }
+    return "this sidecar is in no group named " + name +
+           (names.empty() ? "; it has no [leadership.NAME]" : "; it is in " + names.substr(2));
+}
+
 // Finds the group that the path names. The name of a partition is "GROUP/PARTITION".
 Result<Leadership::View> find_group(const Leadership& leadership, const AdminRequest& request) {
     const std::vector<std::string>& parts = request.parameters;
@@ -41,7 +64,7 @@ Result<Leadership::View> find_group(const Leadership& leadership, const AdminReq
     for (const Leadership::View& group : leadership.view()) {
         if (group.group == name) return group;
     }
-    return Error{"this sidecar is in no group named " + name};
+    return Error{unknown_group(leadership, name)};
 }
 
 // A mistyped value must not force a transfer.
@@ -53,6 +76,8 @@ Result<bool> query_switch(const AdminRequest& request, const std::string& name) 
 }
 
 Result<leadership::TransferCommand> transfer_command(const AdminRequest& request) {
+    if (!has_only(request.query, {"to", "force", "wait"}))
+        return Error{"unknown parameter; a transfer takes only ?to, ?force and ?wait"};
     const std::string to = query_parameter(request.query, "to");
     if (const auto name = config::parse_node_name(to); !to.empty() && !name)
         return Error{"?to: " + name.error()};
@@ -79,6 +104,8 @@ AdminReply Admin::leaders(const AdminRequest&) {
 AdminReply Admin::leader(const AdminRequest& request) {
     const auto group = find_group(server_.leadership(), request);
     if (!group) return admin_problem(404, group.error());
+    if (!has_only(request.query, {"for"}))
+        return admin_problem(400, "unknown parameter; this path takes only ?for");
     Json out = group_json(*group);
     // A hand-over may end the lease at any moment, so a job is told only the time that was granted.
     out["lease_left_seconds"] = seconds_of(group->granted);
@@ -101,7 +128,7 @@ AdminReply Admin::wrapper_report(const AdminRequest& request) {
     const std::string& name = request.parameters[0];
     const auto& groups = server_.snapshot().settings.leadership;
     if (std::ranges::count(groups, name, &config::LeadershipSettings::name) == 0)
-        return admin_problem(404, "this sidecar is in no group named " + name);
+        return admin_problem(404, unknown_group(server_.leadership(), name));
     const std::optional<leadership::WrapperReport> report = leadership::decode_report(request.body);
     if (!report) return admin_problem(400, "the body is not a report of `outrider exec`");
     const auto order = server_.leadership().on_wrapper_report(name, *report);

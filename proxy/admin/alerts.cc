@@ -29,6 +29,8 @@ std::uint64_t percent_of(std::uint64_t used, std::uint64_t limit) {
 
 // A request that waits for a moment is normal, and so is an endpoint that has just been found.
 constexpr Duration kGrace = 1s;
+// A wrapper that restarts is back within this time.
+constexpr Duration kWrapperGrace = 10s;
 
 void check_route(std::vector<Alert>& out, const std::string& route, const TrafficCounts& minute) {
     const std::uint64_t requests = minute.requests();
@@ -139,21 +141,65 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
     }
 }
 
+std::string wrapper_advice(const std::string& group) {
+    return "Start the program with `outrider exec --group " + group +
+           " -- PROGRAM` beside each member, and compare its --admin with admin.listen.";
+}
+
 Alert no_leader_alert(const std::string& group, const Leadership::View& view) {
     Alert alert{
         "no leader " + group, true, "This sidecar knows no leader of " + group,
         "Run `outrider ctl leadership list` at each member. A member leads only while its application is "
-        "healthy and it reaches a majority: look at the UDP ports and the secret. Until then requests on "
-        "guarded routes wait and get 503."};
+        "healthy and it reaches a majority: look at the UDP ports and the secret."};
     // Each orderly change has a moment without a leader.
     alert.grace = kGrace;
     if (!view.detail.empty()) alert.details.push_back("This member: " + view.detail);
+    if (view.routed) alert.action += " Until then requests on guarded routes wait and get 503.";
     if (view.lacks_wrapper) {
         alert.what += ", and no wrapper is connected";
-        alert.action = "Start the program with `outrider exec --group " + group +
-                       " -- PROGRAM` beside each member, and compare its --admin with admin.listen.";
+        alert.action = wrapper_advice(group);
+    } else if (view.port_taken || !view.program_problem.empty()) {
+        alert.action =
+            "A member stands aside while its program cannot run: see the alert about the program. "
+            "Run `outrider ctl leadership list` at the other members.";
     }
     return alert;
+}
+
+void check_standby(std::vector<Alert>& out, const Leadership::View& view) {
+    const std::string& name = view.group;
+    const std::string group = "Group " + name + ": ";
+    if (!view.standby_mismatch.empty()) {
+        out.push_back(
+            {"standby " + name, true, group + view.standby_mismatch,
+             "Give all members the same `standby`, and restart those that change. While a hot member "
+             "leads, no wrapper starts the program. While a cold one leads, it may run twice."});
+    }
+    if (view.port_taken) {
+        out.push_back({"port " + name, true, group + view.detail,
+                       "Stop that process: it may be a second copy of the program (`ss -ltnp` names it). "
+                       "Until then this member does not lead."});
+    }
+    if (!view.program_problem.empty()) {
+        out.push_back({"program " + name,
+                       view.leads && !view.admits,
+                       group + view.program_problem,
+                       "Read the output of `outrider exec`." +
+                           std::string(view.routed ? " If the program runs well, look at the cluster's "
+                                                     "health check and at --start-timeout."
+                                                   : ""),
+                       {"This member: " + view.detail}});
+    }
+    if (view.several_wrappers) {
+        out.push_back({"wrappers " + name, false, group + "several wrappers are connected to this sidecar",
+                       "Give each `outrider exec` the --admin of its own sidecar."});
+    }
+    if (view.lacks_wrapper && !view.leader.empty()) {
+        out.push_back({"no wrapper " + name, false,
+                       group + "this member cannot take over, because it has no wrapper",
+                       wrapper_advice(name)});
+        out.back().grace = kWrapperGrace;
+    }
 }
 
 void check_groups(std::vector<Alert>& out, const Server& server) {
@@ -166,14 +212,7 @@ void check_groups(std::vector<Alert>& out, const Server& server) {
         if (std::ranges::none_of(views,
                                  [&](const auto& view) { return belongs(view) && !view.leader.empty(); }))
             out.push_back(no_leader_alert(group.name, first));
-        if (first.program_problem.empty()) continue;
-        out.push_back(
-            {"program " + group.name,
-             false,
-             "Group " + group.name + ": " + first.program_problem,
-             "Read the output of `outrider exec` beside this member. If the program runs well, look at "
-             "the cluster's health check and at --start-timeout.",
-             {"This member: " + first.detail}});
+        check_standby(out, first);
     }
 }
 

@@ -57,7 +57,10 @@ Leadership::Group::Group(Leadership& owner, const config::LeadershipSettings& se
       succession_(settings, self, leader_state_->reads,
                   std::bind_front(owner.hooks_.probe_application, settings.name), [this] { advance(); }) {
     if (settings.standby == config::Standby::kCold)
-        standby_.emplace(name_, settings.lease, routed, owner.hooks_.checks_changed);
+        standby_.emplace(name_, settings.lease, routed,
+                         Standby::Hooks{owner.hooks_.checks_changed,
+                                        std::bind_front(owner.hooks_.probe_application, settings.name),
+                                        [this] { advance(); }});
 }
 
 Result<void> Leadership::Group::open(std::unique_ptr<ElectionBackend> backend) {
@@ -72,6 +75,7 @@ void Leadership::Group::close() {
     owner_.loop_.cancel(*this);
     leader_state_->close();
     succession_.close();
+    if (standby_) standby_->close();
     if (backend_) backend_->close();
 }
 
@@ -163,12 +167,19 @@ leadership::MemberStatus Leadership::Group::own_status() const {
     out.may_lead = willing();
     transfers_.describe(out);
     out.reach = reach_;
+    out.cold = standby_.has_value();
+    out.start_stalls = standby_ && standby_->program().start_stalls();
     out.knows_positions = succession_.decision().knows_positions;
     out.standing = succession_.decision().standing;
     return out;
 }
 
 void Leadership::Group::read_statuses(Instant now) {
+    // A hot member may still lead: its program may be running, so a cold member must not start another.
+    const std::string mismatch =
+        leadership::standby_mismatch(self_, standby_.has_value(), backend_->statuses());
+    if (std::exchange(standby_mismatch_, mismatch) != mismatch && !mismatch.empty())
+        log_warning("{}: {}; give all members the same value", name_, mismatch);
     advance_transfers(now);
     candidacy().set_eligible(compare_positions(now).stands && transfers_.stands(), now);
 }
@@ -216,8 +227,8 @@ bool Leadership::Group::wants_checks() const {
     return standby_ && standby_->program().wants_checks();
 }
 
-void Leadership::Group::set_program_healthy(bool healthy) {
-    if (standby_) standby_->program().on_health(healthy, uv::read_boot_clock());
+void Leadership::Group::set_program_healthy(bool healthy, const std::string& start_failure) {
+    if (standby_) standby_->program().on_health(healthy, uv::read_boot_clock(), start_failure);
     advance();
 }
 
@@ -381,6 +392,23 @@ std::map<std::string, bool> Leadership::Group::members() const {
     return out;
 }
 
+void Leadership::Group::describe_standby(View& out) const {
+    using Phase = leadership::ColdStandby::Phase;
+    const leadership::ColdStandby& program = standby_->program();
+    out.detail = program.describe();
+    if (program.phase() == Phase::kStandingBy && transfers_.failed())
+        out.detail = "marked by /health/fail, so it leads only if no other member can";
+    out.lacks_wrapper = program.phase() == Phase::kNoWrapper && !only_votes();
+    out.several_wrappers = program.several_wrappers();
+    out.port_taken = program.phase() == Phase::kPortTaken;
+    out.program_problem = program.problem();
+    for (const auto& [name, status] : backend_->statuses()) {
+        if (status.start_stalls && out.program_problem.empty())
+            out.program_problem = "the program runs at " + name + ", but fails its health check";
+    }
+    if (!leads_ && candidacy().state() == leadership::State::kLeading) out.state = "starting";
+}
+
 Leadership::View Leadership::Group::view() const {
     const Instant now = uv::read_boot_clock();
     View out;
@@ -390,12 +418,10 @@ Leadership::View Leadership::Group::view() const {
     out.leads = candidacy().lead(now).has_value();
     out.lease = limits_.lease;
     out.admits = out.leads && leads_;
+    out.routed = routed_;
+    out.standby_mismatch = standby_mismatch_;
     if (standby_) {
-        const leadership::ColdStandby& program = standby_->program();
-        out.detail = program.describe();
-        out.lacks_wrapper = program.phase() == leadership::ColdStandby::Phase::kNoWrapper;
-        out.program_problem = program.problem();
-        if (!leads_ && candidacy().state() == leadership::State::kLeading) out.state = "starting";
+        describe_standby(out);
     } else if (handing_over() && now < reserved_until_) {
         out.detail = "waiting for the time that was granted to a job";
     }

@@ -40,7 +40,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     void set_healthy(bool healthy);
     void set_failed(bool failed);
     bool wants_checks() const;
-    void set_program_healthy(bool healthy);
+    void set_program_healthy(bool healthy, const std::string& start_failure);
     std::optional<leadership::WrapperOrder> on_wrapper_report(const leadership::WrapperReport& report);
     bool reserve(Duration time);
     void drain();
@@ -95,6 +95,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     // runs.
     bool wind_down(Instant now);
 
+    void describe_standby(View& out) const;
     // Tells the workers where to forward requests.
     void publish_leader(Instant now);
 
@@ -112,6 +113,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     std::optional<config::HostPort> leader_address_;
     leadership::ReachStatus reach_;
     std::string logged_problem_;
+    std::string standby_mismatch_;
     leadership::Token logged_token_ = 0;
     std::map<std::string, std::uint64_t> changes_;
     // At this time, requests that wait for a former leader are aborted.

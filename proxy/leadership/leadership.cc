@@ -145,8 +145,9 @@ bool Leadership::wants_checks(const std::string& group) const {
     return groups_.at(group).front()->wants_checks();
 }
 
-void Leadership::set_program_healthy(const std::string& group, bool healthy) {
-    groups_.at(group).front()->set_program_healthy(healthy);
+void Leadership::set_program_healthy(const std::string& group, bool healthy,
+                                     const std::string& start_failure) {
+    groups_.at(group).front()->set_program_healthy(healthy, start_failure);
 }
 
 std::optional<leadership::WrapperOrder> Leadership::on_wrapper_report(

@@ -53,8 +53,12 @@ class Leadership {
         Duration lease{};                     // as configured
         bool admits = false;                  // admits new requests
         std::string detail{};                 // in a few words; may be empty
-        // These two are only for standby = "cold".
+        bool routed = false;                  // a route of this sidecar names the group
+        std::string standby_mismatch{};       // see member_status.h
+        // These four are only for standby = "cold".
         bool lacks_wrapper = false;
+        bool several_wrappers = false;
+        bool port_taken = false;
         std::string program_problem{};
         std::string token_doubt{};  // see ElectionBackend
         std::optional<leadership::Succession::Gap> gap{};
@@ -78,7 +82,7 @@ class Leadership {
     void set_healthy(const std::string& group, bool healthy);
     // The caller checks the program of a cold standby while wants_checks() holds, and reports the result.
     bool wants_checks(const std::string& group) const;
-    void set_program_healthy(const std::string& group, bool healthy);
+    void set_program_healthy(const std::string& group, bool healthy, const std::string& start_failure);
     // Responds to `outrider exec`. Returns nothing unless the group has standby = "cold".
     std::optional<leadership::WrapperOrder> on_wrapper_report(const std::string& group,
                                                               const leadership::WrapperReport& report);

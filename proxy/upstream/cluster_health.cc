@@ -102,10 +102,21 @@ void ClusterHealth::mark_cold(EndpointHealth& endpoint) {
     {
         const std::lock_guard lock(mutex_);
         endpoint.set(EndpointHealth::kCold);
+        endpoint.unhealthy_reason_.clear();
         endpoint.clear(EndpointHealth::kNew | EndpointHealth::kUnhealthy | EndpointHealth::kRefused);
         // Idle connections could keep a stopping program from exiting.
         endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
         version_.fetch_add(1, std::memory_order_release);
+    }
+    on_changed_(name_);
+}
+
+void ClusterHealth::record_start_failure(EndpointHealth& endpoint, std::string reason) {
+    {
+        const std::lock_guard lock(mutex_);
+        if (reason == endpoint.unhealthy_reason_) return;
+        if (!reason.empty()) log_info("cluster {}: {} is not healthy yet: {}", name_, endpoint.id_, reason);
+        endpoint.unhealthy_reason_ = std::move(reason);
     }
     on_changed_(name_);
 }
@@ -249,6 +260,7 @@ std::vector<EndpointStatus> ClusterHealth::statuses() const {
         status.cold = member->cold();
         if (status.cold) {
             status.state = "cold";
+            status.start_failure = member->unhealthy_reason_;
             status.reason = "the program runs only while this member leads";
         } else if (member->avoided()) {
             status.state = "avoided";

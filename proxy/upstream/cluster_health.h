@@ -78,7 +78,8 @@ struct EndpointStatus {
     WallTime since{};               // 0: since first seen
     std::uint64_t ejections = 0;
     bool usable = true;
-    bool cold = false;  // not usable, and that is no fault
+    bool cold = false;          // not usable, and that is no fault
+    std::string start_failure;  // see record_start_failure()
 };
 
 class ClusterHealth {
@@ -92,6 +93,8 @@ class ClusterHealth {
     void record_check(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now, WallTime wall);
     // Forgets the health of a process that has ended. The endpoint is cold until record_check().
     void mark_cold(EndpointHealth& endpoint);
+    // Says why a cold endpoint fails its check. Empty while the starting program does not listen.
+    void record_start_failure(EndpointHealth& endpoint, std::string reason);
     // A check was refused, and the previous one was not.
     void record_refused_check(EndpointHealth& endpoint);
     // Takes the endpoints that operators have marked, oldest first. Call it again when endpoints or their

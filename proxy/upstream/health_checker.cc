@@ -327,8 +327,13 @@ void HealthChecker::Check::on_result(ProbeResult result, const std::string& reas
     }
     // A program that is still starting is not unhealthy.
     if (health_->cold() && !reason.empty()) {
-        if (reason != std::exchange(last_reason_, reason) && result != ProbeResult::kRefused)
-            log_info("cluster {}: {} is not healthy yet: {}", cluster_.name(), endpoint_.id, reason);
+        const config::HealthSettings& settings = cluster_.settings();
+        // The query may hold a secret.
+        const std::string request = settings.kind == config::HealthKind::kHttp
+                                        ? "GET " + settings.path.substr(0, settings.path.find('?')) + ": "
+                                        : "";
+        cluster_.health()->record_start_failure(*health_,
+                                                result == ProbeResult::kRefused ? "" : request + reason);
         return arm();
     }
     last_reason_ = reason;

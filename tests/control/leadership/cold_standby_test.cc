@@ -7,6 +7,7 @@
 #include <gtest/gtest.h>
 
 #include "base/random.h"
+#include "control/leadership/member_status.h"
 
 namespace outrider::leadership::cold_standby_test {
 namespace {
@@ -33,10 +34,14 @@ struct Member {
         now += time;
         cold.advance(lead(), now);
     }
-    void win() {
+    bool win_and_probe() {
         token = ++last;
         releasing = false;
         pass(0s);
+        return cold.begin_probe();
+    }
+    void win() {
+        if (win_and_probe()) cold.on_probed(false);
     }
     void release() {
         token = 0;
@@ -257,6 +262,93 @@ TEST(ColdStandby, TakesTheTimeoutsOfTheProgramsWrapper) {
     m.idle(kB);
     EXPECT_EQ(m.cold.start_timeout(), 3s);
     EXPECT_EQ(m.cold.stop_timeout(), 2s);
+}
+
+TEST(ColdStandby, StartsNoProgramWhileAnotherProcessPassesItsCheck) {
+    Member m;
+    m.idle();
+    EXPECT_FALSE(m.cold.begin_probe()) << "a follower may share its port with the leader";
+    ASSERT_TRUE(m.win_and_probe());
+    EXPECT_EQ(m.idle().token, 0u);
+    m.cold.on_probed(true);
+    EXPECT_EQ(m.idle().token, 0u);
+    EXPECT_EQ(m.cold.phase(), Phase::kPortTaken);
+    m.release();
+    for (const bool passes : {true, false}) {
+        EXPECT_FALSE(m.cold.begin_probe());
+        m.pass(1s);
+        ASSERT_TRUE(m.cold.begin_probe());
+        m.cold.on_probed(passes);
+        m.idle();
+        EXPECT_EQ(m.cold.may_lead(), !passes);
+    }
+    m.serve();
+}
+
+TEST(ColdStandby, ASilentPortDelaysTheStartOnlyBriefly) {
+    Member m;
+    ASSERT_TRUE(m.win_and_probe());
+    m.pass(ColdStandby::kProbeWaitMax);
+    EXPECT_EQ(m.idle().action, Action::kRun);
+    m.cold.on_probed(true);  // by the program itself
+    m.cold.stop_program();
+    m.gone();
+    EXPECT_EQ(m.cold.phase(), Phase::kStandingBy);
+}
+
+TEST(ColdStandby, ReportsFailingChecksDuringAStartAndTheFirstFailedStart) {
+    Member m;
+    m.start();
+    m.run_for(2 * ColdStandby::kReportAfter);
+    m.cold.on_health(false, m.now, "status 404");
+    EXPECT_THAT(m.cold.describe(), HasSubstr("status 404"));
+    EXPECT_EQ(m.cold.problem(), "");
+    m.run_for(ColdStandby::kReportAfter);
+    EXPECT_THAT(m.cold.problem(), HasSubstr("fails its health check (status 404)"));
+    m.run_for(kDefaultStartTimeout);
+    m.cold.stop_program();
+    m.gone();
+    m.time_aside();
+    EXPECT_THAT(m.cold.problem(), testing::ContainsRegex("failed to start.*status 404"));
+    m.serve();
+    EXPECT_EQ(m.cold.problem(), "");
+}
+
+TEST(ColdStandby, BlamesAKilledWrapperAndNotItsProgram) {
+    Member m;
+    m.serve();
+    m.cold.on_health(false, m.now);
+    m.cold.stop_program();
+    m.pass(kLease + kDrift);
+    EXPECT_THAT(m.cold.describe(), HasSubstr("its wrapper stopped reporting"));
+}
+
+TEST(ColdStandby, NoticesSeveralWrappersButNotAReplacedOne) {
+    Member m;
+    const auto report_for_long = [&](std::initializer_list<std::uint64_t> wrappers) {
+        for (const Instant end = m.now + ColdStandby::kReportAfter; m.now < end; m.pass(500ms)) {
+            for (const std::uint64_t wrapper : wrappers)
+                m.idle(wrapper);
+        }
+        return m.cold.several_wrappers();
+    };
+    EXPECT_FALSE(report_for_long({kA}));
+    EXPECT_FALSE(report_for_long({kB}));
+    EXPECT_TRUE(report_for_long({kA, kB}));
+    EXPECT_FALSE(report_for_long({kA}));
+}
+
+TEST(ColdStandby, StatusesNameTheMembersWithAnotherStandby) {
+    const auto sent = [](std::optional<bool> cold) {
+        MemberStatus status;
+        status.cold = cold;
+        return decode_status(encode(status)).value();
+    };
+    const MemberStatuses others{{"b", sent(true)}, {"c", sent(std::nullopt)}};
+    EXPECT_EQ(standby_mismatch("a", true, others), "");
+    EXPECT_EQ(standby_mismatch("a", false, others), R"(standby is "hot" at a, but "cold" at b)");
+    EXPECT_EQ(standby_mismatch("a", true, {{"b", sent(true)}, {"c", sent(false)}}),
+              R"(standby is "hot" at c, but "cold" at a, b)");
 }
 
 // Models what exec_protocol.h asks of a wrapper, at its worst: the program runs to the end of its lease.

@@ -144,7 +144,7 @@ TEST(Transfers, UnfitTargetsAreRefusedBeforeAnyHandOver) {
         EXPECT_EQ(group.hand_overs, 0);
         return group.failure("b");
     };
-    EXPECT_EQ(refusal("x", [](Group&) {}), "this sidecar hears no member named x");
+    EXPECT_TRUE(refusal("x", [](Group&) {}).starts_with("this sidecar hears no member named x; it knows "));
     EXPECT_EQ(refusal("c", [](Group& g) { g["c"].frozen = true; }), "c does not respond");
     EXPECT_TRUE(refusal("c", [](Group& g) { g["c"].willing = false; }).starts_with("c may not lead"));
     EXPECT_TRUE(
