@@ -1,5 +1,7 @@
 #include "control/leadership/wire.h"
 
+#include <google/protobuf/util/json_util.h>
+
 #include "control/proto/leadership.pb.h"
 
 namespace outrider::leadership {
@@ -61,6 +63,27 @@ std::optional<Message> decode(std::string_view bytes) {
     out.asked_at = Instant(Duration(static_cast<Duration::rep>(in.asked_at())));
     out.renews = in.renews();
     return in_bounds(out) ? std::optional(std::move(out)) : std::nullopt;
+}
+
+std::string status_to_json(const MemberStatus& status) {
+    control::leadership::Status message;
+    google::protobuf::util::JsonPrintOptions options;
+    options.preserve_proto_field_names = true;
+    std::string out;
+    const bool printed = message.ParseFromString(encode(status)) &&
+                         google::protobuf::util::MessageToJsonString(message, &out, options).ok();
+    return printed ? out : std::string();
+}
+
+std::optional<MemberStatus> status_from_json(std::string_view text) {
+    // An escape sequence has six characters.
+    if (text.size() > 8 * kStatusBytesMax) return std::nullopt;
+    control::leadership::Status message;
+    google::protobuf::util::JsonParseOptions options;
+    options.ignore_unknown_fields = true;
+    if (!google::protobuf::util::JsonStringToMessage({text.data(), text.size()}, &message, options).ok())
+        return std::nullopt;
+    return decode_status(message.SerializeAsString());
 }
 
 }  // namespace outrider::leadership

@@ -11,7 +11,7 @@ import time
 
 from harness import RUNNING, links, toml_table
 from harness.gossip_group import KEY, Member, OnMachine, agree, cut, running
-from harness.sidecar import cluster, route, wait_until
+from harness.sidecar import cluster, listener, route, wait_until
 
 
 def a_cut_network_heals(network, start):
@@ -87,7 +87,7 @@ def one_prober_checks_for_all_and_a_bad_one_does_no_harm(network, start):
 
 class Voter(OnMachine):
     def __init__(self, name, machine):
-        super().__init__("", machine)
+        super().__init__("", machine, listeners=lambda sidecar: listener(sidecar.port, host="0.0.0.0"))
         self.member = name
         members = {other: f"{links.address(number)}:7000" for number, other in enumerate("abc", 1)}
         self.body = (toml_table("[node]", {"name": name, "state": str(self.directory / "state")})

@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "base/log.h"
+#include "control/leadership/wire.h"
 
 namespace outrider::proxy {
 namespace {
@@ -49,7 +50,7 @@ void Roster::on_event(const client::v3::Event& event) {
     const bool put = event.type() == client::v3::Event::PUT;
     std::optional<leadership::MemberStatus> status;
     if (put && name.size() <= leadership::kNodeNameBytesMax)
-        status = leadership::decode_status(event.kv().value());
+        status = leadership::status_from_json(event.kv().value());
     if (name != settings_.self) {
         status ? void(statuses_[name] = *status) : void(statuses_.erase(name));
         return;
@@ -58,7 +59,7 @@ void Roster::on_event(const client::v3::Event& event) {
     // A write that timed out may take effect after a newer one. Another process of this name is left alone,
     // or the two would overwrite each other without end.
     const bool own = lease_ && event.kv().lease() == lease_->id().value;
-    if (!put || (own && event.kv().value() != leadership::encode(status_))) dirty_ = true;
+    if (!put || (own && event.kv().value() != leadership::status_to_json(status_))) dirty_ = true;
 }
 
 // The key disappears with its lease, so each new lease writes the key again.
@@ -83,7 +84,7 @@ void Roster::write() {
     dirty_ = false;
     client::v3::PutRequest put;
     put.set_key(prefix_ + settings_.self);
-    put.set_value(leadership::encode(status_));
+    put.set_value(leadership::status_to_json(status_));
     put.set_lease(lease_->id().value);
     writing_ = quorum_.call(put, {.timeout = settings_.lease, .repeatable = true}, [this](const auto& reply) {
         writing_ = 0;

@@ -21,6 +21,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         require(leadership::decode_order(encode(*order)) == order, "an order comes back as it was");
     if (const auto status = leadership::decode_status(bytes))
         require(leadership::decode_status(encode(*status)) == status, "a status comes back as it was");
+    if (const auto status = leadership::status_from_json(bytes))
+        require(leadership::status_from_json(status_to_json(*status)) == status, "its JSON comes back, too");
     if (const auto datagram = leadership::decode_status_message(bytes))
         require(leadership::decode_status_message(encode(*datagram)).has_value(), "a datagram comes back");
     const auto message = leadership::decode(bytes);

@@ -69,5 +69,16 @@ TEST(LeadershipWire, RefusesWhatIsOutOfBounds) {
     EXPECT_FALSE(decode(encode(largest()) + std::string(kMessageBytesMax, '\0')));
 }
 
+TEST(LeadershipWire, AStatusInTheQuorumIsJson) {
+    MemberStatus status;
+    status.may_lead = true;
+    status.leads = kTokenMax;
+    EXPECT_EQ(status_to_json(status), R"({"may_lead":true,"leads":"9007199254740991"})");
+    EXPECT_EQ(status_from_json(status_to_json(status)), status);
+    EXPECT_EQ(status_from_json(R"({"of_a_later_version":1})"), MemberStatus{});
+    EXPECT_FALSE(status_from_json(R"({"leads":"9007199254740992"})"));
+    EXPECT_FALSE(status_from_json("garbage"));
+}
+
 }  // namespace
 }  // namespace outrider::leadership::wire_test
