@@ -3,12 +3,12 @@
 #include <array>
 #include <cerrno>
 #include <csignal>
-#include <cstdio>
 #include <cstring>
 #include <filesystem>
 #include <map>
 #include <memory>
 #include <set>
+#include <sstream>
 #include <string>
 
 #include <dirent.h>
@@ -31,9 +31,11 @@ int read_stat(Descendant& process) {
     if (error != 0) return error;
     // The line is "PID (NAME) STATE PARENT GROUP SESSION …", and a name may contain parentheses (proc(5)).
     const char* const rest = std::strrchr(text.data(), ')');
-    const bool parsed = rest != nullptr && std::sscanf(rest, ") %*c %d %d %d", &process.parent,
-                                                       &process.group, &process.session) == 3;
-    return parsed ? 0 : ESRCH;
+    if (rest == nullptr) return ESRCH;
+    std::istringstream fields(rest + 1);
+    char state = 0;
+    fields >> state >> process.parent >> process.group >> process.session;
+    return fields ? 0 : ESRCH;
 }
 
 }  // namespace
