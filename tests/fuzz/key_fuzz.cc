@@ -26,7 +26,9 @@ void check_json(std::string_view body) {
     if (other.is_discarded() || body.find('\0') != std::string_view::npos) return;
     for (std::size_t i = 0; i < values.size(); ++i) {
         const nlohmann::json::json_pointer pointer{std::string(kPointers[i])};
-        const bool present = other.contains(pointer) && !other.at(pointer).is_null();
+        // The other parser throws if it looks for an empty name in an array.
+        const bool searchable = !other.is_array() || kPointers[i] != "/";
+        const bool present = searchable && other.contains(pointer) && !other.at(pointer).is_null();
         if (values[i].kind == KeyValue::Kind::kAbsent) require(!present, "an absent value is absent for all");
         if (values[i].kind != KeyValue::Kind::kFound) continue;
         require(present, "a value that is found is present for all");
