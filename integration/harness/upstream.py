@@ -96,6 +96,7 @@ class UpstreamConnection:
 
 class Exchange:
     def __init__(self, upstream, connection, request):
+        self.clears = upstream.clears
         self.upstream = upstream
         self.connection = connection
         self.request = request
@@ -107,7 +108,11 @@ class Exchange:
             except ProtocolError:
                 self.upstream._note(self.upstream.truncated, self.request)
                 raise
-            self.upstream._note(self.upstream.requests, self.request)
+            with self.upstream._changed:
+                # A script may respond before it reads, and the next test may have begun since.
+                if not self.connection.replied or self.clears == self.upstream.clears:
+                    self.upstream.requests.append(self.request)
+                    self.upstream._changed.notify_all()
         return self.request.body
 
     def send(self, data):
@@ -147,6 +152,7 @@ def respond_ok(exchange):
 class ScriptedUpstream:
     """Invariants: `requests` holds only requests that arrived whole; `errors` everything that was not
     HTTP/1.1."""
+    clears = 0  # counts the calls of clear()
 
     def __init__(self, script=respond_ok, port=0, host="127.0.0.1"):
         self.script = script
@@ -192,6 +198,7 @@ class ScriptedUpstream:
         """Resets the script and the records for the next test, and keeps open connections."""
         with self._changed:
             self.script = script
+            self.clears += 1
             for record in (self.requests, self.heads, self.truncated, self.errors):
                 record.clear()
             self.connections = [c for c in self.connections
