@@ -19,25 +19,29 @@ spec:
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
             - name: UPSTREAM          # where the application listens: host:port or unix:/path
               valueFrom: { fieldRef: { fieldPath: "metadata.annotations['outrider/upstream']" } }
+            - name: OUTRIDER_PORT     # the port named outrider
+              value: "8080"
+            - name: OUTRIDER_SOCKET   # where probes and `kubectl exec` find the sidecar, whatever its file says
+              value: /run/outrider/admin.sock
           ports:
             - { name: outrider, containerPort: 8080 }
             - { name: outrider-status, containerPort: 9902 }
           startupProbe:               # the application starts once this has succeeded
-            exec: { command: ["outrider", "ready"] }
+            exec: { command: ["outrider", "live"] }
             periodSeconds: 1
             timeoutSeconds: 3
             failureThreshold: 60
           readinessProbe:
             exec: { command: ["outrider", "ready"] }
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 3
           livenessProbe:
-            httpGet: { path: /live, port: outrider-status }
+            exec: { command: ["outrider", "live"] }
             periodSeconds: 10
             timeoutSeconds: 3
           lifecycle:
             preStop:                  # runs as soon as the pod is deleted, beside the application's own hook
-              exec: { command: ["outrider", "drain"] }
+              exec: { command: ["outrider", "drain", "--inbound"] }
           resources:                  # initial values: watch process_resident_memory_bytes and the CPU use
             requests: { cpu: 100m, memory: 64Mi }
             # Workers and default bounds follow the limits; stores of keys get half of the memory.
