@@ -23,6 +23,15 @@ bool is_local(const HostPort& endpoint) {
     return is_loopback(endpoint.host) || is_unix_socket(endpoint.host);
 }
 
+// Kubernetes requires a DNS subdomain in lower case (RFC 1123). `name` has passed parse_name().
+bool is_object_name(const std::string& name) {
+    const std::string dotted = "." + name + ".";
+    return std::none_of(name.begin(), name.end(),
+                        [](char c) { return c == '_' || (c >= 'A' && c <= 'Z'); }) &&
+           dotted.find("..") == std::string::npos && dotted.find(".-") == std::string::npos &&
+           dotted.find("-.") == std::string::npos;
+}
+
 void check_group(const Settings& settings, const LeadershipSettings& group, Diagnostics& diagnostics) {
     const std::string path = "leadership." + key_text(group.name);
     const auto error = [&](const std::string& key, const std::string& reason) {
@@ -35,6 +44,13 @@ void check_group(const Settings& settings, const LeadershipSettings& group, Diag
     if (group.standby == Standby::kCold && group.reads != Reads::kLeader)
         error(path + ".standby",
               "\"cold\" cannot be used with reads = \"followers\": no program runs beside a follower");
+    if (group.backend == LeadershipBackend::kKubernetes) {
+        if (!is_object_name(group.name))
+            error(path,
+                  "is also the name of the Lease, so it may have only lower-case letters and digits, with "
+                  "'-' or '.' between them; rename the group");
+        return;
+    }
     if (group.backend == LeadershipBackend::kControl) {
         if (!settings.control)
             error(path + ".backend",
@@ -83,7 +99,7 @@ std::string why_unreachable(const NodeSettings& node, const LeadershipSettings& 
         return "needs a listener that other members can reach, but listener " + in_quotes(listener.name) +
                " is on loopback and this member is at " + in_quotes(own) + "; listen on that address";
     if (!names_every_address(host)) return {};
-    if (group.backend == LeadershipBackend::kControl && !node_is_known)
+    if (group.backend != LeadershipBackend::kMembers && !node_is_known)
         return "needs the IP address of this machine in [node] address, for example \"${POD_IP}\": other "
                "members forward their requests to it, and " +
                in_quotes(node.address) + " does not lead to this sidecar";

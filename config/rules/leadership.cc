@@ -19,7 +19,7 @@ void read_group_members(TableReader& table, std::vector<LeadershipSettings::Memb
     });
     if (out.size() != 3 && out.size() != 5)
         table.error("members", "a group has three or five members, not " + std::to_string(out.size()) +
-                                   "; with backend = \"control\" it may have any number");
+                                   "; with backend = \"control\" or \"kubernetes\" it may have any number");
     std::sort(out.begin(), out.end(), [](const auto& a, const auto& b) { return a.name < b.name; });
 }
 
@@ -29,9 +29,29 @@ void check_partitions(TableReader& table) {
                 "partitions = 64 and partition_by = \"header:X-Account\" belong together");
 }
 
+void apply_kubernetes_rules(TableReader& table, LeadershipSettings& s) {
+    if (!table.has("lease")) s.lease = kKubernetesLease;
+    if (table.has("members"))
+        table.error(
+            "members",
+            "is not used with backend = \"kubernetes\": every sidecar that uses the Lease is a member");
+    for (const char* key : {"partitions", "partition_by"}) {
+        if (table.has(key))
+            table.error(key,
+                        "cannot be used with backend = \"kubernetes\", because a Lease has one holder; use "
+                        "backend = \"control\"");
+    }
+    if (s.reads == Reads::kFollowers)
+        table.error("reads",
+                    "\"followers\" cannot be used with backend = \"kubernetes\", whose members do not "
+                    "compare positions; use backend = \"members\" or \"control\"");
+}
+
 }  // namespace
 
 void apply_rules(TableReader& table, LeadershipSettings& s) {
+    if (s.backend == LeadershipBackend::kKubernetes) return apply_kubernetes_rules(table, s);
+    table.require_key("secret", "secret = \"${LEDGER_SECRET}\"");
     if (s.backend == LeadershipBackend::kControl) {
         if (table.has("members"))
             table.error("members",

@@ -66,11 +66,14 @@ inline void describe(FieldVisitor& v, GossipSettings& s) {
 
 // How a group agrees on its leader.
 enum class LeadershipBackend : std::uint8_t {
-    kMembers,  // its three or five members vote
-    kControl,  // the leader has a lease of [control]
+    kMembers,     // its three or five members vote
+    kControl,     // the leader has a lease of [control]
+    kKubernetes,  // the leader holds a Lease object
 };
-inline constexpr Choice<LeadershipBackend> kLeadershipBackends[] = {{"members", LeadershipBackend::kMembers},
-                                                                    {"control", LeadershipBackend::kControl}};
+inline constexpr Choice<LeadershipBackend> kLeadershipBackends[] = {
+    {"members", LeadershipBackend::kMembers},
+    {"control", LeadershipBackend::kControl},
+    {"kubernetes", LeadershipBackend::kKubernetes}};
 
 // Chooses whose application serves GET and HEAD on guarded routes.
 enum class Reads : std::uint8_t { kLeader, kFollowers };
@@ -84,6 +87,8 @@ enum class Standby : std::uint8_t {
 inline constexpr Choice<Standby> kStandbys[] = {{"hot", Standby::kHot}, {"cold", Standby::kCold}};
 
 inline constexpr std::size_t kSecretsMax = 4;
+// An API server pauses for longer than a quorum does. Kubernetes' own controllers use the same time.
+inline constexpr Duration kKubernetesLease = 15s;
 
 // [leadership.NAME]: a group of sidecars of which one lets requests through.
 struct LeadershipSettings {
@@ -93,13 +98,13 @@ struct LeadershipSettings {
         friend bool operator==(const Member&, const Member&) = default;
     };
     std::string name;
-    std::vector<std::string> secrets;  // members need one in common
+    std::vector<std::string> secrets;  // empty: the Lease has one
     LeadershipBackend backend = LeadershipBackend::kMembers;
     std::vector<Member> members;  // sorted by name
     std::uint32_t partitions = 0;
     std::optional<Selector> partition_by;
-    Duration lease = 5s;
-    Duration hold{};  // 0: long enough for a crash
+    Duration lease = 5s;  // or kKubernetesLease
+    Duration hold{};      // 0: long enough for a crash
     Standby standby = Standby::kHot;
     Reads reads = Reads::kLeader;
     Duration max_staleness = 2s;
@@ -116,7 +121,7 @@ inline void describe(FieldVisitor& v, LeadershipSettings& s) {
     for (const LeadershipSettings::Member& member : s.members)
         members.emplace_back(member.name, to_string(member.address));
     v.list("secret", s.secrets, parse_secret, {1, kSecretsMax},
-           {.required = "secret = \"${LEDGER_SECRET}\"",
+           {.unset = "required, except with `backend = \"kubernetes\"`",
             .values = "32 to 256 characters",
             .secret = true,
             .or_string = true,
@@ -127,7 +132,8 @@ inline void describe(FieldVisitor& v, LeadershipSettings& s) {
         {.doc = "With `hot` the application runs beside every member. With `cold` it runs only beside the "
                 "leader, under [`outrider exec`](exec.md)."});
     v.field("lease", s.lease, {1s, 60s},
-            {.doc = "After this time a dead leader is replaced, and a leader that reaches no majority stops. "
+            {.unset = "`\"5s\"`; `\"15s\"` with `backend = \"kubernetes\"`",
+             .doc = "After this time a dead leader is replaced, and a leader that reaches no majority stops. "
                     "With a [shorter lease](leadership.md#how-long-a-lease) that happens sooner, but a slow "
                     "network, disk or machine may cost a leader its lead. A quorum waits at least 2 s."});
     v.field("hold", s.hold, {1s, 5min},
@@ -146,18 +152,20 @@ inline void describe(FieldVisitor& v, LeadershipSettings& s) {
                     "election](leadership.md#replicas-that-lag). Each follower asks the leader four times in "
                     "this time, so a short time costs more messages."});
     v.field("backend", s.backend, kLeadershipBackends,
-            {.doc = "Either the members vote, or the quorum of [`[control]`](#control-a-quorum-for-sidecars) "
-                    "decides, for groups of any size."});
-    const bool by_quorum = s.backend == LeadershipBackend::kControl;
+            {.doc = "Three or five members vote. For groups of any size, the quorum of "
+                    "[`[control]`](#control-a-quorum-for-sidecars) decides, or a [Kubernetes "
+                    "Lease](leadership.md#with-a-kubernetes-lease) with the group's name."});
+    // A rule refuses these keys with a Lease, and says why.
+    const bool knows_partitions = s.backend != LeadershipBackend::kMembers;
     v.field("partitions", s.partitions, {2, 1024},
             {.unset = "none",
-             .known = by_quorum,
+             .known = knows_partitions,
              .doc = "Only with `backend = \"control\"`: so many parts have a [leader "
                     "each](partitions.md#one-leader-for-each-partition). It never changes."});
     v.field("partition_by", s.partition_by, parse_ranges_key,
             {.unset = "required with `partitions`",
              .values = "`header:NAME` `query:NAME` `path:N`",
-             .known = by_quorum,
+             .known = knows_partitions,
              .doc = "Says which partition a request belongs to."});
     v.map("members", members, MapKind::kStrings,
           {.unset = "required with `backend = \"members\"`",

@@ -43,6 +43,9 @@ class ElectionBackend {
     virtual std::string problem() const { return {}; }
     // While this sidecar leads with a token that may be too low, says how the members' clocks differed.
     virtual std::string token_doubt() const { return {}; }
+    // Returns the secret that the Lease holds for a group whose file has none. Empty until it is known. It
+    // may change when the Lease is deleted.
+    virtual std::string shared_secret() const { return {}; }
 
     virtual bool has_statuses() const { return false; }
     // Tells the other members this member's status. Does nothing if it is unchanged. A change arrives within

@@ -15,7 +15,8 @@ using leadership::Succession;
 SuccessionRunner::SuccessionRunner(const config::LeadershipSettings& group, const std::string& self,
                                    Reads& reads, Probe probe, std::function<void()> changed)
     : group_(group.name),
-      enabled_(group.partitions == 0 && group.standby == config::Standby::kHot),
+      enabled_(group.partitions == 0 && group.standby == config::Standby::kHot &&
+               group.backend != config::LeadershipBackend::kKubernetes),
       reads_(reads),
       probe_(std::move(probe)),
       changed_(std::move(changed)),

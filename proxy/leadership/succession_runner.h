@@ -37,7 +37,8 @@ class SuccessionRunner {
     void log_changes(const Decision& next) const;
 
     const std::string group_;
-    // One position cannot describe many partitions, and a cold standby has no application to ask.
+    // One position cannot describe many partitions, and a cold standby has no application to ask. The
+    // members of a Lease cannot tell each other their positions.
     const bool enabled_;
     Reads& reads_;
     const Probe probe_;

@@ -141,4 +141,36 @@ TEST(ConfigLeadership, AGroupWithAQuorumNeedsNoMembersAndNoState) {
                 testing::Contains(HasSubstr("members: is not used with backend")));
 }
 
+std::string with_lease(std::string_view keys, const std::string& name = "ledger") {
+    return "[leadership.\"" + name + "\"]\nbackend = \"kubernetes\"\n" + std::string(keys);
+}
+
+TEST(ConfigLeadership, AGroupWithALeaseNeedsNoOtherKey) {
+    const LoadResult result = parse_text(with_lease("", "ledger-2.shop"));
+    ASSERT_TRUE(result.settings) << testing::PrintToString(lines_of(result));
+    EXPECT_EQ(result.settings->leadership.at(0).lease, 15s);
+    EXPECT_THAT(result.settings->leadership[0].secrets, testing::IsEmpty());
+    EXPECT_EQ(parse_text(to_toml(*result.settings, Secrets::kShow)).settings, result.settings);
+    EXPECT_EQ(parse_text(with_lease("lease = \"5s\"")).settings->leadership.at(0).lease, 5s);
+}
+
+TEST(ConfigLeadership, AGroupWithALeaseRefusesWhatALeaseCannotDo) {
+    const std::string guarded(kRight.substr(kRight.find("[[listener]]")));
+    const std::pair<std::string, std::string> rows[] = {
+        {with_lease("partitions = 4\npartition_by = \"path:1\""), "a Lease has one holder"},
+        {with_lease("reads = \"followers\""), "do not compare positions"},
+        {with_lease(kMembers), "every sidecar that uses the Lease is a member"},
+        {with_lease("secret = \"short\""), "must have 32 to 256 characters"},
+        {with_lease("", "Ledger"), "is also the name of the Lease"},
+        {with_lease("", "a_b"), "is also the name of the Lease"},
+        {with_lease("", "a-"), "is also the name of the Lease"},
+        {with_lease("", ".."), "is also the name of the Lease"},
+        {with_lease(guarded), "needs the IP address of this machine in [node] address"},
+        {"[node]\naddress = \"fd00::7\"\n" + with_lease(guarded), "accepts only IPv4"},
+        {but("secret = \"0123456789abcdef0123456789abcdef\"", ""), "secret = \"${LEDGER_SECRET}\""},
+    };
+    for (const auto& [file, said] : rows)
+        EXPECT_THAT(lines_of(parse_text(file)), testing::Contains(HasSubstr(said))) << file;
+}
+
 }  // namespace outrider::config::leadership_test
