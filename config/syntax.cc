@@ -333,6 +333,38 @@ bool is_loopback(std::string_view host) {
     return host == "localhost" || host == "::1" || (host.starts_with("127.") && is_ip_literal(host));
 }
 
+Result<ServicePort> parse_service_port(std::string_view text) {
+    // Kubernetes names Services, namespaces and ports by the labels of RFC 1123. They are safe in a URL.
+    const auto is_label = [](std::string_view label) {
+        return !label.empty() && label.size() <= 63 && label.front() != '-' && label.back() != '-' &&
+               label.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789-") == std::string_view::npos;
+    };
+    const std::size_t colon = text.find(':');
+    if (colon == std::string_view::npos || colon + 1 == text.size())
+        return Error{in_quotes(text) +
+                     " lacks a port; add the name of a port of the Service, as in ledger:http"};
+    const std::string_view host = text.substr(0, colon);
+    const std::string_view port = text.substr(colon + 1);
+    const std::size_t dot = host.find('.');
+    ServicePort out;
+    out.service = host.substr(0, dot);
+    if (dot != std::string_view::npos) out.ns = host.substr(dot + 1);
+    if (!is_label(out.service) || (dot != std::string_view::npos && !is_label(out.ns))) {
+        return Error{in_quotes(host) +
+                     " is not a Service; write SERVICE or SERVICE.NAMESPACE, in lower case and without .svc"};
+    }
+    if (port.find_first_not_of("0123456789") == std::string_view::npos) {
+        const Result<HostPort> numbered = parse_host_port("a:" + std::string(port));
+        if (numbered) out.port_number = numbered->port;
+    } else if (is_label(port)) {
+        out.port_name = port;
+    }
+    if (out.port_number == 0 && out.port_name.empty())
+        return Error{in_quotes(port) +
+                     " is not a port; write its name in lower case, or a number from 1 to 65535"};
+    return out;
+}
+
 Result<Discover> parse_discover(std::string_view text) {
     const std::size_t colon = text.find(':');
     const std::string_view kind = text.substr(0, colon);
@@ -356,14 +388,21 @@ Result<Discover> parse_discover(std::string_view text) {
         if (!service) return Error{service.error()};
         return Discover{kind == "gossip" ? DiscoverKind::kGossip : DiscoverKind::kRegistry, *service, 0};
     }
+    if (kind == "kubernetes") {
+        if (const Result<ServicePort> target = parse_service_port(rest); !target)
+            return Error{target.error()};
+        return Discover{DiscoverKind::kKubernetes, std::string(rest), 0};
+    }
     return Error{in_quotes(text) +
-                 " is not a discovery (dns:NAME:PORT, dns-srv:NAME, registry:SERVICE or gossip:SERVICE)"};
+                 " is not a discovery (dns:NAME:PORT, dns-srv:NAME, registry:SERVICE, gossip:SERVICE or "
+                 "kubernetes:SERVICE[.NAMESPACE]:PORT)"};
 }
 
 std::string to_string(const Discover& discover) {
     if (discover.kind == DiscoverKind::kDnsSrv) return "dns-srv:" + discover.name;
     if (discover.kind == DiscoverKind::kRegistry) return "registry:" + discover.name;
     if (discover.kind == DiscoverKind::kGossip) return "gossip:" + discover.name;
+    if (discover.kind == DiscoverKind::kKubernetes) return "kubernetes:" + discover.name;
     return "dns:" + discover.name + ":" + std::to_string(discover.port);
 }
 

@@ -68,6 +68,7 @@ Result<Selector> parse_key_part(std::string_view text);     // header, query, js
 // Returns the text that parses to `selector`. Stored digests of idempotency keys contain this text.
 std::string to_string(const Selector& selector);
 
+Result<ServicePort> parse_service_port(std::string_view text);
 Result<Discover> parse_discover(std::string_view text);
 std::string to_string(const Discover& discover);
 

@@ -35,13 +35,22 @@ struct Selector {
     friend bool operator==(const Selector&, const Selector&) = default;
 };
 
-enum class DiscoverKind : std::uint8_t { kDns, kDnsSrv, kRegistry, kGossip };
+enum class DiscoverKind : std::uint8_t { kDns, kDnsSrv, kRegistry, kGossip, kKubernetes };
 
 struct Discover {
     DiscoverKind kind = DiscoverKind::kDns;
-    std::string name;        // host name, SRV owner name (_http._tcp.example) or service
+    std::string name;        // all between kind and `port`
     std::uint16_t port = 0;  // dns only
     friend bool operator==(const Discover&, const Discover&) = default;
+};
+
+// Holds the parts of "SERVICE[.NAMESPACE]:PORT", which is the `name` of a Discover of kind kKubernetes.
+struct ServicePort {
+    std::string service;
+    std::string ns;  // empty: the pod's own
+    // Exactly one of these two is set.
+    std::string port_name;
+    std::uint16_t port_number = 0;
 };
 
 // The failures that allow a retry (`on`): a set of outcomes of an attempt and of response statuses.

@@ -237,9 +237,12 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
                    "one endpoint: 127.0.0.1 first, and `::1` after a refusal."});
     v.field("discover", s.discover, parse_discover,
             {.unset = "none",
-             .values = "`\"dns:NAME:PORT\"` `\"dns-srv:NAME\"` `\"registry:SERVICE\"` `\"gossip:SERVICE\"`",
-             .doc = "The ready sidecars of a service, which needs `[control]` or `[gossip]`. Or endpoints "
-                    "from DNS, looked up again when their time to live ends: every A and AAAA address, or "
+             .values = "`\"dns:NAME:PORT\"` `\"dns-srv:NAME\"` `\"registry:SERVICE\"` `\"gossip:SERVICE\"` "
+                       "`\"kubernetes:SERVICE[.NAMESPACE]:PORT\"`",
+             .doc = "The ready pods of a [Kubernetes Service](kubernetes.md#calling-another-service). Or "
+                    "the ready sidecars of a service, which needs `[control]` or `[gossip]`. Or endpoints "
+                    "from DNS, looked up again when their time to live ends or all of them refuse: every A "
+                    "and AAAA address, or "
                     "host, port and weight of SRV records. SRV targets of a lower priority get requests only "
                     "while no endpoint of a higher one is usable, or in panic (`panic_percent`)."});
     v.field("protocol", s.protocol, kProtocols,

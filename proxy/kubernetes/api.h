@@ -1,4 +1,5 @@
-// Calls the Kubernetes API server as the pod's service account, by HTTP/1.1 and JSON. Runs on the main thread.
+// Calls the Kubernetes API server as the pod's service account, by HTTP/1.1 and JSON. Runs on the main
+// thread.
 //
 // The server's address comes from KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT. The files `token`,
 // `ca.crt` and `namespace` are in /var/run/secrets/kubernetes.io/serviceaccount, or in the directory that
@@ -7,8 +8,9 @@
 
 #include <functional>
 #include <memory>
-#include <nlohmann/json.hpp>
 #include <string>
+
+#include <nlohmann/json.hpp>
 
 #include "base/http2/fetch.h"
 #include "base/result.h"

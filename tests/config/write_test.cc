@@ -149,7 +149,7 @@ TEST(ConfigWrite, EveryKindOfHashKeyAndDiscoveryReadsBack) {
                               "endpoints = [\"a:1\"]\nbalance = \"maglev\"\nhash_key = \"path\"",
                               "endpoints = [\"a:1\"]\nbalance = \"maglev\"\nhash_key = \"path:17\"",
                               "endpoints = [\"a:1\"]\nbalance = \"ring-hash\"\nhash_key = \"source\"",
-                              "discover = \"dns:a.example:80\""}) {
+                              "discover = \"dns:a.example:80\"", "discover = \"kubernetes:a.shop:http\""}) {
         const LoadResult first = parse_text(file_with_cluster(lines));
         ASSERT_TRUE(first.settings) << lines;
         const LoadResult second = parse_text(to_toml(*first.settings));
