@@ -1,5 +1,5 @@
 add_subdirectory(telemetry/otlp)
-outrider_layer(outrider_proxy outrider_filters outrider_idempotency outrider_otlp outrider_client outrider_leadership outrider_mesh outrider_swim outrider_wal)
+outrider_layer(outrider_proxy outrider_filters outrider_idempotency outrider_otlp outrider_client outrider_kubernetes outrider_leadership outrider_mesh outrider_swim outrider_wal)
 
 # The page for browsers is a part of the binary.
 set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS admin/page/page.html)

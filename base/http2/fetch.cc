@@ -142,7 +142,7 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
         const auto self = shared_from_this();
         for (const std::string_view slice : slices) {
             if (sink_.on_body && result_.head.status == 200) {
-                if (sink_.on_body(slice) == FetchStep::kStop) finish();
+                stream_body(slice);
             } else if (slice.size() <= request_.body_bytes_max - result_.body.size()) {
                 result_.body += slice;
             } else {
@@ -150,6 +150,15 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
                      "the response body is larger than " + to_string(Bytes{request_.body_bytes_max}));
             }
             if (ended_) return;
+        }
+    }
+
+    void stream_body(std::string_view bytes) {
+        while (!bytes.empty() && !ended_) {
+            const std::size_t line_end = sink_.by_line ? bytes.find('\n') : std::string_view::npos;
+            const std::string_view piece = bytes.substr(0, std::min(line_end, bytes.size() - 1) + 1);
+            bytes.remove_prefix(piece.size());
+            if (sink_.on_body(piece) == FetchStep::kStop) finish();
         }
     }
 

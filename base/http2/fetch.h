@@ -100,6 +100,8 @@ struct FetchSink {
     // collected in the result.
     std::function<FetchStep(std::string_view)> on_body{};
     std::function<void(FetchResult&)> on_done;
+    // on_body() gets at most one line end in a call, so a sink that cancels the fetch sees no further line.
+    bool by_line = false;
 };
 
 // Owns a fetch. Destroying or replacing the handle cancels the fetch.

@@ -57,8 +57,9 @@ struct LeaderTerm {
 
 class LeaderState {
   public:
-    LeaderState(std::string group, std::string password)
-        : group_(std::move(group)), password_(std::move(password)) {}
+    LeaderState(std::string group, std::string password) : group_(std::move(group)) {
+        set_password(std::move(password));
+    }
 
     // --- any thread
     LeaderTerm* term() const { return term_.load(std::memory_order_acquire); }
@@ -69,8 +70,8 @@ class LeaderState {
         return address != nullptr ? std::string_view(*address) : std::string_view();
     }
     // Members authenticate each other with this value, in the field Outrider-Member. It is a list with one
-    // element for each secret, and one common element is enough.
-    const std::string& password() const { return password_; }
+    // element for each secret, and one common element is enough. It is empty while no secret is known.
+    const std::string& password() const { return *password_.load(std::memory_order_acquire); }
     // Returns how long a request waits for a leader.
     Duration hold() const { return hold_.load(std::memory_order_relaxed); }
     // True while this process hands over as planned. That time counts against no request's hold().
@@ -100,8 +101,11 @@ class LeaderState {
     void set_leader(std::string address) {
         former_leaders_overdue_.store(false);
         responded_.store(false, std::memory_order_relaxed);
-        leader_.store(&*addresses_.insert(std::move(address)).first, std::memory_order_release);
+        leader_.store(keep(std::move(address)), std::memory_order_release);
         refusals.clear();
+    }
+    void set_password(std::string password) {
+        password_.store(keep(std::move(password)), std::memory_order_release);
     }
     void on_former_leaders_overdue() { former_leaders_overdue_.store(true); }
     void set_hands_over(bool hands_over) { hands_over_.store(hands_over); }
@@ -125,8 +129,10 @@ class LeaderState {
     std::uint64_t known_token() const { return known_.load(std::memory_order_relaxed); }
 
   private:
+    const std::string* keep(std::string text) { return &*texts_.insert(std::move(text)).first; }
+
     const std::string group_;
-    const std::string password_;
+    std::atomic<const std::string*> password_{nullptr};
     std::atomic<LeaderTerm*> term_{nullptr};
     std::atomic<std::uint64_t> known_{0};
     std::atomic<bool> responded_{false};
@@ -136,8 +142,8 @@ class LeaderState {
     // Keeps every term since the start, because a request may still hold an old one.
     std::deque<LeaderTerm> terms_;
     std::atomic<const std::string*> leader_{nullptr};
-    // Keeps every address since the start, because a worker may still read an old one.
-    std::set<std::string> addresses_;
+    // Keeps every address and password since the start, because a worker may still read an old one.
+    std::set<std::string> texts_;
 };
 
 // Permits a request to reach the application. Each copy counts as one more request in flight.

@@ -1,0 +1,1 @@
+outrider_layer(outrider_kubernetes outrider_base)

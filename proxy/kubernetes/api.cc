@@ -1,0 +1,141 @@
+#include "proxy/kubernetes/api.h"
+
+#include <algorithm>
+#include <cstdlib>
+#include <utility>
+
+#include <fmt/format.h>
+
+#include "base/bytes.h"
+#include "base/uv/acceptor.h"
+#include "config/source.h"
+
+namespace outrider::kubernetes {
+
+namespace {
+
+constexpr const char* kAccountDirectory = "/var/run/secrets/kubernetes.io/serviceaccount";
+constexpr Duration kWatchConnectTimeout = std::chrono::seconds(5);
+// The server ends a watch after one to two times this period, so the sidecars of a fleet fall out of step.
+constexpr std::chrono::seconds kWatchPeriod{180};
+// The server sends a bookmark once a minute, so a longer silence means a dead connection or a stuck server.
+constexpr Duration kWatchSilenceMax = std::chrono::seconds(90);
+
+// Reads a file that holds one word, which is then safe in a request's head.
+Result<std::string> read_word(const std::string& path) {
+    Result<std::string> text = config::read_file(path);
+    if (!text) return Error{path + " " + text.error()};
+    if (text->ends_with('\n')) text->pop_back();
+    if (text->empty() || !std::all_of(text->begin(), text->end(), [](char c) { return c > ' ' && c <= '~'; }))
+        return Error{path + " does not hold one word"};
+    return text;
+}
+
+Reply reply_of(const Resource& resource, const std::string& server, const http::FetchResult& result) {
+    if (!result.failure) return decode_reply(resource, result.head.status, result.body);
+    return {.failure = fmt::format("the call to the API server at {} failed: {}", server, result.failure->reason)};
+}
+
+}  // namespace
+
+Result<std::shared_ptr<Api>> Api::open(uv::Loop& loop) {
+    const config::EnvLookup variable = config::process_environment();
+    const std::string host = variable("KUBERNETES_SERVICE_HOST").value_or("");
+    const std::uint64_t port = parse_decimal(variable("KUBERNETES_SERVICE_PORT").value_or("")).value_or(0);
+    if (host.empty() || port == 0 || port > UINT16_MAX)
+        return Error{"this process runs in no Kubernetes pod: KUBERNETES_SERVICE_HOST or "
+                     "KUBERNETES_SERVICE_PORT is not set"};
+    const std::string directory = variable("OUTRIDER_SERVICE_ACCOUNT_DIR").value_or(kAccountDirectory);
+    const std::shared_ptr<Api> api(new Api(loop, directory, host, static_cast<std::uint16_t>(port)));
+    const Result<std::string> own = read_word(directory + "/namespace");
+    const Result<void> read = own ? api->read_credentials() : Error{own.error()};
+    if (!read)
+        return Error{fmt::format("cannot read the pod's service account ({}). Set automountServiceAccountToken: "
+                                 "true, or mount a projected token into the sidecar",
+                                 read.error())};
+    api->namespace_ = *own;
+    return api;
+}
+
+Api::Api(uv::Loop& loop, std::string directory, const std::string& host, std::uint16_t port)
+    : loop_(loop),
+      directory_(std::move(directory)),
+      authority_(host.find(':') == std::string::npos ? fmt::format("{}:{}", host, port)
+                                                     : fmt::format("[{}]:{}", host, port)),
+      target_{std::make_shared<http::NamedHost>(loop, host, port),
+              {.mode = tls::Mode::kPublic, .server_name = host, .roots = roots_}} {}
+
+Result<void> Api::read_credentials() {
+    const Result<std::string> token = read_word(directory_ + "/token");
+    if (!token) return Error{token.error()};
+    token_ = *token;
+    const std::string path = directory_ + "/ca.crt";
+    const Result<std::string> text = config::read_file(path);
+    if (!text) return Error{path + " " + text.error()};
+    if (text->empty()) return Error{path + " is empty"};
+    if (*text == roots_text_) return {};
+    const auto context = tls::Context::make({"", "", *text}, loop_.wall());
+    if (!context) return Error{path + ": " + context.error()};
+    roots_->renew(*context);
+    roots_text_ = *text;
+    return {};
+}
+
+http::Fetch Api::send(http::FetchRequest request, http::FetchSink sink) {
+    static_cast<void>(read_credentials());
+    request.authority = authority_;
+    request.fields = fmt::format("Authorization: Bearer {}\r\nAccept: application/json\r\nUser-Agent: outrider\r\n{}",
+                                 token_, request.body.empty() ? "" : "Content-Type: application/json\r\n");
+    request.body_bytes_max = kResponseBytesMax;
+    return http::fetch(loop_, target_, std::move(request), std::move(sink));
+}
+
+http::Fetch Api::call(const Resource& resource, std::string method, const std::string& path, std::string body,
+                      Duration timeout, std::function<void(Reply&)> done) {
+    return send({.method = std::move(method),
+                 .path = resource.collection() + path,
+                 .body = std::move(body),
+                 .timeout = timeout},
+                {.on_done = [resource, server = authority_, done = std::move(done)](http::FetchResult& result) {
+                    Reply reply = reply_of(resource, server, result);
+                    done(reply);
+                }});
+}
+
+http::Fetch Api::watch(const Resource& resource, const std::string& selector, const std::string& version,
+                       std::function<void(const std::string& type, const nlohmann::json& object)> on_event,
+                       std::function<void(const std::string& failure)> on_end) {
+    const auto period = kWatchPeriod + std::chrono::seconds(uv::random_seed() % kWatchPeriod.count());
+    // The version is opaque, and comes from outside.
+    std::string escaped;
+    for (const char c : version)
+        escaped += ascii_digit(c) ? std::string(1, c) : fmt::format("%{:02X}", static_cast<unsigned char>(c));
+    const auto end = std::make_shared<std::optional<WatchEnd>>();
+    http::FetchSink sink;
+    sink.by_line = true;
+    sink.on_body = [end, reader = WatchReader(resource), on_event = std::move(on_event)](std::string_view bytes) mutable {
+        while (auto item = reader.next(bytes)) {
+            if (auto* const last = std::get_if<WatchEnd>(&*item)) {
+                *end = std::move(*last);
+                return http::FetchStep::kStop;
+            }
+            const WatchEvent& event = std::get<WatchEvent>(*item);
+            on_event(event.type, event.object);
+        }
+        return http::FetchStep::kContinue;
+    };
+    sink.on_done = [end, resource, server = authority_, on_end = std::move(on_end)](http::FetchResult& result) {
+        if (*end) return on_end((*end)->failure);
+        // A watch that breaks says nothing about the server: a load balancer may have closed it.
+        const bool normal = result.head.status == 200 || result.head.status == 410;
+        on_end(normal ? "" : reply_of(resource, server, result).failure);
+    };
+    return send({.path = fmt::format("{}?watch=1&allowWatchBookmarks=true&{}&resourceVersion={}&timeoutSeconds={}",
+                                     resource.collection(), selector, escaped, period.count()),
+                 .timeout = period + kWatchConnectTimeout,
+                 .connect_timeout = kWatchConnectTimeout,
+                 .read_timeout = kWatchSilenceMax},
+                std::move(sink));
+}
+
+}  // namespace outrider::kubernetes

@@ -1,0 +1,1 @@
+outrider_test(kubernetes_test outrider_kubernetes)
