@@ -28,8 +28,9 @@ std::string explain_status(const Resource& resource, int code, const nlohmann::j
     if (code == 401) out += ". The pod's token is not valid: the pod or its service account may be deleted";
     // Quotas and admission rules refuse with 403 too, and no Role would help then.
     if (code == 403 && (message.empty() || message.find("\" cannot ") != std::string::npos)) {
-        out += fmt::format(". Bind the pod's service account to a Role in the namespace {} with this rule: {}",
-                           resource.ns, resource.rule());
+        out +=
+            fmt::format(". Bind the pod's service account to a Role in the namespace {} with this rule: {}",
+                        resource.ns, resource.rule());
     }
     return out;
 }

@@ -33,7 +33,8 @@ Result<std::string> read_word(const std::string& path) {
 
 Reply reply_of(const Resource& resource, const std::string& server, const http::FetchResult& result) {
     if (!result.failure) return decode_reply(resource, result.head.status, result.body);
-    return {.failure = fmt::format("the call to the API server at {} failed: {}", server, result.failure->reason)};
+    return {.failure =
+                fmt::format("the call to the API server at {} failed: {}", server, result.failure->reason)};
 }
 
 }  // namespace
@@ -43,16 +44,18 @@ Result<std::shared_ptr<Api>> Api::open(uv::Loop& loop) {
     const std::string host = variable("KUBERNETES_SERVICE_HOST").value_or("");
     const std::uint64_t port = parse_decimal(variable("KUBERNETES_SERVICE_PORT").value_or("")).value_or(0);
     if (host.empty() || port == 0 || port > UINT16_MAX)
-        return Error{"this process runs in no Kubernetes pod: KUBERNETES_SERVICE_HOST or "
-                     "KUBERNETES_SERVICE_PORT is not set"};
+        return Error{
+            "this process runs in no Kubernetes pod: KUBERNETES_SERVICE_HOST or "
+            "KUBERNETES_SERVICE_PORT is not set"};
     const std::string directory = variable("OUTRIDER_SERVICE_ACCOUNT_DIR").value_or(kAccountDirectory);
     const std::shared_ptr<Api> api(new Api(loop, directory, host, static_cast<std::uint16_t>(port)));
     const Result<std::string> own = read_word(directory + "/namespace");
     const Result<void> read = own ? api->read_credentials() : Error{own.error()};
     if (!read)
-        return Error{fmt::format("cannot read the pod's service account ({}). Set automountServiceAccountToken: "
-                                 "true, or mount a projected token into the sidecar",
-                                 read.error())};
+        return Error{
+            fmt::format("cannot read the pod's service account ({}). Set automountServiceAccountToken: "
+                        "true, or mount a projected token into the sidecar",
+                        read.error())};
     api->namespace_ = *own;
     return api;
 }
@@ -84,22 +87,24 @@ Result<void> Api::read_credentials() {
 http::Fetch Api::send(http::FetchRequest request, http::FetchSink sink) {
     static_cast<void>(read_credentials());
     request.authority = authority_;
-    request.fields = fmt::format("Authorization: Bearer {}\r\nAccept: application/json\r\nUser-Agent: outrider\r\n{}",
-                                 token_, request.body.empty() ? "" : "Content-Type: application/json\r\n");
+    request.fields =
+        fmt::format("Authorization: Bearer {}\r\nAccept: application/json\r\nUser-Agent: outrider\r\n{}",
+                    token_, request.body.empty() ? "" : "Content-Type: application/json\r\n");
     request.body_bytes_max = kResponseBytesMax;
     return http::fetch(loop_, target_, std::move(request), std::move(sink));
 }
 
 http::Fetch Api::call(const Resource& resource, std::string method, const std::string& path, std::string body,
                       Duration timeout, std::function<void(Reply&)> done) {
-    return send({.method = std::move(method),
-                 .path = resource.collection() + path,
-                 .body = std::move(body),
-                 .timeout = timeout},
-                {.on_done = [resource, server = authority_, done = std::move(done)](http::FetchResult& result) {
-                    Reply reply = reply_of(resource, server, result);
-                    done(reply);
-                }});
+    return send(
+        {.method = std::move(method),
+         .path = resource.collection() + path,
+         .body = std::move(body),
+         .timeout = timeout},
+        {.on_done = [resource, server = authority_, done = std::move(done)](http::FetchResult& result) {
+            Reply reply = reply_of(resource, server, result);
+            done(reply);
+        }});
 }
 
 http::Fetch Api::watch(const Resource& resource, const std::string& selector, const std::string& version,
@@ -113,7 +118,8 @@ http::Fetch Api::watch(const Resource& resource, const std::string& selector, co
     const auto end = std::make_shared<std::optional<WatchEnd>>();
     http::FetchSink sink;
     sink.by_line = true;
-    sink.on_body = [end, reader = WatchReader(resource), on_event = std::move(on_event)](std::string_view bytes) mutable {
+    sink.on_body = [end, reader = WatchReader(resource),
+                    on_event = std::move(on_event)](std::string_view bytes) mutable {
         while (auto item = reader.next(bytes)) {
             if (auto* const last = std::get_if<WatchEnd>(&*item)) {
                 *end = std::move(*last);
@@ -124,18 +130,20 @@ http::Fetch Api::watch(const Resource& resource, const std::string& selector, co
         }
         return http::FetchStep::kContinue;
     };
-    sink.on_done = [end, resource, server = authority_, on_end = std::move(on_end)](http::FetchResult& result) {
+    sink.on_done = [end, resource, server = authority_,
+                    on_end = std::move(on_end)](http::FetchResult& result) {
         if (*end) return on_end((*end)->failure);
         // A watch that breaks says nothing about the server: a load balancer may have closed it.
         const bool normal = result.head.status == 200 || result.head.status == 410;
         on_end(normal ? "" : reply_of(resource, server, result).failure);
     };
-    return send({.path = fmt::format("{}?watch=1&allowWatchBookmarks=true&{}&resourceVersion={}&timeoutSeconds={}",
-                                     resource.collection(), selector, escaped, period.count()),
-                 .timeout = period + kWatchConnectTimeout,
-                 .connect_timeout = kWatchConnectTimeout,
-                 .read_timeout = kWatchSilenceMax},
-                std::move(sink));
+    return send(
+        {.path = fmt::format("{}?watch=1&allowWatchBookmarks=true&{}&resourceVersion={}&timeoutSeconds={}",
+                             resource.collection(), selector, escaped, period.count()),
+         .timeout = period + kWatchConnectTimeout,
+         .connect_timeout = kWatchConnectTimeout,
+         .read_timeout = kWatchSilenceMax},
+        std::move(sink));
 }
 
 }  // namespace outrider::kubernetes

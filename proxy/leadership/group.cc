@@ -19,11 +19,11 @@ constexpr Duration kDrainPoll = std::chrono::milliseconds(5);
 constexpr Duration kLastResponsesGrace = std::chrono::seconds(1);
 
 // Returns one password for each secret, separated by commas. No secret can be computed from them.
-std::string password_of(const config::LeadershipSettings& settings) {
+std::string password_of(const std::string& group, const std::vector<std::string>& secrets) {
     std::string out;
-    for (const std::string& secret : settings.secrets) {
+    for (const std::string& secret : secrets) {
         if (!out.empty()) out += ',';
-        for (const unsigned char byte : hmac_sha256(secret, "outrider member " + settings.name))
+        for (const unsigned char byte : hmac_sha256(secret, "outrider member " + group))
             out += fmt::format("{:02x}", byte);
     }
     return out;
@@ -52,7 +52,7 @@ Leadership::Group::Group(Leadership& owner, const config::LeadershipSettings& se
       name_(partition),
       self_(self),
       routed_(routed),
-      leader_state_(std::make_shared<LeaderState>(partition, password_of(settings))),
+      leader_state_(std::make_shared<LeaderState>(partition, password_of(settings.name, settings.secrets))),
       transfers_(self, settings.lease, uv::random_seed()),
       succession_(settings, self, leader_state_->reads,
                   std::bind_front(owner.hooks_.probe_application, settings.name), [this] { advance(); }) {
@@ -95,6 +95,11 @@ void Leadership::Group::advance() {
     report_health(now);
     read_statuses(now);
     backend_->carry_out();
+    // Workers need the password before they learn where to forward requests.
+    if (std::string secret = backend_->shared_secret(); !secret.empty() && secret != shared_secret_) {
+        shared_secret_ = std::move(secret);
+        leader_state_->set_password(password_of(group_, {shared_secret_}));
+    }
     update_leader_state(now);
     publish_leader(now);
     backend_->set_status(own_status());

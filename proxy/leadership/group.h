@@ -112,6 +112,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     std::unique_ptr<ElectionBackend> backend_;  // set by open()
     std::optional<config::HostPort> leader_address_;
     leadership::ReachStatus reach_;
+    std::string shared_secret_;
     std::string logged_problem_;
     std::string standby_mismatch_;
     leadership::Token logged_token_ = 0;

@@ -31,11 +31,12 @@ std::vector<std::string> read_watch(std::string_view body, std::size_t size = 1)
 }
 
 TEST(KubernetesReply, NamesTheRuleThatIsMissing) {
-    const Reply reply =
-        decode_reply(kLedgerLease, 403, R"({"message":"User \"system:serviceaccount:shop:a\" cannot get it"})");
+    const Reply reply = decode_reply(kLedgerLease, 403,
+                                     R"({"message":"User \"system:serviceaccount:shop:a\" cannot get it"})");
     EXPECT_THAT(reply.failure, HasSubstr("system:serviceaccount:shop:a"));
-    EXPECT_THAT(reply.failure, EndsWith("namespace shop with this rule: { apiGroups: [coordination.k8s.io], "
-                                        "resources: [leases], resourceNames: [\"ledger\"], verbs: [get, update] }"));
+    EXPECT_THAT(reply.failure,
+                EndsWith("namespace shop with this rule: { apiGroups: [coordination.k8s.io], "
+                         "resources: [leases], resourceNames: [\"ledger\"], verbs: [get, update] }"));
 }
 
 TEST(KubernetesReply, SuggestsNoRuleForAQuota) {
@@ -45,7 +46,8 @@ TEST(KubernetesReply, SuggestsNoRuleForAQuota) {
 }
 
 TEST(KubernetesReply, KeepsTheServersTextOnOneShortLine) {
-    const Reply reply = decode_reply(kLedgerLease, 500, R"({"message":"a\nb)" + std::string(9000, 'c') + "\"}");
+    const Reply reply =
+        decode_reply(kLedgerLease, 500, R"({"message":"a\nb)" + std::string(9000, 'c') + "\"}");
     EXPECT_THAT(reply.failure, HasSubstr("(a bc"));
     EXPECT_LT(reply.failure.size(), 500U);
 }
