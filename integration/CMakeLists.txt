@@ -1,4 +1,5 @@
 # Tests with real processes on loopback. Each FOLDER/test_NAME.py is the ctest integration.NAME, and finds its own ports.
+# The names of the suites in the folder kubernetes begin with kubernetes_.
 # The program and its demo build without Python; scripts/setup installs it for the tests.
 if(NOT PYTHON3)
   message(WARNING "python3 not found: the tests with real processes are left out (scripts/setup test installs it)")
@@ -13,6 +14,7 @@ endif()
 #   release     it never runs under a sanitizer
 #   threads     CI also runs it under ThreadSanitizer
 #   nightly     CI leaves it out
+#   whole_cluster  it needs root, and Kubernetes' node programs
 
 set(load clients_view control_history control_sessions demo everything exec_group exec_programs failover fence_slow
          gossip handover handover_figure http2_bounds keys_under_faults leadership leadership_control leadership_faults
@@ -22,6 +24,9 @@ set(load clients_view control_history control_sessions demo everything exec_grou
 # These wait for short leases. CI runs them without a sanitizer, so that they can run beside others.
 set(leases fencing positions positions_control reach reach_mixed transfer_control)
 set(figures exec_programs handover_figure positions_postgres rounds_slow)
+
+# These start a whole Kubernetes cluster. They run one at a time, in the stage `cluster` of .ci/nightly.
+set(whole_cluster)
 
 # Memory pools are off under AddressSanitizer, and resident memory means nothing there. So these run in both presets.
 set(both budget clients everything framing_roundtrip http2 http2_bounds ledger reload_storm)
@@ -59,6 +64,10 @@ set(nightly
     ${figures}
     # Servers freeze, crash and fail over.
     fence_slow keys_under_faults leaders_under_faults postgres_store_slow redis_failover)
+
+list(APPEND release ${whole_cluster})
+list(APPEND nightly ${whole_cluster})
+list(APPEND load ${whole_cluster})
 
 # These have health checks or timers of about 100 ms. The other waiting suites run at a lower priority beside them.
 set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin
@@ -102,9 +111,12 @@ endfunction()
 file(GLOB scripts CONFIGURE_DEPENDS RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} */test_*.py)
 foreach(script IN LISTS scripts)
   string(REGEX REPLACE "^.*/test_(.*)\\.py$" "\\1" suite ${script})
+  if(script MATCHES "^kubernetes/")
+    set(suite kubernetes_${suite})
+  endif()
   set(script_of_${suite} ${script})
   set(labels)
-  foreach(label IN ITEMS release threads nightly)
+  foreach(label IN ITEMS release threads nightly whole_cluster)
     if(suite IN_LIST ${label})
       list(APPEND labels ${label})
     endif()
@@ -136,6 +148,9 @@ add_dependencies(threaded outrider)
 
 foreach(suite IN LISTS figures)
   set_tests_properties(integration.${suite} PROPERTIES TIMEOUT 1800)
+endforeach()
+foreach(suite IN LISTS whole_cluster)
+  set_tests_properties(integration.${suite} PROPERTIES TIMEOUT 1800 RUN_SERIAL TRUE)
 endforeach()
 
 # These need both cores: beside other suites they would starve a quorum.
