@@ -39,4 +39,23 @@ printf '#!/bin/sh\necho 1000\n' >"$dir/bin/id"
 chmod +x "$dir/bin/dpkg-query" "$dir/bin/id"
 expect "neither root nor sudo" 1 "neither root nor sudo" env PATH="$dir/bin" /bin/sh "$setup"
 
+# Everything from Debian and npm is installed, and only Kubernetes is missing.
+rm "$dir/bin/grep"
+printf '#!/bin/sh\nexit 0\n' >"$dir/bin/grep"
+printf '#!/bin/sh\nshift 3\ncase $* in libllhttp-dev) set -- 9.2 ;; esac\nprintf "installed %%s\\n" "$@"\n' \
+    >"$dir/bin/dpkg-query"
+printf '#!/bin/sh\necho 0\n' >"$dir/bin/id"
+chmod +x "$dir/bin/grep"
+ln -s "$(command -v tail)" "$(command -v install)" "$dir/bin"
+printf 'ID=debian\nVERSION_ID="13"\n' >"$dir/trixie"
+run_setup() { env PATH="$dir/bin" OUTRIDER_TEST_TOOLS="$dir/tools" OUTRIDER_OS_RELEASE="$dir/trixie" /bin/sh "$setup" "$1"; }
+
+expect "tests go on without micromamba" 0 "no micromamba, so its tests will be skipped" run_setup test
+expect "nightly needs micromamba" 1 "install micromamba, or put these into PATH: .* kubelet" run_setup nightly
+printf '#!/bin/sh\nexit 1\n' >"$dir/bin/micromamba"
+chmod +x "$dir/bin/micromamba"
+expect "tests go on when micromamba fails" 0 "micromamba failed.*skipped" run_setup test
+expect "nightly stops when micromamba fails" 1 "micromamba failed" run_setup nightly
+expect "a build needs no Kubernetes" 0 "everything for 'build' is here" run_setup build
+
 exit $failed
