@@ -23,6 +23,7 @@ class FieldReader final : public FieldVisitor {
     void field(Key key, Bytes& value, Range<Bytes> range, const Notes& notes) override;
     void map(Key key, const Entries& entries, MapKind kind, const Notes& notes) override;
     void removed(Key key, std::string_view advice) override { reader_.removed(key, advice); }
+    std::optional<std::string> peek(Key key) override { return reader_.peek(key); }
 
   private:
     std::optional<std::size_t> on_choice(Key key, const std::vector<std::string>& words, std::size_t current,

@@ -130,6 +130,8 @@ class FieldVisitor {
     virtual void map(Key key, const Entries& entries, MapKind kind, const Notes& notes) = 0;
     // Declares a key of an earlier version. A file that has the key gets `advice` as an error.
     virtual void removed(Key /*key*/, std::string_view /*advice*/) {}
+    // Returns the string that the file has for a key on which an earlier key's default depends.
+    virtual std::optional<std::string> peek(Key /*key*/) { return std::nullopt; }
 
     // Declares one word of a closed set.
     template <typename T, typename E, std::size_t N>

@@ -9,6 +9,10 @@
 
 namespace outrider::config {
 
+bool is_for_postgres(std::string_view text) {
+    return has_postgres_scheme(text) || text.find('=') < text.find_first_of(":/");
+}
+
 bool has_postgres_scheme(std::string_view text) {
     return text.starts_with("postgres://") || text.starts_with("postgresql://");
 }

@@ -19,6 +19,8 @@ namespace outrider::config {
 
 // True if `text` begins with one of libpq's two schemes.
 bool has_postgres_scheme(std::string_view text);
+// True if `text` has such a scheme, or looks like libpq's keyword=value pairs.
+bool is_for_postgres(std::string_view text);
 
 Result<PostgresUrl> parse_postgres_url(std::string_view text);
 

@@ -68,6 +68,14 @@ bool TableReader::holds(std::string_view key, Value::Kind kind) {
     return member != nullptr && member->value.kind == kind;
 }
 
+std::optional<std::string> TableReader::peek(std::string_view key) const {
+    for (const Member& member : table_->members) {
+        if (member.key == key && member.value.kind == Value::Kind::kString)
+            return expand_environment(member.value.string, context_.env).text;
+    }
+    return std::nullopt;
+}
+
 bool TableReader::require_key(std::string_view key, std::string_view example) {
     if (has(key)) return true;
     context_.diagnostics.error(table_->at, path_of(key),

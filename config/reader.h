@@ -46,6 +46,8 @@ class TableReader {
     const std::vector<std::string>& known() const { return known_; }
     // Says whether the key has a value of that kind. Reports nothing.
     bool holds(std::string_view key, Value::Kind kind);
+    // Returns the key's string, if it has one. Reports nothing.
+    std::optional<std::string> peek(std::string_view key) const;
     // Reports a missing key at the table's header.
     bool require_key(std::string_view key, std::string_view example);
 

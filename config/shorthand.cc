@@ -98,8 +98,7 @@ Result<std::string> store_for(const std::string& keys, const std::string& direct
     if (!expanded.errors.empty() || expanded.text.empty())
         return Error{"a ${NAME} is malformed, or its environment variable is not set"};
     // libpq's keyword=value form has a password too, so it must not become a directory either.
-    const bool pairs = expanded.text.find('=') < expanded.text.find_first_of(":/");
-    if (pairs || has_postgres_scheme(expanded.text)) {
+    if (is_for_postgres(expanded.text)) {
         if (const Result<PostgresUrl> url = parse_postgres_url(expanded.text); !url)
             return Error{url.error()};
         return "kind = \"postgres\"\nurl  = " + toml_string(keys) + "\n";

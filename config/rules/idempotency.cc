@@ -183,7 +183,10 @@ void apply_fence_rules(TableReader& table, RouteSettings& s) {
 }
 
 void apply_rules(TableReader& table, StoreSettings& s) {
-    if (!table.valid("kind")) return;
+    if (table.invalid("kind")) return;
+    if (!table.peek("url") &&
+        !table.require_key("kind", "kind = \"log\"; or \"memory\", \"redis\", \"postgres\""))
+        return;
     refuse_foreign(table, s.kind);
     if (s.kind == StoreKind::kLog) table.require_key("path", "path = \"/var/lib/outrider/keys\"");
     if (s.kind == StoreKind::kRedis) table.require_key("url", "url = \"redis://redis:6379\"");

@@ -214,13 +214,15 @@ struct StoreSettings {
 };
 
 inline void describe(FieldVisitor& v, StoreSettings& s) {
+    // Without a URL the kind has no default: a store that forgets its keys must be an explicit choice.
+    if (const std::optional<std::string> text = v.peek("url"))
+        s.kind = is_for_postgres(*text) ? StoreKind::kPostgres : StoreKind::kRedis;
+    v.field("kind", s.kind, kStoreKinds,
+            {.unset = "what the scheme of `url` says; required without `url`",
+             .doc = "Decides which failures the keys survive, and which sidecars see them."});
     const bool redis = s.kind == StoreKind::kRedis;
     const bool log = s.kind == StoreKind::kLog;
     const bool shared = is_shared(s.kind);
-    // The kind has no default, because a store that forgets its keys at a restart must be an explicit choice.
-    v.field("kind", s.kind, kStoreKinds,
-            {.required = "kind = \"log\"; or \"memory\", \"redis\", \"postgres\"",
-             .doc = "Decides which failures the keys survive, and which sidecars see them."});
     const Notes url{.unset = "required with `redis` and `postgres`",
                     .values = "a URL, below",
                     .shown = shared,

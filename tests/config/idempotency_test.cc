@@ -404,6 +404,10 @@ TEST(ConfigStore, Values) {
               {"kind = \"rediss\"",
                "f.toml:15:8: store.s.kind: 'rediss' is not one of: memory, log, redis, postgres (did you "
                "mean 'redis'?)"},
+              // The URL's scheme chooses the kind, whose rules then apply.
+              {"url = \"rediss://h\"\nprefix = \"a:\"", ""},
+              {"url = \"postgresql://h/db\"", ""},
+              {"url = \"host=h\"\nprefix = \"a:\"", "store.s.prefix: only for kind = \"redis\""},
               // An unknown kind gets one error, and its other keys get none.
               {"kind = \"lg\"\npath = \"/k\"\nurl = \"redis://h\"", "store.s.kind: 'lg' is not one of"},
               {"kind = \"memory\"\nmax_memory = \"1MiB\"\nmax_waiting = 1000000", ""},
