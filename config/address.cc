@@ -163,6 +163,20 @@ Result<HostPort> parse_endpoint(std::string_view text) {
     return is_unix_socket(text) ? parse_unix_socket(text) : parse_host_port(text);
 }
 
+Result<QuorumEndpoint> parse_quorum_endpoint(std::string_view text) {
+    // The message must not quote the text, which may hold a password.
+    if (text.find('@') != std::string_view::npos)
+        return Error{"an endpoint takes no user name or password; identify the client by a certificate"};
+    const bool https = text.starts_with("https://");
+    if (https || text.starts_with("http://")) {
+        text.remove_prefix(text.find("//") + 2);
+        if (text.ends_with('/')) text.remove_suffix(1);
+    }
+    const Result<HostPort> address = parse_host_port(text);
+    if (!address) return Error{address.error()};
+    return QuorumEndpoint{*address, https};
+}
+
 Result<HostPort> parse_listen_or_unix(std::string_view text) {
     return is_unix_socket(text) ? parse_unix_socket(text) : parse_listen(text);
 }

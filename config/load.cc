@@ -39,8 +39,7 @@ Settings read_sections(TableReader& root, TableReader& routing, const std::strin
     apply_rules_to_each(routing.children("cluster"), settings.clusters);
     apply_rules_to_each(root.children("store"), settings.stores);
     apply_rules_to_each(root.children("leadership"), settings.leadership);
-    if (TableReader* control = root.child("control"))
-        check_client_tls(*control, settings.control->tls, settings.control->server_name);
+    if (TableReader* control = root.child("control")) apply_rules(*control, *settings.control);
 
     if (settings.node.name.empty()) settings.node.name = usable_host_name(host_name);
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {

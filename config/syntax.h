@@ -43,6 +43,8 @@ Result<HostPort> parse_host_port_or(std::string_view text, std::uint16_t port);
 // Accepts "host:port" or "unix:/path". The latter is stored whole as the host, with port 0.
 Result<HostPort> parse_endpoint(std::string_view text);
 bool is_unix_socket(std::string_view host);
+// Accepts "host:port", also as a URL with http:// or https://.
+Result<QuorumEndpoint> parse_quorum_endpoint(std::string_view text);
 // Accepts an IP literal or "localhost", with a port from 0 to 65535.
 Result<HostPort> parse_listen(std::string_view text);
 Result<HostPort> parse_listen_or_unix(std::string_view text);  // or "unix:/path"

@@ -16,6 +16,12 @@ struct HostPort {
 };
 std::string to_string(const HostPort& address);
 
+// A node of the quorum. etcd's users write it as a URL, whose scheme may demand TLS.
+struct QuorumEndpoint : HostPort {
+    bool https = false;
+    friend bool operator==(const QuorumEndpoint&, const QuorumEndpoint&) = default;
+};
+
 // Names a value of a request. Each setting accepts some of the kinds (syntax.h). filters/selector.h reads it.
 struct Selector {
     enum class Kind : std::uint8_t {

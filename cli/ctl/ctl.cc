@@ -76,6 +76,8 @@ void add_ctl(CLI::App& app, int& code) {
                     "Members to ask, host:port,… (default 127.0.0.1:2379, or $OUTRIDER_ENDPOINTS)")
         ->envname("OUTRIDER_ENDPOINTS")
         ->check([options](const std::string& text) {
+            if (text.find('@') != std::string::npos)
+                return std::string("an endpoint takes no user name or password; use --cert and --key");
             CtlOptions given;
             given.endpoints = text;
             const auto checked = client::check_endpoints(given.endpoint_list());

@@ -49,6 +49,16 @@ void apply_kubernetes_rules(TableReader& table, LeadershipSettings& s) {
 
 }  // namespace
 
+void apply_rules(TableReader& table, QuorumSettings& s) {
+    check_client_tls(table, s.tls, s.server_name);
+    for (const QuorumEndpoint& endpoint : s.endpoints) {
+        if (!endpoint.https || s.tls != tls::Mode::kOff || table.invalid("tls")) continue;
+        return table.error("endpoints",
+                           "has an https:// URL, but tls is \"off\"; set tls = \"mutual\" for "
+                           "your own CA, or tls = \"public\" for the system's roots");
+    }
+}
+
 void apply_rules(TableReader& table, LeadershipSettings& s) {
     if (s.backend == LeadershipBackend::kKubernetes) return apply_kubernetes_rules(table, s);
     table.require_key("secret", "secret = \"${LEDGER_SECRET}\"");

@@ -21,6 +21,7 @@ void apply_rules(TableReader& table, RouteSettings& s);
 void apply_rules(TableReader& table, ClusterSettings& s);
 void apply_rules(TableReader& table, StoreSettings& s);
 void apply_rules(TableReader& table, LeadershipSettings& s);
+void apply_rules(TableReader& table, QuorumSettings& s);
 
 // Checks the keys tls and server_name of a table that describes a server.
 void check_client_tls(TableReader& table, tls::Mode& mode, const std::string& server_name);

@@ -14,7 +14,7 @@ namespace outrider::config {
 
 // [control]: the quorum that keeps leases and settings for sidecars, outrider's or an etcd.
 struct QuorumSettings {
-    std::vector<HostPort> endpoints;
+    std::vector<QuorumEndpoint> endpoints;
     std::string prefix = "outrider/";
     tls::Mode tls = tls::Mode::kOff;  // never kOptional
     std::string server_name{};
@@ -23,9 +23,9 @@ struct QuorumSettings {
 
 inline void describe(FieldVisitor& v, QuorumSettings& s) {
     v.list(
-        "endpoints", s.endpoints, parse_host_port, {1, 64},
+        "endpoints", s.endpoints, parse_quorum_endpoint, {1, 64},
         {.required = "endpoints = [\"core-0:2379\", \"core-1:2379\", \"core-2:2379\"]",
-         .values = "`\"host:port\"`",
+         .values = "`\"host:port\"`, `\"http://host:port\"`, or `\"https://host:port\"` with `tls`",
          .doc = "The nodes of the quorum. A sidecar uses one at a time, and another one when that fails."});
     v.field("prefix", s.prefix, parse_quorum_prefix,
             {.values = "1 to 200 characters",
