@@ -110,6 +110,7 @@ std::vector<std::string> Server::start() {
                                                  for (auto& worker : workers_)
                                                      worker->publish_endpoints(cluster, checked);
                                              });
+    if (auto ok = discovery_->check(settings.clusters); !ok) return {ok.error()};
     pauses_ = std::make_unique<Pauses>(loop_, workers_, *health_, *discovery_,
                                        [this]() -> const Snapshot& { return *snapshot_; });
     stores_ = std::make_unique<Stores>(loop_, *metrics_);

@@ -114,6 +114,7 @@ Result<void> Server::check_parts(const config::Settings& next) const {
             return Error{"tls: " + identity.error()};
     }
     if (auto ok = check_roots(next.clusters, snapshot_->settings.clusters); !ok) return ok;
+    if (auto ok = discovery_->check(next.clusters); !ok) return ok;
     if (auto ok = listeners_.check(next.listeners); !ok) return ok;
     return stores_->check(next.stores);
 }

@@ -668,6 +668,31 @@ def test_a_records_change_the_endpoints_after_their_ttl(namespace):
             assert failure_of(sidecar) is None
 
 
+@pytest.mark.parametrize("source", [{"discover": "dns:a.ledger:18080"}, {"endpoints": ["a.ledger:18080"]},
+                                    {"discover": "dns-srv:_http._tcp.ledger"}], ids=["dns", "listed", "srv"])
+def test_a_name_is_resolved_again_when_all_its_endpoints_refuse(namespace, source):
+    zone = {("_http._tcp.ledger", "SRV"): (300, [(10, 1, 18080, "a.ledger")]),
+            ("a.ledger", "A"): (300, ["127.0.0.1"])}
+    body = route(cluster="app") + cluster("app", limits={"hold": "10s"}, **source)
+    with DnsServer(zone) as dns, Somewhere("127.0.0.2", 18080, "two"), \
+            Sidecar(body, prefix=namespace.prefix) as sidecar:
+        dns.zone["a.ledger", "A"] = (300, ["127.0.0.2"])
+        assert spread(sidecar, 1) == {"two": 1}
+
+
+def test_early_lookups_are_bounded_and_go_on_while_the_name_is_gone(namespace):
+    body = route(cluster="app") + cluster("app", discover="dns:a.ledger:18080", limits={"hold": "0s"})
+    with DnsServer({("a.ledger", "A"): (300, ["127.0.0.1"])}) as dns, \
+            Sidecar(body, prefix=namespace.prefix) as sidecar:
+        del dns.zone["a.ledger", "A"]
+        began = time.monotonic()
+        # Each lookup asks for A and for AAAA.
+        wait_until(lambda: sidecar.get().status >= 500 and dns.count("a.ledger") >= 2 * 5, 20, "five lookups")
+        assert time.monotonic() - began > 0.7
+        dns.zone["a.ledger", "A"] = (300, ["127.0.0.2"])
+        wait_until(lambda: endpoints_of(sidecar) == ["127.0.0.2:18080"], 20, "the new address")
+
+
 def test_srv_records_bring_ports_and_weights(namespace):
     zone = {("_http._tcp.ledger", "SRV"): (1, [(10, 1, 18081, "a.ledger"), (10, 3, 18082, "b.ledger")]),
             ("a.ledger", "A"): (1, ["127.0.0.1"]), ("b.ledger", "A"): (1, ["127.0.0.2"])}

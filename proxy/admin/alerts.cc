@@ -76,6 +76,8 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
     const std::string& name = cluster.settings->name;
     const std::vector<EndpointStatus> statuses = cluster.health->statuses();
     const std::string discovery = server.discovery().failure(name);
+    const bool of_service =
+        cluster.settings->discover && cluster.settings->discover->kind == config::DiscoverKind::kKubernetes;
     std::size_t usable = 0;
     Alert endpoints{"endpoints " + name, false, {}, {}};
     for (const EndpointStatus& status : statuses) {
@@ -94,7 +96,7 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
         endpoints.failing = true;
         endpoints.what = "Cluster " + name + ": no endpoint is usable";
         endpoints.action = statuses.empty()
-                               ? "Look at the cluster's endpoints in the configuration, and at DNS."
+                               ? "Look at the cluster's endpoints in the configuration, and at their source."
                                : "Look at the application on these endpoints. Until one is healthy, "
                                  "requests wait and then get 502 or 503.";
     } else {
@@ -106,7 +108,12 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
     const bool expected = statuses.empty() ? name.ends_with(kLeaderSuffix)
                                            : std::ranges::any_of(statuses, &EndpointStatus::cold);
     if (!expected && (usable != statuses.size() || statuses.empty())) out.push_back(std::move(endpoints));
-    if (!discovery.empty()) {
+    if (!discovery.empty() && of_service) {
+        out.push_back(
+            {"discovery " + name, false, "Cluster " + name + ": " + discovery,
+             "Correct this cause. While the API server does not respond or refuses, the endpoints known "
+             "before stay in use."});
+    } else if (!discovery.empty()) {
         out.push_back({"discovery " + name,
                        false,
                        "Cluster " + name + ": the DNS lookup failed",

@@ -1,6 +1,7 @@
 #include "proxy/upstream/discovery.h"
 
 #include <algorithm>
+#include <list>
 #include <string_view>
 #include <unordered_set>
 #include <utility>
@@ -10,7 +11,8 @@
 #include "base/uv/acceptor.h"
 #include "base/uv/identity_files.h"
 #include "config/syntax.h"
-#include "filters/policy/dns_refresh.h"
+#include "proxy/kubernetes/service_watch.h"
+#include "proxy/upstream/dns_source.h"
 
 namespace outrider::proxy {
 
@@ -112,20 +114,17 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
                 literals_.push_back(
                     {endpoint_id(host, endpoint.port), 1, *address, nullptr, 0, endpoint.host});
             } else {
-                sources_.push_back({endpoint.host, endpoint.port, false});
+                add_source(endpoint.host, endpoint.port);
             }
         }
         if (settings_.discover && (settings_.discover->kind == config::DiscoverKind::kDns ||
                                    settings_.discover->kind == config::DiscoverKind::kDnsSrv)) {
-            sources_.push_back({settings_.discover->name, settings_.discover->port,
-                                settings_.discover->kind == config::DiscoverKind::kDnsSrv});
+            add_source(settings_.discover->name, settings_.discover->port);
         }
         take_instances();
         follow_roots();
         rebuild();
         if (inherited_ && !inherited_->empty()) warn_if_still_inherited();
-        for (std::size_t i = 0; i < sources_.size(); ++i)
-            resolve(i);
     }
 
     // Until its own sources resolve, the cluster uses the endpoints from the previous configuration.
@@ -139,6 +138,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
     }
     void stop() {
         owner_ = nullptr;
+        sources_.clear();
         roots_.reset();
     }
     void refresh_leaders() {
@@ -146,7 +146,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         owner_->on_change_(settings_.name, set_);
     }
     const EndpointSet& set() const { return set_; }
-    // Null unless the registry or gossip provides the endpoints.
+    // Null unless the registry, gossip or Kubernetes provides the endpoints.
     const Service* service() const {
         return settings_.discover ? owner_->find_service(settings_.discover->kind, settings_.discover->name)
                                   : nullptr;
@@ -156,28 +156,26 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         rebuild();
         owner_->on_change_(settings_.name, set_);
     }
+    void tell_sources_of_health() {
+        if (sources_.empty()) return;
+        const std::set<std::string> unhealthy = owner_->health_.unhealthy(settings_.name);
+        for (DnsSource& source : sources_)
+            source.set_unhealthy(unhealthy);
+    }
     bool settled() const {
         if (const Service* const from = service()) return from->instances || !from->failure.empty();
-        return std::all_of(sources_.begin(), sources_.end(), [](const Source& s) { return s.attempted; });
+        return std::all_of(sources_.begin(), sources_.end(),
+                           [](const DnsSource& s) { return s.attempted(); });
     }
     std::string failure() const {
         if (const Service* const from = service()) return from->failure;
-        for (const Source& s : sources_) {
-            if (!s.failure.empty()) return s.failure;
+        for (const DnsSource& s : sources_) {
+            if (!s.failure().empty()) return s.failure();
         }
         return {};
     }
 
   private:
-    struct Source {
-        std::string name;
-        std::uint16_t port = 0;
-        bool srv = false;
-        policy::DnsRefresh refresh{};
-        bool attempted = false;
-        std::string failure{};
-    };
-
     // A request is forwarded over the transport that its client used, so with TLS each leader appears twice.
     void add_leaders(std::vector<EndpointAddress>& endpoints) const {
         const auto leaders = owner_->leaders_.find(settings_.name);
@@ -198,6 +196,8 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         if (from == nullptr || !from->instances) return false;
         const std::vector<std::string> before = roster_.endpoints();
         const bool spared_before = roster_.spared() > 0;
+        // Kubernetes knows which pods exist, so a pod that it no longer lists is never spared.
+        if (settings_.discover->kind == config::DiscoverKind::kKubernetes) roster_ = {};
         roster_.update(owner_->loop_.now(), *from->instances, owner_->health_.unhealthy(settings_.name));
         if (!spared_before && roster_.spared() > 0)
             log_warning(
@@ -207,70 +207,13 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         return roster_.endpoints() != before;
     }
 
-    void resolve(std::size_t i) {
-        const auto self = shared_from_this();
-        Source& source = sources_[i];
-        if (source.srv) {
-            owner_->resolver_->resolve_srv_addresses(
-                source.name, [self, i](uv::Resolution<uv::ResolvedSrv> r) {
-                    const auto* resolved = std::get_if<uv::ResolvedSrv>(&r);
-                    self->on_result(
-                        i, resolved ? endpoints_of(*resolved) : std::vector<policy::BalancerEndpoint>{},
-                        resolved ? resolved->ttl : Duration(0), error_of(r));
-                });
-            return;
-        }
-        owner_->resolver_->resolve_addresses(source.name, [self, i](uv::Resolution<uv::ResolvedAddresses> r) {
-            const auto* resolved = std::get_if<uv::ResolvedAddresses>(&r);
-            std::vector<policy::BalancerEndpoint> endpoints;
-            if (resolved != nullptr) {
-                for (const std::string& ip : resolved->ips) {
-                    endpoints.push_back({endpoint_id(ip, self->sources_[i].port), 1});
-                }
-            }
-            self->on_result(i, std::move(endpoints), resolved ? resolved->ttl : Duration(0), error_of(r));
-        });
-    }
-
-    template <typename T>
-    static std::string error_of(const uv::Resolution<T>& r) {
-        const auto* error = std::get_if<uv::ResolveError>(&r);
-        return error != nullptr ? error->message : std::string();
-    }
-
-    // Weight 0 means seldom, not never (RFC 2782).
-    static std::vector<policy::BalancerEndpoint> endpoints_of(const uv::ResolvedSrv& resolved) {
-        std::vector<policy::BalancerEndpoint> out;
-        for (const uv::SrvEndpoint& e : resolved.endpoints) {
-            out.push_back({endpoint_id(e.ip, e.target.port), std::max<std::uint32_t>(1, e.target.weight),
-                           e.target.priority});
-        }
-        return out;
-    }
-
-    void on_result(std::size_t i, std::vector<policy::BalancerEndpoint> endpoints, Duration ttl,
-                   std::string error) {
-        if (owner_ == nullptr) return;
-        Source& source = sources_[i];
-        const Instant now = owner_->loop_.now();
-        const bool failed = !error.empty();
-        if (failed && source.failure.empty()) log_warning("cluster {}: {}", settings_.name, error);
-        if (!failed && !source.failure.empty())
-            log_info("cluster {}: {} is resolved again", settings_.name, source.name);
-        source.failure = std::move(error);
-        source.attempted = true;
-        const auto step = failed
-                              ? source.refresh.on_failure(now, owner_->random_)
-                              : source.refresh.on_resolved(now, std::move(endpoints), ttl, owner_->random_);
-        if (step.changed || failed) {
-            if (step.changed) rebuild();
-            owner_->on_change_(settings_.name, set_);
-        } else if (settled()) {
-            owner_->on_change_(settings_.name, set_);
-        }
-        owner_->loop_.after(step.next - now, [self = shared_from_this(), i] {
-            if (self->owner_ != nullptr) self->resolve(i);
-        });
+    void add_source(const std::string& name, std::uint16_t port) {
+        sources_.emplace_back(owner_->loop_, *owner_->resolver_, settings_.name, name, port,
+                              [this](bool changed) {
+                                  if (changed) rebuild();
+                                  if (changed || settled()) owner_->on_change_(settings_.name, set_);
+                                  tell_sources_of_health();
+                              });
     }
 
     // Without this warning a mistyped name would show only at the next start.
@@ -289,8 +232,8 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         for (std::string& address : roster_.endpoints())
             instances.push_back({std::move(address), 1});
         std::vector<const std::vector<policy::BalancerEndpoint>*> found{&instances};
-        for (const Source& source : sources_)
-            found.push_back(&source.refresh.endpoints());
+        for (const DnsSource& source : sources_)
+            found.push_back(&source.endpoints());
         JoinedEndpoints joined = join_endpoints(literals_, found);
         if (joined.left_out > 0 && !truncated_) {
             log_warning("cluster {}: found {} endpoints; only the maximum of {} is used", settings_.name,
@@ -316,9 +259,9 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
     // all use them.
     void add_tls(std::vector<EndpointAddress>& endpoints) const {
         std::unordered_map<std::string_view, std::string_view> hosts;  // by id
-        for (const Source& source : sources_) {
-            for (const policy::BalancerEndpoint& e : source.refresh.endpoints())
-                hosts.emplace(e.id, source.name);
+        for (const DnsSource& source : sources_) {
+            for (const policy::BalancerEndpoint& e : source.endpoints())
+                hosts.emplace(e.id, source.name());
         }
         const bool is_public = settings_.tls == tls::Mode::kPublic;
         if (is_public && !roots_) tls::Context::system();  // spares workers the disk read
@@ -336,7 +279,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
     Discovery* owner_;  // null once unconfigured
     config::ClusterSettings settings_;
     std::vector<EndpointAddress> literals_;
-    std::vector<Source> sources_;
+    std::list<DnsSource> sources_;
     policy::Roster roster_;
     std::unique_ptr<uv::IdentityFiles> roots_;  // null without `ca`
     EndpointSet set_;
@@ -350,8 +293,9 @@ Discovery::Discovery(uv::Loop& loop, const HealthChecker& health,
       health_(health),
       identity_(std::move(identity)),
       on_change_(std::move(on_change)),
-      random_(uv::random_seed()),
-      resolver_(std::make_unique<uv::Resolver>(loop.raw())) {}
+      resolver_(std::make_unique<uv::Resolver>(loop.raw())) {
+    follow(config::DiscoverKind::kKubernetes, std::bind_front(&Discovery::watch_kubernetes, this));
+}
 
 Discovery::~Discovery() {
     close();
@@ -362,7 +306,18 @@ void Discovery::close() {
         cluster->stop();
     clusters_.clear();
     providers_.clear();
+    watches_.clear();
     if (resolver_) resolver_->close();
+}
+
+Result<void> Discovery::check(const std::vector<config::ClusterSettings>& clusters) const {
+    for (const config::ClusterSettings& cluster : clusters) {
+        if (!cluster.discover || cluster.discover->kind != config::DiscoverKind::kKubernetes) continue;
+        if (const auto api = kubernetes::Api::open(loop_); !api)
+            return Error{"cluster " + cluster.name + ": " + api.error()};
+        break;
+    }
+    return {};
 }
 
 void Discovery::configure(const std::vector<config::ClusterSettings>& clusters) {
@@ -444,6 +399,25 @@ void Discovery::want_services(const std::vector<config::ClusterSettings>& cluste
     }
 }
 
+void Discovery::watch_kubernetes(const std::set<std::string>& services) {
+    std::erase_if(watches_, [&](const auto& watch) { return !services.contains(watch.first); });
+    for (const std::string& service : services) {
+        if (watches_.contains(service)) continue;
+        const auto on_change = [this, service](const std::set<std::string>* addresses,
+                                               const std::string& why) {
+            if (addresses != nullptr) {
+                policy::Instances instances;
+                for (const std::string& address : *addresses)
+                    instances.emplace(address, true);
+                set_instances(config::DiscoverKind::kKubernetes, service, instances);
+            }
+            set_failure(config::DiscoverKind::kKubernetes, service, why);
+        };
+        watches_[service] = std::make_unique<kubernetes::ServiceWatch>(
+            loop_, *config::parse_service_port(service), on_change);
+    }
+}
+
 Discovery::Service* Discovery::find_service(config::DiscoverKind kind, const std::string& name) {
     const auto provider = providers_.find(kind);
     if (provider == providers_.end()) return nullptr;
@@ -471,7 +445,10 @@ void Discovery::set_failure(config::DiscoverKind kind, const std::string& servic
 }
 
 void Discovery::health_changed(const std::string& cluster) {
-    if (const auto it = clusters_.find(cluster); it != clusters_.end()) it->second->refresh_instances();
+    const auto it = clusters_.find(cluster);
+    if (it == clusters_.end()) return;
+    it->second->refresh_instances();
+    it->second->tell_sources_of_health();
 }
 
 void Discovery::set_leaders(const std::string& cluster, const std::vector<config::HostPort>& leaders) {

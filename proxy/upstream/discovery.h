@@ -1,6 +1,6 @@
-// Discovers each cluster's endpoints: literal addresses, names (A/AAAA) and SRV records, which are refreshed
-// by their TTL. The registry and gossip supply the instances of services, and policy::Roster decides which of
-// those stay.
+// Discovers each cluster's endpoints: literal addresses, names (A/AAAA) and SRV records (dns_source.h).
+// The registry and gossip supply the instances of services, and policy::Roster decides which of those stay.
+// kubernetes::ServiceWatch supplies the pods of a Service.
 //
 // It runs on the main thread. A cluster whose sources do not change keeps its endpoints over a reload. The
 // last good result stays in use while names cannot be resolved.
@@ -16,7 +16,6 @@
 #include <unordered_map>
 #include <vector>
 
-#include "base/random.h"
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
 #include "config/settings.h"
@@ -24,6 +23,10 @@
 #include "filters/policy/roster.h"
 #include "proxy/snapshot.h"
 #include "proxy/upstream/health_checker.h"
+
+namespace outrider::kubernetes {
+class ServiceWatch;
+}
 
 namespace outrider::proxy {
 
@@ -53,6 +56,8 @@ class Discovery {
               OnChange on_change);
     ~Discovery();
 
+    // Fails if a cluster needs the Kubernetes API server, and this process has no service account.
+    Result<void> check(const std::vector<config::ClusterSettings>& clusters) const;
     void configure(const std::vector<config::ClusterSettings>& clusters);
     // Never null for a configured cluster; may be empty while nothing has been resolved.
     std::unordered_map<std::string, EndpointSet> endpoints() const;
@@ -78,7 +83,7 @@ class Discovery {
     // Reports that the source failed. The endpoints stay, and settled() waits no longer. set_instances()
     // clears the failure.
     void set_failure(config::DiscoverKind kind, const std::string& service, std::string why);
-    // A lost instance that was spared may have failed now.
+    // A lost instance that was spared may have failed now, or all endpoints of a name.
     void health_changed(const std::string& cluster);
 
     // --- for rollouts
@@ -107,16 +112,17 @@ class Discovery {
     Service* find_service(config::DiscoverKind kind, const std::string& name);
     void start_clusters();
     void want_services(const std::vector<config::ClusterSettings>& clusters);
+    void watch_kubernetes(const std::set<std::string>& services);
 
     uv::Loop& loop_;
     const HealthChecker& health_;
     const std::shared_ptr<const tls::Identity> identity_;
     std::map<std::string, std::vector<config::HostPort>> leaders_;  // by cluster
     std::map<config::DiscoverKind, Provider> providers_;
+    std::map<std::string, std::unique_ptr<kubernetes::ServiceWatch>> watches_;  // by Discover::name
     OnChange on_change_;
     std::vector<config::ClusterSettings> configured_;
     std::map<std::string, config::ClusterSettings> prepared_;  // by prefetch_name()
-    Random random_;
     std::unique_ptr<uv::Resolver> resolver_;
     std::unordered_map<std::string, std::shared_ptr<Cluster>> clusters_;
 };

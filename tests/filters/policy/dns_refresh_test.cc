@@ -37,6 +37,51 @@ TEST(DnsRefresh, FailuresBackOffWithJitterInsideTheirBounds) {
     }
 }
 
+const std::set<std::string> kBoth = {"10.0.0.1:80", "10.0.0.2:80"};
+
+TEST(DnsRefresh, ResolvesEarlyOnlyWhileAllEndpointsAreUnhealthy) {
+    Random random(1);
+    DnsRefresh refresh;
+    const Instant retry = refresh.on_failure(t0 - 1min, random).next;
+    EXPECT_EQ(refresh.next({}), retry) << "a name without endpoints keeps its backoff";
+    refresh.on_resolved(t0, kTwo, 30s, random);
+    EXPECT_EQ(refresh.next({"10.0.0.1:80", "10.0.0.9:80"}), t0 + 30s);
+    EXPECT_LE(refresh.next(kBoth), t0 + 250ms);
+    EXPECT_EQ(refresh.next({}), t0 + 30s);
+}
+
+TEST(DnsRefresh, EarlyLookupsSlowDownWhateverTheyFindAndAreQuickAgainAfterAQuietTime) {
+    for (std::uint64_t seed = 0; seed < 100; ++seed) {
+        Random random(seed);
+        DnsRefresh refresh;
+        Instant now = t0;
+        refresh.on_resolved(now, kTwo, 5min, random);
+        for (const Duration longest : {250ms, 500ms, 1000ms, 2000ms, 2000ms, 2000ms, 2000ms, 2000ms}) {
+            const Duration pause = refresh.next(kBoth) - now;
+            EXPECT_GE(pause, longest / 2) << "seed " << seed;
+            EXPECT_LE(pause, longest) << "seed " << seed;
+            now += pause;
+            refresh.on_resolved(now, {kTwo[random.below(2)]}, 5min, random);
+        }
+        now += 15s;
+        refresh.on_resolved(now, kTwo, 5min, random);
+        EXPECT_LE(refresh.next(kBoth), now + 250ms);
+    }
+}
+
+// A headless Service has no records while none of its pods is ready.
+TEST(DnsRefresh, FailuresDoNotDelayEarlyLookups) {
+    Random random(1);
+    DnsRefresh refresh;
+    Instant now = t0;
+    refresh.on_resolved(now, kTwo, 30s, random);
+    for (int i = 0; i < 100; ++i) {
+        refresh.on_failure(now, random);
+        EXPECT_LE(refresh.next(kBoth), now + 2s);
+        now = refresh.next(kBoth);
+    }
+}
+
 TEST(DnsRefresh, FailuresKeepTheLastGoodEndpoints) {
     Random random(1);
     DnsRefresh refresh;

@@ -1,0 +1,195 @@
+#include "proxy/kubernetes/endpoint_slices.h"
+
+#include <algorithm>
+#include <string_view>
+
+#include <fmt/format.h>
+#include <nlohmann/json.hpp>
+
+#include "config/syntax.h"
+
+namespace outrider::kubernetes {
+
+namespace {
+
+// Kubernetes allows no longer name.
+constexpr std::size_t kSliceTextBytesMax = 253;
+constexpr std::size_t kPortsShownMax = 8;
+
+const nlohmann::json& slice_member(const nlohmann::json& object, const char* name) {
+    static const nlohmann::json kAbsent;
+    const auto found = object.find(name);
+    return found == object.end() ? kAbsent : *found;
+}
+
+std::string slice_text(const nlohmann::json& value) {
+    if (!value.is_string()) return {};
+    std::string text = value.get_ref<const std::string&>().substr(0, kSliceTextBytesMax);
+    // The text may go into a log.
+    std::replace_if(text.begin(), text.end(), [](char c) { return c < ' ' || c > '~'; }, '?');
+    return text;
+}
+
+const nlohmann::json::array_t& slice_array(const nlohmann::json& value) {
+    static const nlohmann::json::array_t kNone;
+    return value.is_array() ? value.get_ref<const nlohmann::json::array_t&>() : kNone;
+}
+
+bool slice_condition(const nlohmann::json& endpoint, const char* name, bool absent) {
+    const nlohmann::json& value = slice_member(slice_member(endpoint, "conditions"), name);
+    return value.is_boolean() ? value.get<bool>() : absent;
+}
+
+}  // namespace
+
+EndpointSlices::Slice EndpointSlices::parse(const nlohmann::json& object) {
+    Slice slice;
+    slice.ipv6 = slice_text(slice_member(object, "addressType")) == "IPv6";
+    for (const nlohmann::json& port : slice_array(slice_member(object, "ports"))) {
+        const nlohmann::json& number = slice_member(port, "port");
+        if (!number.is_number_integer() || number < 1 || number > 65535) continue;
+        slice.has_ports = true;
+        if (const std::string protocol = slice_text(slice_member(port, "protocol"));
+            protocol.empty() || protocol == "TCP") {
+            slice.ports.push_back({slice_text(slice_member(port, "name")), number.get<std::uint16_t>()});
+        }
+    }
+    for (const nlohmann::json& endpoint : slice_array(slice_member(object, "endpoints"))) {
+        // The API defines no meaning for further addresses.
+        const auto& addresses = slice_array(slice_member(endpoint, "addresses"));
+        std::string ip = addresses.empty() ? "" : slice_text(addresses.front());
+        if (!config::is_ip_literal(ip)) continue;
+        const nlohmann::json& pod = slice_member(endpoint, "targetRef");
+        const bool ready = slice_condition(endpoint, "ready", true);
+        // With publishNotReadyAddresses, even a terminating pod is `ready`.
+        slice.endpoints.push_back(
+            {.ip = std::move(ip),
+             .pod = slice_text(slice_member(pod, "name")) + slice_text(slice_member(pod, "uid")),
+             .ready = ready && !slice_condition(endpoint, "terminating", false),
+             .serving = ready || slice_condition(endpoint, "serving", false)});
+    }
+    return slice;
+}
+
+std::string EndpointSlices::replace(const nlohmann::json& list) {
+    std::string version = slice_text(slice_member(slice_member(list, "metadata"), "resourceVersion"));
+    const nlohmann::json& items = slice_member(list, "items");
+    if (version.empty() || !(items.is_array() || items.is_null())) return {};
+    slices_.clear();
+    entries_ = 0;
+    overflowed_ = false;
+    for (const nlohmann::json& item : slice_array(items))
+        apply("ADDED", item);
+    return version;
+}
+
+void EndpointSlices::apply(const std::string& type, const nlohmann::json& object) {
+    std::string name = slice_text(slice_member(slice_member(object, "metadata"), "name"));
+    if (name.empty()) return;
+    if (const auto known = slices_.find(name); known != slices_.end()) {
+        entries_ -= known->second.entries();
+        slices_.erase(known);
+    }
+    if (type == "DELETED") return;
+    Slice slice = parse(object);
+    if (entries_ + slice.entries() > kSliceEntriesMax) {
+        overflowed_ = true;
+        return;
+    }
+    entries_ += slice.entries();
+    slices_.emplace(std::move(name), std::move(slice));
+}
+
+EndpointSlices::Choice EndpointSlices::choose_port() {
+    std::set<Port> ports;
+    bool has_ports = false;
+    for (const auto& [name, slice] : slices_) {
+        ports.insert(slice.ports.begin(), slice.ports.end());
+        has_ports |= slice.has_ports;
+    }
+    const auto select = [&](const auto& fits) {
+        const auto port = std::find_if(ports.begin(), ports.end(), fits);
+        if (port != ports.end()) last_port_ = *port;
+        return port != ports.end();
+    };
+    const auto has_last_name = [&](const Port& port) { return last_port_ && port.name == last_port_->name; };
+    const auto has_last_number = [&](const Port& port) {
+        return last_port_ && port.number == last_port_->number;
+    };
+    const auto is_wanted = [&](const Port& port) {
+        return target_.port_name.empty() ? port.number == target_.port_number
+                                         : port.name == target_.port_name;
+    };
+    if (select([&](const Port& port) { return is_wanted(port) && has_last_name(port); }) || select(is_wanted))
+        return {last_port_->name, {}};
+    const bool numbered = target_.port_name.empty();
+    if (numbered && !has_ports) return {};
+    if (numbered && select([&](const Port&) { return ports.begin()->name == ports.rbegin()->name; }))
+        return {last_port_->name, {}};
+
+    std::string known;
+    std::size_t shown = 0;
+    for (const Port& port : ports) {
+        if (++shown > kPortsShownMax) break;
+        known += fmt::format("{}{} ({})", known.empty() ? "" : ", ",
+                             port.name.empty() ? "no name" : port.name, port.number);
+    }
+    const std::string wanted = numbered ? std::to_string(target_.port_number) : "named " + target_.port_name;
+    if (ports.empty())
+        return {{}, "no pod has a TCP port " + wanted + "; check the Service's ports and their targetPort"};
+    const std::string problem = fmt::format(
+        "no pod has a TCP port {}; in `discover`, write one of the Service's ports: {}", wanted, known);
+    // A Service that gets a second port must name its first one, so the number may be all that stays.
+    if (numbered && (select(has_last_name) || select(has_last_number)))
+        return {last_port_->name, problem + ". The former port stays in use until this sidecar restarts"};
+    return {{}, problem};
+}
+
+std::set<std::string> EndpointSlices::addresses(const Choice& port, bool Endpoint::* condition) const {
+    std::set<std::string> out;
+    // The two slices of a dual-stack pod change one after the other. Only the preferred one decides.
+    std::set<std::string_view> preferred_pods;
+    for (const bool preferred : {true, false}) {
+        for (const auto& [name, slice] : slices_) {
+            if ((slice.ipv6 == prefer_ipv6_) != preferred) continue;
+            const auto named = std::find_if(slice.ports.begin(), slice.ports.end(),
+                                            [&](const Port& one) { return one.name == port.name; });
+            if (port.name && named == slice.ports.end()) continue;
+            const std::uint16_t number = port.name ? named->number : target_.port_number;
+            for (const Endpoint& endpoint : slice.endpoints) {
+                if (preferred && !endpoint.pod.empty()) preferred_pods.insert(endpoint.pod);
+                if (endpoint.*condition && (preferred || !preferred_pods.contains(endpoint.pod)))
+                    out.insert(config::to_string(config::HostPort{endpoint.ip, number}));
+            }
+        }
+    }
+    return out;
+}
+
+EndpointSlices::Merged EndpointSlices::merge() {
+    Merged out;
+    if (slices_.empty()) {
+        out.problem = "no EndpointSlice exists; check the Service's name, namespace and selector";
+    } else if (std::all_of(slices_.begin(), slices_.end(),
+                           [](const auto& slice) { return slice.second.endpoints.empty(); })) {
+        out.problem = "no pod with an IP address belongs to the Service; check its selector, and the pods";
+    } else {
+        const Choice port = choose_port();
+        out.problem = port.problem;
+        if (port.name || port.problem.empty()) {
+            out.addresses = addresses(port, &Endpoint::ready);
+            if (out.addresses.empty()) out.addresses = addresses(port, &Endpoint::serving);
+        }
+        if (out.addresses.empty() && out.problem.empty())
+            out.problem = "no pod with this port is ready; look at the pods' readiness probes";
+    }
+    if (overflowed_) {
+        out.problem = fmt::format(
+            "the EndpointSlices have more than {} entries, so some are ignored; split the "
+            "Service",
+            kSliceEntriesMax);
+    }
+    return out;
+}
+
+}  // namespace outrider::kubernetes

@@ -1,0 +1,111 @@
+#include "proxy/kubernetes/service_watch.h"
+
+#include <cstdlib>
+#include <cstring>
+#include <utility>
+
+#include "base/backoff.h"
+#include "base/log.h"
+#include "base/uv/acceptor.h"
+
+namespace outrider::kubernetes {
+
+namespace {
+
+constexpr Duration kSliceListTimeout = std::chrono::seconds(10);
+// A watch that has stayed open this long counts as a success.
+constexpr Duration kSliceWatchProof = std::chrono::seconds(3);
+
+// Every pod has an address of the cluster's primary family, which is that of the API server's Service.
+bool primary_family_is_ipv6() {
+    const char* const host = std::getenv("KUBERNETES_SERVICE_HOST");
+    return host != nullptr && std::strchr(host, ':') != nullptr;
+}
+
+}  // namespace
+
+Duration relist_wait(unsigned attempts, Random& random) {
+    return backoff(attempts, std::chrono::milliseconds(500), std::chrono::seconds(15), random);
+}
+
+ServiceWatch::ServiceWatch(uv::Loop& loop, config::ServicePort target, OnChange on_change)
+    : loop_(loop),
+      service_(target.service),
+      resource_{
+          .group = "discovery.k8s.io", .plural = "endpointslices", .ns = target.ns, .verbs = "list, watch"},
+      on_change_(std::move(on_change)),
+      random_(uv::random_seed()),
+      slices_(std::move(target), primary_family_is_ipv6()) {
+    loop_.schedule(*this, Duration(0));
+}
+
+std::string ServiceWatch::selector() const {
+    return "labelSelector=kubernetes.io%2Fservice-name%3D" + service_;
+}
+
+void ServiceWatch::on_timeout(Instant) {
+    if (!watching_) return list();
+    attempts_ = 0;
+    if (!std::exchange(failure_, {}).empty()) report();
+}
+
+void ServiceWatch::list() {
+    if (!api_) {
+        auto api = Api::open(loop_);
+        if (!api) return retry(api.error());
+        api_ = std::move(*api);
+        if (resource_.ns.empty()) resource_.ns = api_->own_namespace();
+    }
+    list_ = api_->call(resource_, "GET", "?" + selector(), "", kSliceListTimeout,
+                       [this](Reply& reply) { on_list(reply); });
+}
+
+void ServiceWatch::on_list(const Reply& reply) {
+    const std::string version = reply.failure.empty() ? slices_.replace(reply.body) : "";
+    if (version.empty()) {
+        watch_failed_ = false;
+        return retry(reply.failure.empty() ? "the API server sent an invalid list of EndpointSlices"
+                                           : reply.failure);
+    }
+    if (!watch_failed_) failure_.clear();
+    watching_ = true;
+    loop_.schedule(*this, kSliceWatchProof);
+    watch_ = api_->watch(
+        resource_, selector(), version,
+        [this](const std::string& type, const nlohmann::json& object) {
+            slices_.apply(type, object);
+            merged_ = slices_.merge();
+            report();
+        },
+        [this](const std::string& failure) {
+            watching_ = false;
+            watch_failed_ = !failure.empty();
+            retry(failure);
+        });
+    merged_ = slices_.merge();
+    report();
+}
+
+void ServiceWatch::retry(std::string failure) {
+    failure_ = std::move(failure);
+    loop_.schedule(*this, relist_wait(attempts_++, random_));
+    report();
+}
+
+void ServiceWatch::report() {
+    const std::string name = "Service " + (resource_.ns.empty() ? service_ : service_ + "." + resource_.ns);
+    std::string text = failure_;
+    if (merged_ && !merged_->problem.empty())
+        text += (text.empty() ? "" : ". Last seen: ") + merged_->problem;
+    if (text != logged_) {
+        if (text.empty()) {
+            log_info("{}: its endpoints are up to date", name);
+        } else {
+            log_warning("{}: {}", name, text);
+        }
+        logged_ = text;
+    }
+    on_change_(merged_ ? &merged_->addresses : nullptr, text.empty() ? text : name + ": " + text);
+}
+
+}  // namespace outrider::kubernetes
