@@ -11,8 +11,8 @@ data:
     [control]
     name        = "${POD_NAME:-outrider-control-0}"
     data        = "/var/lib/outrider/control"
-    api_listen  = "0.0.0.0:2379"
-    peer_listen = "0.0.0.0:2380"
+    api_listen  = "[::]:2379"         # IPv4 and IPv6
+    peer_listen = "[::]:2380"
 
     [control.peers]                   # names of the headless Service, the same in every pod
     outrider-control-0 = "outrider-control-0.outrider-control:2380"
@@ -20,7 +20,7 @@ data:
     outrider-control-2 = "outrider-control-2.outrider-control:2380"
 
     [admin]
-    listen = "0.0.0.0:9902"           # kubelet, Prometheus
+    listen = "[::]:9902"              # kubelet, Prometheus
 ---
 apiVersion: v1
 kind: Service

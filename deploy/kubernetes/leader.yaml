@@ -1,28 +1,47 @@
-# Three instances of a service, of which one may write (docs/leadership.md). Replace the container `app` by yours, and the secret.
+# Two replicas of a service, of which one may write (docs/leadership.md):  kubectl apply -f deploy/kubernetes/leader.yaml
+# They elect their leader by the Lease `ledger`, which the first of them creates. Replace the container `app` by yours.
 apiVersion: v1
-kind: Secret
+kind: ServiceAccount
+metadata:
+  name: ledger
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: ledger
+rules:
+  - apiGroups: ["coordination.k8s.io"]
+    resources: ["leases"]
+    resourceNames: ["ledger"]
+    verbs: ["get", "watch", "create", "update"]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: ledger
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: ledger }
+subjects:
+  - { kind: ServiceAccount, name: ledger }
+---
+apiVersion: v1
+kind: ConfigMap
 metadata:
   name: ledger-sidecar
-stringData:
+data:
   sidecar.toml: |
-    [node]                            # the name defaults to the pod's
-    name  = "${POD_NAME:-ledger-0}"
-    state = "/var/lib/outrider"
+    [node]
+    name    = "${POD_NAME:-}"
+    address = "${POD_IP:-127.0.0.1}"  # the other replica forwards requests to this address
 
     [admin]
-    status_listen = "0.0.0.0:9902"    # kubelet, Prometheus
+    status_listen = "[::]:9902"       # for Prometheus; [::] is IPv4 and IPv6
 
     [leadership.ledger]
-    secret = "replace this by 32 or more random characters"
-
-    [leadership.ledger.members]       # names of the headless Service, the same in every pod
-    ledger-0 = "ledger-0.ledger-members:7946"
-    ledger-1 = "ledger-1.ledger-members:7946"
-    ledger-2 = "ledger-2.ledger-members:7946"
+    backend = "kubernetes"
 
     [[listener]]
     name   = "inbound"
-    listen = "0.0.0.0:8080"
+    listen = "[::]:${OUTRIDER_PORT:-8080}"
 
     [[route]]
     listener     = "inbound"
@@ -31,45 +50,60 @@ stringData:
 
     [[cluster]]
     name      = "app"
-    endpoints = ["127.0.0.1:3000"]
+    endpoints = ["${UPSTREAM:-127.0.0.1:3000}"]
     health    = { path = "/healthz" }
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: ledger-members                # for the sidecars: an address for each pod, also before it is ready
-spec:
-  clusterIP: None
-  publishNotReadyAddresses: true
-  selector: { app: ledger }
-  ports:
-    - { name: members, port: 7946, protocol: UDP }
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: ledger                        # for clients: any pod accepts any request
+  name: ledger                        # any pod accepts any request
 spec:
   selector: { app: ledger }
   ports:
-    - { port: 80, targetPort: outrider }
+    - { name: http, port: 80, targetPort: outrider }
 ---
-apiVersion: apps/v1
-kind: StatefulSet
+apiVersion: policy/v1
+kind: PodDisruptionBudget
 metadata:
   name: ledger
 spec:
-  serviceName: ledger-members
-  replicas: 3                         # as many as there are members
-  podManagementPolicy: Parallel
+  maxUnavailable: 1                   # a leader that is evicted needs a successor
+  selector:
+    matchLabels: { app: ledger }
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: ledger
+spec:
+  replicas: 2
   selector:
     matchLabels: { app: ledger }
   template:
     metadata:
       labels: { app: ledger }
+      annotations:
+        outrider/upstream: "127.0.0.1:3000"
     spec:
-      terminationGracePeriodSeconds: 40   # longer than drain.delay + drain.timeout
-      securityContext: { runAsNonRoot: true, runAsUser: 65532 }
+      serviceAccountName: ledger
+      terminationGracePeriodSeconds: 40
+      containers:
+        - name: app
+          image: outrider:0.1.0
+          args: ["ledger"]            # an example application, on loopback
+          lifecycle:
+            preStop: { sleep: { seconds: 10 } }   # it serves until the lead is handed over
+          resources:
+            requests: { cpu: 100m, memory: 64Mi }
+            limits: { memory: 128Mi }
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: ["ALL"] }
+            seccompProfile: { type: RuntimeDefault }
+      # The rest is sidecar/sidecar.yaml, with the name of this file's ConfigMap.
       initContainers:
         - name: outrider
           image: outrider:0.1.0
@@ -78,27 +112,49 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: POD_IP
+              valueFrom: { fieldRef: { fieldPath: status.podIP } }
+            - name: UPSTREAM          # where the application listens: host:port or unix:/path
+              valueFrom: { fieldRef: { fieldPath: "metadata.annotations['outrider/upstream']" } }
+            - name: OUTRIDER_PORT     # the port named outrider
+              value: "8080"
+            - name: OUTRIDER_SOCKET   # where probes and `kubectl exec` find the sidecar, whatever its file says
+              value: /run/outrider/admin.sock
           ports:
             - { name: outrider, containerPort: 8080 }
-            - { name: members, containerPort: 7946, protocol: UDP }
-            - { name: status, containerPort: 9902 }
-          readinessProbe:             # 503 until this member votes (`lease` + 5 %), and while it cannot reach its leader
-            httpGet: { path: /ready, port: status }
+            - { name: outrider-status, containerPort: 9902 }
+          startupProbe:               # the application starts once this has succeeded
+            exec: { command: ["outrider", "live"] }
+            periodSeconds: 1
+            timeoutSeconds: 3
+            failureThreshold: 60
+          readinessProbe:
+            exec: { command: ["outrider", "ready"] }
             periodSeconds: 2
+            timeoutSeconds: 3
           livenessProbe:
-            httpGet: { path: /live, port: status }
+            exec: { command: ["outrider", "live"] }
+            periodSeconds: 10
+            timeoutSeconds: 3
           lifecycle:
-            preStop:
-              exec: { command: ["outrider", "drain"] }
+            preStop:                  # runs as soon as the pod is deleted, beside the application's own hook
+              exec: { command: ["outrider", "drain", "--inbound"] }
+          resources:                  # initial values: watch process_resident_memory_bytes and the CPU use
+            requests: { cpu: 100m, memory: 64Mi }
+            # Workers and default bounds follow the limits; stores of keys get half of the memory.
+            limits: { cpu: "1", memory: 256Mi }
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: ["ALL"] }
+            seccompProfile: { type: RuntimeDefault }
           volumeMounts:
-            - { name: config, mountPath: /etc/outrider, readOnly: true }
-            - { name: state, mountPath: /var/lib/outrider }
-      containers:
-        - name: app
-          image: outrider:0.1.0
-          args: ["ledger"]            # an example application, on loopback
+            - { name: outrider, mountPath: /etc/outrider, readOnly: true }
+            - { name: outrider-run, mountPath: /run/outrider }
       volumes:
-        - name: config
-          secret: { secretName: ledger-sidecar }
-        - name: state
-          emptyDir: {}                # outlives the container, not the pod
+        - name: outrider
+          configMap: { name: ledger-sidecar }
+        - name: outrider-run            # for an application that listens on a Unix socket: mount the volume there, too
+          emptyDir: { medium: Memory, sizeLimit: 1Mi }

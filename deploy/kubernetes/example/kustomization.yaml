@@ -1,7 +1,7 @@
-# A ledger with a sidecar:  kubectl apply -k deploy/kubernetes/example
+# Three ledgers whose sidecars share their idempotency keys:  kubectl apply -k deploy/kubernetes/example
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
-resources: [ledger.yaml]
+resources: [ledger.yaml, keys.yaml]
 components: [../sidecar]
 configMapGenerator:
   - { name: outrider, files: [sidecar.toml] }

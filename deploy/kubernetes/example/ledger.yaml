@@ -1,11 +1,12 @@
 # `outrider ledger`, an example application: accounts and transfers over HTTP. It knows nothing of its sidecar.
+# Each replica keeps accounts of its own in memory, where a real application has a database.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: ledger
   labels: { app: ledger, outrider: sidecar }      # the second label requests the sidecar
 spec:
-  replicas: 2
+  replicas: 3
   selector:
     matchLabels: { app: ledger }
   template:
@@ -26,8 +27,6 @@ spec:
           args: ["ledger", "--listen", "unix:/run/outrider/app.sock"]   # only the sidecar can reach it
           volumeMounts:
             - { name: outrider-run, mountPath: /run/outrider }    # the sidecar brings this volume
-          lifecycle:
-            preStop: { sleep: { seconds: 10 } }   # new requests come for drain.delay (5 s) after the pod was deleted
           resources:
             requests: { cpu: 100m, memory: 64Mi }
             limits: { memory: 128Mi }

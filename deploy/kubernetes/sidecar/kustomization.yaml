@@ -5,3 +5,12 @@ kind: Component
 patches:
   - path: sidecar.yaml
     target: { kind: Deployment, labelSelector: outrider=sidecar }
+# New requests come for some seconds after a pod was deleted, so the application pauses before it gets SIGTERM.
+# kustomize cannot see whether a container has a preStop hook: the label `outrider/pre-stop: own` says so.
+resources: [pause.yaml]
+replacements:
+  - source: { kind: OutriderPause, fieldPath: seconds }
+    targets:
+      - select: { kind: Deployment, labelSelector: "outrider=sidecar,outrider/pre-stop!=own" }
+        fieldPaths: [spec.template.spec.containers.*.lifecycle.preStop.sleep.seconds]
+        options: { create: true }
