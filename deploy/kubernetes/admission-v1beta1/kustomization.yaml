@@ -4,7 +4,7 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../admission]
 patches:
-  - target: { group: admissionregistration.k8s.io }
+  - target: { kind: Mutating.* }
     patch: |-
       - op: replace
         path: /apiVersion

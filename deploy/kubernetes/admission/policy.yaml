@@ -11,38 +11,70 @@ spec:
       - { apiGroups: [""], apiVersions: ["v1"], operations: ["CREATE"], resources: ["pods"] }
   matchConditions:
     - name: has-no-outrider             # neither as a sidecar nor as a node of the quorum
-      expression: >-
-        object.spec.containers.all(c, c.name != "outrider") &&
-        (!has(object.spec.initContainers) || object.spec.initContainers.all(c, c.name != "outrider"))
+      expression: (object.spec.containers + object.spec.?initContainers.orValue([])).all(c, c.name != "outrider")
     - name: has-its-own-network         # otherwise the sidecar would take ports of the host
-      expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"
+      expression: "!object.spec.?hostNetwork.orValue(false)"
   failurePolicy: Fail
   reinvocationPolicy: Never
+  variables:
+    - name: declared                    # the TCP ports of the pod's containers
+      expression: >-
+        (object.spec.containers + object.spec.?initContainers.orValue([]))
+          .map(c, c.?ports.orValue([]).filter(p, p.protocol == "TCP").map(p, p.containerPort)).flatten()
+    - name: upstream                    # the annotation, or else the first declared port
+      expression: >-
+        object.metadata.?annotations["outrider/upstream"].orValue(
+          "127.0.0.1:" + string((variables.declared + [3000])[0]))
+    - name: used
+      expression: variables.declared + variables.upstream.findAll(":[0-9]{1,5}$").map(p, int(p.substring(1)))
+    - name: port                        # 8080, or the next higher port that the pod does not use
+      expression: ([8080] + variables.used.map(p, p + 1)).filter(p, p >= 8080 && !(p in variables.used)).min()
+    - name: pauses                      # new requests come for some seconds after a pod was deleted
+      expression: |
+        object.spec.containers.transformList(i, c, !c.?lifecycle.preStop.hasValue(), has(c.lifecycle)
+          ? JSONPatch{op: "add", path: "/spec/containers/" + string(i) + "/lifecycle/preStop", value: {"sleep": {"seconds": 10}}}
+          : JSONPatch{op: "add", path: "/spec/containers/" + string(i) + "/lifecycle", value: {"preStop": {"sleep": {"seconds": 10}}}})
   mutations:
     - patchType: JSONPatch
       jsonPatch:
-        # This is the container of ../sidecar/sidecar.yaml: after a change there, tests/kubernetes prints the new text.
-        # CEL's maps hold values of one type, hence dyn().
+        # The container is that of ../sidecar/sidecar.yaml; integration/kubernetes/test_manifests.py compares them.
+        # It is one mutation, because a later one would see the changed pod. CEL's maps hold values of one type, hence dyn().
         expression: |
+          variables.pauses +
+          (size(variables.pauses) == 0 ? [] :
+           [JSONPatch{op: "add", path: "/spec/terminationGracePeriodSeconds", value: object.spec.terminationGracePeriodSeconds + 10}]) +
+          (has(object.metadata.annotations) ? [] : [JSONPatch{op: "add", path: "/metadata/annotations", value: {}}]) +
           (has(object.spec.initContainers) ? [] : [JSONPatch{op: "add", path: "/spec/initContainers", value: []}]) +
           (has(object.spec.volumes) ? [] : [JSONPatch{op: "add", path: "/spec/volumes", value: []}]) +
-          (has(object.spec.volumes) && object.spec.volumes.exists(v, v.name == "outrider-run") ? [] :
-           [JSONPatch{op: "add", path: "/spec/volumes/-", value: {"name": dyn("outrider-run"), "emptyDir": dyn({"medium": dyn("Memory"), "sizeLimit": dyn("1Mi")})}}]) +
-          [JSONPatch{op: "add", path: "/spec/volumes/-", value: {"name": dyn("outrider"), "configMap": dyn({"name": dyn("outrider")})}},
+          (object.spec.?volumes.orValue([]).exists(v, v.name == "outrider-run") ? [] :
+           [JSONPatch{op: "add", path: "/spec/volumes/-", value: {"name": dyn("outrider-run"), "emptyDir": dyn({"medium": "Memory", "sizeLimit": "1Mi"})}}]) +
+          [JSONPatch{op: "add", path: "/metadata/annotations/outrider~1upstream", value: variables.upstream},
+           JSONPatch{op: "add", path: "/spec/volumes/-", value: {"name": dyn("outrider"), "configMap": dyn({"name": "outrider"})}},
            JSONPatch{op: "add", path: "/spec/initContainers/0", value: {
             "name": dyn("outrider"),
             "image": dyn(params.data.image),
             "restartPolicy": dyn("Always"),
             "args": dyn(["run", "-c", "/etc/outrider/sidecar.toml"]),
-            "env": dyn([{"name": dyn("POD_NAME"), "valueFrom": dyn({"fieldRef": dyn({"fieldPath": dyn("metadata.name")})})}, {"name": dyn("POD_IP"), "valueFrom": dyn({"fieldRef": dyn({"fieldPath": dyn("status.podIP")})})}, {"name": dyn("UPSTREAM"), "valueFrom": dyn({"fieldRef": dyn({"fieldPath": dyn("metadata.annotations['outrider/upstream']")})})}, {"name": dyn("OUTRIDER_PORT"), "value": dyn("8080")}, {"name": dyn("OUTRIDER_SOCKET"), "value": dyn("/run/outrider/admin.sock")}]),
-            "ports": dyn([{"name": dyn("outrider"), "containerPort": dyn(8080)}, {"name": dyn("outrider-status"), "containerPort": dyn(9902)}]),
-            "startupProbe": dyn({"exec": dyn({"command": dyn(["outrider", "live"])}), "periodSeconds": dyn(1), "timeoutSeconds": dyn(3), "failureThreshold": dyn(60)}),
-            "readinessProbe": dyn({"exec": dyn({"command": dyn(["outrider", "ready"])}), "periodSeconds": dyn(2), "timeoutSeconds": dyn(3)}),
-            "livenessProbe": dyn({"exec": dyn({"command": dyn(["outrider", "live"])}), "periodSeconds": dyn(10), "timeoutSeconds": dyn(3)}),
-            "lifecycle": dyn({"preStop": dyn({"exec": dyn({"command": dyn(["outrider", "drain", "--inbound"])})})}),
-            "resources": dyn({"requests": dyn({"cpu": dyn("100m"), "memory": dyn("64Mi")}), "limits": dyn({"cpu": dyn("1"), "memory": dyn("256Mi")})}),
-            "securityContext": dyn({"runAsNonRoot": dyn(true), "runAsUser": dyn(65532), "allowPrivilegeEscalation": dyn(false), "readOnlyRootFilesystem": dyn(true), "capabilities": dyn({"drop": dyn(["ALL"])}), "seccompProfile": dyn({"type": dyn("RuntimeDefault")})}),
-            "volumeMounts": dyn([{"name": dyn("outrider"), "mountPath": dyn("/etc/outrider"), "readOnly": dyn(true)}, {"name": dyn("outrider-run"), "mountPath": dyn("/run/outrider")}])
+            "env": dyn([
+              {"name": dyn("POD_NAME"), "valueFrom": dyn({"fieldRef": {"fieldPath": "metadata.name"}})},
+              {"name": dyn("POD_IP"), "valueFrom": dyn({"fieldRef": {"fieldPath": "status.podIP"}})},
+              {"name": dyn("UPSTREAM"), "valueFrom": dyn({"fieldRef": {"fieldPath": "metadata.annotations['outrider/upstream']"}})},
+              {"name": dyn("OUTRIDER_PORT"), "value": dyn(string(variables.port))},
+              {"name": dyn("OUTRIDER_SOCKET"), "value": dyn("/run/outrider/admin.sock")}]),
+            "ports": dyn([
+              {"name": dyn("outrider"), "containerPort": dyn(variables.port)},
+              {"name": dyn("outrider-status"), "containerPort": dyn(9902)}]),
+            "startupProbe": dyn({"exec": dyn({"command": ["outrider", "live"]}), "periodSeconds": dyn(1), "timeoutSeconds": dyn(3), "failureThreshold": dyn(60)}),
+            "readinessProbe": dyn({"exec": dyn({"command": ["outrider", "ready"]}), "periodSeconds": dyn(2), "timeoutSeconds": dyn(3)}),
+            "livenessProbe": dyn({"exec": dyn({"command": ["outrider", "live"]}), "periodSeconds": dyn(10), "timeoutSeconds": dyn(3)}),
+            "lifecycle": dyn({"preStop": {"exec": {"command": ["outrider", "drain", "--inbound"]}}}),
+            "resources": dyn({"requests": {"cpu": "100m", "memory": "64Mi"}, "limits": {"cpu": "1", "memory": "256Mi"}}),
+            "securityContext": dyn({
+              "runAsNonRoot": dyn(true), "runAsUser": dyn(65532), "allowPrivilegeEscalation": dyn(false), "readOnlyRootFilesystem": dyn(true),
+              "capabilities": dyn({"drop": ["ALL"]}), "seccompProfile": dyn({"type": "RuntimeDefault"})}),
+            "volumeMounts": dyn([
+              {"name": dyn("outrider"), "mountPath": dyn("/etc/outrider"), "readOnly": dyn(true)},
+              {"name": dyn("outrider-run"), "mountPath": dyn("/run/outrider")}])
           }}]
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -52,6 +84,37 @@ metadata:
 spec:
   policyName: outrider
   paramRef: { name: outrider, parameterNotFoundAction: Deny }   # the ConfigMap of the pod's namespace
+  matchResources:
+    namespaceSelector:
+      matchLabels: { outrider: sidecar }
+    objectSelector:
+      matchExpressions:
+        - { key: outrider, operator: NotIn, values: ["none"] }
+---
+# A policy sees one object at a time, so it cannot point a Service at the sidecars of its pods. It can warn.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: outrider
+spec:
+  matchConstraints:
+    resourceRules:
+      - { apiGroups: [""], apiVersions: ["v1"], operations: ["CREATE", "UPDATE"], resources: ["services"] }
+  validations:
+    - expression: >-
+        !has(object.spec.selector) || !has(object.spec.ports) ||
+        object.spec.ports.exists(p, dyn(p.targetPort) == "outrider")
+      message: >-
+        requests through this Service bypass the sidecar; set `targetPort: outrider`, or give the Service the label
+        `outrider: none`
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: outrider
+spec:
+  policyName: outrider
+  validationActions: [Warn]
   matchResources:
     namespaceSelector:
       matchLabels: { outrider: sidecar }
