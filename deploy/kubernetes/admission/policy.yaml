@@ -17,31 +17,29 @@ spec:
   failurePolicy: Fail
   reinvocationPolicy: Never
   variables:
-    - name: declared                    # the TCP ports of the pod's containers
-      expression: >-
-        (object.spec.containers + object.spec.?initContainers.orValue([]))
-          .map(c, c.?ports.orValue([]).filter(p, p.protocol == "TCP").map(p, p.containerPort)).flatten()
-    - name: upstream                    # the annotation, or else the first declared port
-      expression: >-
-        object.metadata.?annotations["outrider/upstream"].orValue(
-          "127.0.0.1:" + string((variables.declared + [3000])[0]))
-    - name: used
-      expression: variables.declared + variables.upstream.findAll(":[0-9]{1,5}$").map(p, int(p.substring(1)))
-    - name: port                        # 8080, or the next higher port that the pod does not use
-      expression: ([8080] + variables.used.map(p, p + 1)).filter(p, p >= 8080 && !(p in variables.used)).min()
-    - name: pauses                      # new requests come for some seconds after a pod was deleted
+    - name: declared                    # the TCP ports of each container that has some
       expression: |
-        object.spec.containers.transformList(i, c, !c.?lifecycle.preStop.hasValue(), has(c.lifecycle)
-          ? JSONPatch{op: "add", path: "/spec/containers/" + string(i) + "/lifecycle/preStop", value: {"sleep": {"seconds": 10}}}
-          : JSONPatch{op: "add", path: "/spec/containers/" + string(i) + "/lifecycle", value: {"preStop": {"sleep": {"seconds": 10}}}})
+        (object.spec.containers + object.spec.?initContainers.orValue([]))
+          .map(c, c.?ports.orValue([]).filter(p, p.protocol == "TCP").map(p, p.containerPort)).filter(ports, size(ports) > 0)
+    - name: upstream                    # the annotation, or else the first declared port
+      expression: |
+        object.metadata.?annotations["outrider/upstream"].orValue("127.0.0.1:" + string((variables.declared + [[3000]])[0][0]))
+    - name: port                        # 8080, or the next higher port that the pod does not use
+      expression: |
+        [8080, 8081, 8082, 8083, 8084, 8085, 8086, 8087, 8088, 8089, 8090, 8091, 8092, 8093, 8094, 8095]
+          .filter(p, !variables.declared.exists(ports, p in ports) && !variables.upstream.endsWith(":" + string(p)))[0]
+    - name: unhooked                    # these containers get a pause: new requests come for some seconds after a deletion
+      expression: object.spec.containers.transformList(i, c, !c.?lifecycle.preStop.hasValue(), i)
   mutations:
     - patchType: JSONPatch
       jsonPatch:
         # The container is that of ../sidecar/sidecar.yaml; integration/kubernetes/test_manifests.py compares them.
         # It is one mutation, because a later one would see the changed pod. CEL's maps hold values of one type, hence dyn().
         expression: |
-          variables.pauses +
-          (size(variables.pauses) == 0 ? [] :
+          variables.unhooked.map(i, has(object.spec.containers[i].lifecycle)
+            ? JSONPatch{op: "add", path: "/spec/containers/" + string(i) + "/lifecycle/preStop", value: {"sleep": {"seconds": 10}}}
+            : JSONPatch{op: "add", path: "/spec/containers/" + string(i) + "/lifecycle", value: {"preStop": {"sleep": {"seconds": 10}}}}) +
+          (size(variables.unhooked) == 0 ? [] :
            [JSONPatch{op: "add", path: "/spec/terminationGracePeriodSeconds", value: object.spec.terminationGracePeriodSeconds + 10}]) +
           (has(object.metadata.annotations) ? [] : [JSONPatch{op: "add", path: "/metadata/annotations", value: {}}]) +
           (has(object.spec.initContainers) ? [] : [JSONPatch{op: "add", path: "/spec/initContainers", value: []}]) +

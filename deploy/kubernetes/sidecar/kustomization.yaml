@@ -9,8 +9,8 @@ patches:
 # kustomize cannot see whether a container has a preStop hook: the label `outrider/pre-stop: own` says so.
 resources: [pause.yaml]
 replacements:
-  - source: { kind: OutriderPause, fieldPath: seconds }
+  - source: { kind: OutriderPause, fieldPath: sleep }
     targets:
       - select: { kind: Deployment, labelSelector: "outrider=sidecar,outrider/pre-stop!=own" }
-        fieldPaths: [spec.template.spec.containers.*.lifecycle.preStop.sleep.seconds]
+        fieldPaths: [spec.template.spec.containers.*.lifecycle.preStop.sleep]
         options: { create: true }

@@ -4,4 +4,4 @@ kind: OutriderPause
 metadata:
   name: pause
   annotations: { config.kubernetes.io/local-config: "true" }
-seconds: 10
+sleep: { seconds: 10 }
