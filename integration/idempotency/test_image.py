@@ -11,8 +11,7 @@ from harness.keyed import assert_replay, fresh_key, post_bytes
 from harness.postgres import SCHEMA, Postgres
 from harness.resilience import echo, endpoints
 
-os.environ.setdefault("CONTAINERS_CONF",
-                      str(pathlib.Path(__file__).parents[2] / "tests/kubernetes/containers.conf"))
+os.environ.setdefault("CONTAINERS_CONF", str(pathlib.Path(__file__).with_name("containers.conf")))
 # As in the manifests: no capabilities, and nothing to write to.
 RUN = ["podman", "run", "--rm", "--network", "host", "--read-only", "--read-only-tmpfs=false",
        "--cap-drop", "all", "--security-opt", "no-new-privileges"]

@@ -1,5 +1,5 @@
 # The sidecar, as kustomize adds it to a Deployment. `outrider inject` embeds this file and adds the same lines to
-# any workload. The admission policy has a copy, which tests/kubernetes compares.
+# any workload. The admission policy and leader.yaml have copies, which integration/kubernetes/test_manifests.py compares.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

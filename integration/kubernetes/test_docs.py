@@ -1,0 +1,221 @@
+"""Runs the commands of docs/kubernetes.md in a whole cluster, each section in a namespace of its own.
+
+A section's ```sh blocks are one script, in which every command must succeed. Afterwards every workload must
+be ready, and the section must have done what its text says.
+"""
+import json
+import pathlib
+import re
+import shutil
+import uuid
+
+import pytest
+import yaml
+
+from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT
+from harness.sidecar import PROGRAM, wait_until
+
+PAGE = (REPOSITORY / "docs/kubernetes.md").read_text()
+DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
+IMAGE = "registry.example/outrider:0.1.0"
+NOT_RUN = {
+    f"docker build -t {IMAGE} . && docker push {IMAGE}": "needs a registry",
+    "kubectl apply -k deploy/kubernetes/admission": "needs Kubernetes 1.36"}
+BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.M | re.S)
+SECTIONS = {text.partition("\n")[0]: text for text in re.split(r"^##? ", PAGE, flags=re.M)[1:]}
+
+
+def blocks(text, language):
+    return [body for name, body in BLOCK.findall(text) if name == language]
+
+
+def commands(text):
+    return "".join(blocks(text, "sh")).splitlines()
+
+
+SCRIPTS = {title: lines for title, text in SECTIONS.items()
+           if (lines := [line for line in commands(text) if line not in NOT_RUN])}
+
+
+def test_every_command_is_run_or_has_a_reason():
+    assert set(NOT_RUN) <= set(commands(PAGE))
+    assert sum(map(len, SCRIPTS.values())) + len(NOT_RUN) == len(commands(PAGE))
+    assert {name for name, _ in BLOCK.findall(PAGE)} <= {"sh", "yaml", "toml", "text"}
+    elsewhere = BLOCK.sub(lambda block: "" if block[1] == "sh" else block[2], PAGE)
+    assert not re.findall(r"^ *(?:\$ )?(?:kubectl|docker|curl|outrider \w+ -).*", elsewhere, re.M)
+    assert set(CHECKS) == set(SCRIPTS), "every section with commands needs a check of their effect"
+
+
+class Reader:
+    """Somebody with outrider's sources, who has deployed deployment.yaml in the current namespace."""
+
+    def __init__(self, namespace, folder):
+        self.namespace, self.folder, self.output = namespace, folder, ""
+        shutil.copytree(REPOSITORY / "deploy", folder / "deploy")
+        shutil.copy(DEPLOYMENT, folder)
+        (folder / "bin").mkdir()
+        (folder / "bin/outrider").symlink_to(PROGRAM)
+        settings = yaml.safe_load((namespace.server.directory / "kubeconfig").read_text())
+        settings["contexts"][0]["context"]["namespace"] = namespace.name
+        (folder / "kubeconfig").write_text(json.dumps(settings))
+
+    def run(self, lines):
+        script = ["set -euo pipefail", "trap 'jobs -p | xargs -r kill' EXIT", f"cd {self.folder}",
+                  "export PATH=$PWD/bin:$PATH KUBECONFIG=$PWD/kubeconfig", "set -x"]
+        for line in lines:
+            # The page calls the namespace `shop`, where a command must name it.
+            line = re.sub(r"(-n|namespace) shop\b", rf"\1 {self.namespace.name}", line)
+            if line.endswith("&"):
+                # A person waits for the first line of `kubectl port-forward`.
+                script += [f"{line[:-1]} >background &", "until [ -s background ]; do kill -0 $!; sleep 1; done"]
+            else:
+                # `set -e` ignores a failure before `&&`.
+                script += [line, "[ $? = 0 ]"] if " && " in line else [line]
+        self.output = self.namespace.server.run("bash", "-c", "\n".join(script), timeout=4 * TIMEOUT).stdout
+
+    def await_workloads(self):
+        for workload in self.namespace.kubectl("get", "deployments,statefulsets", "-o", "name").stdout.split():
+            self.namespace.rollout(workload)
+        for pod in self.namespace.pods():
+            for container in pod["status"].get("initContainerStatuses", []) + pod["status"]["containerStatuses"]:
+                assert container["restartCount"] == 0, (pod["metadata"]["name"], container)
+
+    def addresses(self, app):
+        """Returns where the Service sends requests, once it uses the sidecar of each pod."""
+        def current():
+            path = self.namespace.path("endpointslices") + f"?labelSelector=kubernetes.io/service-name={app}"
+            found = {(endpoint["addresses"][0], part["ports"][0]["port"])
+                     for part in self.namespace.server.get(path)["items"]
+                     for endpoint in part["endpoints"] or [] if endpoint["conditions"]["ready"]}
+            return found == wanted
+
+        wanted = {(pod["status"]["podIP"], 8080) for pod in self.namespace.pods(f"app={app}")}
+        wait_until(current, TIMEOUT, "a Service that leads to the sidecars", POLL_INTERVAL)
+        return sorted(wanted)
+
+    def transfer(self, address, key):
+        """Returns the response's body, which has a new id for each execution."""
+        body = json.dumps({"from": 1, "to": 2, "amount": 1, "reference": key})
+        status, response = self.namespace.fetch(*address, "/transfers", "POST", body,
+                                                {"Content-Type": "application/json", "Idempotency-Key": key})
+        assert status == 201, response
+        return response
+
+    def executions(self, addresses):
+        """Sends one transfer to each address, and returns how many the application's pods have booked."""
+        def balances():
+            return sum(json.loads(self.namespace.fetch(*address, "/accounts/2")[1])["balance"]
+                       for address in set(addresses))
+
+        before, key = balances(), uuid.uuid4().hex
+        for address in addresses:
+            self.transfer(address, key)
+        return balances() - before
+
+
+# ---- what a section needs before its commands
+
+
+def deploy_shop(reader):
+    reader.run(["kubectl apply -f deployment.yaml", "kubectl rollout status deployment shop"])
+
+
+def inject_shop(reader):
+    reader.run([f"outrider inject -f deployment.yaml --image {IMAGE} | kubectl apply -f -",
+                "kubectl rollout status deployment shop"])
+
+
+def write_kustomization(reader):
+    folder = reader.folder / "shop"
+    folder.mkdir()
+    text = DEPLOYMENT.read_text().replace("targetPort: http", "targetPort: outrider")
+    (folder / "deployment.yaml").write_text(
+        text.replace("name: shop\n", "name: shop\n  labels: { outrider: sidecar }\n", 1))
+    (folder / "kustomization.yaml").write_text(blocks(SECTIONS["I use kustomize"], "yaml")[0])
+    shutil.copy(REPOSITORY / "deploy/kubernetes/sidecar/sidecar.toml", folder)
+
+
+def write_certificates(reader):
+    for name in ("tls.crt", "tls.key", "ca.crt"):
+        (reader.folder / name).write_text(name)
+    inject_shop(reader)
+
+
+# ---- what a section must have done
+
+
+def each_pod_replays(reader):
+    for address in reader.addresses("shop"):
+        assert reader.executions([address] * 3) == 1
+
+
+def the_example_replays(reader):
+    assert reader.output.count("HTTP/1.1 201") == 2
+    assert reader.output.lower().count("idempotent-replayed: true") == 1
+    addresses = reader.addresses("ledger")
+    assert len(addresses) == 3 and reader.executions(addresses) == 1
+
+
+def one_pod_executes(app):
+    def check(reader):
+        # The ledgers number their transfers, so two ledgers would both begin with 1.
+        ids = [json.loads(reader.transfer(address, uuid.uuid4().hex))["id"] for address in reader.addresses(app)]
+        assert ids == [1, 2]
+    return check
+
+
+def the_quorum_has_a_leader(reader):
+    reader.run(["kubectl exec outrider-control-0 -- outrider ctl kv put a 1",
+                "kubectl exec outrider-control-2 -- outrider ctl kv get a"])
+
+
+def the_rollout_is_done(reader):
+    assert reader.executions(reader.addresses("ledger")) == 1
+
+
+def the_certificates_can_be_mounted(reader):
+    patch = {"spec": {"template": yaml.safe_load(blocks(SECTIONS["Certificates"], "yaml")[0])}}
+    reader.namespace.kubectl("patch", "deployment", "shop", "-p", json.dumps(patch))
+    reader.await_workloads()
+
+
+def each_sidecar_logs_requests(reader):
+    each_pod_replays(reader)
+    for pod in reader.namespace.pods("app=shop"):
+        assert " debug " in reader.namespace.kubectl("logs", pod["metadata"]["name"], "-c", "outrider").stdout
+
+
+def the_sidecar_has_spoken(reader):
+    assert "listener" in reader.output
+
+
+# Maps each section to what it needs, and to the check of its effect.
+CHECKS = {
+    "The example": (None, the_example_replays),
+    "The example with a leader": (None, one_pod_executes("ledger")),
+    "I have a Deployment": (deploy_shop, each_pod_replays),
+    "I use kustomize": (write_kustomization, each_pod_replays),
+    "Every pod of a namespace": (deploy_shop, each_pod_replays),
+    "The quorum": (None, the_quorum_has_a_leader),
+    "Rollouts": (None, the_rollout_is_done),
+    "Certificates": (write_certificates, the_certificates_can_be_mounted),
+    "Changing the file": (deploy_shop, each_sidecar_logs_requests),
+    "What the sidecar expects": (inject_shop, the_sidecar_has_spoken)}
+
+
+@pytest.fixture(scope="module")
+def images(whole_cluster):
+    whole_cluster.outrider_image(IMAGE)
+    whole_cluster.outrider_image("outrider:0.1.0")
+    whole_cluster.image("redis:7", "redis-server")
+
+
+@pytest.mark.parametrize("title", SCRIPTS, ids=lambda title: title.lower().replace(" ", "_"))
+def test_the_commands_of_a_section_do_what_it_says(images, cluster_namespace, tmp_path, title):
+    prepare, check = CHECKS[title]
+    reader = Reader(cluster_namespace, tmp_path)
+    if prepare:
+        prepare(reader)
+    reader.run(SCRIPTS[title])
+    reader.await_workloads()
+    check(reader)
