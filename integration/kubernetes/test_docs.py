@@ -12,7 +12,7 @@ import uuid
 import pytest
 import yaml
 
-from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT
+from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT, Cluster
 from harness.sidecar import PROGRAM, wait_until
 
 PAGE = (REPOSITORY / "docs/kubernetes.md").read_text()
@@ -67,17 +67,20 @@ class Reader:
             line = re.sub(r"(-n|namespace) shop\b", rf"\1 {self.namespace.name}", line)
             if line.endswith("&"):
                 # A person waits for the first line of `kubectl port-forward`.
-                script += [f"{line[:-1]} >background &", "until [ -s background ]; do kill -0 $!; sleep 1; done"]
+                script += [f"{line[:-1]} >background &",
+                           "until [ -s background ]; do kill -0 $!; sleep 1; done"]
             else:
                 # `set -e` ignores a failure before `&&`.
                 script += [line, "[ $? = 0 ]"] if " && " in line else [line]
         self.output = self.namespace.server.run("bash", "-c", "\n".join(script), timeout=4 * TIMEOUT).stdout
 
     def await_workloads(self):
-        for workload in self.namespace.kubectl("get", "deployments,statefulsets", "-o", "name").stdout.split():
+        workloads = self.namespace.kubectl("get", "deployments,statefulsets", "-o", "name").stdout
+        for workload in workloads.split():
             self.namespace.rollout(workload)
         for pod in self.namespace.pods():
-            for container in pod["status"].get("initContainerStatuses", []) + pod["status"]["containerStatuses"]:
+            status = pod["status"]
+            for container in status.get("initContainerStatuses", []) + status["containerStatuses"]:
                 assert container["restartCount"] == 0, (pod["metadata"]["name"], container)
 
     def addresses(self, app):
@@ -93,11 +96,14 @@ class Reader:
         wait_until(current, TIMEOUT, "a Service that leads to the sidecars", POLL_INTERVAL)
         return sorted(wanted)
 
+    def send(self, address, key):
+        body = json.dumps({"from": 1, "to": 2, "amount": 1, "reference": key})
+        return self.namespace.fetch(*address, "/transfers", "POST", body,
+                                    {"Content-Type": "application/json", "Idempotency-Key": key})
+
     def transfer(self, address, key):
         """Returns the response's body, which has a new id for each execution."""
-        body = json.dumps({"from": 1, "to": 2, "amount": 1, "reference": key})
-        status, response = self.namespace.fetch(*address, "/transfers", "POST", body,
-                                                {"Content-Type": "application/json", "Idempotency-Key": key})
+        status, response = self.send(address, key)
         assert status == 201, response
         return response
 
@@ -155,11 +161,22 @@ def the_example_replays(reader):
     addresses = reader.addresses("ledger")
     assert len(addresses) == 3 and reader.executions(addresses) == 1
 
+    # While Redis is gone no key is executed, and a new Redis knows the keys of the old one.
+    booked = 201, reader.transfer(addresses[0], "rent-2")
+    reader.run(["kubectl scale statefulset ledger-keys --replicas=0"])
+    wait_until(lambda: not reader.namespace.pods("app=ledger-keys"), TIMEOUT, "Redis's end", POLL_INTERVAL)
+    assert [reader.send(address, "rent-2")[0] for address in addresses] == [503] * 3
+    reader.run(["kubectl scale statefulset ledger-keys --replicas=1"])
+    for address in addresses:
+        wait_until(lambda: reader.send(address, "rent-2")[0] != 503, TIMEOUT, "the new Redis", POLL_INTERVAL)
+        assert reader.send(address, "rent-2") == booked
+
 
 def one_pod_executes(app):
     def check(reader):
         # The ledgers number their transfers, so two ledgers would both begin with 1.
-        ids = [json.loads(reader.transfer(address, uuid.uuid4().hex))["id"] for address in reader.addresses(app)]
+        ids = [json.loads(reader.transfer(address, uuid.uuid4().hex))["id"]
+               for address in reader.addresses(app)]
         assert ids == [1, 2]
     return check
 
@@ -203,19 +220,40 @@ CHECKS = {
     "What the sidecar expects": (inject_shop, the_sidecar_has_spoken)}
 
 
-@pytest.fixture(scope="module")
-def images(whole_cluster):
-    whole_cluster.outrider_image(IMAGE)
-    whole_cluster.outrider_image("outrider:0.1.0")
-    whole_cluster.image("redis:7", "redis-server")
+def load_images(cluster):
+    cluster.outrider_image(IMAGE)
+    cluster.outrider_image("outrider:0.1.0")
+    cluster.image("redis:7", "redis-server")
 
 
-@pytest.mark.parametrize("title", SCRIPTS, ids=lambda title: title.lower().replace(" ", "_"))
-def test_the_commands_of_a_section_do_what_it_says(images, cluster_namespace, tmp_path, title):
+def follow(title, namespace, folder):
     prepare, check = CHECKS[title]
-    reader = Reader(cluster_namespace, tmp_path)
+    reader = Reader(namespace, folder)
     if prepare:
         prepare(reader)
     reader.run(SCRIPTS[title])
     reader.await_workloads()
     check(reader)
+
+
+@pytest.fixture(scope="module")
+def images(whole_cluster):
+    load_images(whole_cluster)
+
+
+@pytest.mark.parametrize("title", SCRIPTS, ids=lambda title: title.lower().replace(" ", "_"))
+def test_the_commands_of_a_section_do_what_it_says(images, cluster_namespace, tmp_path, title):
+    follow(title, cluster_namespace, tmp_path)
+
+
+def test_the_manifests_work_with_only_ipv6(tmp_path_factory):
+    with Cluster(family=6) as cluster:
+        load_images(cluster)
+        for title in ("The example", "The example with a leader", "Every pod of a namespace", "The quorum"):
+            namespace = cluster.namespace()
+            try:
+                follow(title, namespace, tmp_path_factory.mktemp("reader"))
+            except AssertionError:
+                print(namespace.describe())
+                raise
+            namespace.delete()

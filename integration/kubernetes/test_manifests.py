@@ -141,7 +141,8 @@ def test_leader_yaml_has_the_sidecar_and_the_role_that_inject_adds(api_server):
     objects = render(api_server, "leader.yaml")
     assert spec_of(objects)["initContainers"] == SIDECAR["initContainers"]
     injected = outrider("inject", "-f", DEPLOYMENT, "--image", "outrider:test", "--leader")
-    assert first(objects, "Role")["rules"] == first(parse(injected.replace("shop", "ledger")), "Role")["rules"]
+    role = first(parse(injected.replace("shop", "ledger")), "Role")
+    assert first(objects, "Role")["rules"] == role["rules"]
 
 
 # ---- the component
@@ -152,8 +153,8 @@ def with_component(server, directory, labels, **container):
     first(objects, "Deployment")["metadata"]["labels"] = labels
     spec_of(objects)["containers"][0].update(container)
     (directory / "deployment.yaml").write_text(yaml.safe_dump_all(objects))
-    (directory / "kustomization.yaml").write_text(json.dumps(
-        {"resources": ["deployment.yaml"], "components": [os.path.relpath(MANIFESTS / "sidecar", directory)]}))
+    component = os.path.relpath(MANIFESTS / "sidecar", directory)
+    (directory / "kustomization.yaml").write_text(f"resources: [deployment.yaml]\ncomponents: [{component}]")
     return render(server, directory)
 
 
@@ -189,7 +190,8 @@ def shop(ports=(3000,), upstream=None, **container):
     pod = pod_of(first(parse(DEPLOYMENT.read_text()), "Deployment"))
     app = pod["spec"]["containers"][0]
     del app["readinessProbe"]
-    app.update(container, ports=[port if isinstance(port, dict) else {"containerPort": port} for port in ports])
+    app.update(container,
+               ports=[port if isinstance(port, dict) else {"containerPort": port} for port in ports])
     if upstream:
         pod["metadata"]["annotations"] = {"outrider/upstream": upstream}
     return pod
@@ -199,8 +201,8 @@ def shop(ports=(3000,), upstream=None, **container):
 def policed(api_server):
     namespace = restricted_namespace(api_server)
     namespace.apply(render(api_server, "admission-v1beta1"))
-    api_server.post(namespace.path("configmaps"),
-                    {"metadata": {"name": "outrider"}, "data": {"image": SIDECAR["initContainers"][0]["image"]}})
+    data = {"image": SIDECAR["initContainers"][0]["image"]}
+    api_server.post(namespace.path("configmaps"), {"metadata": {"name": "outrider"}, "data": data})
     label(namespace, {"outrider": "sidecar"})
     wait_until(lambda: "initContainers" in try_pod(namespace, shop())[1].get("spec", {}), TIMEOUT,
                "a pod with a sidecar", POLL_INTERVAL)
@@ -217,11 +219,11 @@ def test_the_policy_adds_what_sidecar_yaml_has(policed, restricted):
 
 
 @pytest.mark.parametrize("ports, annotation, upstream, port", [
-    ([], None, "127.0.0.1:3000", 8080),
-    ([8000, 9090], None, "127.0.0.1:8000", 8080),
-    ([{"containerPort": 53, "protocol": "UDP"}, 8000], None, "127.0.0.1:8000", 8080),
-    ([8080], None, "127.0.0.1:8080", 8081),
-    ([8081, 8080, 8083], None, "127.0.0.1:8081", 8082),
+    ([], None, "localhost:3000", 8080),
+    ([8000, 9090], None, "localhost:8000", 8080),
+    ([{"containerPort": 53, "protocol": "UDP"}, 8000], None, "localhost:8000", 8080),
+    ([8080], None, "localhost:8080", 8081),
+    ([8081, 8080, 8083], None, "localhost:8081", 8082),
     ([9090], "[::1]:8080", "[::1]:8080", 8081),
     ([], "unix:/run/outrider/app.sock", "unix:/run/outrider/app.sock", 8080)])
 def test_the_policy_finds_the_application_and_a_free_port(policed, ports, annotation, upstream, port):
@@ -236,7 +238,7 @@ def test_the_policy_keeps_hooks_and_adds_the_pause_to_the_grace_period(policed):
     pod, started = shop(lifecycle=OWN_HOOK), {"postStart": {"exec": {"command": ["warm"]}}}
     pod["spec"]["terminationGracePeriodSeconds"] = 120
     assert admit(policed, pod)["spec"]["terminationGracePeriodSeconds"] == 120
-    pod["spec"]["containers"].append({**shop([], lifecycle=started)["spec"]["containers"][0], "name": "second"})
+    pod["spec"]["containers"].append({**shop([], lifecycle=started)["spec"]["containers"][0], "name": "b"})
     spec = admit(policed, pod)["spec"]
     assert [container["lifecycle"] for container in spec["containers"]] == [OWN_HOOK, {**started, **PAUSE}]
     assert spec["terminationGracePeriodSeconds"] == 130

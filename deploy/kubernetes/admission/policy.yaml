@@ -23,7 +23,7 @@ spec:
           .map(c, c.?ports.orValue([]).filter(p, p.protocol == "TCP").map(p, p.containerPort)).filter(ports, size(ports) > 0)
     - name: upstream                    # the annotation, or else the first declared port
       expression: |
-        object.metadata.?annotations["outrider/upstream"].orValue("127.0.0.1:" + string((variables.declared + [[3000]])[0][0]))
+        object.metadata.?annotations["outrider/upstream"].orValue("localhost:" + string((variables.declared + [[3000]])[0][0]))
     - name: port                        # 8080, or the next higher port that the pod does not use
       expression: |
         [8080, 8081, 8082, 8083, 8084, 8085, 8086, 8087, 8088, 8089, 8090, 8091, 8092, 8093, 8094, 8095]
