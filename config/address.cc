@@ -163,6 +163,10 @@ Result<HostPort> parse_endpoint(std::string_view text) {
     return is_unix_socket(text) ? parse_unix_socket(text) : parse_host_port(text);
 }
 
+std::string to_string(const QuorumEndpoint& endpoint) {
+    return (endpoint.https ? "https://" : "") + to_string(HostPort{endpoint.host, endpoint.port});
+}
+
 Result<QuorumEndpoint> parse_quorum_endpoint(std::string_view text) {
     // The message must not quote the text, which may hold a password.
     if (text.find('@') != std::string_view::npos)

@@ -21,6 +21,7 @@ struct QuorumEndpoint : HostPort {
     bool https = false;
     friend bool operator==(const QuorumEndpoint&, const QuorumEndpoint&) = default;
 };
+std::string to_string(const QuorumEndpoint& endpoint);
 
 // Names a value of a request. Each setting accepts some of the kinds (syntax.h). filters/selector.h reads it.
 struct Selector {

@@ -112,6 +112,25 @@ TEST(ConfigLeadership, AGroupNeedsNoRouteAndNoListener) {
                 testing::Contains(HasSubstr("cannot be used with partitions")));
 }
 
+TEST(ConfigLeadership, TheEndpointsOfAQuorumMayBeUrls) {
+    const auto with = [](const std::string& lines) {
+        return parse_text(std::string(kRight) + "[control]\n" + lines + "\n");
+    };
+    const LoadResult result = with("tls = 'public'\nendpoints = ['http://a:1/', 'https://[::1]:2', 'c:3']");
+    ASSERT_TRUE(result.settings) << testing::PrintToString(lines_of(result));
+    const std::vector<QuorumEndpoint> expected{{{"a", 1}, false}, {{"::1", 2}, true}, {{"c", 3}, false}};
+    EXPECT_EQ(result.settings->control->endpoints, expected);
+    EXPECT_EQ(parse_text(to_toml(*result.settings, Secrets::kShow)).settings, result.settings);
+
+    EXPECT_THAT(lines_of(with("endpoints = ['https://a:1']")),
+                testing::ElementsAre(HasSubstr("has an https:// URL, but tls is")));
+    EXPECT_THAT(lines_of(with("endpoints = ['http://ann:sesame@a:1']")),
+                testing::ElementsAre(
+                    testing::AllOf(HasSubstr("takes no user name"), testing::Not(HasSubstr("sesame")))));
+    for (const std::string wrong : {"http://a", "http://a:1/v3", "grpc://a:1", "http://"})
+        EXPECT_FALSE(with("endpoints = ['" + wrong + "']").settings) << wrong;
+}
+
 TEST(ConfigLeadership, AGroupWithAQuorumNeedsNoMembersAndNoState) {
     std::string file = but(kMembers, "backend = \"control\"");
     const std::size_t state = file.find("state = ");
