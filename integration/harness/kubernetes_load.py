@@ -11,7 +11,7 @@ import uuid
 from harness.kubernetes import POLL_INTERVAL, TIMEOUT
 from harness.sidecar import wait_until
 
-Result = collections.namedtuple("Result", "step key outcome sent seconds")
+Result = collections.namedtuple("Result", "step key outcome sent seconds client")
 SUCCESSES = ("executed", "replayed")
 DIRECTIONS = itertools.cycle([(1, 2), (2, 1)])
 
@@ -33,7 +33,7 @@ class Load:
         self.cluster, self.address = namespace.server, namespace.address(service, port)
         self.copies, self.request, self.timeout = copies, request, timeout
         self.results, self.current_step, self.over = [], "start", threading.Event()
-        self.clients = [threading.Thread(target=self._send_until_over, args=(n % 2,)) for n in range(4)]
+        self.clients = [threading.Thread(target=self._send_until_over, args=(n,)) for n in range(4)]
 
     def __enter__(self):
         # A new thread starts in the network of its parent.
@@ -54,7 +54,7 @@ class Load:
             connection.connect()
             return True
 
-    def _send_until_over(self, keeps):
+    def _send_until_over(self, client):
         connection = http.client.HTTPConnection(*self.address, timeout=self.timeout)
         with contextlib.closing(connection):
             while not self.over.is_set():
@@ -63,8 +63,8 @@ class Load:
                 for _ in range(self.copies):
                     step, sent = self.current_step, time.monotonic()
                     outcome = self._send(connection, key, request)
-                    self.results.append(Result(step, key, outcome, sent, time.monotonic() - sent))
-                    if not keeps:
+                    self.results.append(Result(step, key, outcome, sent, time.monotonic() - sent, client))
+                    if client % 2:
                         connection.close()
                     time.sleep(0.1)
 
@@ -91,8 +91,9 @@ class Load:
 
         def recovered():
             last = self.results[-40:]
-            return len(last) == 40 and all(one.sent > ended and one.outcome in SUCCESSES for one in last)
-        wait_until(recovered, TIMEOUT, f"40 successes in a row after the step {name!r}", POLL_INTERVAL)
+            return (len({one.client for one in last}) == len(self.clients)
+                    and all(one.sent > ended and one.outcome in SUCCESSES for one in last))
+        wait_until(recovered, TIMEOUT, f"successes of all clients after the step {name!r}", POLL_INTERVAL)
 
     def failed(self, *steps):
         """Returns the failed requests of these steps, or of all."""
