@@ -17,7 +17,7 @@ import tempfile
 
 import pytest
 
-from harness import free_port, links
+from harness import children, free_port, links
 from harness.sidecar import PROGRAM, wait_until
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
@@ -50,6 +50,8 @@ class ApiServer:
     def __init__(self, store="etcd", flags=()):
         self.settings = {"KUBE_API_FLAGS": " ".join(flags), "KUBE_OWNER": str(os.getpid()),
                          "KUBE_PORTS": " ".join(str(free_port()) for _ in range(7))}
+        # These parts are outrider's, and children.py cannot see them.
+        self.watched = {f"quorum-{n}" for n in range(3) if store == "quorum"}
         if store == "quorum":
             self.settings["KUBE_QUORUM"] = PROGRAM
         elif store != "etcd":
@@ -66,7 +68,9 @@ class ApiServer:
         return self
 
     def __exit__(self, kind, *_):
+        crashed = [part for part in self.watched if self.script("signal", part, 0, check=False).returncode]
         self.script("down")
+        assert not crashed, f"{crashed} ended unannounced:\n{self.log(crashed[0], 3000)}"
         if kind is None:
             shutil.rmtree(self.directory, ignore_errors=True)
 
@@ -147,13 +151,18 @@ class ApiServer:
         return path.read_text(errors="replace")[-(limit or 0):] if path.exists() else ""
 
     def signal(self, part, number):
+        if number in children.ENDING_SIGNALS:
+            self.watched.discard(part)
         self.script("signal", part, int(number))
 
     def kill(self, part="apiserver"):
+        self.watched.discard(part)
         self.script("kill", part)
 
     def start(self, part="apiserver"):
         self.script("start", part)
+        if part.startswith("quorum"):
+            self.watched.add(part)
 
     def await_ready(self):
         def ready():
