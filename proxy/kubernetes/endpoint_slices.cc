@@ -45,6 +45,11 @@ bool slice_condition(const nlohmann::json& endpoint, const char* name, bool abse
 EndpointSlices::Slice EndpointSlices::parse(const nlohmann::json& object) {
     Slice slice;
     slice.ipv6 = slice_text(slice_member(object, "addressType")) == "IPv6";
+    // Only a headless Service may have no ports. The slices of any other omit the ports that their pods lack.
+    const nlohmann::json& labels = slice_member(slice_member(object, "metadata"), "labels");
+    slice.has_ports = !labels.contains("service.kubernetes.io/headless") &&
+                      slice_text(slice_member(labels, "endpointslice.kubernetes.io/managed-by")) ==
+                          "endpointslice-controller.k8s.io";
     for (const nlohmann::json& port : slice_array(slice_member(object, "ports"))) {
         const nlohmann::json& number = slice_member(port, "port");
         if (!number.is_number_integer() || number < 1 || number > 65535) continue;
@@ -100,6 +105,17 @@ void EndpointSlices::apply(const std::string& type, const nlohmann::json& object
     slices_.emplace(std::move(name), std::move(slice));
 }
 
+void EndpointSlices::remember(const Port& port) {
+    last_port_ = port;
+    other_ports_.clear();
+    for (const auto& [name, slice] : slices_) {
+        if (std::find(slice.ports.begin(), slice.ports.end(), port) == slice.ports.end()) continue;
+        for (const Port& other : slice.ports)
+            other_ports_.insert(other.name);
+    }
+    other_ports_.erase(port.name);
+}
+
 EndpointSlices::Choice EndpointSlices::choose_port() {
     std::set<Port> ports;
     bool has_ports = false;
@@ -109,7 +125,7 @@ EndpointSlices::Choice EndpointSlices::choose_port() {
     }
     const auto select = [&](const auto& fits) {
         const auto port = std::find_if(ports.begin(), ports.end(), fits);
-        if (port != ports.end()) last_port_ = *port;
+        if (port != ports.end()) remember(*port);
         return port != ports.end();
     };
     const auto has_last_name = [&](const Port& port) { return last_port_ && port.name == last_port_->name; };
@@ -124,8 +140,11 @@ EndpointSlices::Choice EndpointSlices::choose_port() {
         return {last_port_->name, {}};
     const bool numbered = target_.port_name.empty();
     if (numbered && !has_ports) return {};
-    if (numbered && select([&](const Port&) { return ports.begin()->name == ports.rbegin()->name; }))
-        return {last_port_->name, {}};
+    // A slice omits a port that its pods lack, so another port of the Service may seem to be the only one.
+    const auto is_only = [&](const Port& port) {
+        return ports.begin()->name == ports.rbegin()->name && !other_ports_.contains(port.name);
+    };
+    if (numbered && select(is_only)) return {last_port_->name, {}};
 
     std::string known;
     std::size_t shown = 0;

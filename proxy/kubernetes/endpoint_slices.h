@@ -65,7 +65,7 @@ class EndpointSlices {
     struct Slice {
         bool ipv6 = false;
         std::vector<Port> ports;  // only TCP
-        bool has_ports = false;   // of any protocol
+        bool has_ports = false;   // the Service has
         std::vector<Endpoint> endpoints;
         std::size_t entries() const { return 1 + ports.size() + endpoints.size(); }
     };
@@ -75,6 +75,7 @@ class EndpointSlices {
     };
 
     static Slice parse(const nlohmann::json& object);
+    void remember(const Port& port);
     Choice choose_port();
     std::set<std::string> addresses(const Choice& port, bool Endpoint::* condition) const;
 
@@ -84,6 +85,7 @@ class EndpointSlices {
     std::size_t entries_ = 0;
     bool overflowed_ = false;  // since the last list
     std::optional<Port> last_port_;
+    std::set<std::string> other_ports_;  // names seen beside last_port_
 };
 
 }  // namespace outrider::kubernetes

@@ -100,9 +100,13 @@ TEST(EndpointSlices, AnyNumberMeansTheOnlyPortButAWrongNameDoesNot) {
     EXPECT_THAT(holding("http", items).merge().addresses, IsEmpty());
 }
 
-TEST(EndpointSlices, ANumberIsThePodsPortIfTheServiceHasNoPorts) {
-    EXPECT_THAT(holding("80", {slice("a", {}, {pod("10.0.0.1")})}).merge().addresses,
-                ElementsAre("10.0.0.1:80"));
+TEST(EndpointSlices, ANumberIsThePodsPortOnlyIfTheServiceHasNoPorts) {
+    json item = slice("a", {}, {pod("10.0.0.1")});
+    EXPECT_THAT(holding("80", {item}).merge().addresses, ElementsAre("10.0.0.1:80"));
+    item["metadata"]["labels"]["endpointslice.kubernetes.io/managed-by"] = "endpointslice-controller.k8s.io";
+    EXPECT_THAT(holding("80", {item}).merge().problem, HasSubstr("targetPort"));
+    item["metadata"]["labels"]["service.kubernetes.io/headless"] = "";
+    EXPECT_THAT(holding("80", {item}).merge().addresses, ElementsAre("10.0.0.1:80"));
 }
 
 TEST(EndpointSlices, KeepsAPortThatItsNumberNoLongerSelectsAndSaysSo) {
@@ -115,6 +119,13 @@ TEST(EndpointSlices, KeepsAPortThatItsNumberNoLongerSelectsAndSaysSo) {
         EXPECT_THAT(slices.merge().addresses, ElementsAre("10.0.0.1:8080"));
         EXPECT_THAT(slices.merge().problem, HasSubstr("until this sidecar restarts"));
     }
+}
+
+TEST(EndpointSlices, ANumberNeverMovesToAnotherPortWhenThePodsLoseTheirs) {
+    auto slices = holding("8080", {slice("a", {{"http", 8080}, {"metrics", 9090}}, {pod("10.0.0.1")})});
+    EXPECT_THAT(slices.merge().addresses, ElementsAre("10.0.0.1:8080"));
+    slices.apply("MODIFIED", slice("a", {{"metrics", 9090}}, {pod("10.0.0.2")}));
+    EXPECT_THAT(slices.merge().addresses, IsEmpty());
 }
 
 TEST(EndpointSlices, SaysWhyThereIsNoAddress) {
